@@ -20,7 +20,7 @@ use kube::ResourceExt;
 
 use crate::controller::cache::engines::{EngineCache, ObservedTopics};
 use crate::controller::engine::fetch::Fetched;
-use crate::controller::engine::plan::{self, Action};
+use crate::controller::engine::plan::{self, Action, skip, trim};
 use crate::controller::engine::status::{self, StatusInputs};
 use crate::model::spec::{Backend, Engine};
 use crate::model::validate::validate;
@@ -126,10 +126,10 @@ impl Planner {
         self.observe(now, log, agents, skip_annotation);
         let (engine, instant) = (&self.engine, self.origin + now);
         let mut plan = plan::Plan { topic: Some(self.topic_status(log)), ..plan::Plan::default() };
-        let (settings, mut actions) = (engine.settings(&self.fetched.cluster), Vec::new());
-        plan::plan_trim(engine, &self.fetched, log.start, Some(settings), &mut plan, &mut actions);
-        self.skips = plan::skips(engine, &self.fetched, &self.skips, &mut plan);
-        let trim = match actions.first() {
+        trim::plan(engine, &self.fetched, log.start, Some(engine.settings(&self.fetched.cluster)), &mut plan);
+        let epoch = skip::Log { own: &log.incarnation, ancestors: &[] };
+        self.skips = skip::plan(engine, &self.fetched, &self.skips, Some(epoch), &mut plan);
+        let trim = match plan.actions.first() {
             Some(Action::TrimLog { before, .. }) => {
                 self.cache.record_trim(&engine.name, Ok(*before), instant);
                 Some(Trim::Delete(*before))
@@ -183,7 +183,7 @@ impl Planner {
 
     fn topic_status(&self, log: &LogState) -> TopicStatus {
         let id = log.incarnation.0.clone();
-        let stored = self.fetched.object.status.as_ref().and_then(|status| status.topic.as_ref());
+        let stored = self.fetched.recorded_topic();
         let trimmed = stored.filter(|stored| stored.id == id).and_then(|stored| stored.trimmed);
         let position = i64::try_from(log.settings).unwrap_or(i64::MAX);
         let settings = Some(SettingsStatus { position, ..SettingsStatus::default() });

@@ -1,6 +1,4 @@
 //! The Pulsar backend: inspects and provisions an engine's topics, and reads and writes its settings entries.
-//!
-//! Results use the Kafka backend's types, so that both share the reconcile cache and the ownership rules.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +9,7 @@ use decree_wire::record::{self, CONTROL_SOURCE};
 use decree_wire::settings::Settings;
 use tokio::time::{Instant, timeout_at};
 
-use crate::backend::kafka::topics::{self, Config, Error, Scan, Topic};
+use crate::backend::log::{self, Config, Error, Scan, Topic};
 use crate::model::conditions::{Problem, Resolution};
 
 /// How long one scan reads before it reports its progress.
@@ -133,7 +131,7 @@ pub(crate) fn retains_everything(topic: &Topic) -> bool {
 }
 
 fn settings_entry(LogMessage { position, record, .. }: LogMessage) -> Option<Scan> {
-    topics::settings_entry(position, &record.ok()?)
+    log::settings_entry(position, &record.ok()?)
 }
 
 impl From<decree_pulsar::Error> for Error {

@@ -6,3 +6,4 @@ pub mod groups;
 pub(crate) mod quotas;
 pub mod secrets;
 pub mod sidecar_configs;
+mod writes;

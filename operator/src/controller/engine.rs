@@ -8,10 +8,13 @@ pub mod events;
 pub mod evict;
 pub mod fetch;
 pub mod lifecycle;
+mod log_backend;
 pub mod mirror;
+mod observed;
 pub mod plan;
 pub mod remediate;
 pub mod status;
+mod writes;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,15 +30,15 @@ use self::fetch::Fetched;
 use self::plan::Plan;
 use crate::controller::cache::quotas::QuotaReport;
 use crate::controller::context::Context;
+use crate::controller::reconciler::{Next, ROUND_TIMEOUT, Reconciler, causes, rounds};
 use crate::model::conditions::Problem;
 use crate::model::validate;
-use crate::telemetry::metrics::ResultLabel;
 
 /// Maximum rounds per reconcile. Provisioning takes several: for example, a new topic must be inspected
 /// before its first settings entry is appended.
 const MAX_ROUNDS: usize = 6;
-/// Timeout for one round, so that a hung call delays only this engine and only for this long.
-const ROUND_TIMEOUT: Duration = Duration::from_secs(60);
+/// Requeue delay when the rounds are used up and work remains.
+const YIELD_DELAY: Duration = Duration::from_millis(500);
 /// Requeue delay after a reconcile that failed with an [`Error`].
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
@@ -70,30 +73,15 @@ impl Error {
 /// # Errors
 /// Fails if the API server cannot be read or written, or if a round times out.
 pub async fn reconcile(object: Arc<DecisionEngine>, context: Arc<Context>) -> Result<Action, Error> {
-    let begun = Instant::now();
     let name = name_of(object.as_ref());
-    let result = tokio::select! {
-        biased;
-        // Leadership was lost: another operator replica is taking over.
-        () = context.leads.lost() => return Ok(Action::await_change()),
-        result = reconcile_or_finalize(&object, &name, &context) => result,
+    let reconciler = Reconciler {
+        leadership: &context.leads,
+        durations: &context.metrics.reconcile_seconds,
+        results: &context.metrics.reconciles,
+        reason: Error::reason,
+        yield_delay: YIELD_DELAY,
     };
-    context.metrics.reconcile_seconds.observe(begun.elapsed().as_secs_f64());
-    let ended = match &result {
-        Ok(Next::Gone | Next::Again | Next::Later(_) | Next::Done { problem: None, .. }) => "ok",
-        Ok(Next::Done { problem: Some(reason), .. }) => reason,
-        Err(error) => error.reason(),
-    };
-    context.metrics.reconciles.get_or_create(&ResultLabel { result: ended }).inc();
-    Ok(match result? {
-        Next::Gone => Action::await_change(),
-        Next::Again => Action::requeue(Duration::from_millis(500)),
-        Next::Later(after) => Action::requeue(after),
-        Next::Done { agents, again, .. } => {
-            let due = context.engine_cache().requeue_delay(&name, agents, Instant::now());
-            Action::requeue(again.map_or(due, |again| again.min(due)))
-        }
-    })
+    reconciler.run(reconcile_or_finalize(&object, &name, &context)).await
 }
 
 async fn reconcile_or_finalize(
@@ -102,7 +90,7 @@ async fn reconcile_or_finalize(
     context: &Context,
 ) -> Result<Next, Error> {
     if object.metadata.deletion_timestamp.is_none() && !lifecycle::is_paused(object) {
-        let next = rounds(name, context).await;
+        let next = rounds(MAX_ROUNDS, || round(name, context), || Error::Late(name.clone())).await;
         match &next {
             Ok(_) => context.engine_cache().record_success(name),
             // Most failures are transient, so report only the second in a row.
@@ -116,8 +104,8 @@ async fn reconcile_or_finalize(
     let looked =
         tokio::time::timeout(ROUND_TIMEOUT, Box::pin(lifecycle::finalize_or_pause(name, context))).await;
     match looked.map_err(|_| Error::Late(name.clone()))? {
-        Ok(Some(after)) => Ok(Next::Later(after)),
-        Ok(None) => Ok(Next::Gone),
+        Ok(Some(delay)) => Ok(Next::Requeue { delay, problem: None }),
+        Ok(None) => Ok(Next::AwaitChange),
         Err(error) => Err(Error::Status(name.clone(), Box::new(error))),
     }
 }
@@ -130,41 +118,12 @@ async fn report_failure(name: &EngineName, error: &Error, context: &Context) {
     }
 }
 
-/// The error's source chain, outermost first.
-fn causes(error: &Error) -> Vec<String> {
-    let causes = std::iter::successors(std::error::Error::source(error), |error| error.source());
-    causes.map(ToString::to_string).collect()
-}
-
-async fn rounds(name: &EngineName, context: &Context) -> Result<Next, Error> {
-    for _ in 0..MAX_ROUNDS {
-        let round = tokio::time::timeout(ROUND_TIMEOUT, Box::pin(round(name, context))).await;
-        let next = round.unwrap_or_else(|_| Err(Error::Late(name.clone())))?;
-        if !matches!(next, Next::Again) {
-            return Ok(next);
-        }
-    }
-    Ok(Next::Again)
-}
-
-/// What to do after a round.
-enum Next {
-    /// The engine is gone, or needs no work until it changes.
-    Gone,
-    /// Run another round to observe the changes just made.
-    Again,
-    /// The engine is paused or being deleted. Requeue after this delay.
-    Later(Duration),
-    /// No further progress is possible for now.
-    Done { problem: Option<&'static str>, agents: bool, again: Option<Duration> },
-}
-
 async fn round(name: &EngineName, context: &Context) -> Result<Next, Error> {
     let fetched =
         fetch::fetch(name, context).await.map_err(|error| Error::Fetch(name.clone(), Box::new(error)))?;
     let Some(fetched) = fetched else {
         context.forget(name);
-        return Ok(Next::Gone);
+        return Ok(Next::AwaitChange);
     };
     let held = lifecycle::sync_finalizer(name, &fetched.object, context).await;
     held.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
@@ -210,15 +169,16 @@ impl Outcome {
         // If the next Kafka poll is not due yet, yield to other engines.
         let due = context.engine_cache().is_due(name, Instant::now());
         if due && self.waiting.is_some() && self.applied.problems.is_empty() {
-            return Next::Again;
+            return Next::Repeat;
         }
         if !self.problems.is_empty() {
             context.engine_cache().schedule_recheck(name, Instant::now());
         }
         let problem = self.problems.first().map(|problem| problem.reason);
-        let agents = plan::agents(&fetched.pods).next().is_some();
-        let again = [self.applied.again, self.tended.again, self.quotas.requeue].into_iter().flatten().min();
-        Next::Done { problem, agents, again }
+        let has_agents = plan::agents(&fetched.pods).next().is_some();
+        let periodic = context.engine_cache().requeue_delay(name, has_agents, Instant::now());
+        let requested = [self.applied.again, self.tended.again, self.quotas.requeue].into_iter().flatten();
+        Next::Requeue { delay: requested.fold(periodic, Duration::min), problem }
     }
 }
 
@@ -245,11 +205,7 @@ async fn write(
         problems: &outcome.problems,
         alerts: &outcome.plan.alerts,
         waiting: outcome.waiting,
-        order: match (&fetched.object.spec.consensus_group, &fetched.object.spec.pulsar) {
-            (Some(_), _) => "raft",
-            (None, Some(_)) => "pulsar",
-            (None, None) => "kafka",
-        },
+        order: log_backend::name(&fetched.object.spec),
         topic: outcome.applied.made.clone().or(outcome.plan.topic.clone()),
         log: outcome.plan.log.clone(),
         pods: &fetched.pods,

@@ -37,15 +37,15 @@ use crate::backend::raft::name::GroupName;
 use crate::backend::raft::plan;
 use crate::backend::raft::step::Plan;
 use crate::backend::raft::view::View;
+use crate::controller::conditions::is_true;
 use crate::controller::context::Context;
-use crate::model::conditions;
-use crate::model::conditions::{Alert, Problem, Resolution};
-use crate::telemetry::metrics::ResultLabel;
+use crate::controller::reconciler::{Next, ROUND_TIMEOUT, Reconciler, causes, rounds};
+use crate::model::conditions::{Alert, ENGINE_CONDITIONS, Problem, Resolution};
 
-/// Maximum rounds per reconcile, after which other groups get a turn.
+/// Maximum rounds per reconcile, after which other groups are reconciled first.
 const MAX_ROUNDS: usize = 8;
-/// Timeout for one round. A hung round blocks only this group.
-const ROUND_TIMEOUT: Duration = Duration::from_secs(60);
+/// Requeue delay when the rounds are used up and work remains.
+const YIELD_DELAY: Duration = Duration::from_millis(100);
 /// Requeue delay while a membership change commits or learners catch up. Both usually finish within it.
 const REQUEUE_CHANGING: Duration = Duration::from_millis(300);
 /// Requeue delay while the group has no quorum.
@@ -86,47 +86,15 @@ impl Error {
 /// # Errors
 /// If reading from or writing to the API server fails, or a round times out.
 pub async fn reconcile(object: Arc<ConsensusGroup>, context: Arc<Context>) -> Result<Action, Error> {
-    let begun = Instant::now();
     let name = name_of(object.as_ref());
-    let result = tokio::select! {
-        biased;
-        // The leader lease was lost. Another operator has taken over or is about to.
-        () = context.leads.lost() => return Ok(Action::await_change()),
-        result = rounds(&name, &context) => result,
+    let reconciler = Reconciler {
+        leadership: &context.leads,
+        durations: &context.metrics.group_reconcile_seconds,
+        results: &context.metrics.group_reconciles,
+        reason: Error::reason,
+        yield_delay: YIELD_DELAY,
     };
-    context.metrics.group_reconcile_seconds.observe(begun.elapsed().as_secs_f64());
-    let ended = match &result {
-        Ok(Next::Gone | Next::Again | Next::Done { problem: None, .. }) => "ok",
-        Ok(Next::Done { problem: Some(reason), .. }) => reason,
-        Err(error) => error.reason(),
-    };
-    context.metrics.group_reconciles.get_or_create(&ResultLabel { result: ended }).inc();
-    Ok(match result? {
-        Next::Gone => Action::await_change(),
-        Next::Again => Action::requeue(Duration::from_millis(100)),
-        Next::Done { again, .. } => Action::requeue(again),
-    })
-}
-
-async fn rounds(name: &GroupName, context: &Context) -> Result<Next, Error> {
-    for _ in 0..MAX_ROUNDS {
-        let round = tokio::time::timeout(ROUND_TIMEOUT, Box::pin(round(name, context))).await;
-        let next = round.unwrap_or_else(|_| Err(Error::Late(name.clone())))?;
-        if !matches!(next, Next::Again) {
-            return Ok(next);
-        }
-    }
-    Ok(Next::Again)
-}
-
-/// What to do after a round.
-enum Next {
-    /// The group has been deleted or is being deleted.
-    Gone,
-    /// Something changed, so run another round.
-    Again,
-    /// Nothing more to do until the requeue delay has passed.
-    Done { problem: Option<&'static str>, again: Duration },
+    reconciler.run(rounds(MAX_ROUNDS, || round(&name, &context), || Error::Late(name.clone()))).await
 }
 
 async fn round(name: &GroupName, context: &Context) -> Result<Next, Error> {
@@ -134,11 +102,11 @@ async fn round(name: &GroupName, context: &Context) -> Result<Next, Error> {
     let fetched = fetched.map_err(|error| Error::Fetch(name.clone(), Box::new(error)))?;
     let Some(fetched) = fetched else {
         context.group_cache().forget(name);
-        return Ok(Next::Gone);
+        return Ok(Next::AwaitChange);
     };
     if fetched.object.annotations().get(labels::PAUSED).is_some_and(|value| value == "true") {
         pause(name, &fetched, context).await?;
-        return Ok(Next::Done { problem: None, again: REQUEUE_STABLE });
+        return Ok(Next::Requeue { delay: REQUEUE_STABLE, problem: None });
     }
     let (valid, plan, applied) = match validate::validate(&fetched) {
         Err(problem) => (None, refused(problem), Applied::default()),
@@ -157,7 +125,7 @@ async fn round(name: &GroupName, context: &Context) -> Result<Next, Error> {
             let bound = apply::bind(name, &valid.engine, &fetched, context).await;
             bound.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
             context.trigger_reconcile(engine_of(name, &valid));
-            return Ok(Next::Again);
+            return Ok(Next::Repeat);
         }
     };
     let outcome = Outcome { valid, plan, applied };
@@ -188,19 +156,19 @@ impl Outcome {
 
     fn next(&self) -> Next {
         if self.applied.look_again && self.applied.problems.is_empty() {
-            return Next::Again;
+            return Next::Repeat;
         }
         let problem = self.problems().first().map(|problem| problem.reason);
         let pods = self.valid.as_ref().is_some_and(|valid| !valid.facts.pods.is_empty());
         // Transient problems are polled as often as pending work.
         let person = self.plan.problems.iter().any(|problem| problem.cure == Resolution::Person);
-        let again = match (self.waiting(), &self.plan.no_quorum) {
+        let delay = match (self.waiting(), &self.plan.no_quorum) {
             _ if person || !self.applied.problems.is_empty() || !pods => REQUEUE_STABLE,
             (Some(_), None) => REQUEUE_CHANGING,
             (_, Some(_)) => REQUEUE_NO_QUORUM,
             (None, None) => REQUEUE_STABLE,
         };
-        Next::Done { problem, again }
+        Next::Requeue { delay, problem }
     }
 }
 
@@ -311,24 +279,20 @@ fn is_transient(outcome: &Outcome, previous: &ConsensusGroupStatus, status: &Con
 }
 
 fn concerns_engine(previous: &ConsensusGroupStatus, status: &ConsensusGroupStatus) -> bool {
-    let is = |status: &ConsensusGroupStatus, type_: &str| {
-        status.conditions.iter().any(|c| c.type_ == type_ && c.status == "True")
-    };
-    let differs = |type_: &str| is(previous, type_) != is(status, type_);
+    let differs = |type_: &str| is_true(&previous.conditions, type_) != is_true(&status.conditions, type_);
     previous.leader != status.leader
         || previous.members.len() != status.members.len()
         || differs("Quorum")
         || differs("Ready")
-        || conditions::ENGINE_CONDITIONS.iter().any(|type_| differs(type_))
+        || ENGINE_CONDITIONS.iter().any(|type_| differs(type_))
 }
 
 /// Logs a failed reconcile and schedules a retry.
 #[must_use]
 #[allow(clippy::needless_pass_by_value)] // The controller requires this signature.
 pub fn on_error(object: Arc<ConsensusGroup>, error: &Error, _: Arc<Context>) -> Action {
-    let causes = std::iter::successors(std::error::Error::source(error), |error| error.source());
-    let causes: Vec<String> = causes.map(ToString::to_string).collect();
-    tracing::warn!(group = %name_of(object.as_ref()), %error, cause = causes.join(": "), "reconcile failed");
+    let cause = causes(error).join(": ");
+    tracing::warn!(group = %name_of(object.as_ref()), %error, cause, "reconcile failed");
     Action::requeue(RETRY_DELAY)
 }
 

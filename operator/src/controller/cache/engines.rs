@@ -11,8 +11,10 @@ use decree_wire::position::EngineName;
 use decree_wire::settings::Settings;
 use parking_lot::Mutex;
 
+use super::writes::{PROGRESS_INTERVAL, Writes};
 use crate::backend::kafka::concurrency::{Brokers, Permits, QueryLimiter};
-use crate::backend::kafka::topics::{self, Config, Scan, Topic, Topics};
+use crate::backend::kafka::topics::Topics;
+use crate::backend::log::{Config, Error, Scan, Topic};
 use crate::remediation::history::EvictionHistory;
 
 /// Interval between topic checks for a provisioned engine.
@@ -29,8 +31,6 @@ const QUERY_BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
 const TRANSIENT_STATUS_GRACE: Duration = Duration::from_secs(30);
 /// How long an appended but unread settings entry blocks the next append.
 const UNREAD_SETTINGS_GRACE: Duration = Duration::from_secs(60);
-/// Minimum interval between status updates of fast-changing numbers, such as head and lag.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The observed state of an engine's topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,7 +102,7 @@ pub struct TrimAttempts {
     /// The time since it last tried to delete records.
     pub(crate) since_deletion: Option<Duration>,
     /// Why that failed, if it did.
-    pub(crate) failure: Option<topics::Error>,
+    pub(crate) failure: Option<Error>,
     /// The time since it last tried to append the effective settings again.
     pub(crate) since_renewal: Option<Duration>,
 }
@@ -125,7 +125,7 @@ impl CreateRequest {
 }
 
 /// The result of inspecting an engine's topics.
-pub type TopicsResult = Result<ObservedTopics, topics::Error>;
+pub type TopicsResult = Result<ObservedTopics, Error>;
 
 /// Retry delay when the concurrency limit is reached.
 const PERMIT_RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -177,13 +177,11 @@ struct CacheEntry {
     answer: Option<TopicsResult>,
     next: Option<Instant>,
     failures: usize,
-    numbers: Option<Instant>,
     /// Whether the last reconcile failed.
     failed: bool,
     /// When the status became transient.
     passes: Option<Instant>,
-    /// The resource version that our last write produced.
-    written: Option<u64>,
+    writes: Writes,
     /// The settings scan, and the log epoch that it belongs to.
     read: Option<(String, SettingsScan)>,
     /// The scan for a group's first settings entry, and the log epoch that it belongs to.
@@ -194,7 +192,7 @@ struct CacheEntry {
     /// deleted with the engine.
     asked: Option<CreateRequest>,
     /// When records were last to be deleted from the log topic, and the error if that failed.
-    trimmed: Option<(Instant, Option<topics::Error>)>,
+    trimmed: Option<(Instant, Option<Error>)>,
     /// When the effective settings were last to be appended again.
     renewed: Option<Instant>,
     /// The topics and keys of preferred settings that the brokers do not support.
@@ -230,11 +228,12 @@ impl EngineCache {
             of: of.clone(),
             brokers: engine.brokers.take(),
             cluster: engine.cluster.take(),
-            written: engine.written,
+            writes: engine.writes,
             // A create request survives a spec change, but does not carry over to a recreated engine.
             asked: engine.asked.take().filter(|_| engine.of.0 == of.0),
             ..CacheEntry::default()
         };
+        engine.writes.progress = None;
         true
     }
 
@@ -293,18 +292,15 @@ impl EngineCache {
         }
     }
 
-    /// Whether `version` is at least as recent as our last write. Relies on an object's resource versions
-    /// being increasing integers.
+    /// Whether `version` is at least as recent as our last write.
     pub fn is_current(&self, name: &EngineName, version: &str) -> bool {
-        let written = self.engines.lock().get(name).and_then(|engine| engine.written);
-        written.is_none_or(|written| version.parse::<u64>().is_ok_and(|version| version >= written))
+        self.engines.lock().get(name).is_none_or(|entry| entry.writes.is_current(version))
     }
 
     /// Records the resource version that a write to the engine produced.
     pub fn record_write(&self, name: &EngineName, version: &str) {
         if let Some(engine) = self.engines.lock().get_mut(name) {
-            // A non-numeric version never counts as current, so every read goes to the API server.
-            engine.written = Some(version.parse().unwrap_or(u64::MAX));
+            engine.writes.record(version);
         }
     }
 
@@ -393,7 +389,7 @@ impl EngineCache {
 
     /// Records an attempt to delete records. A success holds the topic's new start, which is cached so that
     /// the deletion is not repeated before the next query.
-    pub(crate) fn record_trim(&self, name: &EngineName, result: Result<u64, topics::Error>, now: Instant) {
+    pub(crate) fn record_trim(&self, name: &EngineName, result: Result<u64, Error>, now: Instant) {
         let mut engines = self.engines.lock();
         let Some(engine) = engines.get_mut(name) else { return };
         if let (Ok(start), Some(Ok(found))) = (&result, &mut engine.answer) {
@@ -489,14 +485,13 @@ impl EngineCache {
 
     /// Whether the fast-changing numbers in the status may be updated.
     pub fn is_progress_due(&self, name: &EngineName, now: Instant) -> bool {
-        let last = self.engines.lock().get(name).and_then(|engine| engine.numbers);
-        last.is_none_or(|last| now.saturating_duration_since(last) >= PROGRESS_INTERVAL)
+        self.engines.lock().get(name).is_none_or(|entry| entry.writes.is_progress_due(now))
     }
 
     /// Records that the fast-changing numbers were written.
     pub fn record_progress_write(&self, name: &EngineName, now: Instant) {
         if let Some(engine) = self.engines.lock().get_mut(name) {
-            engine.numbers = Some(now);
+            engine.writes.progress = Some(now);
         }
     }
 
@@ -550,8 +545,8 @@ impl CacheEntry {
     }
 }
 
-fn unreachable_error(answer: &TopicsResult) -> Option<&topics::Error> {
-    answer.as_ref().err().filter(|error| matches!(error, topics::Error::Unreachable(_)))
+fn unreachable_error(answer: &TopicsResult) -> Option<&Error> {
+    answer.as_ref().err().filter(|error| matches!(error, Error::Unreachable(_)))
 }
 
 fn next_query_delay(answer: &TopicsResult, failures: usize) -> Duration {
@@ -575,7 +570,7 @@ mod tests {
     }
 
     fn away() -> TopicsResult {
-        Err(topics::Error::Unreachable("away".into()))
+        Err(Error::Unreachable("away".into()))
     }
 
     #[test]

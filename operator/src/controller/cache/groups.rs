@@ -7,11 +7,10 @@ use decree_wire::member::{Found, Surveyed};
 use decree_wire::position::Incarnation;
 use parking_lot::Mutex;
 
+use super::writes::Writes;
 use crate::backend::raft::facts::DecisionsTopic;
 use crate::backend::raft::name::GroupName;
 
-/// Minimum interval between status writes that only update positions and timestamps.
-const PROGRESS_WRITE_INTERVAL: Duration = Duration::from_secs(30);
 /// After the survey has failed for this long, the decisions topic may be permanently unreadable.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between checks of a decisions topic that holds another log.
@@ -23,9 +22,7 @@ pub struct GroupCache(Mutex<HashMap<GroupName, CacheEntry>>);
 
 #[derive(Debug, Default)]
 struct CacheEntry {
-    numbers: Option<Instant>,
-    /// The resource version that our last write produced.
-    written: Option<u64>,
+    writes: Writes,
     /// The surveyed epoch, when the survey succeeded or first failed, and its result.
     survey: Option<(Incarnation, Instant, Option<Surveyed>)>,
     /// The last decisions topic lookup: group UID, topic, result and time.
@@ -44,27 +41,22 @@ pub struct Survey {
 impl GroupCache {
     /// Whether positions and timestamps in the status are due for an update.
     pub fn is_progress_due(&self, name: &GroupName, now: Instant) -> bool {
-        let last = self.0.lock().get(name).and_then(|note| note.numbers);
-        last.is_none_or(|last| now.saturating_duration_since(last) >= PROGRESS_WRITE_INTERVAL)
+        self.0.lock().get(name).is_none_or(|entry| entry.writes.is_progress_due(now))
     }
 
     /// Records that positions and timestamps were written.
     pub fn record_progress_write(&self, name: &GroupName, now: Instant) {
-        self.0.lock().entry(name.clone()).or_default().numbers = Some(now);
+        self.0.lock().entry(name.clone()).or_default().writes.progress = Some(now);
     }
 
-    /// Whether `version` is at least as new as our last write. Relies on an object's resource versions being
-    /// increasing numbers.
+    /// Whether `version` is at least as new as our last write.
     pub fn is_current(&self, name: &GroupName, version: &str) -> bool {
-        let written = self.0.lock().get(name).and_then(|note| note.written);
-        written.is_none_or(|written| version.parse::<u64>().is_ok_and(|version| version >= written))
+        self.0.lock().get(name).is_none_or(|entry| entry.writes.is_current(version))
     }
 
     /// Records the resource version that a write produced.
     pub fn record_write(&self, name: &GroupName, version: &str) {
-        // A non-numeric version is never considered reached, so every read then goes to the API server.
-        let version = version.parse().unwrap_or(u64::MAX);
-        self.0.lock().entry(name.clone()).or_default().written = Some(version);
+        self.0.lock().entry(name.clone()).or_default().writes.record(version);
     }
 
     /// The cached survey of this epoch.
@@ -143,6 +135,7 @@ impl GroupCache {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::controller::cache::writes::PROGRESS_INTERVAL;
 
     #[test]
     fn numbers_are_written_seldom_and_old_sights_are_not_believed() {
@@ -152,8 +145,8 @@ mod tests {
         notes.record_progress_write(&name, now);
         notes.record_write(&name, "9");
         assert!(
-            !notes.is_progress_due(&name, now + PROGRESS_WRITE_INTERVAL / 2)
-                && notes.is_progress_due(&name, now + PROGRESS_WRITE_INTERVAL)
+            !notes.is_progress_due(&name, now + PROGRESS_INTERVAL / 2)
+                && notes.is_progress_due(&name, now + PROGRESS_INTERVAL)
         );
         assert!(!notes.is_current(&name, "8") && notes.is_current(&name, "9"));
         notes.forget(&name);

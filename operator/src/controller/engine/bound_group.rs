@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt;
 use kube::runtime::reflector::ObjectRef;
 
-use crate::backend::kafka::topics::Scan;
+use crate::backend::log::Scan;
 use crate::backend::raft::client::Agent;
 use crate::backend::raft::genesis;
 use crate::backend::raft::pod;
@@ -93,7 +93,7 @@ pub async fn ca_bundles(context: &Context) -> Result<CaBundles, kube::Error> {
     Ok(CaBundles { issuer: trusted(webhook_secret), peers: trusted(peers_secret) })
 }
 
-/// Converts a member's scan response to the type that the Kafka backend uses.
+/// Converts a member's scan response to the type that all backends share.
 #[must_use]
 pub fn scan(scanned: Scanned) -> Scan {
     match scanned {

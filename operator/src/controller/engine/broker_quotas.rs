@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use super::fetch::Fetched;
+use super::observed::Fetched;
 use crate::backend::kafka::quotas::{plan, warning};
 use crate::controller::cache::quotas::{QuotaInputs, QuotaReport};
 use crate::controller::context::Context;

@@ -9,9 +9,11 @@ use decree_wire::heartbeat::Trouble;
 use decree_wire::heartbeat::reason::RESTORING;
 use decree_wire::pod;
 use k8s_openapi::api::core::v1::Pod;
-use kube::{Resource, ResourceExt};
+use kube::ResourceExt;
 
-use super::plan::agents;
+use super::observed::agents;
+use crate::controller::conditions::{READY, RECONCILING, STALLED, is_true};
+use crate::controller::events::EventType::{Normal, Warning};
 use crate::kubernetes::events::PendingEvent;
 use crate::remediation::detector::suspect::{AgentView, View};
 
@@ -19,7 +21,6 @@ use crate::remediation::detector::suspect::{AgentView, View};
 const FIRST_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Troubles that are normal during a restore. An application with a snapshot volume starts only afterward.
 const EXPECTED_WHILE_RESTORING: [&str; 2] = [RESTORING, "ApplicationUnreachable"];
-const STANDARD_CONDITIONS: [&str; 3] = ["Ready", "Reconciling", "Stalled"];
 
 /// Events for conditions that became true and for newly skipped commands.
 #[must_use]
@@ -28,42 +29,30 @@ pub fn changes(
     previous: Option<&DecisionEngineStatus>,
     status: &DecisionEngineStatus,
 ) -> Vec<PendingEvent> {
-    let holds = |status: &DecisionEngineStatus, type_: &str| {
-        status.conditions.iter().any(|c| c.type_ == type_ && c.status == "True")
-    };
-    let before = |type_: &str| previous.is_some_and(|previous| holds(previous, type_));
-    let is_new = |type_: &str| holds(status, type_) && !before(type_);
-    let news = status.conditions.iter().filter(|c| is_new(&c.type_));
-    let news = news.filter_map(|condition| {
-        let warning = !STANDARD_CONDITIONS.contains(&condition.type_.as_str());
-        (warning || condition.type_ == STANDARD_CONDITIONS[0]).then(|| PendingEvent {
-            about: object.object_ref(&()),
-            warning,
-            reason: condition.reason.clone(),
-            message: condition.message.clone(),
-        })
+    let (conditions, skipped) =
+        previous.map_or((&[][..], &[][..]), |previous| (&previous.conditions, &previous.skipped));
+    let new = status.conditions.iter().filter(|c| c.status == "True" && !is_true(conditions, &c.type_));
+    let of_conditions = new.filter_map(|condition| {
+        let type_ = match condition.type_.as_str() {
+            READY => Normal,
+            RECONCILING | STALLED => return None,
+            _ => Warning,
+        };
+        Some(type_.about(object, &condition.reason, &condition.message))
     });
-    let known = previous.map_or(&[][..], |previous| &previous.skipped);
-    let skipped = status.skipped.iter().filter(|of| !known.contains(of));
-    let skipped = skipped.map(|of| PendingEvent {
-        about: object.object_ref(&()),
-        warning: false,
-        reason: "CommandSkipped".into(),
-        message: format!("The command at position {} was skipped. No agent will apply it.", of.position),
+    let of_skips = status.skipped.iter().filter(|place| !skipped.contains(place)).map(|place| {
+        let message =
+            format!("The command at position {} was skipped. No agent will apply it.", place.position);
+        Normal.about(object, "CommandSkipped", message)
     });
-    news.chain(skipped).collect()
+    of_conditions.chain(of_skips).collect()
 }
 
 /// Events for the actions that the operator took, or that the brokers do not support.
 #[must_use]
 pub fn action_events(object: &DecisionEngine, told: Vec<(&'static str, String)>) -> Vec<PendingEvent> {
-    let note = |(reason, message): (&str, String)| PendingEvent {
-        about: object.object_ref(&()),
-        warning: reason == "TopicSettingUnsupported",
-        reason: reason.into(),
-        message,
-    };
-    told.into_iter().map(note).collect()
+    let type_ = |reason| if reason == "TopicSettingUnsupported" { Warning } else { Normal };
+    told.into_iter().map(|(reason, message)| type_(reason).about(object, reason, message)).collect()
 }
 
 /// Warning Events for unhealthy pods, from the agent's heartbeat or, without one, from the pod itself.
@@ -83,14 +72,8 @@ pub(crate) fn pod_warnings(
     agents(pods)
         .flat_map(|pod| {
             let uid = pod.uid().unwrap_or_default();
-            pod_troubles(engine, pod, view.agents.get(&uid), view.unheard.get(&uid)).into_iter().map(
-                |Trouble { reason, message }| PendingEvent {
-                    about: pod.object_ref(&()),
-                    warning: true,
-                    reason,
-                    message,
-                },
-            )
+            let troubles = pod_troubles(engine, pod, view.agents.get(&uid), view.unheard.get(&uid));
+            troubles.into_iter().map(|trouble| Warning.about(pod, &trouble.reason, trouble.message))
         })
         .collect()
 }
@@ -151,26 +134,14 @@ fn backend_endpoint(engine: Option<&DecisionEngine>) -> String {
 #[cfg(test)]
 mod tests {
     use decree_crds::engine::status::PlaceStatus;
-    use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
-    use k8s_openapi::jiff::Timestamp;
     use serde_json::json;
 
     use super::*;
+    use crate::controller::conditions;
     use crate::remediation::detector::suspect;
 
     fn status(types: &[(&str, &str)]) -> DecisionEngineStatus {
-        let condition = |(type_, status): &(&str, &str)| Condition {
-            type_: (*type_).into(),
-            status: (*status).into(),
-            reason: format!("{type_}Reason"),
-            message: String::new(),
-            observed_generation: None,
-            last_transition_time: Time(Timestamp::UNIX_EPOCH),
-        };
-        DecisionEngineStatus {
-            conditions: types.iter().map(condition).collect(),
-            ..DecisionEngineStatus::default()
-        }
+        DecisionEngineStatus { conditions: conditions::example(types), ..DecisionEngineStatus::default() }
     }
 
     fn engine() -> DecisionEngine {
@@ -188,10 +159,10 @@ mod tests {
         let after = status(&[("Ready", "False"), ("Stalled", "True"), ("TopicConflict", "True")]);
         let notes = changes(&engine(), Some(&before), &after);
         assert_eq!(notes.len(), 1, "{notes:?}");
-        assert!(notes[0].warning && notes[0].reason == "TopicConflictReason");
+        assert!(notes[0].warning && notes[0].reason == "TopicConflictTrue");
         assert!(changes(&engine(), Some(&after), &after).is_empty());
         let healed = changes(&engine(), Some(&after), &before);
-        assert!(matches!(healed.as_slice(), [note] if !note.warning && note.reason == "ReadyReason"));
+        assert!(matches!(healed.as_slice(), [note] if !note.warning && note.reason == "ReadyTrue"));
     }
 
     #[test]

@@ -11,10 +11,10 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt;
 use serde::de::IgnoredAny;
 
-use super::apply;
 use crate::backend::raft::eviction_safety;
 use crate::backend::raft::pod::agent;
 use crate::backend::raft::transfer_target::transfer_target;
+use crate::controller::api;
 use crate::controller::context::Context;
 use crate::kubernetes::evictor::Error;
 use crate::kubernetes::pods;
@@ -69,7 +69,7 @@ pub(super) async fn release(
     // While the budget is lifted, a drain may evict another unready pod too. A terminating voter keeps
     // serving until it is replaced or its grace period ends.
     tracing::info!(engine = %engine.name, pod = name, "group can spare the pod; lifting the budget");
-    let evicted = match apply::put(&engine.name, &allowing_unready_evictions(budget), context).await {
+    let evicted = match api::put(&engine.name, &allowing_unready_evictions(budget), context).await {
         Ok(()) => evict().await,
         Err(error) => {
             tracing::warn!(error, engine = %engine.name, "failed to lift the disruption budget");
@@ -78,7 +78,7 @@ pub(super) async fn release(
     };
     // Restore the budget immediately, whatever the result. If this fails or the operator exits first, the
     // next reconcile restores it.
-    if let Err(error) = apply::put(&engine.name, budget, context).await {
+    if let Err(error) = api::put(&engine.name, budget, context).await {
         tracing::warn!(error, engine = %engine.name, "failed to restore the disruption budget; will retry");
     }
     evicted.map(|()| yielded)

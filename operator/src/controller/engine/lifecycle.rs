@@ -8,16 +8,16 @@ use decree_crds::{DecisionEngine, labels};
 use decree_wire::document::{Document, FILE};
 use decree_wire::position::EngineName;
 use k8s_openapi::api::core::v1::Secret;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
-use kube::{Resource, ResourceExt};
+use kube::ResourceExt;
 
-use super::{apply, ca_bundle, events};
+use super::{apply, ca_bundle, events, writes};
 use crate::backend::kafka::consumer_groups;
 use crate::backend::kafka::topics;
 use crate::backend::kafka::topics::client::UNREACHABLE_FOR;
+use crate::controller::conditions::Conditions;
 use crate::controller::context::Context;
-use crate::kubernetes::events::PendingEvent;
+use crate::controller::events::EventType::{Normal, Warning};
 use crate::model::credentials;
 
 /// How long topic deletion is retried. After that the topics are left behind, so that a namespace can always
@@ -110,8 +110,8 @@ pub async fn sync_finalizer(
     context: &Context,
 ) -> Result<(), apply::Error> {
     match step(object) {
-        Step::Hold => apply::finalizer(name, object, true, context).await,
-        Step::LetGo => apply::finalizer(name, object, false, context).await,
+        Step::Hold => writes::finalizer(name, object, true, context).await,
+        Step::LetGo => writes::finalizer(name, object, false, context).await,
         Step::Stay
         | Step::DeleteTopics { .. }
         | Step::Spare { .. }
@@ -130,12 +130,7 @@ pub async fn finalize(
     object: &DecisionEngine,
     context: &Context,
 ) -> Result<Option<Duration>, apply::Error> {
-    let left = |message: String| PendingEvent {
-        about: object.object_ref(&()),
-        warning: true,
-        reason: "TopicsLeft".into(),
-        message,
-    };
+    let left = |message: String| Warning.about(object, "TopicsLeft", message);
     let told = match step(object) {
         Step::Stay | Step::Hold => return Ok(None),
         Step::LetGo => None,
@@ -186,27 +181,22 @@ pub async fn finalize(
                         "Failed to delete the engine's topics: {error}. The operator retries for up to {} s.",
                         DELETION_DEADLINE.as_secs()
                     );
-                    set_condition(name, object, ("Deleting", "True", "Deleting"), message, context).await?;
+                    set_condition(name, object, ("Deleting", true, "Deleting"), message, context).await?;
                     return Ok(Some(RETRY_DELAY));
                 }
-                None => Some(PendingEvent {
-                    about: object.object_ref(&()),
-                    warning: false,
-                    reason: "TopicDeleted".into(),
-                    message: match replaced {
-                        true => {
-                            format!(
-                                "Topic {topic} with ID {id} was already deleted. A newer topic with the same \
-                                 name was kept."
-                            )
-                        }
-                        false => format!("Deleted topic {topic} with ID {id}."),
-                    },
-                }),
+                None if replaced => {
+                    let message = format!(
+                        "Topic {topic} with ID {id} was already deleted. A newer topic with the same name was kept."
+                    );
+                    Some(Normal.about(object, "TopicDeleted", message))
+                }
+                None => {
+                    Some(Normal.about(object, "TopicDeleted", format!("Deleted topic {topic} with ID {id}.")))
+                }
             }
         }
     };
-    apply::finalizer(name, object, false, context).await?;
+    writes::finalizer(name, object, false, context).await?;
     context.events.tell(told.into_iter().collect()).await;
     Ok(None)
 }
@@ -284,7 +274,7 @@ pub async fn pause(
         name.name,
         labels::PAUSED
     );
-    set_condition(name, object, ("Paused", "True", "Paused"), message, context).await
+    set_condition(name, object, ("Paused", true, "Paused"), message, context).await
 }
 
 /// Sets `Ready` to `False` after a failed reconcile and changes nothing else.
@@ -298,12 +288,12 @@ pub async fn set_not_ready(
     context: &Context,
 ) -> Result<(), apply::Error> {
     // Bypass the watch cache: a status older than our last write could lose the log's identity.
-    let Some(object) = apply::object(name, context).await? else { return Ok(()) };
-    set_condition(name, &object, ("Ready", "False", reason), message, context).await
+    let Some(object) = writes::read_engine(name, context).await? else { return Ok(()) };
+    set_condition(name, &object, ("Ready", false, reason), message, context).await
 }
 
 /// A condition's type, status and reason.
-type ConditionState<'a> = (&'a str, &'a str, &'a str);
+type ConditionState<'a> = (&'a str, bool, &'a str);
 
 /// Sets one condition, replacing any of the same type and keeping the others.
 async fn set_condition(
@@ -318,31 +308,21 @@ async fn set_condition(
     if status == previous {
         return Ok(());
     }
-    apply::status(name, object, &status, context).await?;
+    writes::status(name, object, &status, context).await?;
     context.events.tell(events::changes(object, Some(&previous), &status)).await;
     Ok(())
 }
 
 fn with_condition(
     previous: &DecisionEngineStatus,
-    (type_, holds, reason): ConditionState<'_>,
+    (type_, is_true, reason): ConditionState<'_>,
     message: String,
     generation: Option<i64>,
     now: Timestamp,
 ) -> DecisionEngineStatus {
-    let mut status = previous.clone();
-    let before = status.conditions.iter().position(|condition| condition.type_ == type_);
-    let before = before.map(|at| status.conditions.remove(at)).filter(|before| before.status == holds);
-    status.conditions.push(Condition {
-        type_: type_.into(),
-        status: holds.into(),
-        reason: reason.into(),
-        message,
-        observed_generation: generation,
-        last_transition_time: before.map_or(Time(now), |before| before.last_transition_time),
-    });
-    status.conditions.sort_by(|a, b| a.type_.cmp(&b.type_));
-    status
+    let mut conditions = Conditions::new(&previous.conditions, generation, now);
+    conditions.push(type_, is_true, reason, message);
+    DecisionEngineStatus { conditions: conditions.merge(), ..previous.clone() }
 }
 
 /// Reconciles an engine that is paused or being deleted. Returns a requeue delay if one is needed.
@@ -353,7 +333,7 @@ pub async fn finalize_or_pause(
     name: &EngineName,
     context: &Context,
 ) -> Result<Option<Duration>, apply::Error> {
-    let Some(object) = apply::object(name, context).await? else {
+    let Some(object) = writes::read_engine(name, context).await? else {
         context.forget(name);
         return Ok(None);
     };
@@ -377,6 +357,7 @@ pub async fn finalize_or_pause(
 #[cfg(test)]
 mod tests {
     use decree_wire::document::group::{Group, Guarantee, Ingest, Publish};
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
     use serde_json::json;
 
     use super::*;
@@ -416,7 +397,7 @@ mod tests {
         let made = engine("Delete", true, Some(true), Some(0));
         let delete = Step::DeleteTopics { topic: "t".into(), id: "one".into() };
         assert_eq!(step(&made), delete);
-        let (now, told) = (at(1_000), ("Deleting", "True", "Deleting"));
+        let (now, told) = (at(1_000), ("Deleting", true, "Deleting"));
         let status = with_condition(made.status.as_ref().unwrap(), told, "away".into(), None, now);
         let tried = DecisionEngine { status: Some(status), ..made.clone() };
         assert!(!deadline_passed(&made, now), "nobody has tried before");
@@ -479,14 +460,14 @@ mod tests {
             observed_generation: Some(1),
             last_transition_time: Time(at(0)),
         });
-        let told = ("Paused", "True", "Paused");
+        let told = ("Paused", true, "Paused");
         let paused = with_condition(&previous, told, "p".into(), Some(2), at(5));
         assert_eq!(paused.conditions.len(), 2);
         assert!(paused.conditions.contains(&previous.conditions[0]));
         assert_eq!(paused.observed_generation, previous.observed_generation, "nobody has looked at the spec");
         assert_eq!(with_condition(&paused, told, "p".into(), Some(2), at(9)), paused);
         // Reporting a failed reconcile also keeps the other conditions.
-        let failed = with_condition(&paused, ("Ready", "False", "FetchFailed"), "f".into(), Some(2), at(7));
+        let failed = with_condition(&paused, ("Ready", false, "FetchFailed"), "f".into(), Some(2), at(7));
         assert_eq!(failed.conditions.len(), 2);
         assert_eq!(failed.conditions[0], paused.conditions[0]);
         let ready = &failed.conditions[1];

@@ -12,23 +12,23 @@ use decree_wire::position::EngineName;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::runtime::reflector::Store;
 use kube::{Resource, ResourceExt};
 
-use super::apply;
 use super::evict::{self, release};
-use super::fetch::Fetched;
+use super::observed::Fetched;
 use super::plan::skip;
 use crate::backend::kafka::consumer_groups;
 use crate::backend::kafka::topics::{self, Topics};
 use crate::backend::raft::disruption::DisruptionAllowance;
+use crate::controller::api;
+use crate::controller::conditions::find_true;
 use crate::controller::context::Context;
+use crate::controller::events::EventType::Warning;
 use crate::kubernetes::events::PendingEvent;
 use crate::kubernetes::evictor;
 use crate::kubernetes::pods;
-use crate::model::conditions::ENGINE_CONDITIONS;
-use crate::model::conditions::{Alert, Problem};
+use crate::model::conditions::{Alert, ENGINE_CONDITIONS, Problem};
 use crate::model::spec::Engine;
 use crate::remediation::evict::{
     Cause, Decision, Eviction, PendingEviction, decide, eviction_requests, on_replaced_log, present,
@@ -81,11 +81,7 @@ pub async fn remediate(engine: &Engine, fetched: &Fetched, context: &Context) ->
 fn group_warnings(fetched: &Fetched) -> Vec<Alert> {
     let object = fetched.group.as_ref().and_then(|ledger| ledger.object.as_ref());
     let conditions = object.and_then(|object| object.status.as_ref()).map(|status| &status.conditions);
-    let told = |reason: &'static str| {
-        let is = |condition: &&Condition| condition.type_ == reason && condition.status == "True";
-        let condition = conditions?.iter().find(is)?;
-        Some(Alert { reason, message: condition.message.clone() })
-    };
+    let told = |reason| Some(Alert { reason, message: find_true(conditions?, reason)?.message.clone() });
     ENGINE_CONDITIONS.into_iter().filter_map(told).collect()
 }
 
@@ -108,16 +104,16 @@ async fn guard(
     let guards = protection::guards(engine, &fetched.pods, budgets, &policies, spared(fetched));
     let mut results = vec![];
     for budget in &guards.budgets {
-        results.push(apply::put(&engine.name, budget, context).await);
+        results.push(api::put(&engine.name, budget, context).await);
     }
     for policy in &guards.policies {
-        results.push(apply::put(&engine.name, policy, context).await);
+        results.push(api::put(&engine.name, policy, context).await);
     }
     for (name, uid) in &guards.budgets_gone {
-        results.push(apply::delete::<PodDisruptionBudget>(&engine.name, name, uid, context).await);
+        results.push(api::delete::<PodDisruptionBudget>(&engine.name, name, uid, context).await);
     }
     for (name, uid) in &guards.policies_gone {
-        results.push(apply::delete::<NetworkPolicy>(&engine.name, name, uid, context).await);
+        results.push(api::delete::<NetworkPolicy>(&engine.name, name, uid, context).await);
     }
     let failed = results.into_iter().filter_map(Result::err);
     tended.problems.extend(failed.map(|message| Problem::time("ApplyFailed", message)));
@@ -182,17 +178,11 @@ async fn replace(
     let about = |uid: &str| fetched.pods.iter().find(|pod| pod.uid().as_deref() == Some(uid));
     for out in decision.outstanding.iter().filter(|out| out.hindrance.is_some() && !out.cause.bare) {
         let Some(pod) = about(&out.uid) else { continue };
-        tended.notes.push(PendingEvent {
-            about: pod.object_ref(&()),
-            warning: true,
-            reason: "EvictionCalledFor".into(),
-            message: describe_eviction(out),
-        });
+        tended.notes.push(Warning.about(pod.as_ref(), "EvictionCalledFor", describe_eviction(out)));
     }
     for (uid, trouble) in &decision.poisoned {
         let Some(pod) = about(uid) else { continue };
-        let (reason, message) = (trouble.reason.clone(), trouble.message.clone());
-        tended.notes.push(PendingEvent { about: pod.object_ref(&()), warning: true, reason, message });
+        tended.notes.push(Warning.about(pod.as_ref(), &trouble.reason, &trouble.message));
     }
     tended.poisoned = decision.poisoned;
     tended.alerts.extend(evictions(&decision.outstanding));
@@ -295,15 +285,14 @@ async fn evict(
         Some(lag) => ("RestartedForLag", format!(". It was {:.1}s behind the log.", lag.as_secs_f64())),
         None => ("Evicted", String::new()),
     };
-    Ok(Some(PendingEvent {
-        about: pod.object_ref(&()),
-        warning: true,
-        reason: reason.into(),
-        message: format!(
+    Ok(Some(Warning.about(
+        pod.as_ref(),
+        reason,
+        format!(
             "Pod evicted by Decree{first}, so that its controller recreates it. Cause: {}{detail}",
             next.cause.why
         ),
-    }))
+    )))
 }
 
 fn describe_eviction(out: &PendingEviction) -> String {
@@ -374,12 +363,11 @@ async fn clean_consumer_groups(
         Ok(groups) => {
             tracing::info!(engine = %name, ?groups, "deleted orphaned consumer groups")
         }
-        Err(error) => tended.notes.push(PendingEvent {
-            about: fetched.object.object_ref(&()),
-            warning: true,
-            reason: "GroupsNotDeleted".into(),
-            message: format!("Failed to delete orphaned consumer groups, which are harmless: {error}"),
-        }),
+        Err(error) => tended.notes.push(Warning.about(
+            &fetched.object,
+            "GroupsNotDeleted",
+            format!("Failed to delete orphaned consumer groups, which are harmless: {error}"),
+        )),
     }
 }
 

@@ -12,15 +12,13 @@ use decree_crds::engine::status::{
 };
 use decree_wire::heartbeat::Trouble;
 use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
 
-use crate::model::conditions::{Alert, Problem, Resolution};
+use crate::controller::conditions::{Conditions, READY, RECONCILING, find_true, is_true};
+use crate::model::conditions::{Alert, Problem};
 use crate::remediation::detector::suspect::View;
 
-const READY: &str = "Ready";
-const RECONCILING: &str = "Reconciling";
-const STALLED: &str = "Stalled";
 const PROVISIONED: &str = "Provisioned";
 const PROVISIONING: &str = "Provisioning";
 
@@ -105,89 +103,43 @@ pub fn status(facts: &StatusInputs<'_>) -> DecisionEngineStatus {
     }
 }
 
-fn conditions(facts: &StatusInputs<'_>, previous: &DecisionEngineStatus, heard: &[Alert]) -> Vec<Condition> {
-    let mut conditions = Vec::new();
-    let mut put = |type_: &str, status: bool, reason: &str, message: String| {
-        conditions.push(condition(facts, previous, type_, status, reason, message));
-    };
-    let messages = || {
-        let mut all = String::new();
-        facts.problems.iter().for_each(|problem| append_message(&mut all, &problem.message));
-        all
-    };
-    let stalled = facts.problems.iter().find(|problem| problem.cure == Resolution::Person);
-    match (stalled.or(facts.problems.first()), facts.waiting) {
-        (Some(problem), _) => {
-            put(READY, false, problem.reason, messages());
-            let type_ = if stalled.is_some() { STALLED } else { RECONCILING };
-            put(type_, true, problem.reason, messages());
-        }
-        // Work in progress does not make a provisioned engine unready.
-        (None, Some(waiting)) => {
-            let was = previous.conditions.iter().find(|c| c.type_ == READY && c.status == "True");
-            match was {
-                Some(was) => put(READY, true, &was.reason, was.message.clone()),
-                None => put(READY, false, PROVISIONING, waiting.into()),
-            }
-            put(RECONCILING, true, PROVISIONING, waiting.into());
-        }
-        (None, None) => {
-            let message = "The log, its settings, the sidecar configuration and the Services are ready.";
-            put(READY, true, PROVISIONED, message.into());
-        }
-    }
-    for problem in facts.problems {
-        put(problem.reason, true, problem.reason, problem.message.clone());
-    }
-    // What the agents report comes before the commands that remedy it.
-    for alert in heard.iter().chain(facts.alerts) {
-        put(alert.reason, true, alert.reason, alert.message.clone());
-    }
-    // Each condition type may appear only once, so merge the messages of duplicates.
-    conditions.sort_by(|a, b| a.type_.cmp(&b.type_));
-    conditions.dedup_by(|later, first| {
-        let same = later.type_ == first.type_;
-        if same {
-            append_message(&mut first.message, &later.message);
-        }
-        same
-    });
-    conditions
-}
-
-/// Appends `next` to a condition message. A semicolon separates the two unless `message` ends in a full stop,
-/// so that a trailing command stays distinct from the text after it.
-fn append_message(message: &mut String, next: &str) {
-    if !message.is_empty() {
-        message.push_str(if message.ends_with('.') { " " } else { "; " });
-    }
-    message.push_str(next);
-}
-
-fn condition(
+fn conditions(
     facts: &StatusInputs<'_>,
     previous: &DecisionEngineStatus,
-    type_: &str,
-    status: bool,
-    reason: &str,
-    message: String,
-) -> Condition {
-    let status = if status { "True" } else { "False" };
-    let before = previous.conditions.iter().find(|c| c.type_ == type_ && c.status == status);
-    Condition {
-        type_: type_.into(),
-        status: status.into(),
-        reason: reason.into(),
-        message,
-        observed_generation: facts.generation,
-        last_transition_time: before.map_or(Time(facts.now), |before| before.last_transition_time.clone()),
+    reported: &[Alert],
+) -> Vec<Condition> {
+    let mut conditions = Conditions::new(&previous.conditions, facts.generation, facts.now);
+    if !facts.problems.is_empty() {
+        conditions.push_not_ready(facts.problems, separator);
+    } else if let Some(waiting) = facts.waiting {
+        // Work in progress does not make a provisioned engine unready.
+        match find_true(&previous.conditions, READY) {
+            Some(ready) => conditions.push(READY, true, &ready.reason, ready.message.clone()),
+            None => conditions.push(READY, false, PROVISIONING, waiting.into()),
+        }
+        conditions.push(RECONCILING, true, PROVISIONING, waiting.into());
+    } else {
+        let message = "The log, its settings, the sidecar configuration and the Services are ready.";
+        conditions.push(READY, true, PROVISIONED, message.into());
+    }
+    // What the agents report comes before the commands that remedy it.
+    conditions.finish(facts.problems, reported.iter().chain(facts.alerts), separator)
+}
+
+/// A semicolon follows a message unless it ends in a full stop, so that a trailing command stays distinct from
+/// the text after it.
+fn separator(message: &str) -> &'static str {
+    match message.chars().next_back() {
+        None => "",
+        Some('.') => " ",
+        Some(_) => "; ",
     }
 }
 
 /// Whether the status has `Ready=True`.
 #[must_use]
 pub fn is_ready(status: &DecisionEngineStatus) -> bool {
-    status.conditions.iter().any(|c| c.type_ == READY && c.status == "True")
+    is_true(&status.conditions, READY)
 }
 
 /// Whether the engine was ready and idle, and the new status removes condition types without adding any.
@@ -205,6 +157,7 @@ mod tests {
     use decree_crds::engine::status::{AgentsStatus, SlowestAgent};
 
     use super::*;
+    use crate::controller::conditions::summary;
 
     static NONE: BTreeMap<String, Trouble> = BTreeMap::new();
 
@@ -230,10 +183,6 @@ mod tests {
         }
     }
 
-    fn brief(status: &DecisionEngineStatus) -> Vec<(&str, &str, &str)> {
-        status.conditions.iter().map(|c| (c.type_.as_str(), c.status.as_str(), c.reason.as_str())).collect()
-    }
-
     #[test]
     fn joined_messages_keep_sentences_and_commands_apart() {
         let problems =
@@ -249,13 +198,13 @@ mod tests {
     fn as_kstatus_reads_it() {
         let view = View::default();
         let ready = status(&facts(None, &view));
-        assert_eq!(brief(&ready), [("Ready", "True", "Provisioned")]);
+        assert_eq!(summary(&ready.conditions), [("Ready", "True", "Provisioned")]);
         assert_eq!(ready.agents.as_ref().unwrap().summary, "0/0");
 
         let away = [Problem::time("KafkaUnreachable", "away".into())];
         let unreachable = status(&StatusInputs { problems: &away, ..facts(Some(&ready), &view) });
         assert_eq!(
-            brief(&unreachable),
+            summary(&unreachable.conditions),
             [
                 ("KafkaUnreachable", "True", "KafkaUnreachable"),
                 ("Ready", "False", "KafkaUnreachable"),
@@ -265,7 +214,7 @@ mod tests {
         let conflict = [away[0].clone(), Problem::person("TopicConflict", "two".into())];
         let stalled = status(&StatusInputs { problems: &conflict, ..facts(Some(&ready), &view) });
         assert_eq!(
-            brief(&stalled),
+            summary(&stalled.conditions),
             [
                 ("KafkaUnreachable", "True", "KafkaUnreachable"),
                 ("Ready", "False", "TopicConflict"),
@@ -280,13 +229,13 @@ mod tests {
         let view = View::default();
         let first = status(&StatusInputs { waiting: Some("at work"), ..facts(None, &view) });
         assert_eq!(
-            brief(&first),
+            summary(&first.conditions),
             [("Ready", "False", "Provisioning"), ("Reconciling", "True", "Provisioning")]
         );
         let ready = status(&facts(Some(&first), &view));
         let again = status(&StatusInputs { waiting: Some("at work"), ..facts(Some(&ready), &view) });
         assert_eq!(
-            brief(&again),
+            summary(&again.conditions),
             [("Ready", "True", "Provisioned"), ("Reconciling", "True", "Provisioning")]
         );
     }

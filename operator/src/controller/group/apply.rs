@@ -6,8 +6,6 @@ mod request;
 #[cfg(test)]
 mod tests;
 
-use std::time::Duration;
-
 use decree_crds::group::status::{ConsensusGroupStatus, EngineStatus, GenesisStatus};
 use decree_crds::{ConsensusGroup, labels};
 use decree_wire::group::Genesis;
@@ -15,11 +13,10 @@ use decree_wire::member::{Initialize, Join, Recover, path};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams};
-use kube::{Api, Client, Resource, ResourceExt};
+use kube::{Api, Client, ResourceExt};
 use serde::Serialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
-use tokio::time::timeout;
 
 use super::fetch::{self, Fetched};
 use crate::backend::raft::client;
@@ -27,11 +24,9 @@ use crate::backend::raft::genesis;
 use crate::backend::raft::name::GroupName;
 use crate::backend::raft::pod::QueriedPod;
 use crate::backend::raft::step::{Plan, Step};
+use crate::controller::api::{self, REQUEST_TIMEOUT};
 use crate::controller::context::Context;
 use crate::model::conditions::{Alert, Problem};
-
-/// Timeout for one API request. Without it, the client would retry for an hour.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The result of executing a plan.
 #[derive(Debug, Default)]
@@ -58,6 +53,15 @@ pub enum Error {
     /// The read that precedes the write failed.
     #[error(transparent)]
     Fetch(#[from] fetch::Error),
+}
+
+impl From<api::Error> for Error {
+    fn from(error: api::Error) -> Self {
+        match error {
+            api::Error::Api(error) => Self::Api(error),
+            api::Error::Late => Self::Late,
+        }
+    }
 }
 
 impl Error {
@@ -292,10 +296,7 @@ async fn remember(
     context: &Context,
     applied: &mut Applied,
 ) {
-    let written = async {
-        let Some(fresh) = unchanged(name, fetched, context).await? else { return Ok(None) };
-        compare_and_swap(name, &fresh, part, context).await
-    };
+    let written = patch_genesis(name, part, fetched, context);
     match written.await {
         Ok(written) => {
             applied.look_again = true;
@@ -312,10 +313,7 @@ async fn ending(name: &GroupName, fetched: &Fetched, context: &Context, applied:
     if decided(&fetched.object).is_some_and(|genesis| genesis.ending) {
         return true;
     }
-    let written = async {
-        let Some(fresh) = unchanged(name, fetched, context).await? else { return Ok(None) };
-        compare_and_swap(name, &fresh, json!({"genesis": {"ending": true}}), context).await
-    };
+    let written = patch_genesis(name, json!({"genesis": {"ending": true}}), fetched, context);
     match written.await {
         Ok(written) => {
             applied.look_again |= written.is_none();
@@ -342,10 +340,7 @@ impl<B: Serialize + Sync> StartRequest<'_, B> {
         let Self { pod, genesis, at, body } = self;
         let Some(agent) = fetched.agent(pod) else { return };
         let before = asked(&fetched.object);
-        let counted = async {
-            let Some(fresh) = unchanged(name, fetched, context).await? else { return Ok(None) };
-            compare_and_swap(name, &fresh, json!({"genesis": {"asked": before + 1}}), context).await
-        };
+        let counted = patch_genesis(name, json!({"genesis": {"asked": before + 1}}), fetched, context);
         let counted = match counted.await {
             Ok(Some(counted)) => counted,
             Ok(None) => {
@@ -388,15 +383,20 @@ fn decided(group: &ConsensusGroup) -> Option<&GenesisStatus> {
     group.status.as_ref()?.genesis.as_ref()
 }
 
-/// Reads the group again, and returns it only if its UID and genesis are those that the plan was based on.
-async fn unchanged(
+/// Reads the group again, and patches its status only if its UID and genesis are those that the plan was based
+/// on. Returns the updated group, or `None` if they are not.
+async fn patch_genesis(
     name: &GroupName,
+    part: Value,
     fetched: &Fetched,
     context: &Context,
 ) -> Result<Option<ConsensusGroup>, Error> {
-    let fresh = fetch::read_group(name, context).await?;
-    Ok(fresh
-        .filter(|fresh| fresh.uid() == fetched.object.uid() && decided(fresh) == decided(&fetched.object)))
+    match fetch::read_group(name, context).await? {
+        Some(fresh) if fresh.uid() == fetched.object.uid() && decided(&fresh) == decided(&fetched.object) => {
+            compare_and_swap(name, &fresh, part, context).await
+        }
+        Some(_) | None => Ok(None),
+    }
 }
 
 /// Patches the status by compare-and-swap. Returns the updated group, or `None` if it has changed since
@@ -409,7 +409,7 @@ async fn compare_and_swap(
 ) -> Result<Option<ConsensusGroup>, Error> {
     let written = compare_and_swap_uncached(&context.client, name, seen, part).await?;
     if let Some(group) = &written {
-        context.group_cache().record_write(name, group.resource_version().as_deref().unwrap_or_default());
+        context.group_cache().record_write(name, api::version(group));
     }
     Ok(written)
 }
@@ -433,13 +433,7 @@ async fn compare_and_swap_uncached(
         field_manager: Some(labels::GENESIS_FIELD_MANAGER.to_owned()),
         ..PatchParams::default()
     };
-    let written =
-        timeout(REQUEST_TIMEOUT, api.patch_status(&name.name, &parameters, &Patch::Merge(patch))).await;
-    match written.map_err(|_| Error::Late)?.map_err(Error::from) {
-        Ok(group) => Ok(Some(group)),
-        Err(error) if error.is_gone() => Ok(None),
-        Err(error) => Err(error),
-    }
+    Ok(api::unless_gone(api.patch_status(&name.name, &parameters, &Patch::Merge(patch))).await?)
 }
 
 /// Binds the group to an engine, unless another writer has changed the binding.
@@ -462,8 +456,7 @@ pub async fn bind(
 async fn write_gate(name: &GroupName, pod: &str, gate: &Value, context: &Context) -> Result<(), Error> {
     let api = Api::<Pod>::namespaced(context.client.clone(), &name.namespace);
     let parameters = PatchParams::apply(labels::FIELD_MANAGER).force();
-    let written = timeout(REQUEST_TIMEOUT, api.patch_status(pod, &parameters, &Patch::Apply(gate))).await;
-    Ok(written.map_err(|_| Error::Late)?.map(drop)?)
+    Ok(api::with_timeout(api.patch_status(pod, &parameters, &Patch::Apply(gate))).await.map(drop)?)
 }
 
 /// Sets a pod's deletion cost annotation. Uses the status subresource, because permission to patch whole pods
@@ -473,8 +466,7 @@ async fn set_deletion_cost(name: &GroupName, pod: &str, cost: &str, context: &Co
     let api = Api::<Pod>::namespaced(context.client.clone(), &name.namespace);
     let parameters =
         PatchParams { field_manager: Some(labels::FIELD_MANAGER.to_owned()), ..PatchParams::default() };
-    let written = timeout(REQUEST_TIMEOUT, api.patch_status(pod, &parameters, &Patch::Merge(patch))).await;
-    Ok(written.map_err(|_| Error::Late)?.map(drop)?)
+    Ok(api::with_timeout(api.patch_status(pod, &parameters, &Patch::Merge(patch))).await.map(drop)?)
 }
 
 /// Applies the status, except `genesis` and `engine`, which are written by compare-and-swap. A deleted group
@@ -484,22 +476,10 @@ async fn set_deletion_cost(name: &GroupName, pod: &str, cost: &str, context: &Co
 /// If the API request fails.
 pub async fn status(name: &GroupName, status: &ConsensusGroupStatus, context: &Context) -> Result<(), Error> {
     let status = ConsensusGroupStatus { genesis: None, engine: None, ..status.clone() };
-    let api = Api::<ConsensusGroup>::namespaced(context.client.clone(), &name.namespace);
-    let object = json!({
-        "apiVersion": ConsensusGroup::api_version(&()),
-        "kind": ConsensusGroup::kind(&()),
-        "metadata": {"name": name.name},
-        "status": status,
-    });
-    let parameters = PatchParams::apply(labels::FIELD_MANAGER).force();
-    let written =
-        timeout(REQUEST_TIMEOUT, api.patch_status(&name.name, &parameters, &Patch::Apply(object))).await;
-    match written.map_err(|_| Error::Late)?.map_err(Error::from) {
-        Ok(group) => {
-            context.group_cache().record_write(name, group.resource_version().as_deref().unwrap_or_default());
-            Ok(())
-        }
-        Err(error) if error.is_gone() => Ok(()),
-        Err(error) => Err(error),
+    if let Some(group) =
+        api::apply_status::<ConsensusGroup>(&name.namespace, &name.name, &status, context).await?
+    {
+        context.group_cache().record_write(name, api::version(&group));
     }
+    Ok(())
 }

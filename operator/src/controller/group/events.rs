@@ -2,13 +2,11 @@
 
 use decree_crds::ConsensusGroup;
 use decree_crds::group::status::ConsensusGroupStatus;
-use kube::Resource;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
+use crate::controller::conditions::{READY, RECONCILING, STALLED, is_true};
+use crate::controller::events::EventType::{Normal, Warning};
 use crate::kubernetes::events::PendingEvent;
-
-/// Summary conditions that raise no warning when they become true. The underlying problem has its own
-/// condition.
-const SUMMARY_CONDITIONS: [&str; 4] = ["Ready", "Reconciling", "Stalled", "Quorum"];
 
 /// Events for conditions that became true and for the loss of quorum.
 #[must_use]
@@ -17,61 +15,39 @@ pub fn changes(
     previous: &ConsensusGroupStatus,
     status: &ConsensusGroupStatus,
 ) -> Vec<PendingEvent> {
-    let is = |status: &ConsensusGroupStatus, type_: &str, value: &str| {
-        status.conditions.iter().any(|c| c.type_ == type_ && c.status == value)
+    let is_new = |new: &&Condition| {
+        !previous.conditions.iter().any(|c| c.type_ == new.type_ && c.status == new.status)
     };
-    let news = status.conditions.iter().filter(|c| !is(previous, &c.type_, &c.status));
-    let told = news.filter_map(|condition| {
-        let warning = match (condition.type_.as_str(), condition.status.as_str()) {
-            ("Ready" | "Quorum", "True") => false,
+    let events = status.conditions.iter().filter(is_new).filter_map(|condition| {
+        let type_ = match (condition.type_.as_str(), condition.status.as_str()) {
+            (READY | "Quorum", "True") => Normal,
             // A group that has not started yet has no quorum to lose.
-            ("Quorum", _) => is(previous, "Quorum", "True"),
-            (type_, "True") => !SUMMARY_CONDITIONS.contains(&type_),
+            ("Quorum", _) if is_true(&previous.conditions, "Quorum") => Warning,
+            // The underlying problem has its own condition.
+            (RECONCILING | STALLED, _) => return None,
+            (_, "True") => Warning,
             _ => return None,
         };
-        let tells =
-            warning || condition.status == "True" && matches!(condition.type_.as_str(), "Ready" | "Quorum");
-        tells.then(|| PendingEvent {
-            about: group.object_ref(&()),
-            warning,
-            reason: condition.reason.clone(),
-            message: condition.message.clone(),
-        })
+        Some(type_.about(group, &condition.reason, &condition.message))
     });
-    told.collect()
+    events.collect()
 }
 
 /// Events for completed actions.
 #[must_use]
 pub fn action_events(group: &ConsensusGroup, told: &[(&'static str, String)]) -> Vec<PendingEvent> {
-    let note = |(reason, message): &(&str, String)| PendingEvent {
-        about: group.object_ref(&()),
-        warning: false,
-        reason: (*reason).into(),
-        message: message.clone(),
-    };
-    told.iter().map(note).collect()
+    told.iter().map(|(reason, message)| Normal.about(group, reason, message)).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
-    use k8s_openapi::jiff::Timestamp;
     use serde_json::json;
 
     use super::*;
+    use crate::controller::conditions;
 
     fn status(types: &[(&str, &str)]) -> ConsensusGroupStatus {
-        let condition = |(type_, status): &(&str, &str)| Condition {
-            type_: (*type_).into(),
-            status: (*status).into(),
-            reason: format!("{type_}{status}"),
-            message: String::new(),
-            observed_generation: None,
-            last_transition_time: Time(Timestamp::UNIX_EPOCH),
-        };
-        let conditions = types.iter().map(condition).collect();
-        ConsensusGroupStatus { conditions, ..ConsensusGroupStatus::default() }
+        ConsensusGroupStatus { conditions: conditions::example(types), ..ConsensusGroupStatus::default() }
     }
 
     #[test]

@@ -24,6 +24,7 @@ use crate::backend::raft::facts::{Archive, DecisionsTopic};
 use crate::backend::raft::name::GroupName;
 use crate::backend::raft::pod::{QueriedPod, agent, has_begun};
 use crate::backend::raft::topics;
+use crate::controller::api::{self, REQUEST_TIMEOUT};
 use crate::controller::cache::groups::Survey;
 use crate::controller::context::Context;
 use crate::kubernetes::pods;
@@ -31,8 +32,6 @@ use crate::kubernetes::pods;
 #[doc(hidden)]
 pub use crate::compat::controller_names::in_group_fetch::*;
 
-/// Timeout for one API request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for one member state query. A hung sidecar must not delay its own replacement.
 const MEMBER_QUERY_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Maximum number of concurrent queries.
@@ -204,11 +203,7 @@ async fn wanted(
     let api = Api::<StatefulSet>::namespaced(context.client.clone(), &name.namespace);
     let mut sets = BTreeMap::new();
     for set in makers.values().flatten().collect::<BTreeSet<_>>() {
-        let found =
-            timeout(REQUEST_TIMEOUT, api.get_opt(set)).await.map_err(|_| Error::Late(name.clone()))?;
-        sets.extend(
-            found.map_err(|error| Error::Api(name.clone(), error))?.map(|found| (set.clone(), found)),
-        );
+        sets.extend(read(name, api.get_opt(set)).await?.map(|found| (set.clone(), found)));
     }
     Ok(expected_pods::wanted(&makers, &sets))
 }
@@ -242,10 +237,7 @@ async fn elders(
 /// The metadata of a PersistentVolumeClaim, if it exists.
 async fn volume(name: &GroupName, claim: &str, context: &Context) -> Result<Option<ObjectMeta>, Error> {
     let api = Api::<PersistentVolumeClaim>::namespaced(context.client.clone(), &name.namespace);
-    let found = timeout(REQUEST_TIMEOUT, api.get_metadata_opt(claim)).await;
-    let found = found.map_err(|_| Error::Late(name.clone()))?;
-    let found = found.map_err(|error| Error::Api(name.clone(), error))?;
-    Ok(found.map(|found| found.metadata))
+    Ok(read(name, api.get_metadata_opt(claim)).await?.map(|found| found.metadata))
 }
 
 /// The highest known position and the highest processed position, from heartbeats and the engine's status.
@@ -266,14 +258,11 @@ fn heard(name: &GroupName, engine: &EngineStatus, context: &Context) -> (Option<
 /// Reads the group from the watch cache, or from the API server if the cache is behind our last write. The
 /// steady state makes no requests.
 async fn group(name: &GroupName, context: &Context) -> Result<Option<ConsensusGroup>, Error> {
-    let seen = context.stores.groups.get(&ObjectRef::new(&name.name).within(&name.namespace));
-    let current = |group: &Arc<ConsensusGroup>| {
-        context.group_cache().is_current(name, group.resource_version().as_deref().unwrap_or_default())
-    };
-    if let Some(group) = seen.filter(current) {
-        return Ok(Some(group.as_ref().clone()));
+    let is_current = |version: &str| context.group_cache().is_current(name, version);
+    match api::cached(&context.stores.groups, &name.namespace, &name.name, is_current) {
+        None => read_group(name, context).await,
+        cached => Ok(cached),
     }
-    read_group(name, context).await
 }
 
 /// Reads the group from the API server.
@@ -282,8 +271,14 @@ async fn group(name: &GroupName, context: &Context) -> Result<Option<ConsensusGr
 /// If the request fails or times out.
 pub async fn read_group(name: &GroupName, context: &Context) -> Result<Option<ConsensusGroup>, Error> {
     let groups = Api::<ConsensusGroup>::namespaced(context.client.clone(), &name.namespace);
-    let found = timeout(REQUEST_TIMEOUT, groups.get_opt(&name.name)).await;
-    found.map_err(|_| Error::Late(name.clone()))?.map_err(|error| Error::Api(name.clone(), error))
+    read(name, groups.get_opt(&name.name)).await
+}
+
+async fn read<T>(name: &GroupName, request: impl Future<Output = kube::Result<T>>) -> Result<T, Error> {
+    api::with_timeout(request).await.map_err(|error| match error {
+        api::Error::Api(error) => Error::Api(name.clone(), error),
+        api::Error::Late => Error::Late(name.clone()),
+    })
 }
 
 fn referencing_engines(name: &GroupName, context: &Context) -> Vec<Arc<DecisionEngine>> {
@@ -356,14 +351,13 @@ async fn get_pods(
     let api = Api::<Pod>::namespaced(context.client.clone(), &name.namespace);
     let questions = pods.into_iter().map(|pod| {
         let api = api.clone();
-        async move { timeout(REQUEST_TIMEOUT, api.get_opt(&pod)).await }
+        async move { read(name, api.get_opt(&pod)).await }
     });
     let answers: Vec<_> =
         futures::stream::iter(questions).buffer_unordered(MAX_CONCURRENT_QUERIES).collect().await;
     let mut there = Vec::new();
     for found in answers {
-        let found = found.map_err(|_| Error::Late(name.clone()))?;
-        there.extend(found.map_err(|error| Error::Api(name.clone(), error))?.map(Arc::new));
+        there.extend(found?.map(Arc::new));
     }
     Ok(there)
 }

@@ -10,15 +10,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use crate::backend::raft::view::{Health, View};
-use crate::model::conditions::{Alert, Problem, Resolution};
+use crate::controller::conditions::{Conditions, READY, RECONCILING};
+use crate::model::conditions::{Alert, Problem};
 
 #[doc(hidden)]
 pub use crate::compat::controller_names::in_group_status::*;
 
-const READY: &str = "Ready";
 const QUORUM: &str = "Quorum";
-const RECONCILING: &str = "Reconciling";
-const STALLED: &str = "Stalled";
 /// The committed position is written immediately once it has advanced by more than this.
 const MAX_COMMITTED_LAG: i64 = (MARGIN / 2).cast_signed();
 
@@ -137,67 +135,25 @@ fn number(of: u64) -> i64 {
 }
 
 fn conditions(facts: &Facts<'_>) -> Vec<Condition> {
-    let mut conditions = Vec::new();
-    let mut put = |type_: &str, status: bool, reason: &str, message: String| {
-        conditions.push(condition(facts, type_, status, reason, message));
-    };
-    let messages = || {
-        let all: Vec<&str> = facts.problems.iter().map(|problem| problem.message.as_str()).collect();
-        all.join(" ")
-    };
-    let stalled = facts.problems.iter().find(|problem| problem.cure == Resolution::Person);
-    match (stalled.or(facts.problems.first()), facts.engine) {
-        (Some(problem), _) => {
-            put(READY, false, problem.reason, messages());
-            let type_ = if stalled.is_some() { STALLED } else { RECONCILING };
-            put(type_, true, problem.reason, messages());
+    let mut conditions = Conditions::new(&facts.previous.conditions, facts.generation, facts.now);
+    if facts.problems.is_empty() {
+        let engine = facts.engine.map(|engine| engine.name.as_str()).unwrap_or_default();
+        conditions.push(READY, true, "Bound", format!("The group is bound to engine {engine}."));
+        if let Some(waiting) = facts.waiting {
+            conditions.push(RECONCILING, true, "Changing", waiting.to_owned());
         }
-        (None, engine) => {
-            let engine = engine.map(|engine| engine.name.as_str()).unwrap_or_default();
-            put(READY, true, "Bound", format!("The group is bound to engine {engine}."));
-            if let Some(waiting) = facts.waiting {
-                put(RECONCILING, true, "Changing", waiting.to_owned());
-            }
-        }
+    } else {
+        conditions.push_not_ready(facts.problems, |_| " ");
     }
-    match (facts.no_quorum, facts.led) {
-        (Some((reason, message)), _) => put(QUORUM, false, reason, message.to_owned()),
+    let (has_quorum, reason, message) = match (facts.no_quorum, facts.led) {
+        (Some((reason, message)), _) => (false, reason, message.to_owned()),
         (None, Some((view, _))) => {
-            put(QUORUM, true, "Led", format!("Pod {} is the leader and has a quorum.", view.pod.name));
+            (true, "Led", format!("Pod {} is the leader and has a quorum.", view.pod.name))
         }
-        (None, None) => {
-            put(QUORUM, false, "Unknown", "The state of the group's members is unknown.".to_owned())
-        }
-    }
-    for problem in facts.problems {
-        put(problem.reason, true, problem.reason, problem.message.clone());
-    }
-    for alert in facts.alerts {
-        put(alert.reason, true, alert.reason, alert.message.clone());
-    }
-    // Each condition type may appear only once.
-    conditions.sort_by(|a, b| a.type_.cmp(&b.type_));
-    conditions.dedup_by(|later, first| {
-        let same = later.type_ == first.type_;
-        if same {
-            first.message = format!("{} {}", first.message, later.message);
-        }
-        same
-    });
-    conditions
-}
-
-fn condition(facts: &Facts<'_>, type_: &str, status: bool, reason: &str, message: String) -> Condition {
-    let status = if status { "True" } else { "False" };
-    let before = facts.previous.conditions.iter().find(|c| c.type_ == type_ && c.status == status);
-    Condition {
-        type_: type_.into(),
-        status: status.into(),
-        reason: reason.into(),
-        message,
-        observed_generation: facts.generation,
-        last_transition_time: before.map_or(Time(facts.now), |before| before.last_transition_time.clone()),
-    }
+        (None, None) => (false, "Unknown", "The state of the group's members is unknown.".to_owned()),
+    };
+    conditions.push(QUORUM, has_quorum, reason, message);
+    conditions.finish(facts.problems, facts.alerts, |_| " ")
 }
 
 /// Returns `previous` with one condition added or replaced.
@@ -214,16 +170,9 @@ pub fn with_condition(
         return status;
     }
     status.conditions.retain(|condition| condition.type_ != type_);
-    status.conditions.push(Condition {
-        type_: type_.into(),
-        status: "True".into(),
-        reason: type_.into(),
-        message: message.into(),
-        observed_generation: generation,
-        last_transition_time: Time(now),
-    });
-    status.conditions.sort_by(|a, b| a.type_.cmp(&b.type_));
-    status
+    let mut conditions = Conditions::new(&status.conditions, generation, now);
+    conditions.push(type_, true, type_, message.into());
+    ConsensusGroupStatus { conditions: conditions.merge(), ..status }
 }
 
 #[cfg(test)]
@@ -231,6 +180,7 @@ mod tests {
     use super::*;
     use crate::backend::raft::facts::RecordedMember;
     use crate::backend::raft::plan::tests::group;
+    use crate::controller::conditions::summary;
 
     fn facts<'a>(previous: &'a ConsensusGroupStatus, engine: &'a EngineStatus) -> Facts<'a> {
         Facts {
@@ -248,17 +198,13 @@ mod tests {
         }
     }
 
-    fn brief(status: &ConsensusGroupStatus) -> Vec<(&str, &str, &str)> {
-        status.conditions.iter().map(|c| (c.type_.as_str(), c.status.as_str(), c.reason.as_str())).collect()
-    }
-
     #[test]
     fn a_group_is_ready_when_an_engine_names_it_and_has_a_quorum_when_it_is_led() {
         let (none, engine) = (ConsensusGroupStatus::default(), EngineStatus::default());
         let unnamed = [Problem::time("NotNamed", "nobody names it".into())];
         let alone = Facts { problems: &unnamed, engine: None, ..facts(&none, &engine) };
         assert_eq!(
-            brief(&status(&Facts { no_quorum: Some(("NotNamed", "nobody names it")), ..alone })),
+            summary(&status(&Facts { no_quorum: Some(("NotNamed", "nobody names it")), ..alone }).conditions),
             [
                 ("NotNamed", "True", "NotNamed"),
                 ("Quorum", "False", "NotNamed"),
@@ -267,12 +213,15 @@ mod tests {
             ]
         );
         let empty = Facts { no_quorum: Some(("NoMembers", "no pod")), ..facts(&none, &engine) };
-        assert_eq!(brief(&status(&empty)), [("Quorum", "False", "NoMembers"), ("Ready", "True", "Bound")]);
+        assert_eq!(
+            summary(&status(&empty).conditions),
+            [("Quorum", "False", "NoMembers"), ("Ready", "True", "Bound")]
+        );
         let known = group(&[1, 2, 3], &[]);
         let genesis = known.genesis.as_ref().unwrap();
         let view = View::of(&known, genesis).unwrap();
         let led = status(&Facts { led: Some((&view, genesis)), ..facts(&none, &engine) });
-        assert_eq!(brief(&led), [("Quorum", "True", "Led"), ("Ready", "True", "Bound")]);
+        assert_eq!(summary(&led.conditions), [("Quorum", "True", "Led"), ("Ready", "True", "Bound")]);
         assert_eq!((led.leader.as_deref(), led.term, led.committed), (Some("opa-1"), Some(2), Some(5000)));
         assert_eq!((led.voters.as_deref(), led.members.len()), (Some("3/3"), 3));
         assert!(led.members.iter().all(|member| member.role == Role::Voter && member.matched == Some(5000)));

@@ -160,7 +160,7 @@ impl KafkaTopics {
 fn first_settings(read: decree_kafka::Record) -> Option<Scan> {
     let position = u64::try_from(read.offset).unwrap_or(0);
     let headers = read.headers.into_iter().map(|header| (header.name, header.value)).collect();
-    super::settings_entry(position, &Record { value: read.value, headers })
+    crate::backend::log::settings_entry(position, &Record { value: read.value, headers })
 }
 
 #[async_trait]

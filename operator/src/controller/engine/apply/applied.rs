@@ -6,6 +6,9 @@ use decree_crds::engine::status::TopicStatus;
 
 use crate::model::conditions::Problem;
 
+/// Requeue delay after recording a trim or deleting records, so that the next plan acts on the result.
+const TRIM_DELAY: Duration = Duration::from_secs(1);
+
 /// The result of executing a plan.
 #[derive(Debug, Default)]
 pub struct Applied {
@@ -24,7 +27,7 @@ pub struct Applied {
 }
 
 impl Applied {
-    pub(super) fn requeue_within(&mut self, delay: Duration) {
-        self.again = Some(self.again.map_or(delay, |again| again.min(delay)));
+    pub(crate) fn requeue_after_trim(&mut self) {
+        self.again = Some(self.again.map_or(TRIM_DELAY, |delay| delay.min(TRIM_DELAY)));
     }
 }

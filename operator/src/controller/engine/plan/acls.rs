@@ -3,8 +3,8 @@
 use decree_kafka::Right;
 
 use crate::controller::cache::acls::AclCheck;
-use crate::controller::engine::fetch::Fetched;
 use crate::controller::engine::mirror::GroupTopics;
+use crate::controller::engine::observed::Fetched;
 use crate::model::spec::{Backend, Engine};
 
 /// The ACL check to run with the agents' credentials, or `None` if there is nothing to check yet.

@@ -4,14 +4,14 @@ use decree_wire::document::features::Events;
 
 use super::mirror::Steps;
 use crate::backend::kafka::topic_config;
-use crate::controller::engine::fetch::Fetched;
 use crate::controller::engine::mirror::GroupTopics;
+use crate::controller::engine::observed::Fetched;
 use crate::model::conditions::Problem;
 use crate::model::spec::{Backend, Engine};
 
 const FIELD: &str = "spec.events.topic";
 
-pub(super) fn steps(engine: &Engine, group: &GroupTopics, fetched: &Fetched) -> Steps {
+pub(crate) fn steps(engine: &Engine, group: &GroupTopics, fetched: &Fetched) -> Steps {
     let mut steps = Steps::default();
     let Some((kafka, events)) = engine.kafka().zip(engine.features.events.as_ref()) else { return steps };
     let (Events { topic }, cursors) = (events, events.cursors_topic());

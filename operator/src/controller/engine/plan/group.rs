@@ -5,7 +5,7 @@ use decree_wire::ancestor;
 use decree_wire::settings::Settings;
 use kube::ResourceExt;
 
-use crate::backend::kafka::topics::Scan;
+use crate::backend::log::Scan;
 use crate::controller::engine::bound_group::GroupView;
 use crate::model::conditions::Problem;
 use crate::model::spec::Engine;
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
     use crate::backend::raft::client::Agent;
     use crate::backend::raft::genesis;
-    use crate::controller::engine::fetch::Fetched;
+    use crate::controller::engine::observed::Fetched;
     use crate::kubernetes::pods::example as pod;
     use crate::model::spec::{Backend, example};
     use crate::remediation::detector::leader_poll;

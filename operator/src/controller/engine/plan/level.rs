@@ -7,7 +7,7 @@ use decree_wire::settings::{
 };
 
 use crate::controller::cache::engines::SettingsScan;
-use crate::controller::engine::fetch::Fetched;
+use crate::controller::engine::observed::Fetched;
 use crate::kubernetes::pods;
 use crate::model::conditions::Alert;
 use crate::model::spec::Engine;
@@ -22,7 +22,7 @@ pub(super) fn known(remembered: Option<&SettingsStatus>, read: Option<&SettingsS
 
 /// The first settings entry of a new log. It applies from the log's start, so it has the spec's `finalStatuses`, its
 /// per-rule digests and its events at once, unless an agent is known not to support them.
-pub(super) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings> {
+pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings> {
     let is_supported = |level: &u32| heartbeats(fetched).all(|heartbeat| heartbeat.level >= *level);
     let needed = [
         engine.features.events.as_ref().map(|_| EVENTS_LEVEL),

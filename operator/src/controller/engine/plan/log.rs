@@ -5,10 +5,16 @@ use decree_crds::labels;
 use decree_kafka::NO_TOPIC_ID;
 use decree_wire::position::EngineName;
 use decree_wire::settings::{SNAPSHOT_LEVEL, Settings};
+use kube::ResourceExt;
 
-use crate::backend::kafka::topics::{Scan, Topic};
+use crate::backend::log::{Scan, Topic};
+use crate::controller::cache::engines::ObservedTopics;
+use crate::controller::engine::observed::Fetched;
 use crate::model::conditions::{Alert, Problem};
-use crate::model::spec::Kafka;
+use crate::model::spec::{Engine, Kafka};
+
+/// The progress message for [`Verdict::Reading`].
+pub(crate) const SCANNING: &str = "Scanning the log topic for its settings entry.";
 
 /// The state of the log topic from the engine's point of view.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,15 +53,30 @@ pub struct Evidence<'a> {
     pub covered: Option<u64>,
 }
 
+impl<'a> Evidence<'a> {
+    /// The evidence in the observed state, without regard to the agents' snapshots.
+    pub(crate) fn of(engine: &Engine, fetched: &'a Fetched, topics: &'a ObservedTopics) -> Self {
+        Self {
+            remembered: fetched.recorded_topic(),
+            found: topics.log.as_ref(),
+            start: topics.start,
+            accepted: fetched.object.annotations().get(labels::ACCEPT_NEW_LOG).map(String::as_str),
+            asked: fetched.asked,
+            snapshots: engine.features.snapshots.is_some(),
+            covered: None,
+        }
+    }
+}
+
 /// What the spec says about the log topic, and how messages refer to that.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct TopicSpec<'a> {
-    pub(super) name: &'a String,
-    pub(super) adopt: bool,
-    pub(super) name_field: &'static str,
-    pub(super) adopt_field: &'static str,
+pub(crate) struct TopicSpec<'a> {
+    pub(crate) name: &'a String,
+    pub(crate) adopt: bool,
+    pub(crate) name_field: &'static str,
+    pub(crate) adopt_field: &'static str,
     /// What must have happened to a topic whose ID has changed.
-    pub(super) id_changed_by: &'static str,
+    pub(crate) id_changed_by: &'static str,
 }
 
 /// Classifies the topic by its ID or, if the status records none, by its contents.
@@ -72,7 +93,7 @@ pub fn classify(engine: &EngineName, kafka: &Kafka, cluster: &str, known: &Evide
 }
 
 /// [`classify`] for any backend with a log topic.
-pub(super) fn classify_topic(
+pub(crate) fn classify_topic(
     engine: &EngineName,
     spec: TopicSpec<'_>,
     cluster: &str,
@@ -202,7 +223,7 @@ fn conflict(message: String) -> Verdict {
 }
 
 /// The warning for a running engine whose log has no ID.
-pub(super) fn missing_id_warning(name: &str, topic: &Topic) -> Option<Alert> {
+pub(crate) fn missing_id_warning(name: &str, topic: &Topic) -> Option<Alert> {
     (topic.id == NO_TOPIC_ID).then(|| Alert { reason: "TopicIdMissing", message: without_id(name).message })
 }
 

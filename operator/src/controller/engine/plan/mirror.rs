@@ -10,8 +10,8 @@ use crate::backend::kafka::replication;
 use crate::backend::kafka::topic_config;
 use crate::backend::kafka::topics::{NewTopic, Topic};
 use crate::controller::cache::engines::ObservedTopics;
-use crate::controller::engine::fetch::Fetched;
 use crate::controller::engine::mirror::GroupTopics;
+use crate::controller::engine::observed::Fetched;
 use crate::model::conditions::{Alert, Problem};
 use crate::model::spec::Kafka;
 

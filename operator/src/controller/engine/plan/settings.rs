@@ -2,11 +2,16 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use decree_crds::engine::status::SettingsStatus;
-use decree_wire::settings::Settings;
+use decree_crds::engine::status::{SettingsStatus, TopicStatus};
+use decree_wire::settings::{Settings, TOTALS_LEVEL, VERSION_LEVEL};
 
+use super::action::{Action, Plan};
+use super::{level, version};
 use crate::controller::cache::engines::SettingsScan;
+use crate::controller::engine::observed::Fetched;
 use crate::model::conditions::Problem;
+use crate::model::spec::Engine;
+use crate::remediation::outdated;
 
 /// The next step for the log's settings.
 #[derive(Clone, Debug, PartialEq)]
@@ -21,6 +26,67 @@ pub enum Step {
     Append,
     /// The log has an unreadable or foreign settings entry.
     Refused(Problem),
+}
+
+/// Like [`plan`], for a log topic that may have no settings entry yet. Adds the topic to the plan.
+pub(crate) fn plan_topic(
+    engine: &Engine,
+    fetched: &Fetched,
+    mut topic: TopicStatus,
+    first: Option<(u64, Box<Settings>)>,
+    plan: &mut Plan,
+) -> Option<Settings> {
+    let effective = match first {
+        Some((position, first)) => {
+            self::plan(engine, fetched, (position, &first), (&topic.id, &mut topic.settings), plan)
+        }
+        None => {
+            plan.actions.push(Action::AppendSettings(level::first_settings(engine, fetched)));
+            None
+        }
+    };
+    plan.topic = Some(topic);
+    effective
+}
+
+/// Reconciles the effective settings of the log epoch `id` with the spec, and updates `recorded` for the status.
+/// Returns the effective settings if they are known to equal the spec.
+pub(crate) fn plan(
+    engine: &Engine,
+    fetched: &Fetched,
+    first: (u64, &Settings),
+    (id, recorded): (&str, &mut Option<SettingsStatus>),
+    plan: &mut Plan,
+) -> Option<Settings> {
+    let scan = fetched.read.as_ref();
+    // In a trimmed log, the first entry can be the only one that has the version and the level.
+    let known = version::known(recorded.as_ref(), scan).max(first.1.version);
+    // If the log already has a version, every agent that follows it supports versions.
+    let supported = outdated::level(&fetched.view, &fetched.pods).max(known.map_or(0, |_| VERSION_LEVEL));
+    let (version, version_alert) = version::next(engine, fetched, supported, known);
+    let known_level = level::known(recorded.as_ref(), scan).max(first.1.level);
+    let (level, level_alert) = level::next(engine, fetched, known_level);
+    let totals = engine.totals.clone().filter(|_| level >= Some(TOTALS_LEVEL));
+    let wanted = Settings { version, totals, ..engine.settings_at(&first.1.cluster, level) };
+    let step = step(&wanted, first, recorded.as_ref(), scan);
+    // The log's version and level are unknown until the scan finishes.
+    if !matches!(step, Step::Read(_)) {
+        plan.alerts.extend(version_alert.into_iter().chain(level_alert));
+    }
+    match step {
+        Step::Settled => return Some(wanted),
+        Step::Remember(status) => {
+            *recorded = Some(status);
+            return Some(wanted);
+        }
+        Step::Read(from) => plan.actions.push(Action::ReadSettings { id: id.to_owned(), from }),
+        Step::Append => {
+            plan.actions.push(Action::AppendSettings(Box::new(wanted)));
+            *recorded = recorded.take().map(SettingsStatus::doubted);
+        }
+        Step::Refused(problem) => plan.problems.push(problem),
+    }
+    None
 }
 
 /// Chooses the next step. `first` is the log's first settings entry, `remembered` is the effective entry

@@ -21,8 +21,9 @@ use kube::ResourceExt;
 
 use self::automatic::automatic_skip;
 pub use self::log::Log;
+use super::action::Plan;
 use super::snapshots;
-use crate::controller::engine::fetch::Fetched;
+use crate::controller::engine::observed::Fetched;
 use crate::kubernetes::pods;
 use crate::model::conditions::Alert;
 use crate::model::spec::{Backend, Engine};
@@ -38,6 +39,21 @@ pub struct SkipPlan {
     pub skips: Skips,
     /// Warnings to report as conditions.
     pub alerts: Vec<Alert>,
+}
+
+/// Returns the next skip state, and adds its warnings and status fields to the plan.
+pub(crate) fn plan(
+    engine: &Engine,
+    fetched: &Fetched,
+    stored: &Skips,
+    log: Option<Log<'_>>,
+    plan: &mut Plan,
+) -> Skips {
+    let SkipPlan { skips, alerts } = next(engine, fetched, stored, log);
+    plan.alerts.extend(alerts);
+    plan.passed = log.and_then(|log| passed(fetched, log)).as_ref().map(status);
+    plan.skipped = Some(skipped_status(&skips));
+    skips
 }
 
 /// The skipped commands, in the form that the status records.

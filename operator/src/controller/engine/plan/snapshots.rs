@@ -6,7 +6,7 @@ use decree_wire::document::snapshots::{S3, Snapshots};
 use decree_wire::heartbeat::Heartbeat;
 use decree_wire::position::Position;
 
-use crate::controller::engine::fetch::Fetched;
+use crate::controller::engine::observed::Fetched;
 use crate::model::conditions::Alert;
 use crate::model::credentials::Data;
 use crate::model::extensions::StoredLocations;

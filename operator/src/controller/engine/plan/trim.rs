@@ -8,10 +8,14 @@
 
 use std::time::Duration;
 
+use decree_crds::engine::status::SettingsStatus;
 use decree_wire::heartbeat::{State, reason};
+use decree_wire::settings::Settings;
 
-use crate::backend::kafka::topics;
+use super::action::{Action, Plan};
+use crate::backend::log::Error;
 use crate::controller::cache::engines::TrimAttempts;
+use crate::controller::engine::observed::Fetched;
 use crate::model::conditions::Alert;
 use crate::model::spec::{Class, Engine};
 use crate::remediation::detector::suspect::{Liveness, View};
@@ -21,20 +25,20 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The positions that a trim depends on.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Positions {
+struct Positions {
     /// The topic's first retained position.
-    pub(super) start: u64,
+    start: u64,
     /// `status.topic.trimmed` as stored by the API server, or 0.
-    pub(super) recorded: u64,
+    recorded: u64,
     /// The position of the effective settings entry.
-    pub(super) settings: u64,
+    settings: u64,
     /// The result of [`bound`].
-    pub(super) bound: Option<u64>,
+    bound: Option<u64>,
 }
 
 /// One step of a trim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+enum Step {
     /// Append the effective settings again.
     RenewSettings,
     /// Record this position in the status.
@@ -43,9 +47,39 @@ pub(super) enum Step {
     Delete(u64),
 }
 
+/// Plans the next step in trimming the log. `effective` holds the effective settings if they equal the spec.
+pub(crate) fn plan(
+    engine: &Engine,
+    fetched: &Fetched,
+    start: u64,
+    effective: Option<Settings>,
+    plan: &mut Plan,
+) {
+    let Some(topic) = &mut plan.topic else { return };
+    let position = |position: i64| u64::try_from(position).unwrap_or(0);
+    let recorded =
+        fetched.recorded_topic().filter(|stored| stored.id == topic.id).and_then(|stored| stored.trimmed);
+    let recorded = recorded.map_or(0, position);
+    let failure = fetched.trims.failure.as_ref().filter(|_| engine.trim_log && recorded > start);
+    plan.alerts.extend(failure.map(|error| warning(&topic.name, error)));
+    let (Some(effective), Some(entry)) = (effective, &topic.settings) else { return };
+    let bound = bound(engine, &fetched.view, &topic.id);
+    let positions = Positions { start, recorded, settings: position(entry.position), bound };
+    match step(positions, &fetched.trims) {
+        None => {}
+        Some(Step::RenewSettings) => {
+            plan.actions.push(Action::AppendSettings(Box::new(effective)));
+            topic.settings = topic.settings.take().map(SettingsStatus::doubted);
+            plan.renews_settings = true;
+        }
+        Some(Step::Record(before)) => topic.trimmed = topic.trimmed.max(i64::try_from(before).ok()),
+        Some(Step::Delete(before)) => plan.actions.push(Action::TrimLog { id: topic.id.clone(), before }),
+    }
+}
+
 /// The position before which the snapshots of every class replace the log with the incarnation `log`. Returns
 /// `None` if any class still needs the log's start, or has no live agent that reports a snapshot.
-pub(super) fn covered(engine: &Engine, view: &View, log: &str) -> Option<u64> {
+pub(crate) fn covered(engine: &Engine, view: &View, log: &str) -> Option<u64> {
     engine.features.snapshots.as_ref()?;
     let of_class = |class: &Class| {
         let agents = view.live_in(log).filter(|(_, heartbeat)| heartbeat.class == class.name);
@@ -60,7 +94,7 @@ pub(super) fn covered(engine: &Engine, view: &View, log: &str) -> Option<u64> {
 ///
 /// It spares agents that are applying the log from restoring a snapshot. Their last processed entry is kept,
 /// because a replica reads it again when it resumes.
-pub(super) fn bound(engine: &Engine, view: &View, log: &str) -> Option<u64> {
+fn bound(engine: &Engine, view: &View, log: &str) -> Option<u64> {
     let covered = covered(engine, view, log).filter(|_| engine.trim_log)?;
     // An agent that restores a snapshot needs the log after it, however long that takes.
     let live = view.agents.values().filter(|agent| agent.liveness == Liveness::Live);
@@ -78,7 +112,7 @@ pub(super) fn bound(engine: &Engine, view: &View, log: &str) -> Option<u64> {
 }
 
 /// The next step, if one is due. Call it only while the effective settings are known and equal the spec.
-pub(super) fn step(positions: Positions, attempts: &TrimAttempts) -> Option<Step> {
+fn step(positions: Positions, attempts: &TrimAttempts) -> Option<Step> {
     let Positions { start, recorded, settings, bound } = positions;
     let due = |since: Option<Duration>| since.is_none_or(|since| since >= TRIM_INTERVAL);
     let may_renew = due(attempts.since_renewal);
@@ -99,9 +133,9 @@ pub(super) fn step(positions: Positions, attempts: &TrimAttempts) -> Option<Step
 }
 
 /// The warning for a failed deletion. The log only keeps growing, so the engine stays ready.
-pub(super) fn warning(topic: &str, error: &topics::Error) -> Alert {
+fn warning(topic: &str, error: &Error) -> Alert {
     let message = match error {
-        topics::Error::Unauthorized(_) => format!(
+        Error::Unauthorized(_) => format!(
             "The operator may not delete records from topic {topic}. Grant its principal the DELETE ACL on the \
              topic, or set spec.snapshots.trimLog to false."
         ),
@@ -112,20 +146,18 @@ pub(super) fn warning(topic: &str, error: &topics::Error) -> Alert {
 
 #[cfg(test)]
 mod tests {
-    use decree_crds::engine::status::{SettingsStatus, TopicStatus};
+    use decree_crds::engine::status::TopicStatus;
     use decree_wire::document::snapshots::Snapshots;
     use decree_wire::heartbeat::{Heartbeat, Trouble};
     use decree_wire::position::{Incarnation, Position};
-    use decree_wire::settings::Settings;
     use decree_wire::snapshot::SnapshotReport;
 
+    use super::super::plan;
     use super::super::tests::{deeds, fetched, provisioned};
-    use super::super::{Action, plan};
     use super::*;
     use crate::backend::kafka::topics::memory::MemoryTopics;
-    use crate::backend::kafka::topics::{NewTopic, Topics};
+    use crate::backend::kafka::topics::{NewTopic, Scan, Topics};
     use crate::controller::cache::engines::EngineCache;
-    use crate::controller::engine::fetch::Fetched;
     use crate::model::spec::example;
     use crate::remediation::detector::suspect::{self, example_view};
 
@@ -254,7 +286,7 @@ mod tests {
             status = plan.topic;
         }
         let mut entries: Vec<u64> = Vec::new();
-        while let Ok(topics::Scan::Settings { position, .. }) =
+        while let Ok(Scan::Settings { position, .. }) =
             kafka.scan("log", &id, entries.last().map(|last| last + 1)).await
         {
             entries.push(position);
@@ -270,7 +302,7 @@ mod tests {
     }
 
     /// A topic without agents that starts at position 70, and whose first scan has this result.
-    fn trimmed(first: topics::Scan) -> Fetched {
+    fn trimmed(first: Scan) -> Fetched {
         let mut found = provisioned();
         (found.start, found.log.as_mut().unwrap().1) = (70, first);
         fetched(Some(Ok(found)))
@@ -282,10 +314,7 @@ mod tests {
 
     #[test]
     fn a_recreated_engine_keeps_the_level_and_version_of_its_trimmed_log() {
-        let plan = plan(
-            &trimming(),
-            &trimmed(topics::Scan::Settings { position: 101, settings: latest_settings() }),
-        );
+        let plan = plan(&trimming(), &trimmed(Scan::Settings { position: 101, settings: latest_settings() }));
         assert_eq!(deeds(&plan), ["secret", "service"]);
         let topic = plan.topic.unwrap();
         let settings = topic.settings.unwrap();
@@ -294,7 +323,7 @@ mod tests {
 
     #[test]
     fn settings_that_were_deleted_are_appended_with_their_recorded_level_and_version() {
-        let mut fetched = trimmed(topics::Scan::None { next: 100 });
+        let mut fetched = trimmed(Scan::None { next: 100 });
         let settings =
             Some(SettingsStatus { position: 1, hash: String::new(), version: Some(2), level: Some(4) });
         let topic = TopicStatus { id: "one".into(), trimmed: Some(70), settings, ..TopicStatus::default() };
@@ -307,10 +336,10 @@ mod tests {
 
     #[test]
     fn a_denied_deletion_is_only_a_warning() {
-        let mut fetched = trimmed(topics::Scan::Settings { position: 101, settings: latest_settings() });
+        let mut fetched = trimmed(Scan::Settings { position: 101, settings: latest_settings() });
         let topic = TopicStatus { id: "one".into(), trimmed: Some(80), ..TopicStatus::default() };
         fetched.object.status.get_or_insert_default().topic = Some(topic);
-        fetched.trims.failure = Some(topics::Error::Unauthorized("denied".into()));
+        fetched.trims.failure = Some(Error::Unauthorized("denied".into()));
         let plan = plan(&trimming(), &fetched);
         assert_eq!(plan.problems, []);
         assert!(

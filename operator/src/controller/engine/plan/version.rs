@@ -6,7 +6,7 @@ use decree_wire::settings::VERSION_LEVEL;
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::controller::cache::engines::SettingsScan;
-use crate::controller::engine::fetch::Fetched;
+use crate::controller::engine::observed::Fetched;
 use crate::kubernetes::pods;
 use crate::model::conditions::Alert;
 use crate::model::spec::{Class, Engine};

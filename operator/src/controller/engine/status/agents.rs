@@ -8,7 +8,7 @@ use decree_wire::heartbeat::{Heartbeat, Trouble, reason};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 
-use crate::controller::engine::plan;
+use crate::controller::engine::observed;
 use crate::kubernetes::pods;
 use crate::model::conditions::Alert;
 use crate::remediation::detector::digests::{Agreement, Difference};
@@ -51,7 +51,7 @@ pub(super) fn agents(
     on_kafka: bool,
 ) -> AgentSummary {
     let pods: BTreeMap<String, &Pod> =
-        plan::agents(all).map(|pod| (pod.uid().unwrap_or_default(), pod)).collect();
+        observed::agents(all).map(|pod| (pod.uid().unwrap_or_default(), pod)).collect();
     let views: Vec<&AgentView> =
         view.agents.iter().filter(|(uid, _)| pods.contains_key(*uid)).map(|(_, agent)| agent).collect();
     let live: Vec<&Heartbeat> = views

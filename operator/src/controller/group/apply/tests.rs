@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use axum::{Json, Router, routing};
 use decree_crds::group::ConsensusGroupSpec;
+use kube::Resource;
 use parking_lot::Mutex;
 
 use super::*;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use decree_crds::engine::status::AttemptsStatus;
 use decree_wire::position::{Incarnation, Position};
 
-use crate::controller::engine::fetch::Fetched;
+use crate::controller::engine::observed::Fetched;
 use crate::model::spec::{Class, Engine};
 use crate::remediation::detector::suspect::{AgentView, Liveness};
 

@@ -6,11 +6,11 @@ use decree_crds::engine::status::TopicStatus;
 use decree_pulsar::Connection;
 use decree_wire::position::EngineName;
 
-use super::applied::Applied;
-use crate::backend::kafka::topics::Error;
+use crate::backend::log::Error;
 use crate::backend::pulsar::Cluster;
 use crate::controller::cache::engines::EngineCache;
-use crate::controller::engine::plan::Action;
+use crate::controller::engine::apply::applied::Applied;
+use crate::controller::engine::plan::action::Action;
 use crate::model::spec::Pulsar;
 
 pub(super) async fn execute(

@@ -1,37 +1,44 @@
 //! Decides which of an engine's Pulsar topics to provision, and whether the log topic is the engine's. No I/O.
 
-use decree_crds::labels;
 use decree_pulsar::Retention;
 use decree_wire::document::{Document, FILE};
 use k8s_openapi::api::core::v1::Secret;
-use kube::ResourceExt;
 
-use super::log::{self, Evidence, TopicSpec, Verdict};
-use crate::backend::kafka::topics::Topic;
+use crate::backend::log::Topic;
 use crate::backend::pulsar::retains_everything;
 use crate::controller::cache::engines::ObservedTopics;
-use crate::controller::engine::fetch::Fetched;
+use crate::controller::engine::observed::Fetched;
+use crate::controller::engine::plan::action::{Action, Plan};
+use crate::controller::engine::plan::log::{self, Evidence, TopicSpec, Verdict};
+use crate::controller::engine::plan::settings;
 use crate::model::conditions::Alert;
 use crate::model::spec::{Engine, Pulsar};
 
 /// Keeps the broker from deleting the topic as inactive. Nothing reads old heartbeats.
 const HEARTBEATS_RETENTION: Retention = Retention::Minutes(60);
 
-pub(super) fn classify(
+pub(super) fn topics(
     engine: &Engine,
     pulsar: &Pulsar,
     fetched: &Fetched,
-    found: &ObservedTopics,
-) -> Verdict {
-    let known = Evidence {
-        remembered: fetched.object.status.as_ref().and_then(|status| status.topic.as_ref()),
-        found: found.log.as_ref(),
-        start: 0,
-        accepted: fetched.object.annotations().get(labels::ACCEPT_NEW_LOG).map(String::as_str),
-        asked: false,
-        snapshots: engine.features.snapshots.is_some(),
-        covered: None,
-    };
+    topics: &ObservedTopics,
+    plan: &mut Plan,
+) {
+    let provision = to_provision(pulsar, topics)
+        .into_iter()
+        .map(|(name, retention)| Action::ProvisionPulsarTopic(name, retention));
+    match classify(engine, pulsar, fetched, topics) {
+        Verdict::Absent => plan.actions.extend(provision.chain([Action::StartPulsarLog])),
+        Verdict::Reading(_) => plan.waiting = Some(log::SCANNING),
+        Verdict::Refused(problem) => plan.problems.push(problem),
+        Verdict::Ours { topic, settings } => {
+            plan.actions.extend(provision);
+            settings::plan_topic(engine, fetched, topic, settings, plan);
+        }
+    }
+}
+
+fn classify(engine: &Engine, pulsar: &Pulsar, fetched: &Fetched, topics: &ObservedTopics) -> Verdict {
     let spec = TopicSpec {
         name: &pulsar.topic,
         adopt: pulsar.adopt,
@@ -39,11 +46,11 @@ pub(super) fn classify(
         adopt_field: "spec.pulsar.adopt",
         id_changed_by: "truncated, or deleted and recreated",
     };
-    log::classify_topic(&engine.name, spec, &fetched.cluster, &known)
+    log::classify_topic(&engine.name, spec, &fetched.cluster, &Evidence::of(engine, fetched, topics))
 }
 
 /// The topics that are missing or may lose messages. A log that does not exist yet is not among them.
-pub(super) fn to_provision(pulsar: &Pulsar, found: &ObservedTopics) -> Vec<(String, Retention)> {
+fn to_provision(pulsar: &Pulsar, found: &ObservedTopics) -> Vec<(String, Retention)> {
     let log = found.log.iter().filter(|(log, _)| !retains_everything(log)).map(|_| &pulsar.topic);
     let is_due = |topic: &Option<Topic>| !topic.as_ref().is_some_and(retains_everything);
     let index = found.mirrored.iter().filter(|(_, topic)| is_due(topic)).map(|(name, _)| name);
@@ -55,7 +62,7 @@ pub(super) fn to_provision(pulsar: &Pulsar, found: &ObservedTopics) -> Vec<(Stri
 pub(super) fn has_new_id(document: &Document, stored: Option<&Secret>) -> bool {
     let id = |document: &Document| document.pulsar.as_ref()?.topic_id.clone();
     let stored = || Document::read(&stored?.data.as_ref()?.get(FILE)?.0).ok();
-    document.pulsar.is_some() && stored().is_some_and(|stored| id(&stored) != id(document))
+    stored().is_some_and(|stored| id(&stored) != id(document))
 }
 
 pub(super) fn shared_token_warning(pulsar: &Pulsar) -> Option<Alert> {
@@ -73,7 +80,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::backend::kafka::topics::Scan;
+    use crate::backend::log::Scan;
     use crate::backend::pulsar::described;
     use crate::model::sidecar_config::{Log, render};
     use crate::model::spec::{Backend, example};

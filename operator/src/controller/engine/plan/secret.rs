@@ -1,0 +1,126 @@
+//! Plans the Secret that holds the sidecar configuration. No I/O.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use decree_crds::labels;
+use decree_wire::document::extensions::Extensions;
+use decree_wire::document::{Document, FILE};
+use decree_wire::position::Position;
+use decree_wire::shown::shown;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::{Resource, ResourceExt};
+
+use super::action::{Action, Plan};
+use super::skip;
+use super::snapshots::Locations;
+use crate::controller::engine::log_backend::{LogBackend, LogPlan};
+use crate::controller::engine::observed::{Fetched, agents};
+use crate::model::conditions::{Alert, Problem};
+use crate::model::credentials::Data;
+use crate::model::spec::Engine;
+use crate::model::{extensions, sidecar_config};
+use crate::resources;
+
+pub(super) fn plan(
+    engine: &Engine,
+    fetched: &Fetched,
+    (backend, log): (&dyn LogBackend, LogPlan),
+    locations: &Locations<'_>,
+    plan: &mut Plan,
+) {
+    let LogPlan { config, certified, epoch, ancestors, .. } = log;
+    // Use the cluster UID recorded in the log, even while Kafka is unavailable.
+    let began = plan.topic.as_ref().and_then(|topic| topic.cluster.as_ref());
+    let document = sidecar_config::render(engine, began.unwrap_or(&fetched.cluster), config);
+    let told = resources::secret::skips(&engine.name.name, fetched.secret.as_ref());
+    let log = epoch.as_ref().map(|own| skip::Log { own, ancestors: &ancestors });
+    let document = Document { skips: skip::plan(engine, fetched, &told, log, plan), ..document };
+    let (mut extensions, mut files) = (extensions::render(&fetched.object), files(&document, fetched));
+    extensions.previous_buckets.clone_from(&locations.previous);
+    files.extend(locations.files.clone());
+    plan.alerts.extend(invalid_acceptance(fetched));
+    let mut desired =
+        match resources::secret::secret_with_extensions(engine, (&document, &extensions), &files) {
+            Ok(desired) => desired,
+            Err(error) => {
+                let message = format!("Failed to render the sidecar configuration: {error}");
+                plan.problems.push(Problem::person("InvalidSpec", message));
+                return;
+            }
+        };
+    let certified = certified.map(|text| BTreeMap::from([(labels::CERTIFIED.to_owned(), text)]));
+    desired.metadata.annotations = certified;
+    let before = fetched.secret.as_ref().and_then(|secret| secret.metadata.owner_references.as_deref());
+    let owners = desired.metadata.owner_references.get_or_insert_default();
+    owners.extend(secret_owners(&fetched.pods));
+    // Keep the existing order, as the API server does, so that the comparison below is stable.
+    owners.sort_by_key(|owner| {
+        before.and_then(|before| before.iter().position(|old| old.uid == owner.uid)).unwrap_or(usize::MAX)
+    });
+    match &fetched.secret {
+        Some(existing) if !resources::belongs_to(&existing.metadata, &engine.name.name) => {
+            plan.problems.push(Problem::person("SecretConflict", conflict(&existing.name_any())));
+        }
+        Some(existing) if resources::is_up_to_date(&desired, existing) => {}
+        Some(_) | None => {
+            plan.actions.push(Action::ApplySecret(Box::new(desired)));
+            // Agents are blocked until they see the new skip state or an accepted replay.
+            let is_urgent = document.skips != told
+                || extensions.accept_replay != stored_acceptance(fetched)
+                || backend.needs_refresh(&document, fetched.secret.as_ref());
+            plan.actions.extend(is_urgent.then_some(Action::Hurry));
+        }
+    }
+}
+
+fn stored_acceptance(fetched: &Fetched) -> Option<Position> {
+    Extensions::read(&fetched.secret.as_ref()?.data.as_ref()?.get(FILE)?.0).ok()?.accept_replay
+}
+
+fn invalid_acceptance(fetched: &Fetched) -> Option<Alert> {
+    let value = extensions::accepted_replay(&fetched.object)?.err()?;
+    let message = format!(
+        "The annotation {} has the value {:?}, which is not a log position. Use the position shown in the \
+         AgentHalted condition.",
+        labels::ACCEPT_REPLAY,
+        shown(value)
+    );
+    Some(Alert { reason: "AcceptRefused", message })
+}
+
+/// The files stored next to the sidecar configuration. A file whose source is unavailable keeps its previous
+/// content.
+fn files(document: &Document, fetched: &Fetched) -> Data {
+    let written = fetched.secret.as_ref().and_then(|secret| secret.data.as_ref());
+    let file = |name: &String| {
+        let kept = || written?.get(name).map(|bytes| bytes.0.clone());
+        Some((name.clone(), fetched.credentials.files.get(name).cloned().or_else(kept)?))
+    };
+    document.files().filter_map(file).collect()
+}
+
+/// Additional owners of the Secret. They keep it from being garbage collected, so that agents can restart
+/// after their engine is deleted. Controllers are preferred to pods, because otherwise each new pod would
+/// cause a write.
+fn secret_owners(pods: &[Arc<Pod>]) -> Vec<OwnerReference> {
+    let mut owners = BTreeMap::new();
+    for pod in agents(pods) {
+        let controller = pod.owner_references().iter().find(|owner| owner.controller == Some(true)).cloned();
+        let owner = controller.or_else(|| pod.owner_ref(&())).map(|owner| OwnerReference {
+            controller: None,
+            block_owner_deletion: None,
+            ..owner
+        });
+        owners.extend(owner.map(|owner| (owner.uid.clone(), owner)));
+    }
+    owners.into_values().collect()
+}
+
+fn conflict(name: &str) -> String {
+    format!(
+        "Secret {name} exists and does not belong to this engine, so it was not changed. Delete it, or recreate \
+         the engine under a different name."
+    )
+}
