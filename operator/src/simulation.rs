@@ -193,7 +193,7 @@ impl Planner {
     /// Stores the status. As in a cluster, `passed` and the snapshots are refreshed only periodically.
     fn write_status(&mut self, plan: &plan::Plan, now: Instant) {
         let (name, fetched) = (&self.engine.name, &self.fetched);
-        let numbers = self.cache.is_progress_due(name, now);
+        let progress_due = self.cache.is_progress_due(name, now);
         let status = Some(status::status(&StatusInputs {
             previous: fetched.object.status.as_ref(),
             generation: None,
@@ -210,10 +210,10 @@ impl Planner {
             skipped: plan.skipped.as_deref(),
             passed: plan.passed.as_ref(),
             broker_quota_pods: None,
-            numbers,
+            numbers: progress_due,
             now: fetched.now,
         }));
-        if numbers && status != fetched.object.status {
+        if progress_due && status != fetched.object.status {
             self.cache.record_progress_write(name, now);
         }
         self.fetched.object.status = status;

@@ -138,12 +138,12 @@ impl From<decree_pulsar::Error> for Error {
     fn from(error: decree_pulsar::Error) -> Self {
         use decree_pulsar::Error as Pulsar;
         match error {
-            Pulsar::Unreachable(why) | Pulsar::Unknown(why) => Self::Unreachable(why),
-            Pulsar::Refused(why) => Self::Unauthenticated(why),
-            Pulsar::Untrusted(why) => Self::Untrusted(why),
+            Pulsar::Unreachable(detail) | Pulsar::Unknown(detail) => Self::Unreachable(detail),
+            Pulsar::Refused(detail) => Self::Unauthenticated(detail),
+            Pulsar::Untrusted(detail) => Self::Untrusted(detail),
             Pulsar::Missing(topic) => Self::Missing(topic),
             Pulsar::Replaced(topic) => Self::Replaced(topic),
-            Pulsar::Invalid(why) | Pulsar::TooLarge(why) => Self::Invalid(why),
+            Pulsar::Invalid(detail) | Pulsar::TooLarge(detail) => Self::Invalid(detail),
             Pulsar::Full => Self::Failed(error.to_string()),
         }
     }
@@ -154,30 +154,30 @@ impl Problem {
     #[must_use]
     pub fn pulsar(error: &Error) -> Self {
         let (reason, message) = match error {
-            Error::Unreachable(why) | Error::Failed(why) => (
+            Error::Unreachable(detail) | Error::Failed(detail) => (
                 "PulsarUnreachable",
                 format!(
-                    "The operator cannot reach Pulsar: {why}. Check that the brokers are running, and that \
+                    "The operator cannot reach Pulsar: {detail}. Check that the brokers are running, and that \
                      spec.pulsar.serviceUrl and adminUrl are correct."
                 ),
             ),
-            Error::Unauthenticated(why) => (
+            Error::Unauthenticated(detail) => (
                 "PulsarUnauthorized",
                 format!(
-                    "Pulsar rejects the operator: {why}. Check the token in spec.pulsar.adminToken or token, and its \
+                    "Pulsar rejects the operator: {detail}. Check the token in spec.pulsar.adminToken or token, and its \
                      permissions (see docs/how-to/pulsar.md)."
                 ),
             ),
-            Error::Untrusted(why) => (
+            Error::Untrusted(detail) => (
                 error.reason(),
                 format!(
-                    "The operator cannot connect to Pulsar: {why}. Set spec.pulsar.tls.caSecret to the brokers' CA."
+                    "The operator cannot connect to Pulsar: {detail}. Set spec.pulsar.tls.caSecret to the brokers' CA."
                 ),
             ),
-            Error::Invalid(why) => (
+            Error::Invalid(detail) => (
                 "PulsarTopicInvalid",
                 format!(
-                    "The operator cannot use a Pulsar topic: {why}. Its namespace must exist and allow topic \
+                    "The operator cannot use a Pulsar topic: {detail}. Its namespace must exist and allow topic \
                      policies, and it must not be partitioned."
                 ),
             ),

@@ -107,15 +107,19 @@ impl Stores {
     /// Waits for every store's initial sync. Returns `false` if a watch ended.
     pub async fn wait_until_synced(&self) -> bool {
         let Self { engines, groups, pods, services, budgets, policies } = self;
-        let kinds = futures::join!(seen(engines), seen(groups));
-        let (pods, services, budgets, policies) =
-            futures::join!(seen(pods), seen(services), seen(budgets), seen(policies));
+        let kinds = futures::join!(wait_for_sync(engines), wait_for_sync(groups));
+        let (pods, services, budgets, policies) = futures::join!(
+            wait_for_sync(pods),
+            wait_for_sync(services),
+            wait_for_sync(budgets),
+            wait_for_sync(policies)
+        );
         kinds == (true, true) && pods && services && budgets && policies
     }
 }
 
 /// Waits for one store's initial sync. This polls because kube wakes only the most recent of several waiters.
-async fn seen<K>(store: &Store<K>) -> bool
+async fn wait_for_sync<K>(store: &Store<K>) -> bool
 where
     K: Lookup + Clone + 'static,
     K::DynamicType: Eq + Hash + Clone,

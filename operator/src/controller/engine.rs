@@ -101,9 +101,9 @@ async fn reconcile_or_finalize(
         }
         return next;
     }
-    let looked =
+    let result =
         tokio::time::timeout(ROUND_TIMEOUT, Box::pin(lifecycle::finalize_or_pause(name, context))).await;
-    match looked.map_err(|_| Error::Late(name.clone()))? {
+    match result.map_err(|_| Error::Late(name.clone()))? {
         Ok(Some(delay)) => Ok(Next::Requeue { delay, problem: None }),
         Ok(None) => Ok(Next::AwaitChange),
         Err(error) => Err(Error::Status(name.clone(), Box::new(error))),
@@ -125,16 +125,16 @@ async fn round(name: &EngineName, context: &Context) -> Result<Next, Error> {
         context.forget(name);
         return Ok(Next::AwaitChange);
     };
-    let held = lifecycle::sync_finalizer(name, &fetched.object, context).await;
-    held.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
-    let mut tended = remediate::RemediationResult::default();
+    let synced = lifecycle::sync_finalizer(name, &fetched.object, context).await;
+    synced.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
+    let mut remediation = remediate::RemediationResult::default();
     let mut quotas = QuotaReport::default();
     let (mut plan, applied) = match validate::validate(&fetched.object) {
         Ok(engine) => {
             let plan = plan::plan(&engine, &fetched);
             let mut applied = apply::apply(&engine, &plan, &fetched, context).await;
-            tended = remediate::remediate(&engine, &fetched, context).await;
-            applied.problems.append(&mut tended.problems);
+            remediation = remediate::remediate(&engine, &fetched, context).await;
+            applied.problems.append(&mut remediation.problems);
             quotas = broker_quotas::reconcile(&engine, &fetched, context);
             (plan, applied)
         }
@@ -145,12 +145,12 @@ async fn round(name: &EngineName, context: &Context) -> Result<Next, Error> {
             (invalid_spec_plan(&fetched, problem), apply::Applied::default())
         }
     };
-    plan.alerts.append(&mut tended.alerts);
+    plan.alerts.append(&mut remediation.alerts);
     plan.alerts.extend(quotas.alert.take());
     let problems = [plan.problems.as_slice(), &applied.problems].concat();
     let waiting = applied.look_again.then_some("Provisioning the log.");
     let waiting = waiting.or(applied.waiting).or(plan.waiting);
-    let outcome = Outcome { plan, applied, tended, quotas, problems, waiting };
+    let outcome = Outcome { plan, applied, remediation, quotas, problems, waiting };
     write(name, &fetched, &outcome, context).await?;
     Ok(outcome.next(&fetched, name, context))
 }
@@ -158,7 +158,7 @@ async fn round(name: &EngineName, context: &Context) -> Result<Next, Error> {
 struct Outcome {
     plan: Plan,
     applied: apply::Applied,
-    tended: remediate::RemediationResult,
+    remediation: remediate::RemediationResult,
     quotas: QuotaReport,
     problems: Vec<Problem>,
     waiting: Option<&'static str>,
@@ -177,7 +177,8 @@ impl Outcome {
         let problem = self.problems.first().map(|problem| problem.reason);
         let has_agents = plan::agents(&fetched.pods).next().is_some();
         let periodic = context.engine_cache().requeue_delay(name, has_agents, Instant::now());
-        let requested = [self.applied.again, self.tended.again, self.quotas.requeue].into_iter().flatten();
+        let requested =
+            [self.applied.again, self.remediation.again, self.quotas.requeue].into_iter().flatten();
         Next::Requeue { delay: requested.fold(periodic, Duration::min), problem }
     }
 }
@@ -197,7 +198,7 @@ async fn write(
     context: &Context,
 ) -> Result<(), Error> {
     let previous = fetched.object.status.as_ref();
-    let numbers = context.engine_cache().is_progress_due(name, Instant::now());
+    let progress_due = context.engine_cache().is_progress_due(name, Instant::now());
     let now = Timestamp::now();
     let status = status::status(&status::StatusInputs {
         previous,
@@ -210,28 +211,28 @@ async fn write(
         log: outcome.plan.log.clone(),
         pods: &fetched.pods,
         view: &fetched.view,
-        poisoned: &outcome.tended.poisoned,
-        attempts: outcome.tended.attempts.as_deref(),
+        poisoned: &outcome.remediation.poisoned,
+        attempts: outcome.remediation.attempts.as_deref(),
         skipped: outcome.plan.skipped.as_deref(),
         passed: outcome.plan.passed.as_ref(),
         broker_quota_pods: outcome.quotas.pods.as_deref(),
-        numbers,
+        numbers: progress_due,
         now,
     });
-    let passing = is_transient(fetched, outcome, previous, &status);
-    let passing = context.engine_cache().suppresses_status(name, passing, Instant::now());
-    if previous != Some(&status) && !passing {
+    let transient = is_transient(fetched, outcome, previous, &status);
+    let suppressed = context.engine_cache().suppresses_status(name, transient, Instant::now());
+    if previous != Some(&status) && !suppressed {
         let written = apply::status(name, &fetched.object, &status, context).await;
         written.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
-        if numbers {
+        if progress_due {
             context.engine_cache().record_progress_write(name, Instant::now());
         }
     }
-    let mut notes = if passing { vec![] } else { events::changes(&fetched.object, previous, &status) };
-    notes.extend(events::action_events(&fetched.object, outcome.applied.told.clone()));
-    notes.extend(outcome.tended.notes.clone());
-    notes.extend(events::pod_warnings(Some(&fetched.object), &fetched.pods, &fetched.view));
-    context.events.tell(notes).await;
+    let mut pending = if suppressed { vec![] } else { events::changes(&fetched.object, previous, &status) };
+    pending.extend(events::action_events(&fetched.object, outcome.applied.told.clone()));
+    pending.extend(outcome.remediation.notes.clone());
+    pending.extend(events::pod_warnings(Some(&fetched.object), &fetched.pods, &fetched.view));
+    context.events.tell(pending).await;
     Ok(())
 }
 
@@ -243,20 +244,20 @@ fn is_transient(
     previous: Option<&DecisionEngineStatus>,
     status: &DecisionEngineStatus,
 ) -> bool {
-    let known = previous.filter(|previous| {
+    let unchanged = previous.filter(|previous| {
         previous.observed_generation == status.observed_generation
             && previous.topic == status.topic
             && previous.log == status.log
             && previous.skipped == status.skipped
             && previous.broker_quota_pods == status.broker_quota_pods
     });
-    let work = outcome.waiting.is_some();
-    let unheard = plan::agents(&fetched.pods).next().is_some()
+    let is_working = outcome.waiting.is_some();
+    let has_no_heartbeats = plan::agents(&fetched.pods).next().is_some()
         && fetched.view.agents.values().all(|agent| agent.heartbeat.is_none());
     outcome.problems.is_empty()
-        && known.is_some_and(|previous| {
-            (work && (fetched.topics.is_none() || status::is_ready(previous)))
-                || (unheard && status::only_drops_conditions(previous, status))
+        && unchanged.is_some_and(|previous| {
+            (is_working && (fetched.topics.is_none() || status::is_ready(previous)))
+                || (has_no_heartbeats && status::only_drops_conditions(previous, status))
         })
 }
 

@@ -109,7 +109,7 @@ async fn round(name: &GroupName, context: &Context) -> Result<Next, Error> {
         return Ok(Next::Requeue { delay: REQUEUE_STABLE, problem: None });
     }
     let (valid, plan, applied) = match validate::validate(&fetched) {
-        Err(problem) => (None, refused(problem), Applied::default()),
+        Err(problem) => (None, problem_plan(problem), Applied::default()),
         Ok(valid) if is_bound(&valid, &fetched) => {
             let mut plan = plan::plan(&valid.facts);
             plan.alerts.extend(valid.alerts.clone());
@@ -159,11 +159,11 @@ impl Outcome {
             return Next::Repeat;
         }
         let problem = self.problems().first().map(|problem| problem.reason);
-        let pods = self.valid.as_ref().is_some_and(|valid| !valid.facts.pods.is_empty());
+        let has_pods = self.valid.as_ref().is_some_and(|valid| !valid.facts.pods.is_empty());
         // Transient problems are polled as often as pending work.
-        let person = self.plan.problems.iter().any(|problem| problem.cure == Resolution::Person);
+        let is_stalled = self.plan.problems.iter().any(|problem| problem.cure == Resolution::Person);
         let delay = match (self.waiting(), &self.plan.no_quorum) {
-            _ if person || !self.applied.problems.is_empty() || !pods => REQUEUE_STABLE,
+            _ if is_stalled || !self.applied.problems.is_empty() || !has_pods => REQUEUE_STABLE,
             (Some(_), None) => REQUEUE_CHANGING,
             (_, Some(_)) => REQUEUE_NO_QUORUM,
             (None, None) => REQUEUE_STABLE,
@@ -172,7 +172,7 @@ impl Outcome {
     }
 }
 
-fn refused(problem: Problem) -> Plan {
+fn problem_plan(problem: Problem) -> Plan {
     let no_quorum = Some((problem.reason, problem.message.clone()));
     Plan { problems: vec![problem], no_quorum, ..Plan::default() }
 }
@@ -225,17 +225,17 @@ async fn write(
     outcome: &Outcome,
     context: &Context,
 ) -> Result<(), Error> {
-    let none = ConsensusGroupStatus::default();
-    let previous = fetched.object.status.as_ref().unwrap_or(&none);
-    let numbers = context.group_cache().is_progress_due(name, Instant::now());
+    let empty = ConsensusGroupStatus::default();
+    let previous = fetched.object.status.as_ref().unwrap_or(&empty);
+    let progress_due = context.group_cache().is_progress_due(name, Instant::now());
     let view = outcome.valid.as_ref().and_then(view);
     let genesis = outcome.valid.as_ref().and_then(|valid| valid.facts.genesis.as_ref());
     let (problems, mut alerts) = (outcome.problems(), outcome.alerts());
     if let Some(valid) = &outcome.valid {
-        let heard = context.heartbeats.peek(&engine_of(name, valid), Instant::now());
+        let agents = context.heartbeats.peek(&engine_of(name, valid), Instant::now());
         // Without pods, no heartbeat could ever clear the previous warnings.
-        let before = if valid.facts.pods.is_empty() { &none } else { previous };
-        alerts.extend(agent_warnings::reported_warnings(&heard, &before.conditions));
+        let existing = if valid.facts.pods.is_empty() { &empty } else { previous };
+        alerts.extend(agent_warnings::reported_warnings(&agents, &existing.conditions));
     }
     let status = status::status(&status::Facts {
         previous,
@@ -247,24 +247,24 @@ async fn write(
         problems: &problems,
         alerts: &alerts,
         waiting: outcome.waiting(),
-        numbers,
+        numbers: progress_due,
         now: Timestamp::now(),
     });
-    let mut notes = events::action_events(&fetched.object, &outcome.applied.told);
+    let mut pending = events::action_events(&fetched.object, &outcome.applied.told);
     if *previous != status && !is_transient(outcome, previous, &status) {
         let written = apply::status(name, &status, context).await;
         written.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
-        if numbers {
+        if progress_due {
             context.group_cache().record_progress_write(name, Instant::now());
         }
-        notes.extend(events::changes(&fetched.object, previous, &status));
+        pending.extend(events::changes(&fetched.object, previous, &status));
         // The engine may need to contact a new leader or update the sidecar configuration.
         let engine = outcome.valid.as_ref().map(|valid| engine_of(name, valid));
         if let Some(engine) = engine.filter(|_| concerns_engine(previous, &status)) {
             context.trigger_reconcile(engine);
         }
     }
-    context.events.tell(notes).await;
+    context.events.tell(pending).await;
     Ok(())
 }
 

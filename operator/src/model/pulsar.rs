@@ -24,7 +24,7 @@ pub(super) fn validate(
     object: &DecisionEngine,
     spec: &pulsar::Pulsar,
     max_body: Option<usize>,
-    faults: &mut ValidationErrors,
+    errors: &mut ValidationErrors,
 ) -> Pulsar {
     let engine = &object.spec;
     for (field, is_set) in [
@@ -33,18 +33,18 @@ pub(super) fn validate(
         ("events", engine.events.is_some()),
         ("snapshots.trimLog", engine.snapshots.as_ref().is_some_and(|snapshots| snapshots.trim_log)),
     ] {
-        faults.unless(!is_set, format!("spec.{field} must not be set with spec.pulsar"));
+        errors.unless(!is_set, format!("spec.{field} must not be set with spec.pulsar"));
     }
-    faults.unless(
+    errors.unless(
         max_body <= Some(MAX_BODY),
         "replicate.maxBodySize must be at most 4Mi with spec.pulsar, to fit Pulsar's message size limit",
     );
-    faults.unless(
+    errors.unless(
         spec.tls.is_none() || spec.service_url.starts_with("pulsar+ssl://"),
         "spec.pulsar.tls requires a serviceUrl that begins with pulsar+ssl://",
     );
     let topic = topic(object, spec);
-    faults.unless(
+    errors.unless(
         !topic.ends_with(".heartbeats") && !topic.ends_with(".index") && !topic.contains("-partition-"),
         "spec.pulsar.topic must not end in .heartbeats or .index, or contain -partition-, which are reserved",
     );

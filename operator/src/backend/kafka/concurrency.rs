@@ -25,8 +25,8 @@ pub type Permits = Vec<OwnedSemaphorePermit>;
 /// The concurrency limiter for all engines.
 #[derive(Debug)]
 pub struct QueryLimiter {
-    failed: Arc<Semaphore>,
-    doubtful: Arc<Semaphore>,
+    retrying: Arc<Semaphore>,
+    probing: Arc<Semaphore>,
     /// Keyed by bootstrap servers. An entry lives as long as an engine references it.
     brokers: Mutex<HashMap<Vec<String>, Weak<Brokers>>>,
 }
@@ -34,7 +34,7 @@ pub struct QueryLimiter {
 /// The reachability of one Kafka cluster, shared by all engines regardless of their credentials.
 #[derive(Debug)]
 pub struct Brokers {
-    turns: Arc<Semaphore>,
+    probes: Arc<Semaphore>,
     reachability: Mutex<Reachability>,
 }
 
@@ -51,8 +51,8 @@ enum Reachability {
 
 impl Default for QueryLimiter {
     fn default() -> Self {
-        let [failed, doubtful] = [MAX_RETRYING, MAX_PROBING].map(|turns| Arc::new(Semaphore::new(turns)));
-        Self { failed, doubtful, brokers: Mutex::default() }
+        let [retrying, probing] = [MAX_RETRYING, MAX_PROBING].map(|max| Arc::new(Semaphore::new(max)));
+        Self { retrying, probing, brokers: Mutex::default() }
     }
 }
 
@@ -64,28 +64,31 @@ impl QueryLimiter {
 
     pub(crate) fn brokers_at(&self, mut servers: Vec<String>) -> Arc<Brokers> {
         servers.sort_unstable();
-        let mut known = self.brokers.lock();
-        if let Some(brokers) = known.get(&servers).and_then(Weak::upgrade) {
+        let mut clusters = self.brokers.lock();
+        if let Some(brokers) = clusters.get(&servers).and_then(Weak::upgrade) {
             return brokers;
         }
-        known.retain(|_, brokers| brokers.strong_count() > 0);
-        let (turns, reachability) =
+        clusters.retain(|_, brokers| brokers.strong_count() > 0);
+        let (probes, reachability) =
             (Arc::new(Semaphore::new(MAX_PROBING_PER_CLUSTER)), Mutex::new(Reachability::Untested));
-        let brokers = Arc::new(Brokers { turns, reachability });
-        known.insert(servers, Arc::downgrade(&brokers));
+        let brokers = Arc::new(Brokers { probes, reachability });
+        clusters.insert(servers, Arc::downgrade(&brokers));
         brokers
     }
 
     /// Tries to acquire permits to query these brokers. Set `failed` if the engine's last query failed.
     pub fn try_acquire(&self, brokers: &Brokers, failed: bool) -> Option<Permits> {
-        let permits = |of: &[&Arc<Semaphore>]| {
-            of.iter().map(|turns| Arc::clone(turns).try_acquire_owned().ok()).collect::<Option<Permits>>()
+        let permits = |semaphores: &[&Arc<Semaphore>]| {
+            semaphores
+                .iter()
+                .map(|semaphore| Arc::clone(semaphore).try_acquire_owned().ok())
+                .collect::<Option<Permits>>()
         };
         match (failed, &*brokers.reachability.lock()) {
-            (true, _) => permits(&[&self.failed]),
+            (true, _) => permits(&[&self.retrying]),
             (false, Reachability::Responded) => permits(&[]),
             (false, Reachability::Untested | Reachability::Unreachable(_)) => {
-                permits(&[&brokers.turns, &self.doubtful])
+                permits(&[&brokers.probes, &self.probing])
             }
         }
     }
@@ -93,9 +96,9 @@ impl QueryLimiter {
 
 impl Brokers {
     /// Records a query's result: the error if the brokers were unreachable, or `None` if they responded.
-    pub fn record_reachability(&self, silence: Option<&topics::Error>) {
+    pub fn record_reachability(&self, error: Option<&topics::Error>) {
         *self.reachability.lock() =
-            silence.map_or(Reachability::Responded, |error| Reachability::Unreachable(error.clone()));
+            error.map_or(Reachability::Responded, |error| Reachability::Unreachable(error.clone()));
     }
 
     /// The error from the last query, if the brokers were unreachable.
@@ -112,39 +115,45 @@ impl Brokers {
 mod tests {
     use super::*;
 
-    fn at(server: &str, user: &str) -> Connection {
+    fn connection(server: &str, user: &str) -> Connection {
         Connection::plain([server], user)
     }
 
     #[test]
-    fn one_answer_opens_the_way_for_all_and_a_silence_closes_it() {
-        let turns = QueryLimiter::default();
-        let brokers = turns.brokers(&at("a:1", "x"));
-        assert!(Arc::ptr_eq(&brokers, &turns.brokers(&at("a:1", "y"))), "with whatever credentials");
-        let first: Vec<_> = (0..5).map(|_| turns.try_acquire(&brokers, false)).collect();
+    fn a_response_lifts_the_probing_limit_and_a_timeout_restores_it() {
+        let limiter = QueryLimiter::default();
+        let brokers = limiter.brokers(&connection("a:1", "x"));
+        assert!(
+            Arc::ptr_eq(&brokers, &limiter.brokers(&connection("a:1", "y"))),
+            "credentials do not matter"
+        );
+        let first: Vec<_> = (0..5).map(|_| limiter.try_acquire(&brokers, false)).collect();
         assert_eq!(first.iter().flatten().count(), MAX_PROBING_PER_CLUSTER);
-        let other = turns.brokers(&at("b:1", "x"));
-        assert!(turns.try_acquire(&other, false).is_some(), "others have turns of their own");
+        let other = limiter.brokers(&connection("b:1", "x"));
+        assert!(limiter.try_acquire(&other, false).is_some(), "each cluster has its own permits");
         brokers.record_reachability(None);
-        assert_eq!(turns.try_acquire(&brokers, false).map(|permits| permits.len()), Some(0));
-        brokers.record_reachability(Some(&topics::Error::Unreachable("away".into())));
-        assert!(turns.try_acquire(&brokers, false).is_none() && brokers.unreachable_error().is_some());
+        assert_eq!(limiter.try_acquire(&brokers, false).map(|permits| permits.len()), Some(0));
+        brokers.record_reachability(Some(&topics::Error::Unreachable("timed out".into())));
+        assert!(limiter.try_acquire(&brokers, false).is_none() && brokers.unreachable_error().is_some());
         drop(first);
-        assert!(turns.try_acquire(&brokers, false).is_some(), "somebody has to find out that they are back");
+        assert!(limiter.try_acquire(&brokers, false).is_some(), "released permits allow new probes");
     }
 
     #[test]
-    fn many_silent_clusters_leave_workers_to_others() {
-        let turns = QueryLimiter::default();
-        let brokers: Vec<_> = (0..100).map(|n| turns.brokers(&at(&format!("silent-{n}:1"), "x"))).collect();
-        let asking: Vec<_> = brokers.iter().filter_map(|brokers| turns.try_acquire(brokers, false)).collect();
-        let again: Vec<_> = brokers.iter().filter_map(|brokers| turns.try_acquire(brokers, true)).collect();
-        assert_eq!((asking.len(), again.len()), (MAX_PROBING, MAX_RETRYING));
-        let good = turns.brokers(&at("good:1", "x"));
+    fn many_unreachable_clusters_do_not_block_a_reachable_one() {
+        let limiter = QueryLimiter::default();
+        let brokers: Vec<_> =
+            (0..100).map(|n| limiter.brokers(&connection(&format!("silent-{n}:1"), "x"))).collect();
+        let probing: Vec<_> =
+            brokers.iter().filter_map(|brokers| limiter.try_acquire(brokers, false)).collect();
+        let retrying: Vec<_> =
+            brokers.iter().filter_map(|brokers| limiter.try_acquire(brokers, true)).collect();
+        assert_eq!((probing.len(), retrying.len()), (MAX_PROBING, MAX_RETRYING));
+        let good = limiter.brokers(&connection("good:1", "x"));
         good.record_reachability(None);
-        assert!(turns.try_acquire(&good, false).is_some());
+        assert!(limiter.try_acquire(&good, false).is_some());
         drop(brokers);
-        turns.brokers(&at("new:1", "x"));
-        assert_eq!(turns.brokers.lock().len(), 2, "what nobody names is forgotten");
+        limiter.brokers(&connection("new:1", "x"));
+        assert_eq!(limiter.brokers.lock().len(), 2, "unreferenced clusters are dropped");
     }
 }

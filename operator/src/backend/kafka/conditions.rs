@@ -14,19 +14,19 @@ impl Alert {
                 "{prefix}: no broker responds. Check that the brokers are running and that spec.kafka.tls \
                  and spec.kafka.sasl match their listener."
             ),
-            topics::Error::Unauthenticated(why) => format!(
-                "{prefix}: {why}. Check that the Secrets in spec.kafka.sasl and spec.kafka.tls hold \
+            topics::Error::Unauthenticated(detail) => format!(
+                "{prefix}: {detail}. Check that the Secrets in spec.kafka.sasl and spec.kafka.tls hold \
                  credentials that the brokers accept."
             ),
-            topics::Error::Untrusted(why) => {
-                format!("{prefix}: {why}. Set spec.kafka.tls.caSecret to the brokers' CA.")
+            topics::Error::Untrusted(detail) => {
+                format!("{prefix}: {detail}. Set spec.kafka.tls.caSecret to the brokers' CA.")
             }
-            topics::Error::Unusable(why) => {
-                format!("{prefix}: {why}. Fix the Secrets in spec.kafka.tls.")
+            topics::Error::Unusable(detail) => {
+                format!("{prefix}: {detail}. Fix the Secrets in spec.kafka.tls.")
             }
-            topics::Error::Unauthorized(why) => {
+            topics::Error::Unauthorized(detail) => {
                 format!(
-                    "The agents are missing a Kafka ACL: {why}. Grant it to their principal (see \
+                    "The agents are missing a Kafka ACL: {detail}. Grant it to their principal (see \
                      docs/how-to/kafka.md)."
                 )
             }
@@ -55,27 +55,27 @@ impl Problem {
                      them."
                 )
             }
-            topics::Error::Unauthenticated(why) => {
+            topics::Error::Unauthenticated(detail) => {
                 format!(
-                    "The operator cannot authenticate to Kafka: {why}. Check that the Secrets in spec.kafka \
+                    "The operator cannot authenticate to Kafka: {detail}. Check that the Secrets in spec.kafka \
                      hold credentials that the brokers accept."
                 )
             }
-            topics::Error::Untrusted(why) => {
+            topics::Error::Untrusted(detail) => {
                 format!(
-                    "The operator cannot connect to Kafka: {why}. Set spec.kafka.tls.caSecret to the \
+                    "The operator cannot connect to Kafka: {detail}. Set spec.kafka.tls.caSecret to the \
                      brokers' CA."
                 )
             }
-            topics::Error::Unauthorized(why) => {
+            topics::Error::Unauthorized(detail) => {
                 format!(
-                    "The operator is missing a Kafka ACL: {why}. Grant it to the operator's principal (see \
+                    "The operator is missing a Kafka ACL: {detail}. Grant it to the operator's principal (see \
                      docs/how-to/kafka.md)."
                 )
             }
             error => error.to_string(),
         };
-        let cure = if error.retryable() { Resolution::Time } else { Resolution::Person };
-        Self { reason: error.reason(), message, cure }
+        let resolution = if error.retryable() { Resolution::Time } else { Resolution::Person };
+        Self { reason: error.reason(), message, cure: resolution }
     }
 }

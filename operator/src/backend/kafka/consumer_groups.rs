@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_groups_of_this_engines_pods_that_are_gone() {
+    fn only_groups_of_the_engines_deleted_pods_are_orphaned() {
         let engine = EngineName { namespace: "shop".into(), name: "policy".into() };
         let groups = ["decree.shop.policy.a", "decree.shop.policy.b", "decree.shop.policy-2.c", "mine"];
         let groups = groups.map(str::to_owned);

@@ -12,7 +12,7 @@ const IN_SYNC: &str = "min.insync.replicas";
 const MAX_RECORD: &str = "max.message.bytes";
 /// Kafka's default `max.message.bytes`.
 const PROPOSAL_BYTES: &str = "1048588";
-/// The proposal limit plus room for the metadata that a decision adds.
+/// The proposal limit plus space for the metadata that a decision adds.
 const DECISION_BYTES: usize = 1_114_112;
 /// Makes the broker decompress records, so that `max.message.bytes` bounds what consumers receive. A megabyte
 /// of gzip could otherwise expand to a gigabyte in every agent.
@@ -42,7 +42,7 @@ pub fn heartbeats(kafka: &Kafka) -> NewTopic {
     NewTopic { replication: kafka.replication, config }
 }
 
-/// The decisions topic: configured like the log, with room for each record's metadata.
+/// The decisions topic: configured like the log, with space for each record's metadata.
 #[must_use]
 pub fn decisions(kafka: &Kafka) -> NewTopic {
     let NewTopic { replication, mut config } = log(kafka);
@@ -154,8 +154,8 @@ pub fn drift(
 ) -> BTreeMap<String, String> {
     let differs = |(key, value): &(&String, &String)| match existing.get(*key) {
         // Redpanda's name for it.
-        Some(found) if found == "none" && (key.as_str(), value.as_str()) == UNCOMPRESSED => false,
-        found => found != Some(value),
+        Some(actual) if actual == "none" && (key.as_str(), value.as_str()) == UNCOMPRESSED => false,
+        actual => actual != Some(value),
     };
     desired.iter().filter(differs).map(|(key, value)| (key.clone(), value.clone())).collect()
 }
@@ -170,7 +170,7 @@ mod tests {
     use crate::model::spec::example_kafka;
 
     #[test]
-    fn what_is_set_is_known_beforehand() {
+    fn every_default_setting_is_a_managed_key() {
         let kafka = example_kafka();
         for topic in [
             log(&kafka),
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_may_add_and_raise_but_not_loosen() {
+    fn user_settings_override_defaults_but_not_retention() {
         let mut kafka = example_kafka();
         assert_eq!(log(&kafka).config["min.insync.replicas"], "2");
         kafka.config = entries([("min.insync.replicas", "3"), ("retention.ms", "1"), ("x", "y")]);
@@ -195,12 +195,12 @@ mod tests {
         assert_eq!(config["retention.ms"], "-1");
         assert_eq!(config["x"], "y");
         assert_eq!(config["compression.type"], "uncompressed");
-        let alone = Kafka { replication: 1, config: BTreeMap::new(), ..kafka };
-        assert_eq!(log(&alone).config["min.insync.replicas"], "1");
+        let single = Kafka { replication: 1, config: BTreeMap::new(), ..kafka };
+        assert_eq!(log(&single).config["min.insync.replicas"], "1");
     }
 
     #[test]
-    fn drift_is_what_differs_and_nothing_else() {
+    fn drift_has_only_desired_settings_that_are_missing_or_different() {
         let desired = log(&example_kafka()).config;
         let mut existing = desired.clone();
         existing.insert("somebody.elses".into(), "1".into());

@@ -58,59 +58,59 @@ pub type QueuedCheck = (EngineName, AclCheck);
 #[derive(Clone, Debug)]
 pub struct AclChecker {
     engines: Arc<Mutex<HashMap<EngineName, CheckState>>>,
-    questions: mpsc::Sender<QueuedCheck>,
+    queue: mpsc::Sender<QueuedCheck>,
 }
 
 #[derive(Debug)]
 struct CheckState {
     /// A hash of the check. The check itself contains certificates, too large to keep for a thousand engines.
-    of: u64,
+    hash: u64,
     /// Whether agents were unhealthy when the check was queued.
-    doubted: bool,
+    unhealthy: bool,
     /// When the check finished. `None` while it is pending.
     since: Option<Instant>,
     /// The latest result, which may belong to the previous check.
-    answer: CheckResult,
+    result: CheckResult,
     /// The backoff while the brokers are unreachable.
-    silence: Option<Backoff>,
+    backoff: Option<Backoff>,
 }
 
 impl AclChecker {
     /// Returns the checker and the receiver to pass to [`AclChecker::run`].
     #[must_use]
     pub fn new() -> (Self, mpsc::Receiver<QueuedCheck>) {
-        let (questions, receiver) = mpsc::channel(QUEUE_CAPACITY);
-        (Self { engines: Arc::default(), questions }, receiver)
+        let (queue, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        (Self { engines: Arc::default(), queue }, receiver)
     }
 
     /// Queues the check if it is due. Returns a requeue delay if one shorter than the default is needed.
     pub fn schedule(
         &self,
         name: &EngineName,
-        question: &AclCheck,
-        doubted: bool,
+        check: &AclCheck,
+        unhealthy: bool,
         now: Instant,
     ) -> Option<Duration> {
-        let (mut engines, of) = (self.engines.lock(), fingerprint(question));
-        let known = engines.get_mut(name);
-        let due = known.as_ref().is_none_or(|known| known.is_due(of, doubted, now));
-        if due && self.questions.try_send((name.clone(), question.clone())).is_ok() {
-            let silence = known.as_ref().and_then(|known| known.silence.filter(|_| known.of == of));
-            let answer = known.map_or(Ok(()), |known| std::mem::replace(&mut known.answer, Ok(())));
-            let refused = answer.is_err();
-            engines.insert(name.clone(), CheckState { of, doubted, since: None, answer, silence });
-            return refused.then_some(RECHECK_DELAY);
+        let (mut engines, hash) = (self.engines.lock(), fingerprint(check));
+        let state = engines.get_mut(name);
+        let due = state.as_ref().is_none_or(|state| state.is_due(hash, unhealthy, now));
+        if due && self.queue.try_send((name.clone(), check.clone())).is_ok() {
+            let backoff = state.as_ref().and_then(|state| state.backoff.filter(|_| state.hash == hash));
+            let result = state.map_or(Ok(()), |state| std::mem::replace(&mut state.result, Ok(())));
+            let denied = result.is_err();
+            engines.insert(name.clone(), CheckState { hash, unhealthy, since: None, result, backoff });
+            return denied.then_some(RECHECK_DELAY);
         }
-        let Some(known) = known else { return Some(RECHECK_DELAY) };
+        let Some(state) = state else { return Some(RECHECK_DELAY) };
         // Clear the flag on recovery, so that a relapse triggers an early check again.
-        known.doubted &= doubted || known.silence.is_some();
-        (due || known.answer.is_err()).then_some(RECHECK_DELAY)
+        state.unhealthy &= unhealthy || state.backoff.is_some();
+        (due || state.result.is_err()).then_some(RECHECK_DELAY)
     }
 
     /// The error from the engine's latest check, if it failed.
     #[must_use]
     pub fn last_error(&self, name: &EngineName) -> Option<topics::Error> {
-        self.engines.lock().get(name)?.answer.clone().err()
+        self.engines.lock().get(name)?.result.clone().err()
     }
 
     /// Drops the state of an engine that is gone or whose agents have no credentials to check.
@@ -121,62 +121,63 @@ impl AclChecker {
     /// Runs queued checks until `stop`, and sends an engine's name to `changed` when its result changes.
     pub async fn run(
         &self,
-        questions: mpsc::Receiver<QueuedCheck>,
+        queue: mpsc::Receiver<QueuedCheck>,
         clusters: Arc<dyn Clusters>,
         changed: mpsc::Sender<EngineName>,
         stop: CancellationToken,
     ) {
-        let answers = ReceiverStream::new(questions).map(|(name, question)| {
-            let (clusters, tries) = (clusters.clone(), self.tries(&name));
+        let results = ReceiverStream::new(queue).map(|(name, check)| {
+            let (clusters, attempts) = (clusters.clone(), self.attempts(&name));
             async move {
-                (name, fingerprint(&question), check_with_retries(&question, tries, clusters.as_ref()).await)
+                (name, fingerprint(&check), check_with_retries(&check, attempts, clusters.as_ref()).await)
             }
         });
-        let mut answers =
-            Box::pin(answers.buffer_unordered(MAX_CONCURRENT_CHECKS).take_until(stop.cancelled()));
-        while let Some((name, of, answer)) = answers.next().await {
-            let news = self.answered(&name, of, answer, Instant::now());
-            if news && changed.try_send(name).is_err() {
+        let mut results =
+            Box::pin(results.buffer_unordered(MAX_CONCURRENT_CHECKS).take_until(stop.cancelled()));
+        while let Some((name, hash, result)) = results.next().await {
+            let is_changed = self.record_result(&name, hash, result, Instant::now());
+            if is_changed && changed.try_send(name).is_err() {
                 tracing::debug!("reconcile queue is full; dropping the trigger");
             }
         }
     }
 
     /// The number of attempts for the engine's check: only one if the brokers were already unreachable.
-    fn tries(&self, name: &EngineName) -> u32 {
-        let silence = self.engines.lock().get(name).and_then(|known| known.silence);
-        if silence.is_some() { 1 } else { MAX_ATTEMPTS }
+    fn attempts(&self, name: &EngineName) -> u32 {
+        let backoff = self.engines.lock().get(name).and_then(|state| state.backoff);
+        if backoff.is_some() { 1 } else { MAX_ATTEMPTS }
     }
 
     /// Stores a result and returns whether it changed.
-    fn answered(&self, name: &EngineName, of: u64, answer: CheckResult, now: Instant) -> bool {
+    fn record_result(&self, name: &EngineName, hash: u64, result: CheckResult, now: Instant) -> bool {
         let mut engines = self.engines.lock();
         // Ignore the result of a superseded check.
-        let Some(known) = engines.get_mut(name).filter(|known| known.of == of) else { return false };
-        known.since = Some(now);
-        let silent = matches!(answer, Err(topics::Error::Unreachable(_)));
-        known.silence = silent.then(|| Backoff::after(known.silence, now));
-        let news = !is_same(&known.answer, &answer);
-        if news {
-            known.answer = answer;
+        let Some(state) = engines.get_mut(name).filter(|state| state.hash == hash) else { return false };
+        state.since = Some(now);
+        let is_unreachable = matches!(result, Err(topics::Error::Unreachable(_)));
+        state.backoff = is_unreachable.then(|| Backoff::after(state.backoff, now));
+        let is_changed = !is_same(&state.result, &result);
+        if is_changed {
+            state.result = result;
         }
-        news
+        is_changed
     }
 }
 
 impl CheckState {
-    fn is_due(&self, of: u64, doubted: bool, now: Instant) -> bool {
-        let wait = match (&self.answer, doubted, self.doubted) {
+    fn is_due(&self, hash: u64, unhealthy: bool, now: Instant) -> bool {
+        let wait = match (&self.result, unhealthy, self.unhealthy) {
             (Err(_), ..) | (Ok(()), true, false) => RECHECK_DELAY,
             (Ok(()), true, true) => UNHEALTHY_INTERVAL,
             (Ok(()), false, _) => HEALTHY_INTERVAL,
         };
         // Back off from unreachable brokers, because those checks occupy slots that others need. Agents that
         // recover show that the outage is over.
-        let over = self.doubted && !doubted;
-        let rests = !over && self.silence.is_some_and(|silence| silence.left(now).is_some());
+        let has_recovered = self.unhealthy && !unhealthy;
+        let is_backing_off =
+            !has_recovered && self.backoff.is_some_and(|backoff| backoff.left(now).is_some());
         let waited = self.since.is_some_and(|since| now.saturating_duration_since(since) >= wait);
-        self.of != of || (waited && !rests)
+        self.hash != hash || (waited && !is_backing_off)
     }
 }
 
@@ -192,9 +193,9 @@ fn is_same(one: &CheckResult, other: &CheckResult) -> bool {
     }
 }
 
-fn fingerprint(question: &AclCheck) -> u64 {
+fn fingerprint(check: &AclCheck) -> u64 {
     let mut hasher = DefaultHasher::new();
-    question.hash(&mut hasher);
+    check.hash(&mut hasher);
     hasher.finish()
 }
 
@@ -204,24 +205,24 @@ pub fn has_unhealthy_agents(view: &View) -> bool {
     view.agents.values().any(|agent| agent.liveness != Liveness::Live || !agent.lasting.is_empty())
 }
 
-async fn check_with_retries(question: &AclCheck, mut tries: u32, clusters: &dyn Clusters) -> CheckResult {
-    let cluster = clusters.at(&question.connection)?;
+async fn check_with_retries(check: &AclCheck, mut attempts: u32, clusters: &dyn Clusters) -> CheckResult {
+    let cluster = clusters.at(&check.connection)?;
     loop {
-        match check_topics(question, cluster.as_ref()).await {
-            Err(topics::Error::Unreachable(_) | topics::Error::Missing(_)) if tries > 1 => tries -= 1,
+        match check_topics(check, cluster.as_ref()).await {
+            Err(topics::Error::Unreachable(_) | topics::Error::Missing(_)) if attempts > 1 => attempts -= 1,
             Err(error) if Alert::agents(&error).is_none() => {
                 tracing::debug!(%error, "ACL check for the agents was inconclusive");
                 return Ok(());
             }
-            answer => return answer,
+            result => return result,
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
-async fn check_topics(question: &AclCheck, cluster: &dyn Topics) -> CheckResult {
-    for (topic, rights) in &question.needs {
-        cluster.may(topic, rights).await?;
+async fn check_topics(check: &AclCheck, cluster: &dyn Topics) -> CheckResult {
+    for (topic, needed) in &check.needs {
+        cluster.may(topic, needed).await?;
     }
     Ok(())
 }
@@ -238,7 +239,7 @@ mod tests {
         EngineName { namespace: "a".into(), name: "b".into() }
     }
 
-    fn question(user: &str) -> AclCheck {
+    fn check(user: &str) -> AclCheck {
         let connection = Connection::plain(["a:1"], user);
         AclCheck { connection, needs: vec![("t".into(), vec![Right::Read, Right::Write])] }
     }
@@ -246,18 +247,18 @@ mod tests {
     /// Requests a check at each of these seconds and completes it immediately. Returns the seconds at which
     /// one was due.
     fn due(
-        rights: &AclChecker,
-        asked: &mut mpsc::Receiver<QueuedCheck>,
-        answer: &CheckResult,
+        checker: &AclChecker,
+        queued: &mut mpsc::Receiver<QueuedCheck>,
+        result: &CheckResult,
         at: &[(u64, bool)],
     ) -> Vec<u64> {
         let start = Instant::now();
-        let due = at.iter().filter(|(second, doubted)| {
+        let due = at.iter().filter(|(second, unhealthy)| {
             let now = start + Duration::from_secs(*second);
-            rights.schedule(&name(), &question("x"), *doubted, now);
-            let sent = asked.try_recv().is_ok();
+            checker.schedule(&name(), &check("x"), *unhealthy, now);
+            let sent = queued.try_recv().is_ok();
             if sent {
-                rights.answered(&name(), fingerprint(&question("x")), answer.clone(), now);
+                checker.record_result(&name(), fingerprint(&check("x")), result.clone(), now);
             }
             sent
         });
@@ -265,89 +266,93 @@ mod tests {
     }
 
     #[test]
-    fn what_is_good_is_asked_seldom_and_what_is_doubted_sooner() {
-        let (rights, mut asked) = AclChecker::new();
-        let well = [0, 5, 599, 600, 700].map(|second| (second, false));
-        assert_eq!(due(&rights, &mut asked, &Ok(()), &well), [0, 600]);
-        let (rights, mut asked) = AclChecker::new();
-        let doubted = [(0, false), (9, true), (10, true), (69, true), (70, true), (80, false), (81, true)];
-        assert_eq!(due(&rights, &mut asked, &Ok(()), &doubted), [0, 10, 70, 81]);
-        let (rights, mut asked) = AclChecker::new();
-        let refused = Err(Error::Unauthenticated("wrong".into()));
-        assert_eq!(due(&rights, &mut asked, &refused, &[(0, false), (9, false), (10, false)]), [0, 10]);
+    fn checks_are_more_frequent_after_a_failure_or_while_agents_are_unhealthy() {
+        let (checker, mut queued) = AclChecker::new();
+        let healthy = [0, 5, 599, 600, 700].map(|second| (second, false));
+        assert_eq!(due(&checker, &mut queued, &Ok(()), &healthy), [0, 600]);
+        let (checker, mut queued) = AclChecker::new();
+        let unhealthy = [(0, false), (9, true), (10, true), (69, true), (70, true), (80, false), (81, true)];
+        assert_eq!(due(&checker, &mut queued, &Ok(()), &unhealthy), [0, 10, 70, 81]);
+        let (checker, mut queued) = AclChecker::new();
+        let denied = Err(Error::Unauthenticated("wrong".into()));
+        assert_eq!(due(&checker, &mut queued, &denied, &[(0, false), (9, false), (10, false)]), [0, 10]);
     }
 
     #[test]
-    fn brokers_that_are_silent_are_asked_ever_more_seldom_until_agents_are_well() {
-        let (rights, mut asked) = AclChecker::new();
-        let silent = Err(Error::Unreachable("no answer".into()));
-        assert_eq!(rights.tries(&name()), MAX_ATTEMPTS);
-        let doubted = [0, 9, 10, 29, 30, 69, 70].map(|second| (second, true));
-        let at = [doubted.as_slice(), &[(80, false)]].concat();
-        assert_eq!(due(&rights, &mut asked, &silent, &at), [0, 10, 30, 70, 80]);
-        assert_eq!(rights.tries(&name()), 1);
-        rights.schedule(&name(), &question("y"), false, Instant::now());
-        assert!(asked.try_recv().is_ok(), "other credentials are asked about at once");
-        assert_eq!(rights.tries(&name()), MAX_ATTEMPTS);
+    fn checks_of_unreachable_brokers_back_off_until_the_agents_recover() {
+        let (checker, mut queued) = AclChecker::new();
+        let unreachable = Err(Error::Unreachable("no response".into()));
+        assert_eq!(checker.attempts(&name()), MAX_ATTEMPTS);
+        let unhealthy = [0, 9, 10, 29, 30, 69, 70].map(|second| (second, true));
+        let at = [unhealthy.as_slice(), &[(80, false)]].concat();
+        assert_eq!(due(&checker, &mut queued, &unreachable, &at), [0, 10, 30, 70, 80]);
+        assert_eq!(checker.attempts(&name()), 1);
+        checker.schedule(&name(), &check("y"), false, Instant::now());
+        assert!(queued.try_recv().is_ok(), "new credentials are checked at once");
+        assert_eq!(checker.attempts(&name()), MAX_ATTEMPTS);
     }
 
     #[test]
-    fn other_credentials_are_asked_about_at_once_and_the_answer_of_before_stays_until_then() {
-        let ((rights, mut asked), now) = (AclChecker::new(), Instant::now());
-        let refused = || Err(Error::Unauthenticated("wrong, after 312 ms".into()));
-        assert_eq!(rights.schedule(&name(), &question("x"), false, now), None);
-        assert!(rights.answered(&name(), fingerprint(&question("x")), refused(), now));
-        let again = Err(Error::Unauthenticated("wrong, after 7 ms".into()));
-        assert!(!rights.answered(&name(), fingerprint(&question("x")), again, now), "in other words");
-        assert_eq!(
-            rights.schedule(&name(), &question("x"), false, now),
-            Some(RECHECK_DELAY),
-            "a person mends it"
-        );
-        rights.schedule(&name(), &question("y"), false, now);
-        assert_eq!(rights.last_error(&name()), refused().err());
+    fn new_credentials_are_checked_at_once_and_the_old_result_stays_meanwhile() {
+        let ((checker, mut queued), now) = (AclChecker::new(), Instant::now());
+        let denied = || Err(Error::Unauthenticated("wrong, after 312 ms".into()));
+        assert_eq!(checker.schedule(&name(), &check("x"), false, now), None);
+        assert!(checker.record_result(&name(), fingerprint(&check("x")), denied(), now));
+        let repeated = Err(Error::Unauthenticated("wrong, after 7 ms".into()));
         assert!(
-            !rights.answered(&name(), fingerprint(&question("x")), refused(), now),
-            "nobody asks that any more"
+            !checker.record_result(&name(), fingerprint(&check("x")), repeated, now),
+            "only the error text differs"
         );
-        assert!(rights.answered(&name(), fingerprint(&question("y")), Ok(()), now));
-        assert_eq!(rights.last_error(&name()), None);
         assert_eq!(
-            [asked.try_recv(), asked.try_recv()].map(|asked| asked.unwrap().1),
-            ["x", "y"].map(question)
+            checker.schedule(&name(), &check("x"), false, now),
+            Some(RECHECK_DELAY),
+            "a failed check is repeated soon"
+        );
+        checker.schedule(&name(), &check("y"), false, now);
+        assert_eq!(checker.last_error(&name()), denied().err());
+        assert!(
+            !checker.record_result(&name(), fingerprint(&check("x")), denied(), now),
+            "the check was superseded"
+        );
+        assert!(checker.record_result(&name(), fingerprint(&check("y")), Ok(()), now));
+        assert_eq!(checker.last_error(&name()), None);
+        assert_eq!(
+            [queued.try_recv(), queued.try_recv()].map(|queued| queued.unwrap().1),
+            ["x", "y"].map(check)
         );
     }
 
     #[derive(Debug)]
-    struct One(Arc<MemoryTopics>);
+    struct SingleCluster(Arc<MemoryTopics>);
 
-    impl Clusters for One {
+    impl Clusters for SingleCluster {
         fn at(&self, _: &Connection) -> Result<Arc<dyn Topics>, Error> {
             Ok(self.0.clone())
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_missing_right_is_told_and_so_is_its_return() {
+    async fn a_missing_acl_and_its_restoration_each_trigger_a_reconcile() {
         let topics = Arc::new(MemoryTopics::default());
         topics.create("t", &NewTopic { replication: 1, config: BTreeMap::new() }).await.unwrap();
         topics.set_forbidden("t", Right::Write, true);
-        let (rights, asked) = AclChecker::new();
-        let (changed, mut news) = mpsc::channel(8);
+        let (checker, queued) = AclChecker::new();
+        let (changed, mut triggers) = mpsc::channel(8);
         let stop = CancellationToken::new();
         let running = tokio::spawn({
-            let (rights, clusters, stop) = (rights.clone(), Arc::new(One(topics.clone())), stop.clone());
-            async move { rights.run(asked, clusters, changed, stop).await }
+            let (checker, clusters, stop) =
+                (checker.clone(), Arc::new(SingleCluster(topics.clone())), stop.clone());
+            async move { checker.run(queued, clusters, changed, stop).await }
         });
-        rights.schedule(&name(), &question("x"), false, Instant::now());
-        assert_eq!(news.recv().await, Some(name()));
+        checker.schedule(&name(), &check("x"), false, Instant::now());
+        assert_eq!(triggers.recv().await, Some(name()));
         assert!(
-            matches!(rights.last_error(&name()), Some(Error::Unauthorized(why)) if why.contains("WRITE on topic t"))
+            matches!(checker.last_error(&name()), Some(Error::Unauthorized(detail)) if detail.contains("WRITE on topic t"))
         );
         topics.set_forbidden("t", Right::Write, false);
-        rights.schedule(&name(), &question("x"), false, Instant::now() + RECHECK_DELAY);
-        assert_eq!(news.recv().await, Some(name()));
-        assert_eq!(rights.last_error(&name()), None);
+        checker.schedule(&name(), &check("x"), false, Instant::now() + RECHECK_DELAY);
+        assert_eq!(triggers.recv().await, Some(name()));
+        assert_eq!(checker.last_error(&name()), None);
         stop.cancel();
         running.await.unwrap();
     }

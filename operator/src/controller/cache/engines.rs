@@ -49,7 +49,7 @@ pub struct ObservedTopics {
 
 impl ObservedTopics {
     /// Whether any topic is missing.
-    fn lacks(&self) -> bool {
+    fn lacks_topic(&self) -> bool {
         self.log.is_none() || self.heartbeats.is_none() || self.mirrored.values().any(Option::is_none)
     }
 
@@ -83,7 +83,7 @@ pub struct SettingsScan {
 }
 
 impl SettingsScan {
-    fn take(&mut self, scan: Scan) {
+    fn advance(&mut self, scan: Scan) {
         match scan {
             Scan::Settings { position, settings } => {
                 self.last = Some((position, settings));
@@ -112,15 +112,15 @@ pub struct TrimAttempts {
 pub struct CreateRequest {
     servers: Vec<String>,
     /// The topic ID in the status at the time. The request is obsolete once the status records another.
-    remembered: Option<String>,
+    recorded_id: Option<String>,
 }
 
 impl CreateRequest {
-    /// A request to these brokers by an engine whose status records `remembered`.
+    /// A request to these brokers by an engine whose status records `recorded`.
     #[must_use]
-    pub fn new(connection: &Connection, remembered: Option<&TopicStatus>) -> Self {
+    pub fn new(connection: &Connection, recorded: Option<&TopicStatus>) -> Self {
         let servers = connection.bootstrap_servers.clone();
-        Self { servers, remembered: remembered.map(|topic| topic.id.clone()) }
+        Self { servers, recorded_id: recorded.map(|topic| topic.id.clone()) }
     }
 }
 
@@ -143,10 +143,10 @@ pub enum QueryPermit {
 /// empty.
 #[derive(Debug, Default)]
 pub struct EngineCache {
-    turns: QueryLimiter,
+    limiter: QueryLimiter,
     engines: Mutex<HashMap<EngineName, Box<CacheEntry>>>,
     /// Kept separately because eviction history must survive a new spec generation.
-    care: Mutex<HashMap<EngineName, Box<EvictionHistory>>>,
+    evictions: Mutex<HashMap<EngineName, Box<EvictionHistory>>>,
     configs: ConfigInterner,
 }
 
@@ -156,12 +156,12 @@ struct ConfigInterner(Mutex<Vec<Arc<Config>>>);
 
 impl ConfigInterner {
     /// Returns the shared instance that equals `config`.
-    fn one(&self, config: &Arc<Config>) -> Arc<Config> {
+    fn intern(&self, config: &Arc<Config>) -> Arc<Config> {
         let mut all = self.0.lock();
-        if let Some(known) = all.iter().find(|known| *known == config) {
-            return known.clone();
+        if let Some(existing) = all.iter().find(|existing| *existing == config) {
+            return existing.clone();
         }
-        all.retain(|known| Arc::strong_count(known) > 1);
+        all.retain(|existing| Arc::strong_count(existing) > 1);
         all.push(config.clone());
         config.clone()
     }
@@ -170,31 +170,31 @@ impl ConfigInterner {
 #[derive(Debug, Default)]
 struct CacheEntry {
     /// The UID and generation that this entry describes. A change resets the entry.
-    of: (String, i64),
+    generation: (String, i64),
     connection: Option<Connection>,
     brokers: Option<Arc<Brokers>>,
     cluster: Option<Arc<dyn Topics>>,
-    answer: Option<TopicsResult>,
+    response: Option<TopicsResult>,
     next: Option<Instant>,
     failures: usize,
     /// Whether the last reconcile failed.
     failed: bool,
     /// When the status became transient.
-    passes: Option<Instant>,
+    transient_since: Option<Instant>,
     writes: Writes,
     /// The settings scan, and the log epoch that it belongs to.
-    read: Option<(String, SettingsScan)>,
+    scan: Option<(String, SettingsScan)>,
     /// The scan for a group's first settings entry, and the log epoch that it belongs to.
     first: Option<(String, Scan)>,
     /// When a settings entry was appended that has not been read back yet.
-    unread: Option<Instant>,
+    unread_since: Option<Instant>,
     /// The last request to create the log topic. If this is lost, the topic counts as preexisting and is not
     /// deleted with the engine.
-    asked: Option<CreateRequest>,
+    create_request: Option<CreateRequest>,
     /// When records were last to be deleted from the log topic, and the error if that failed.
     trimmed: Option<(Instant, Option<Error>)>,
     /// When the effective settings were last to be appended again.
-    renewed: Option<Instant>,
+    renewed_at: Option<Instant>,
     /// The topics and keys of preferred settings that the brokers do not support.
     unsupported: Vec<(String, String)>,
 }
@@ -205,32 +205,32 @@ impl EngineCache {
         let mut engines = self.engines.lock();
         let engine = engines.entry(name.clone()).or_default();
         let Some(brokers) = engine.brokers.clone() else { return QueryPermit::Ask(Permits::new()) };
-        if let Some(permits) = self.turns.try_acquire(&brokers, engine.failures > 0) {
+        if let Some(permits) = self.limiter.try_acquire(&brokers, engine.failures > 0) {
             return QueryPermit::Ask(permits);
         }
         match brokers.unreachable_error().filter(|_| engine.failures == 0) {
             // These brokers did not respond to other engines, so assume the same for this one.
-            Some(silence) => engine.answered(Err(silence), now),
+            Some(error) => engine.record_response(Err(error), now),
             None => engine.next = Some(now + PERMIT_RETRY_DELAY),
         }
-        QueryPermit::Later(engine.answer.clone())
+        QueryPermit::Later(engine.response.clone())
     }
 
     /// Returns whether this UID and generation are new, and resets the entry if so.
-    pub fn observe_generation(&self, name: &EngineName, of: &(String, i64)) -> bool {
+    pub fn observe_generation(&self, name: &EngineName, generation: &(String, i64)) -> bool {
         let mut engines = self.engines.lock();
         let engine = engines.entry(name.clone()).or_default();
-        if engine.of == *of {
+        if engine.generation == *generation {
             return false;
         }
         // Keep the client open until the next query, which probably goes to the same cluster.
         **engine = CacheEntry {
-            of: of.clone(),
+            generation: generation.clone(),
             brokers: engine.brokers.take(),
             cluster: engine.cluster.take(),
             writes: engine.writes,
             // A create request survives a spec change, but does not carry over to a recreated engine.
-            asked: engine.asked.take().filter(|_| engine.of.0 == of.0),
+            create_request: engine.create_request.take().filter(|_| engine.generation.0 == generation.0),
             ..CacheEntry::default()
         };
         engine.writes.progress = None;
@@ -254,9 +254,9 @@ impl EngineCache {
         let mut engines = self.engines.lock();
         let engine = engines.entry(name.clone()).or_default();
         if engine.connection.as_ref() != Some(connection) {
-            engine.brokers = Some(self.turns.brokers(connection));
-            let known = engine.connection.replace(connection.clone()).is_some();
-            if known {
+            engine.brokers = Some(self.limiter.brokers(connection));
+            let had_connection = engine.connection.replace(connection.clone()).is_some();
+            if had_connection {
                 (engine.next, engine.failures) = (None, 0);
             }
         }
@@ -265,14 +265,14 @@ impl EngineCache {
     /// Makes a Pulsar engine's queries subject to the concurrency limit.
     pub(crate) fn uses_brokers(&self, name: &EngineName, url: &str) {
         self.engines.lock().entry(name.clone()).or_default().brokers =
-            Some(self.turns.brokers_at(vec![url.to_owned()]));
+            Some(self.limiter.brokers_at(vec![url.to_owned()]));
     }
 
     /// Whether Kafka rejected the operator's credentials, in which case they should be read again.
     pub fn has_credential_error(&self, name: &EngineName) -> bool {
         let engines = self.engines.lock();
-        let answer = engines.get(name).and_then(|engine| engine.answer.as_ref());
-        matches!(answer, Some(Err(error)) if error.is_credential_error())
+        let response = engines.get(name).and_then(|engine| engine.response.as_ref());
+        matches!(response, Some(Err(error)) if error.is_credential_error())
     }
 
     /// The cached Kafka response, unless the next query is due.
@@ -280,13 +280,13 @@ impl EngineCache {
         let engines = self.engines.lock();
         let engine = engines.get(name)?;
         let fresh = engine.next.is_some_and(|next| now < next);
-        engine.answer.clone().filter(|_| fresh)
+        engine.response.clone().filter(|_| fresh)
     }
 
     /// The cached scan for the first settings entry of this topic ID. Trimming may delete that entry, but it
     /// still identifies the log's owner.
     pub fn cached_scan(&self, name: &EngineName, id: &str) -> Option<Scan> {
-        match self.engines.lock().get(name)?.answer.as_ref()? {
+        match self.engines.lock().get(name)?.response.as_ref()? {
             Ok(ObservedTopics { log: Some((topic, scan)), .. }) if topic.id == id => Some(scan.clone()),
             Ok(_) | Err(_) => None,
         }
@@ -307,8 +307,8 @@ impl EngineCache {
     /// The scan so far for the first settings entry of a group's log in epoch `id`.
     pub fn first_settings_scan(&self, name: &EngineName, id: &str) -> Option<Scan> {
         let engines = self.engines.lock();
-        let (of, first) = engines.get(name)?.first.as_ref()?;
-        (of == id).then(|| first.clone())
+        let (epoch, first) = engines.get(name)?.first.as_ref()?;
+        (epoch == id).then(|| first.clone())
     }
 
     /// Records a scan for the first settings entry of a group's log.
@@ -328,32 +328,36 @@ impl EngineCache {
     /// Progress of the settings scan in epoch `id`.
     pub fn settings_scan(&self, name: &EngineName, id: &str) -> Option<SettingsScan> {
         let engines = self.engines.lock();
-        let (of, read) = engines.get(name)?.read.as_ref()?;
-        (of == id).then(|| read.clone())
+        let (epoch, progress) = engines.get(name)?.scan.as_ref()?;
+        (epoch == id).then(|| progress.clone())
     }
 
     /// Advances the settings scan.
     pub fn advance_settings_scan(&self, name: &EngineName, id: &str, scan: Scan) {
         if let Some(engine) = self.engines.lock().get_mut(name) {
-            engine.unread = engine.unread.filter(|_| !matches!(scan, Scan::Settings { .. }));
-            let mut read =
-                engine.read.take().filter(|(of, _)| of == id).map(|(_, read)| read).unwrap_or_default();
-            read.take(scan);
-            engine.read = Some((id.to_owned(), read));
+            engine.unread_since = engine.unread_since.filter(|_| !matches!(scan, Scan::Settings { .. }));
+            let mut progress = engine
+                .scan
+                .take()
+                .filter(|(epoch, _)| epoch == id)
+                .map(|(_, progress)| progress)
+                .unwrap_or_default();
+            progress.advance(scan);
+            engine.scan = Some((id.to_owned(), progress));
         }
     }
 
     /// Whether a recently appended settings entry has not been read back yet. Another producer's open
     /// transaction can hide it, and without this check every reconcile would append a duplicate.
     pub fn has_unread_settings(&self, name: &EngineName, now: Instant) -> bool {
-        let unread = self.engines.lock().get(name).and_then(|engine| engine.unread);
-        unread.is_some_and(|since| now.saturating_duration_since(since) < UNREAD_SETTINGS_GRACE)
+        let unread_since = self.engines.lock().get(name).and_then(|engine| engine.unread_since);
+        unread_since.is_some_and(|since| now.saturating_duration_since(since) < UNREAD_SETTINGS_GRACE)
     }
 
     /// Records that the brokers acknowledged a settings entry.
     pub fn record_append_acknowledged(&self, name: &EngineName, now: Instant) {
         if let Some(engine) = self.engines.lock().get_mut(name) {
-            engine.unread = Some(now);
+            engine.unread_since = Some(now);
         }
     }
 
@@ -361,8 +365,8 @@ impl EngineCache {
     pub fn record_append_attempt(&self, name: &EngineName) {
         let mut engines = self.engines.lock();
         let Some(engine) = engines.get_mut(name) else { return };
-        if let Some((_, read)) = &mut engine.read {
-            read.end = false;
+        if let Some((_, progress)) = &mut engine.scan {
+            progress.end = false;
         }
         engine.first = engine.first.take().filter(|(_, first)| matches!(first, Scan::Settings { .. }));
     }
@@ -376,14 +380,14 @@ impl EngineCache {
         TrimAttempts {
             since_deletion: deleted.map(since),
             failure: failure.flatten(),
-            since_renewal: engine.renewed.map(since),
+            since_renewal: engine.renewed_at.map(since),
         }
     }
 
     /// Records an attempt to append the effective settings again.
     pub(crate) fn record_renewal(&self, name: &EngineName, now: Instant) {
         if let Some(engine) = self.engines.lock().get_mut(name) {
-            engine.renewed = Some(now);
+            engine.renewed_at = Some(now);
         }
     }
 
@@ -392,8 +396,8 @@ impl EngineCache {
     pub(crate) fn record_trim(&self, name: &EngineName, result: Result<u64, Error>, now: Instant) {
         let mut engines = self.engines.lock();
         let Some(engine) = engines.get_mut(name) else { return };
-        if let (Ok(start), Some(Ok(found))) = (&result, &mut engine.answer) {
-            found.start = found.start.max(*start);
+        if let (Ok(start), Some(Ok(observed))) = (&result, &mut engine.response) {
+            observed.start = observed.start.max(*start);
         }
         engine.trimmed = Some((now, result.err()));
     }
@@ -405,27 +409,30 @@ impl EngineCache {
     }
 
     pub(crate) fn is_unsupported(&self, name: &EngineName, topic: &str, key: &str) -> bool {
-        let is_it = |(of, setting): &(String, String)| of == topic && setting == key;
-        self.engines.lock().get(name).is_some_and(|engine| engine.unsupported.iter().any(is_it))
+        let matches = |entry: &(String, String)| entry.0 == topic && entry.1 == key;
+        self.engines.lock().get(name).is_some_and(|engine| engine.unsupported.iter().any(matches))
     }
 
     /// Records that the log topic is about to be created.
-    pub fn record_create_request(&self, name: &EngineName, asked: CreateRequest) {
+    pub fn record_create_request(&self, name: &EngineName, create_request: CreateRequest) {
         if let Some(engine) = self.engines.lock().get_mut(name) {
-            engine.asked = Some(asked);
+            engine.create_request = Some(create_request);
         }
     }
 
     /// Clears the create request after it definitely failed.
     pub fn clear_create_request(&self, name: &EngineName) {
         if let Some(engine) = self.engines.lock().get_mut(name) {
-            engine.asked = None;
+            engine.create_request = None;
         }
     }
 
     /// Whether this create request was sent and may have succeeded.
-    pub fn has_create_request(&self, name: &EngineName, asked: &CreateRequest) -> bool {
-        self.engines.lock().get(name).is_some_and(|engine| engine.asked.as_ref() == Some(asked))
+    pub fn has_create_request(&self, name: &EngineName, create_request: &CreateRequest) -> bool {
+        self.engines
+            .lock()
+            .get(name)
+            .is_some_and(|engine| engine.create_request.as_ref() == Some(create_request))
     }
 
     /// Caches a Kafka response and schedules the next query.
@@ -433,19 +440,19 @@ impl EngineCache {
         &self,
         name: &EngineName,
         cluster: Option<Arc<dyn Topics>>,
-        mut answer: TopicsResult,
+        mut response: TopicsResult,
         now: Instant,
     ) {
-        for topic in answer.iter_mut().flat_map(ObservedTopics::topics) {
-            topic.config = self.configs.one(&topic.config);
+        for topic in response.iter_mut().flat_map(ObservedTopics::topics) {
+            topic.config = self.configs.intern(&topic.config);
         }
         let mut engines = self.engines.lock();
         let engine = engines.entry(name.clone()).or_default();
         engine.cluster = cluster.or(engine.cluster.take());
         if let Some(brokers) = &engine.brokers {
-            brokers.record_reachability(unreachable_error(&answer));
+            brokers.record_reachability(unreachable_error(&response));
         }
-        engine.answered(answer, now);
+        engine.record_response(response, now);
     }
 
     /// Makes the next query due immediately after the topics were changed.
@@ -455,8 +462,10 @@ impl EngineCache {
     pub fn invalidate_topics(&self, name: &EngineName) {
         if let Some(engine) = self.engines.lock().get_mut(name) {
             engine.next = None;
-            engine.answer =
-                engine.answer.take().filter(|answer| !answer.as_ref().is_ok_and(ObservedTopics::lacks));
+            engine.response = engine
+                .response
+                .take()
+                .filter(|response| !response.as_ref().is_ok_and(ObservedTopics::lacks_topic));
         }
     }
 
@@ -477,10 +486,10 @@ impl EngineCache {
     }
 
     /// The delay until the next periodic reconcile.
-    pub fn requeue_delay(&self, name: &EngineName, agents: bool, now: Instant) -> Duration {
+    pub fn requeue_delay(&self, name: &EngineName, has_agents: bool, now: Instant) -> Duration {
         let next = self.engines.lock().get(name).and_then(|engine| engine.next);
         let due = next.map_or(Duration::ZERO, |next| next.saturating_duration_since(now));
-        due.min(if agents { PROGRESS_INTERVAL } else { RESYNC_INTERVAL }).max(Duration::from_millis(100))
+        due.min(if has_agents { PROGRESS_INTERVAL } else { RESYNC_INTERVAL }).max(Duration::from_millis(100))
     }
 
     /// Whether the fast-changing numbers in the status may be updated.
@@ -496,21 +505,23 @@ impl EngineCache {
     }
 
     /// Whether to suppress a transient status. Returns `false` once it has lasted too long.
-    pub fn suppresses_status(&self, name: &EngineName, passes: bool, now: Instant) -> bool {
+    pub fn suppresses_status(&self, name: &EngineName, is_transient: bool, now: Instant) -> bool {
         let mut engines = self.engines.lock();
-        let Some(engine) = engines.get_mut(name) else { return passes };
-        engine.passes = if passes { engine.passes.or(Some(now)) } else { None };
-        engine.passes.is_some_and(|since| now.saturating_duration_since(since) < TRANSIENT_STATUS_GRACE)
+        let Some(engine) = engines.get_mut(name) else { return is_transient };
+        engine.transient_since = if is_transient { engine.transient_since.or(Some(now)) } else { None };
+        engine
+            .transient_since
+            .is_some_and(|since| now.saturating_duration_since(since) < TRANSIENT_STATUS_GRACE)
     }
 
-    /// Runs `with` on the engine's remediation state.
+    /// Runs `update` on the engine's remediation state.
     pub fn with_eviction_history<T>(
         &self,
         name: &EngineName,
-        with: impl FnOnce(&mut EvictionHistory) -> T,
+        update: impl FnOnce(&mut EvictionHistory) -> T,
     ) -> T {
-        let mut care = self.care.lock();
-        with(care.entry(name.clone()).or_default())
+        let mut evictions = self.evictions.lock();
+        update(evictions.entry(name.clone()).or_default())
     }
 
     /// The Kafka client that the engine used last.
@@ -521,36 +532,38 @@ impl EngineCache {
     /// Drops all state of a deleted engine.
     pub fn forget(&self, name: &EngineName) {
         self.engines.lock().remove(name);
-        self.care.lock().remove(name);
+        self.evictions.lock().remove(name);
     }
 }
 
 impl CacheEntry {
     /// Stores a response, with exponential backoff on consecutive failures. The first timeout after a success
     /// keeps the cached response: one restarting broker is not an outage, and the next query goes to another.
-    fn answered(&mut self, answer: TopicsResult, now: Instant) {
-        let has_settings = |answer: &TopicsResult| {
-            Some(matches!(answer.as_ref().ok()?.log.as_ref()?.1, Scan::Settings { .. }))
+    fn record_response(&mut self, response: TopicsResult, now: Instant) {
+        let has_settings = |response: &TopicsResult| {
+            Some(matches!(response.as_ref().ok()?.log.as_ref()?.1, Scan::Settings { .. }))
         };
         // The log's first settings entry is read back here, not by the scan for later ones.
-        if self.answer.as_ref().and_then(has_settings) == Some(false) && has_settings(&answer) == Some(true) {
-            self.unread = None;
+        if self.response.as_ref().and_then(has_settings) == Some(false)
+            && has_settings(&response) == Some(true)
+        {
+            self.unread_since = None;
         }
-        self.failures = if answer.is_ok() { 0 } else { self.failures.saturating_add(1) };
-        self.next = Some(now + next_query_delay(&answer, self.failures));
-        let first = self.failures == 1 && matches!(self.answer, Some(Ok(_)));
-        if !(first && unreachable_error(&answer).is_some()) {
-            self.answer = Some(answer);
+        self.failures = if response.is_ok() { 0 } else { self.failures.saturating_add(1) };
+        self.next = Some(now + next_query_delay(&response, self.failures));
+        let first = self.failures == 1 && matches!(self.response, Some(Ok(_)));
+        if !(first && unreachable_error(&response).is_some()) {
+            self.response = Some(response);
         }
     }
 }
 
-fn unreachable_error(answer: &TopicsResult) -> Option<&Error> {
-    answer.as_ref().err().filter(|error| matches!(error, Error::Unreachable(_)))
+fn unreachable_error(response: &TopicsResult) -> Option<&Error> {
+    response.as_ref().err().filter(|error| matches!(error, Error::Unreachable(_)))
 }
 
-fn next_query_delay(answer: &TopicsResult, failures: usize) -> Duration {
-    match answer {
+fn next_query_delay(response: &TopicsResult, failures: usize) -> Duration {
+    match response {
         Ok(ObservedTopics { log: Some((_, Scan::Unfinished { .. })), .. }) => Duration::ZERO,
         Ok(_) => RESYNC_INTERVAL,
         Err(_) => QUERY_BACKOFF.build().nth(failures.saturating_sub(1)).unwrap_or(MAX_BACKOFF),
@@ -565,102 +578,106 @@ mod tests {
         EngineName { namespace: "a".into(), name: "b".into() }
     }
 
-    fn found() -> ObservedTopics {
+    fn observed() -> ObservedTopics {
         ObservedTopics { brokers: 3, start: 0, log: None, heartbeats: None, mirrored: BTreeMap::new() }
     }
 
-    fn away() -> TopicsResult {
-        Err(Error::Unreachable("away".into()))
+    fn unreachable() -> TopicsResult {
+        Err(Error::Unreachable("timed out".into()))
     }
 
     #[test]
-    fn failures_are_asked_about_less_and_less_often_and_a_success_forgets_them() {
-        let (notes, now) = (EngineCache::default(), Instant::now());
-        let waits: Vec<u64> = (0..6)
+    fn failed_queries_back_off_and_a_success_resets_the_backoff() {
+        let (cache, now) = (EngineCache::default(), Instant::now());
+        let delays: Vec<u64> = (0..6)
             .map(|_| {
-                notes.record_topics(&name(), None, away(), now);
-                notes.requeue_delay(&name(), true, now).as_secs()
+                cache.record_topics(&name(), None, unreachable(), now);
+                cache.requeue_delay(&name(), true, now).as_secs()
             })
             .collect();
-        assert_eq!(waits, [2, 4, 8, 16, 30, 30]);
-        notes.record_topics(&name(), None, Ok(found()), now);
-        assert_eq!(notes.requeue_delay(&name(), false, now), RESYNC_INTERVAL);
-        notes.record_topics(&name(), None, away(), now);
-        assert_eq!(notes.requeue_delay(&name(), false, now).as_secs(), 2);
+        assert_eq!(delays, [2, 4, 8, 16, 30, 30]);
+        cache.record_topics(&name(), None, Ok(observed()), now);
+        assert_eq!(cache.requeue_delay(&name(), false, now), RESYNC_INTERVAL);
+        cache.record_topics(&name(), None, unreachable(), now);
+        assert_eq!(cache.requeue_delay(&name(), false, now).as_secs(), 2);
     }
 
     #[test]
-    fn an_engine_that_nothing_was_asked_for_comes_back_later_and_not_at_once() {
-        let (notes, now) = (EngineCache::default(), Instant::now());
-        notes.observe_generation(&name(), &("uid".into(), 1));
-        notes.schedule_recheck(&name(), now);
-        assert_eq!(notes.requeue_delay(&name(), false, now), PROBLEM_INTERVAL);
+    fn an_engine_with_a_problem_and_no_query_is_requeued_after_a_delay() {
+        let (cache, now) = (EngineCache::default(), Instant::now());
+        cache.observe_generation(&name(), &("uid".into(), 1));
+        cache.schedule_recheck(&name(), now);
+        assert_eq!(cache.requeue_delay(&name(), false, now), PROBLEM_INTERVAL);
         let later = now + PROBLEM_INTERVAL;
-        notes.schedule_recheck(&name(), later);
-        assert_eq!(notes.requeue_delay(&name(), false, later), PROBLEM_INTERVAL);
+        cache.schedule_recheck(&name(), later);
+        assert_eq!(cache.requeue_delay(&name(), false, later), PROBLEM_INTERVAL);
     }
 
     #[test]
-    fn the_first_silence_after_a_good_answer_is_none_yet() {
-        let (notes, now) = (EngineCache::default(), Instant::now());
-        let good = Ok(found());
-        notes.record_topics(&name(), None, good.clone(), now);
-        notes.record_topics(&name(), None, away(), now);
-        assert_eq!(notes.cached_topics(&name(), now), Some(good));
-        assert_eq!(notes.requeue_delay(&name(), false, now).as_secs(), 2, "but it is asked again soon");
-        notes.record_topics(&name(), None, away(), now);
-        assert_eq!(notes.cached_topics(&name(), now), Some(away()));
+    fn the_first_timeout_after_a_success_keeps_the_cached_response() {
+        let (cache, now) = (EngineCache::default(), Instant::now());
+        let success = Ok(observed());
+        cache.record_topics(&name(), None, success.clone(), now);
+        cache.record_topics(&name(), None, unreachable(), now);
+        assert_eq!(cache.cached_topics(&name(), now), Some(success));
+        assert_eq!(cache.requeue_delay(&name(), false, now).as_secs(), 2, "the query is retried soon");
+        cache.record_topics(&name(), None, unreachable(), now);
+        assert_eq!(cache.cached_topics(&name(), now), Some(unreachable()));
     }
 
     #[test]
     fn topics_with_the_same_configuration_share_it() {
-        let (notes, now) = (EngineCache::default(), Instant::now());
+        let (cache, now) = (EngineCache::default(), Instant::now());
         let engine = |name: &str| EngineName { namespace: "a".into(), name: name.into() };
-        let answered = |name: &str, value: &str| {
+        let record_response = |name: &str, value: &str| {
             let config = Arc::new(Config::from([("retention.ms".into(), value.into())]));
             let topic = Topic { id: name.into(), partitions: 1, replication: 1, config };
-            notes.record_topics(
+            cache.record_topics(
                 &engine(name),
                 None,
-                Ok(ObservedTopics { heartbeats: Some(topic), ..found() }),
+                Ok(ObservedTopics { heartbeats: Some(topic), ..observed() }),
                 now,
             );
         };
         let config =
-            |name| notes.cached_topics(&engine(name), now).unwrap().unwrap().heartbeats.unwrap().config;
+            |name| cache.cached_topics(&engine(name), now).unwrap().unwrap().heartbeats.unwrap().config;
         for (name, value) in [("b", "1"), ("c", "1"), ("d", "2")] {
-            answered(name, value);
+            record_response(name, value);
         }
         assert!(Arc::ptr_eq(&config("b"), &config("c")) && config("b") != config("d"));
-        notes.forget(&engine("b"));
-        notes.forget(&engine("c"));
-        answered("e", "3");
-        assert_eq!(notes.configs.0.lock().len(), 2, "none is kept that no topic has");
+        cache.forget(&engine("b"));
+        cache.forget(&engine("c"));
+        record_response("e", "3");
+        assert_eq!(cache.configs.0.lock().len(), 2, "unused configurations are dropped");
     }
 
     #[test]
-    fn a_topic_that_was_just_made_does_not_pass_for_lost() {
-        let (notes, now) = (EngineCache::default(), Instant::now());
-        notes.record_topics(&name(), None, Ok(found()), now);
-        notes.invalidate_topics(&name());
-        notes.record_topics(&name(), None, away(), now);
-        assert_eq!(notes.cached_topics(&name(), now), Some(away()), "and not that there is none");
+    fn a_newly_created_topic_is_not_reported_as_missing() {
+        let (cache, now) = (EngineCache::default(), Instant::now());
+        cache.record_topics(&name(), None, Ok(observed()), now);
+        cache.invalidate_topics(&name());
+        cache.record_topics(&name(), None, unreachable(), now);
+        assert_eq!(
+            cache.cached_topics(&name(), now),
+            Some(unreachable()),
+            "the response without the topic is dropped"
+        );
     }
 
     #[test]
-    fn a_settings_entry_that_cant_be_read_yet_is_followed_by_none_at_once() {
-        let (notes, now) = (EngineCache::default(), Instant::now());
-        notes.observe_generation(&name(), &("uid".into(), 1));
-        assert!(!notes.has_unread_settings(&name(), now));
-        notes.record_append_acknowledged(&name(), now);
-        notes.advance_settings_scan(&name(), "id", Scan::None { next: 7 });
+    fn an_unread_settings_entry_blocks_the_next_append() {
+        let (cache, now) = (EngineCache::default(), Instant::now());
+        cache.observe_generation(&name(), &("uid".into(), 1));
+        assert!(!cache.has_unread_settings(&name(), now));
+        cache.record_append_acknowledged(&name(), now);
+        cache.advance_settings_scan(&name(), "id", Scan::None { next: 7 });
         assert!(
-            notes.has_unread_settings(&name(), now)
-                && !notes.has_unread_settings(&name(), now + UNREAD_SETTINGS_GRACE)
+            cache.has_unread_settings(&name(), now)
+                && !cache.has_unread_settings(&name(), now + UNREAD_SETTINGS_GRACE)
         );
         let settings = Box::new(crate::model::spec::example().settings("cluster"));
-        notes.advance_settings_scan(&name(), "id", Scan::Settings { position: 7, settings });
-        assert!(!notes.has_unread_settings(&name(), now));
+        cache.advance_settings_scan(&name(), "id", Scan::Settings { position: 7, settings });
+        assert!(!cache.has_unread_settings(&name(), now));
     }
 
     #[test]
@@ -671,7 +688,7 @@ mod tests {
             cache.record_topics(
                 &name(),
                 None,
-                Ok(ObservedTopics { log: Some((topic, scan)), ..found() }),
+                Ok(ObservedTopics { log: Some((topic, scan)), ..observed() }),
                 now,
             );
         };
@@ -688,57 +705,60 @@ mod tests {
     }
 
     #[test]
-    fn what_was_asked_for_is_known_until_the_status_has_another_log() {
-        let notes = EngineCache::default();
-        let asked = |server: &str, remembered: Option<&str>| {
-            let remembered = remembered.map(|id| TopicStatus { id: id.into(), ..TopicStatus::default() });
-            CreateRequest::new(&Connection::plain([server], "test"), remembered.as_ref())
+    fn a_create_request_is_kept_until_the_log_or_the_engine_changes() {
+        let cache = EngineCache::default();
+        let create_request = |server: &str, recorded: Option<&str>| {
+            let recorded = recorded.map(|id| TopicStatus { id: id.into(), ..TopicStatus::default() });
+            CreateRequest::new(&Connection::plain([server], "test"), recorded.as_ref())
         };
-        notes.observe_generation(&name(), &("uid".into(), 1));
-        notes.record_create_request(&name(), asked("a:1", None));
-        notes.observe_generation(&name(), &("uid".into(), 2));
-        assert!(notes.has_create_request(&name(), &asked("a:1", None)), "whatever generation is looked at");
-        assert!(!notes.has_create_request(&name(), &asked("a:1", Some("one"))));
+        cache.observe_generation(&name(), &("uid".into(), 1));
+        cache.record_create_request(&name(), create_request("a:1", None));
+        cache.observe_generation(&name(), &("uid".into(), 2));
         assert!(
-            !notes.has_create_request(&name(), &asked("b:1", None)),
-            "other brokers were asked for nothing"
+            cache.has_create_request(&name(), &create_request("a:1", None)),
+            "a new generation does not reset it"
         );
-        notes.observe_generation(&name(), &("another".into(), 1));
-        assert!(!notes.has_create_request(&name(), &asked("a:1", None)));
+        assert!(!cache.has_create_request(&name(), &create_request("a:1", Some("one"))));
+        assert!(
+            !cache.has_create_request(&name(), &create_request("b:1", None)),
+            "the request went to other brokers"
+        );
+        cache.observe_generation(&name(), &("another".into(), 1));
+        assert!(!cache.has_create_request(&name(), &create_request("a:1", None)));
     }
 
     #[test]
-    fn only_the_second_failure_in_a_row_is_told() {
-        let notes = EngineCache::default();
-        notes.record_success(&name());
-        assert!(!notes.record_failure(&name()) && notes.record_failure(&name()));
-        notes.record_success(&name());
-        assert!(!notes.record_failure(&name()));
+    fn only_the_second_consecutive_failure_is_reported() {
+        let cache = EngineCache::default();
+        cache.record_success(&name());
+        assert!(!cache.record_failure(&name()) && cache.record_failure(&name()));
+        cache.record_success(&name());
+        assert!(!cache.record_failure(&name()));
     }
 
     #[test]
-    fn what_the_watch_saw_before_our_own_write_is_old() {
-        let notes = EngineCache::default();
-        assert!(notes.is_current(&name(), "7"));
-        notes.observe_generation(&name(), &("uid".into(), 1));
-        notes.record_write(&name(), "9");
-        assert!(!notes.is_current(&name(), "8"));
-        assert!(notes.is_current(&name(), "9") && notes.is_current(&name(), "10"));
-        notes.observe_generation(&name(), &("uid".into(), 2));
-        assert!(!notes.is_current(&name(), "8"), "whatever generation is looked at");
-        notes.record_write(&name(), "no number");
-        assert!(!notes.is_current(&name(), "no number"));
+    fn a_resource_version_before_the_last_write_is_stale() {
+        let cache = EngineCache::default();
+        assert!(cache.is_current(&name(), "7"));
+        cache.observe_generation(&name(), &("uid".into(), 1));
+        cache.record_write(&name(), "9");
+        assert!(!cache.is_current(&name(), "8"));
+        assert!(cache.is_current(&name(), "9") && cache.is_current(&name(), "10"));
+        cache.observe_generation(&name(), &("uid".into(), 2));
+        assert!(!cache.is_current(&name(), "8"), "a new generation does not reset it");
+        cache.record_write(&name(), "no number");
+        assert!(!cache.is_current(&name(), "no number"));
     }
 
     #[test]
-    fn an_answer_holds_until_it_is_due_or_the_engine_is_another() {
-        let (notes, now) = (EngineCache::default(), Instant::now());
-        assert!(notes.observe_generation(&name(), &("uid".into(), 1)));
-        notes.record_topics(&name(), None, away(), now);
-        assert!(!notes.observe_generation(&name(), &("uid".into(), 1)));
-        assert_eq!(notes.cached_topics(&name(), now), Some(away()));
-        assert_eq!(notes.cached_topics(&name(), now + MAX_BACKOFF), None);
-        assert!(notes.observe_generation(&name(), &("uid".into(), 2)));
-        assert_eq!(notes.cached_topics(&name(), now), None);
+    fn a_cached_response_expires_when_it_is_due_or_the_generation_changes() {
+        let (cache, now) = (EngineCache::default(), Instant::now());
+        assert!(cache.observe_generation(&name(), &("uid".into(), 1)));
+        cache.record_topics(&name(), None, unreachable(), now);
+        assert!(!cache.observe_generation(&name(), &("uid".into(), 1)));
+        assert_eq!(cache.cached_topics(&name(), now), Some(unreachable()));
+        assert_eq!(cache.cached_topics(&name(), now + MAX_BACKOFF), None);
+        assert!(cache.observe_generation(&name(), &("uid".into(), 2)));
+        assert_eq!(cache.cached_topics(&name(), now), None);
     }
 }

@@ -60,15 +60,16 @@ impl GroupCache {
     }
 
     /// The cached survey of this epoch.
-    pub fn survey(&self, name: &GroupName, of: &Incarnation, now: Instant) -> Survey {
-        let all = self.0.lock();
-        let survey = all.get(name).and_then(|note| note.survey.as_ref()).filter(|survey| survey.0 == *of);
+    pub fn survey(&self, name: &GroupName, epoch: &Incarnation, now: Instant) -> Survey {
+        let entries = self.0.lock();
+        let survey =
+            entries.get(name).and_then(|entry| entry.survey.as_ref()).filter(|survey| survey.0 == *epoch);
         survey.map_or_else(Survey::default, |(_, since, surveyed)| {
-            let long = now.saturating_duration_since(*since) >= SURVEY_TIMEOUT;
+            let timed_out = now.saturating_duration_since(*since) >= SURVEY_TIMEOUT;
             // An incomplete result expires: lagging brokers or a new sidecar configuration may reveal the
             // missing entries later.
-            let surveyed = surveyed.filter(|surveyed| surveyed.whole || !long);
-            Survey { surveyed, unread: surveyed.is_none() && long }
+            let surveyed = surveyed.filter(|surveyed| surveyed.whole || !timed_out);
+            Survey { surveyed, unread: surveyed.is_none() && timed_out }
         })
     }
 
@@ -76,36 +77,36 @@ impl GroupCache {
     pub fn record_survey(
         &self,
         name: &GroupName,
-        of: &Incarnation,
+        epoch: &Incarnation,
         surveyed: Option<Surveyed>,
         now: Instant,
     ) {
-        let mut all = self.0.lock();
-        let survey = &mut all.entry(name.clone()).or_default().survey;
-        let since = survey.as_ref().filter(|survey| survey.0 == *of && surveyed.is_none());
+        let mut entries = self.0.lock();
+        let survey = &mut entries.entry(name.clone()).or_default().survey;
+        let since = survey.as_ref().filter(|survey| survey.0 == *epoch && surveyed.is_none());
         let since = since.map_or(now, |survey| survey.1);
-        *survey = Some((of.clone(), since, surveyed));
+        *survey = Some((epoch.clone(), since, surveyed));
     }
 
     /// The cached lookup of the group's decisions topic. It is only valid for the same group UID, because a
     /// deleted predecessor may have written to the topic since.
     pub fn decisions(&self, name: &GroupName, (uid, topic): (&str, String), now: Instant) -> DecisionsTopic {
-        let all = self.0.lock();
-        let looked = all.get(name).and_then(|note| note.decisions.as_ref());
-        let looked = looked.filter(|(of, at, ..)| of == uid && *at == topic);
-        let (found, why, due) = match looked {
+        let entries = self.0.lock();
+        let lookup = entries.get(name).and_then(|entry| entry.decisions.as_ref());
+        let lookup = lookup.filter(|cached| cached.0 == uid && cached.1 == topic);
+        let (found, error, due) = match lookup {
             None => (None, None, true),
-            Some((_, _, Err(why), _)) => (None, Some(why.clone()), true),
+            Some((_, _, Err(error), _)) => (None, Some(error.clone()), true),
             Some((_, _, Ok(found), at)) => {
-                let passes = matches!(found, Found::Other { .. });
+                let is_conflict = matches!(found, Found::Other { .. });
                 (
                     Some(found.clone()),
                     None,
-                    passes && now.saturating_duration_since(*at) >= CONFLICT_RECHECK_INTERVAL,
+                    is_conflict && now.saturating_duration_since(*at) >= CONFLICT_RECHECK_INTERVAL,
                 )
             }
         };
-        DecisionsTopic { topic, found, due, why }
+        DecisionsTopic { topic, found, due, why: error }
     }
 
     /// Records a decisions topic lookup.
@@ -121,8 +122,8 @@ impl GroupCache {
 
     /// Drops the cached topic state, because the group has a leader that may publish more.
     pub fn clear_topic_state(&self, name: &GroupName) {
-        if let Some(note) = self.0.lock().get_mut(name) {
-            (note.survey, note.decisions) = (None, None);
+        if let Some(entry) = self.0.lock().get_mut(name) {
+            (entry.survey, entry.decisions) = (None, None);
         }
     }
 
@@ -138,64 +139,64 @@ mod tests {
     use crate::controller::cache::writes::PROGRESS_INTERVAL;
 
     #[test]
-    fn numbers_are_written_seldom_and_old_sights_are_not_believed() {
-        let (notes, now) = (GroupCache::default(), Instant::now());
+    fn progress_writes_are_rate_limited_and_older_versions_are_stale() {
+        let (cache, now) = (GroupCache::default(), Instant::now());
         let name = GroupName { namespace: "a".into(), name: "b".into() };
-        assert!(notes.is_progress_due(&name, now) && notes.is_current(&name, "7"));
-        notes.record_progress_write(&name, now);
-        notes.record_write(&name, "9");
+        assert!(cache.is_progress_due(&name, now) && cache.is_current(&name, "7"));
+        cache.record_progress_write(&name, now);
+        cache.record_write(&name, "9");
         assert!(
-            !notes.is_progress_due(&name, now + PROGRESS_INTERVAL / 2)
-                && notes.is_progress_due(&name, now + PROGRESS_INTERVAL)
+            !cache.is_progress_due(&name, now + PROGRESS_INTERVAL / 2)
+                && cache.is_progress_due(&name, now + PROGRESS_INTERVAL)
         );
-        assert!(!notes.is_current(&name, "8") && notes.is_current(&name, "9"));
-        notes.forget(&name);
-        assert!(notes.is_current(&name, "1"));
+        assert!(!cache.is_current(&name, "8") && cache.is_current(&name, "9"));
+        cache.forget(&name);
+        assert!(cache.is_current(&name, "1"));
     }
 
     #[test]
-    fn whose_log_a_topic_holds_is_known_of_one_group_and_one_topic() {
-        let (notes, now) = (GroupCache::default(), Instant::now());
+    fn a_decisions_lookup_is_cached_for_one_group_uid_and_one_topic() {
+        let (cache, now) = (GroupCache::default(), Instant::now());
         let name = GroupName { namespace: "a".into(), name: "b".into() };
-        let seen = |uid: &str, topic: &str, now| {
-            let DecisionsTopic { found, due, .. } = notes.decisions(&name, (uid, topic.to_owned()), now);
+        let cached = |uid: &str, topic: &str, now| {
+            let DecisionsTopic { found, due, .. } = cache.decisions(&name, (uid, topic.to_owned()), now);
             (found.is_some(), due)
         };
-        assert_eq!(seen("u", "t", now), (false, true));
-        notes.record_decisions(&name, ("u".into(), "t".into()), Ok(Found::Nothing), now);
+        assert_eq!(cached("u", "t", now), (false, true));
+        cache.record_decisions(&name, ("u".into(), "t".into()), Ok(Found::Nothing), now);
         assert_eq!(
-            (seen("u", "t", now + CONFLICT_RECHECK_INTERVAL), seen("v", "t", now)),
+            (cached("u", "t", now + CONFLICT_RECHECK_INTERVAL), cached("v", "t", now)),
             ((true, false), (false, true))
         );
-        assert_eq!(seen("u", "other", now), (false, true));
-        notes.record_decisions(&name, ("u".into(), "t".into()), Ok(Found::Other { why: String::new() }), now);
+        assert_eq!(cached("u", "other", now), (false, true));
+        cache.record_decisions(&name, ("u".into(), "t".into()), Ok(Found::Other { why: String::new() }), now);
         assert_eq!(
-            (seen("u", "t", now), seen("u", "t", now + CONFLICT_RECHECK_INTERVAL)),
+            (cached("u", "t", now), cached("u", "t", now + CONFLICT_RECHECK_INTERVAL)),
             ((true, false), (true, true))
         );
-        notes.record_decisions(&name, ("u".into(), "t".into()), Err("away".into()), now);
-        assert_eq!(seen("u", "t", now), (false, true));
+        cache.record_decisions(&name, ("u".into(), "t".into()), Err("timed out".into()), now);
+        assert_eq!(cached("u", "t", now), (false, true));
     }
 
     #[test]
-    fn a_survey_is_of_one_life_and_ends_when_somebody_leads() {
-        let (notes, now) = (GroupCache::default(), Instant::now());
+    fn a_survey_is_cached_for_one_epoch_until_the_group_has_a_leader() {
+        let (cache, now) = (GroupCache::default(), Instant::now());
         let name = GroupName { namespace: "a".into(), name: "b".into() };
         let (one, two) = (Incarnation("one".into()), Incarnation("two".into()));
-        let seen = |of: &Incarnation, now| {
-            let Survey { surveyed, unread } = notes.survey(&name, of, now);
+        let cached = |epoch: &Incarnation, now| {
+            let Survey { surveyed, unread } = cache.survey(&name, epoch, now);
             (surveyed.is_some(), unread)
         };
-        notes.record_survey(&name, &one, None, now);
-        notes.record_survey(&name, &one, None, now + SURVEY_TIMEOUT / 2);
+        cache.record_survey(&name, &one, None, now);
+        cache.record_survey(&name, &one, None, now + SURVEY_TIMEOUT / 2);
         assert_eq!(
-            (seen(&one, now + SURVEY_TIMEOUT / 2), seen(&one, now + SURVEY_TIMEOUT)),
+            (cached(&one, now + SURVEY_TIMEOUT / 2), cached(&one, now + SURVEY_TIMEOUT)),
             ((false, false), (false, true))
         );
-        assert_eq!(seen(&two, now + SURVEY_TIMEOUT), (false, false));
-        notes.record_survey(&name, &one, Some(Surveyed { last: None, whole: true }), now);
-        assert_eq!((seen(&one, now + SURVEY_TIMEOUT), seen(&two, now)), ((true, false), (false, false)));
-        notes.clear_topic_state(&name);
-        assert_eq!(seen(&one, now), (false, false));
+        assert_eq!(cached(&two, now + SURVEY_TIMEOUT), (false, false));
+        cache.record_survey(&name, &one, Some(Surveyed { last: None, whole: true }), now);
+        assert_eq!((cached(&one, now + SURVEY_TIMEOUT), cached(&two, now)), ((true, false), (false, false)));
+        cache.clear_topic_state(&name);
+        assert_eq!(cached(&one, now), (false, false));
     }
 }

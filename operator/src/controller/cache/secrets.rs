@@ -22,7 +22,7 @@ type CachedSecret = (Instant, Option<Data>);
 #[derive(Debug, Default)]
 pub struct Secrets {
     /// Keyed by namespace and name.
-    read: Mutex<HashMap<(String, String), CachedSecret>>,
+    entries: Mutex<HashMap<(String, String), CachedSecret>>,
 }
 
 impl Secrets {
@@ -40,7 +40,7 @@ impl Secrets {
         let mut secrets = credentials::Secrets::new();
         for name in names {
             let key = (namespace.to_owned(), name.clone());
-            let data = match self.remembered(&key).filter(|_| !refresh) {
+            let data = match self.cached(&key).filter(|_| !refresh) {
                 Some(data) => data,
                 None => {
                     let secret = Api::<Secret>::namespaced(client.clone(), namespace).get_opt(&name).await?;
@@ -48,7 +48,7 @@ impl Secrets {
                         let data = secret.data.unwrap_or_default().into_iter();
                         data.map(|(key, value)| (key, value.0)).collect()
                     });
-                    self.remember(key, data, Instant::now())
+                    self.store(key, data, Instant::now())
                 }
             };
             secrets.insert(name, data);
@@ -56,18 +56,18 @@ impl Secrets {
         Ok(secrets)
     }
 
-    fn remembered(&self, key: &(String, String)) -> Option<Option<Data>> {
-        let read = self.read.lock();
-        let (at, data) = read.get(key)?;
+    fn cached(&self, key: &(String, String)) -> Option<Option<Data>> {
+        let entries = self.entries.lock();
+        let (at, data) = entries.get(key)?;
         // Treat a missing or empty Secret as a cache miss, because it may be about to be created or filled.
         let data = data.as_ref().filter(|data| !data.is_empty() && at.elapsed() < CACHE_TTL);
         data.map(|data| Some(data.clone()))
     }
 
-    fn remember(&self, key: (String, String), data: Option<Data>, now: Instant) -> Option<Data> {
-        let mut read = self.read.lock();
-        read.retain(|_, (at, _)| now.saturating_duration_since(*at) < EVICT_AFTER);
-        read.insert(key, (now, data.clone()));
+    fn store(&self, key: (String, String), data: Option<Data>, now: Instant) -> Option<Data> {
+        let mut entries = self.entries.lock();
+        entries.retain(|_, (at, _)| now.saturating_duration_since(*at) < EVICT_AFTER);
+        entries.insert(key, (now, data.clone()));
         data
     }
 }

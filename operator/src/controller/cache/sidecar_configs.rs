@@ -24,7 +24,7 @@ const STARTUP_TTL: Duration = Duration::from_secs(10);
 /// Recently read sidecar configuration Secrets, by engine.
 #[derive(Debug, Default)]
 pub struct SidecarConfigCache {
-    read: Mutex<HashMap<EngineName, CachedSecret>>,
+    entries: Mutex<HashMap<EngineName, CachedSecret>>,
 }
 
 #[derive(Debug)]
@@ -47,7 +47,7 @@ impl SidecarConfigCache {
         needed: bool,
         now: Instant,
     ) -> Result<Option<Secret>, kube::Error> {
-        if let Some(secret) = self.remembered(name, needed, now) {
+        if let Some(secret) = self.cached(name, needed, now) {
             return Ok(Some(secret));
         }
         let api = Api::<Secret>::namespaced(client.clone(), &name.namespace);
@@ -58,7 +58,7 @@ impl SidecarConfigCache {
         {
             secret.metadata.managed_fields = None;
             let json = serde_json::to_vec(secret).map_err(kube::Error::SerdeError)?;
-            self.read.lock().insert(name.clone(), CachedSecret { at: now, json: json.into() });
+            self.entries.lock().insert(name.clone(), CachedSecret { at: now, json: json.into() });
         } else {
             self.forget(name);
         }
@@ -67,15 +67,15 @@ impl SidecarConfigCache {
 
     /// Invalidates the entry, because the Secret was written or may have changed.
     pub fn forget(&self, name: &EngineName) {
-        self.read.lock().remove(name);
+        self.entries.lock().remove(name);
     }
 
-    fn remembered(&self, name: &EngineName, needed: bool, now: Instant) -> Option<Secret> {
-        let believed = if needed { STARTUP_TTL } else { IDLE_TTL };
-        let all = self.read.lock();
-        let CachedSecret { at, json } = all.get(name)?;
-        let believed = now.saturating_duration_since(*at) < believed;
-        believed.then(|| serde_json::from_slice(json).ok()).flatten()
+    fn cached(&self, name: &EngineName, needed: bool, now: Instant) -> Option<Secret> {
+        let ttl = if needed { STARTUP_TTL } else { IDLE_TTL };
+        let entries = self.entries.lock();
+        let CachedSecret { at, json } = entries.get(name)?;
+        let is_fresh = now.saturating_duration_since(*at) < ttl;
+        is_fresh.then(|| serde_json::from_slice(json).ok()).flatten()
     }
 }
 
@@ -83,12 +83,7 @@ impl SidecarConfigCache {
 /// finished. That covers starting pods, and pods that remount their volumes after a node reboot.
 #[must_use]
 pub fn is_needed(pods: &[Arc<Pod>]) -> bool {
-    let waits = |pod: &Arc<Pod>| {
-        let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-        let ended = matches!(phase, Some("Succeeded" | "Failed"));
-        pod.metadata.deletion_timestamp.is_none() && !ended && !pods::is_ready(pod)
-    };
-    pods.iter().any(waits)
+    pods.iter().any(|pod| !pods::is_terminating(pod) && !pods::is_terminal(pod) && !pods::is_ready(pod))
 }
 
 #[cfg(test)]
@@ -102,60 +97,60 @@ mod tests {
     use crate::kubernetes::client::client_of;
     use crate::kubernetes::pods::example;
 
-    /// A mock API server with one Secret managed by `whom`, and its request counter.
-    async fn api_server(whom: &'static str) -> (Client, Arc<AtomicUsize>) {
-        let asked = Arc::new(AtomicUsize::new(0));
-        let counted = Arc::clone(&asked);
+    /// A mock API server with one Secret managed by `manager`, and its request counter.
+    async fn api_server(manager: &'static str) -> (Client, Arc<AtomicUsize>) {
+        let requests = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&requests);
         let secret = move || {
-            counted.fetch_add(1, Ordering::Relaxed);
-            let labels = json!({labels::MANAGED_BY: whom, labels::ENGINE: "policy"});
+            counter.fetch_add(1, Ordering::Relaxed);
+            let labels = json!({labels::MANAGED_BY: manager, labels::ENGINE: "policy"});
             let metadata = json!({"name": "decree-policy", "uid": "one", "labels": labels});
             std::future::ready(Json(json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata})))
         };
         let app = axum::Router::new()
             .route("/api/v1/namespaces/shop/secrets/decree-policy", axum::routing::get(secret));
-        (client_of(app).await, asked)
+        (client_of(app).await, requests)
     }
 
     #[tokio::test]
-    async fn at_rest_it_is_hardly_ever_asked_for_and_soon_where_a_pod_waits_or_it_was_written() {
-        let (client, asked) = api_server(labels::FIELD_MANAGER).await;
-        let (documents, start) = (SidecarConfigCache::default(), Instant::now());
+    async fn the_secret_is_read_rarely_unless_a_pod_is_starting_or_it_was_written() {
+        let (client, requests) = api_server(labels::FIELD_MANAGER).await;
+        let (cache, start) = (SidecarConfigCache::default(), Instant::now());
         let name = EngineName { namespace: "shop".into(), name: "policy".into() };
-        let look = async |needed: bool, second: u64| {
-            let secret = documents.get(&client, &name, needed, start + Duration::from_secs(second)).await;
+        let count_requests = async |needed: bool, second: u64| {
+            let secret = cache.get(&client, &name, needed, start + Duration::from_secs(second)).await;
             assert_eq!(secret.unwrap().unwrap().metadata.uid.as_deref(), Some("one"));
-            asked.load(Ordering::Relaxed)
+            requests.load(Ordering::Relaxed)
         };
         const DAY: u64 = 24 * 3600;
-        let mut times = 0;
+        let mut count = 0;
         for second in (0..DAY).step_by(60) {
-            times = look(false, second).await;
+            count = count_requests(false, second).await;
         }
-        assert_eq!(times, 4, "in a day of a look a minute");
-        assert_eq!(look(true, DAY).await, 5);
-        assert_eq!(look(true, DAY + 9).await, 5);
-        assert_eq!(look(true, DAY + 10).await, 6);
-        documents.forget(&name);
-        assert_eq!(look(false, DAY + 11).await, 7);
+        assert_eq!(count, 4, "one day with a reconcile every minute");
+        assert_eq!(count_requests(true, DAY).await, 5);
+        assert_eq!(count_requests(true, DAY + 9).await, 5);
+        assert_eq!(count_requests(true, DAY + 10).await, 6);
+        cache.forget(&name);
+        assert_eq!(count_requests(false, DAY + 11).await, 7);
     }
 
     #[tokio::test]
-    async fn what_somebody_else_made_is_not_remembered() {
-        let (client, asked) = api_server("another").await;
-        let (documents, now) = (SidecarConfigCache::default(), Instant::now());
+    async fn a_foreign_secret_is_not_cached() {
+        let (client, requests) = api_server("another").await;
+        let (cache, now) = (SidecarConfigCache::default(), Instant::now());
         let name = EngineName { namespace: "shop".into(), name: "policy".into() };
-        for times in 1..=2 {
-            assert!(documents.get(&client, &name, false, now).await.unwrap().is_some());
-            assert_eq!(asked.load(Ordering::Relaxed), times);
+        for count in 1..=2 {
+            assert!(cache.get(&client, &name, false, now).await.unwrap().is_some());
+            assert_eq!(requests.load(Ordering::Relaxed), count);
         }
     }
 
     #[test]
-    fn who_runs_has_it_and_who_starts_needs_it() {
-        let mut ended = example("a", false);
-        ended.status.as_mut().unwrap().phase = Some("Succeeded".into());
-        assert!(!is_needed(&[Arc::new(example("b", true)), Arc::new(ended)]));
+    fn only_starting_pods_need_the_secret() {
+        let mut terminal = example("a", false);
+        terminal.status.as_mut().unwrap().phase = Some("Succeeded".into());
+        assert!(!is_needed(&[Arc::new(example("b", true)), Arc::new(terminal)]));
         let mut starting = example("c", false);
         assert!(is_needed(&[Arc::new(example("b", true)), Arc::new(starting.clone())]));
         starting.status = None;

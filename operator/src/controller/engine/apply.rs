@@ -103,14 +103,14 @@ async fn write_objects<'a>(engine: &Engine, round: Round<'a>, applied: &mut Appl
 /// Prompts kubelets to refresh the agents' mounted Secret now. Failures are harmless: the kubelet's periodic
 /// sync does the same within a minute or two.
 async fn refresh_mounts(engine: &Engine, fetched: &Fetched, context: &Context) {
-    let asked = agents(&fetched.pods).map(|pod| async move {
+    let request = agents(&fetched.pods).map(|pod| async move {
         let (name, uid) = (pod.name_any(), pod.uid().unwrap_or_default());
-        let asked = context.evictor.hurry(&engine.name.namespace, &name, &uid, fetched.now).await;
-        if let Err(error) = asked {
+        let request = context.evictor.hurry(&engine.name.namespace, &name, &uid, fetched.now).await;
+        if let Err(error) = request {
             tracing::debug!(pod = name, %error, "failed to trigger an early configuration refresh");
         }
     });
-    join_all(asked).await;
+    join_all(request).await;
 }
 
 /// Marks the settings recorded in the status as in doubt before new ones are appended. Otherwise, if the spec
@@ -124,23 +124,23 @@ async fn mark_settings_in_doubt(
     if !plan.actions.iter().any(|action| matches!(action, Action::AppendSettings(_))) {
         return Ok(());
     }
-    let Some(before) = &fetched.object.status else { return Ok(()) };
-    let mut doubted = before.clone();
-    let of_topic = doubted.topic.as_mut().map(|topic| &mut topic.settings);
-    let of_log = doubted.log.as_mut().map(|log| &mut log.settings);
-    for settings in [of_topic, of_log].into_iter().flatten() {
+    let Some(stored) = &fetched.object.status else { return Ok(()) };
+    let mut marked = stored.clone();
+    let topic_settings = marked.topic.as_mut().map(|topic| &mut topic.settings);
+    let log_settings = marked.log.as_mut().map(|log| &mut log.settings);
+    for settings in [topic_settings, log_settings].into_iter().flatten() {
         *settings = settings.take().map(SettingsStatus::doubted);
     }
-    if doubted == *before {
+    if marked == *stored {
         return Ok(());
     }
-    let written = status(&engine.name, &fetched.object, &doubted, context).await;
+    let written = status(&engine.name, &fetched.object, &marked, context).await;
     written.map_err(|error| Problem::time("ApplyFailed", format!("Failed to write the status: {error}")))
 }
 
 fn expected(engine: &Engine, pod: &Pod) -> ExpectedPod {
-    let only = engine.classes.first().filter(|_| engine.classes.len() == 1);
-    let class = pod.labels().get(labels::CLASS).or(only.map(|class| &class.name));
+    let only_class = engine.classes.first().filter(|_| engine.classes.len() == 1);
+    let class = pod.labels().get(labels::CLASS).or(only_class.map(|class| &class.name));
     let containers = pod.status.as_ref().and_then(|status| status.init_container_statuses.as_deref());
     let sidecar = containers.unwrap_or_default().iter().find(|c| c.name == decree_wire::pod::CONTAINER);
     let application = Status::of(pod).map(|status| status.application);

@@ -46,8 +46,8 @@ impl GroupView {
     /// Renders the group section of the sidecar configuration.
     #[must_use]
     pub fn document(&self, name: &str) -> Group {
-        let none = ConsensusGroupSpec::default();
-        let spec = self.object.as_ref().map_or(&none, |object| &object.spec);
+        let empty = ConsensusGroupSpec::default();
+        let spec = self.object.as_ref().map_or(&empty, |object| &object.spec);
         resources::group::group(name, spec, self.begun.clone(), &self.issuer, self.authorities.clone())
     }
 }
@@ -55,17 +55,27 @@ impl GroupView {
 /// Collects the state of the named group from the watch and reconcile caches.
 pub fn group_view(engine: &EngineName, group: &str, pods: &[Arc<Pod>], context: &Context) -> GroupView {
     let object = context.stores.groups.get(&ObjectRef::new(group).within(&engine.namespace));
-    let none = ConsensusGroupStatus::default();
-    let status = object.as_ref().and_then(|object| object.status.as_ref()).unwrap_or(&none);
-    let decided = status.genesis.as_ref().and_then(|decided| genesis::read(decided).ok());
-    let led = |begun: &Genesis| status.members_of.as_ref().is_none_or(|of| *of == begun.incarnation.0);
-    let begun = decided.clone().filter(|begun| !status.members.is_empty() && led(begun));
-    let leads = |pod: &&Arc<Pod>| Some(pod.name_any()) == status.leader;
-    let leader = pods.iter().find(leads).and_then(|pod| pod::agent(pod, &engine.name));
-    let first = begun
+    let empty = ConsensusGroupStatus::default();
+    let status = object.as_ref().and_then(|object| object.status.as_ref()).unwrap_or(&empty);
+    let genesis = status.genesis.as_ref().and_then(|genesis| genesis::read(genesis).ok());
+    let has_current_members =
+        |started: &Genesis| status.members_of.as_ref().is_none_or(|epoch| *epoch == started.incarnation.0);
+    let started =
+        genesis.clone().filter(|started| !status.members.is_empty() && has_current_members(started));
+    let is_leader = |pod: &&Arc<Pod>| Some(pod.name_any()) == status.leader;
+    let leader = pods.iter().find(is_leader).and_then(|pod| pod::agent(pod, &engine.name));
+    let first = started
         .as_ref()
-        .and_then(|begun| context.engine_cache().first_settings_scan(engine, &begun.incarnation.0));
-    GroupView { decided, begun, leader, first, issuer: context.certs.address(), authorities: None, object }
+        .and_then(|started| context.engine_cache().first_settings_scan(engine, &started.incarnation.0));
+    GroupView {
+        decided: genesis,
+        begun: started,
+        leader,
+        first,
+        issuer: context.certs.address(),
+        authorities: None,
+        object,
+    }
 }
 
 /// PEM CA bundles. Each is `None` until its CA exists.
@@ -98,7 +108,7 @@ pub async fn ca_bundles(context: &Context) -> Result<CaBundles, kube::Error> {
 pub fn scan(scanned: Scanned) -> Scan {
     match scanned {
         Scanned::Settings { position, settings } => Scan::Settings { position: position.0, settings },
-        Scanned::Unreadable { why } => Scan::Unreadable(why),
+        Scanned::Unreadable { why: error } => Scan::Unreadable(error),
         Scanned::Nothing { next } => Scan::None { next: next.0 },
         Scanned::Unfinished { next, end } => Scan::Unfinished { next: next.0, end: end.0 },
     }

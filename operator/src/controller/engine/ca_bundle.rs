@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_authority_alone_is_written_and_only_where_another_one_stands() {
+    fn only_an_outdated_ca_bundle_in_the_engines_own_secret_is_patched() {
         let name = EngineName { namespace: "shop".into(), name: "policy".into() };
         let secret = |engine: &str, data: Value| -> Secret {
             let labels = json!({labels::MANAGED_BY: labels::FIELD_MANAGER, labels::ENGINE: engine});
@@ -67,6 +67,6 @@ mod tests {
         assert_eq!(written, Some(json!({"data": {file::ISSUER: "bmV3"}})));
         assert_eq!(patch(&name, &secret("policy", old.clone()), "old"), None);
         assert_eq!(patch(&name, &secret("another", old), "new"), None);
-        assert_eq!(patch(&name, &secret("policy", json!({})), "new"), None, "no group orders for it yet");
+        assert_eq!(patch(&name, &secret("policy", json!({})), "new"), None, "the Secret has no bundle yet");
     }
 }

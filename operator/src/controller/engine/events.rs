@@ -50,9 +50,9 @@ pub fn changes(
 
 /// Events for the actions that the operator took, or that the brokers do not support.
 #[must_use]
-pub fn action_events(object: &DecisionEngine, told: Vec<(&'static str, String)>) -> Vec<PendingEvent> {
+pub fn action_events(object: &DecisionEngine, actions: Vec<(&'static str, String)>) -> Vec<PendingEvent> {
     let type_ = |reason| if reason == "TopicSettingUnsupported" { Warning } else { Normal };
-    told.into_iter().map(|(reason, message)| type_(reason).about(object, reason, message)).collect()
+    actions.into_iter().map(|(reason, message)| type_(reason).about(object, reason, message)).collect()
 }
 
 /// Warning Events for unhealthy pods, from the agent's heartbeat or, without one, from the pod itself.
@@ -82,7 +82,7 @@ fn pod_troubles(
     engine: Option<&DecisionEngine>,
     pod: &Pod,
     agent: Option<&AgentView>,
-    unheard: Option<&Duration>,
+    waited: Option<&Duration>,
 ) -> Vec<Trouble> {
     let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
     let trouble = |reason: &str, message: String| vec![Trouble { reason: reason.into(), message }];
@@ -107,7 +107,7 @@ fn pod_troubles(
         }
         // Report these for ready agents too: an agent stays ready while its application is overdue.
         (Some(agent), Some(_)) => agent.lasting.clone(),
-        _ if unheard.is_some_and(|time| *time > FIRST_HEARTBEAT_TIMEOUT) => trouble(
+        _ if waited.is_some_and(|time| *time > FIRST_HEARTBEAT_TIMEOUT) => trouble(
             "NotHeard",
             format!(
                 "No heartbeat has arrived from this agent in {} s. Check that the pod can reach {}, and read \
@@ -154,28 +154,28 @@ mod tests {
     }
 
     #[test]
-    fn what_became_true_is_told_once() {
+    fn a_condition_that_becomes_true_raises_one_event() {
         let before = status(&[("Ready", "True")]);
         let after = status(&[("Ready", "False"), ("Stalled", "True"), ("TopicConflict", "True")]);
-        let notes = changes(&engine(), Some(&before), &after);
-        assert_eq!(notes.len(), 1, "{notes:?}");
-        assert!(notes[0].warning && notes[0].reason == "TopicConflictTrue");
+        let events = changes(&engine(), Some(&before), &after);
+        assert_eq!(events.len(), 1, "{events:?}");
+        assert!(events[0].warning && events[0].reason == "TopicConflictTrue");
         assert!(changes(&engine(), Some(&after), &after).is_empty());
-        let healed = changes(&engine(), Some(&after), &before);
-        assert!(matches!(healed.as_slice(), [note] if !note.warning && note.reason == "ReadyTrue"));
+        let recovered = changes(&engine(), Some(&after), &before);
+        assert!(matches!(recovered.as_slice(), [event] if !event.warning && event.reason == "ReadyTrue"));
     }
 
     #[test]
-    fn that_a_command_is_given_up_is_told_once() {
+    fn a_skipped_command_raises_one_event() {
         let skipped = vec![PlaceStatus { log: "one".into(), position: 7 }];
         let after = DecisionEngineStatus { skipped, ..status(&[]) };
-        let notes = changes(&engine(), Some(&status(&[])), &after);
-        assert!(matches!(notes.as_slice(), [note] if note.message.contains("position 7 ")), "{notes:?}");
+        let events = changes(&engine(), Some(&status(&[])), &after);
+        assert!(matches!(events.as_slice(), [event] if event.message.contains("position 7 ")), "{events:?}");
         assert!(changes(&engine(), Some(&after), &after).is_empty());
     }
 
     #[test]
-    fn a_pod_without_a_sidecar_or_a_word_is_explained() {
+    fn a_pod_without_a_sidecar_or_a_heartbeat_gets_a_warning() {
         let pod = |init: serde_json::Value| {
             let pod = json!({
                 "metadata": {"name": "opa-1", "uid": "p"},
@@ -187,14 +187,14 @@ mod tests {
             });
             [Arc::new(serde_json::from_value::<Pod>(pod).unwrap())]
         };
-        let reasons = |pods_: &[Arc<Pod>], unheard: Option<u64>| {
-            let unheard = unheard.map(|seconds| ("p".to_owned(), Duration::from_secs(seconds)));
-            let notes = pods(pods_, &View { unheard: unheard.into_iter().collect(), ..View::default() });
-            notes.into_iter().map(|note| note.reason).collect::<Vec<_>>()
+        let reasons = |pods_: &[Arc<Pod>], waited: Option<u64>| {
+            let waited = waited.map(|seconds| ("p".to_owned(), Duration::from_secs(seconds)));
+            let events = pods(pods_, &View { unheard: waited.into_iter().collect(), ..View::default() });
+            events.into_iter().map(|event| event.reason).collect::<Vec<_>>()
         };
         assert_eq!(reasons(&pod(json!([])), None), ["NotInjected"]);
         let injected = pod(json!([{"name": "decree"}]));
-        assert!(reasons(&injected, None).is_empty(), "nobody has listened yet");
+        assert!(reasons(&injected, None).is_empty(), "the operator is not reading heartbeats yet");
         assert!(reasons(&injected, Some(10)).is_empty(), "it has just started");
         assert_eq!(reasons(&injected, Some(60)), ["NotHeard"]);
     }
@@ -206,10 +206,10 @@ mod tests {
             "spec": {"containers": [], "initContainers": init_containers},
         });
         let all = [Arc::new(serde_json::from_value::<Pod>(pod).unwrap())];
-        let unheard = [("p".to_owned(), Duration::from_secs(60))].into_iter().collect();
-        let notes = pod_warnings(Some(engine), &all, &View { unheard, ..View::default() });
-        let [note] = notes.as_slice() else { panic!("expected one warning, got {notes:?}") };
-        note.message.clone()
+        let waited = [("p".to_owned(), Duration::from_secs(60))].into_iter().collect();
+        let events = pod_warnings(Some(engine), &all, &View { unheard: waited, ..View::default() });
+        let [event] = events.as_slice() else { panic!("expected one warning, got {events:?}") };
+        event.message.clone()
     }
 
     #[test]
@@ -225,8 +225,8 @@ mod tests {
 
     #[test]
     fn commands_name_the_pod_and_its_namespace() {
-        let silent = warning(&engine(), &json!([{"name": "decree"}]));
-        assert!(silent.ends_with("kubectl -n shop logs opa-1 -c decree"), "{silent}");
+        let missing = warning(&engine(), &json!([{"name": "decree"}]));
+        assert!(missing.ends_with("kubectl -n shop logs opa-1 -c decree"), "{missing}");
         let uninjected = warning(&engine(), &json!([]));
         assert!(uninjected.ends_with("kubectl -n shop delete pod opa-1"), "{uninjected}");
     }
@@ -240,7 +240,7 @@ mod tests {
             let all = [Arc::new(crate::kubernetes::pods::example("a", false))];
             pods(&all, &suspect::example_view([heartbeat]))
                 .into_iter()
-                .map(|note| note.reason)
+                .map(|event| event.reason)
                 .collect::<Vec<_>>()
         };
         assert_eq!(warnings(&["Restoring", "ApplicationUnreachable", "SnapshotFailed"]), ["SnapshotFailed"]);

@@ -25,7 +25,7 @@ use crate::resources::budget::allowing_unready_evictions;
 #[derive(Debug)]
 pub(super) struct Group<'a> {
     /// An up-to-date list of the engine's pods.
-    pub(super) all: &'a [Arc<Pod>],
+    pub(super) pods: &'a [Arc<Pod>],
     /// The desired state of Decree's PodDisruptionBudget. `None` if the user provides their own.
     pub(super) budget: Option<PodDisruptionBudget>,
     /// `spec.electionTimeout`.
@@ -37,7 +37,7 @@ pub(super) struct Group<'a> {
 ///
 /// # Errors
 /// Fails if the pod was not evicted.
-pub(super) async fn release(
+pub(super) async fn evict_pod(
     engine: &Engine,
     group: Option<&Group<'_>>,
     pod: &Pod,
@@ -52,20 +52,20 @@ pub(super) async fn release(
         context.evictor.mark_bare(&engine.name.namespace, &name, &uid).await?;
         return evict().await.map(|()| None);
     }
-    let member = member(engine, group.all, pod, context).await;
-    let yielded = match &member {
+    let member = member(engine, group.pods, pod, context).await;
+    let transferred_to = match &member {
         Some((id, leader)) if leader.id == *id => transfer_leadership(engine, pod, leader, context).await,
         Some(_) | None => None,
     };
     let refused = match evict().await {
         // The budget is overridden only for unready pods, because a ready one is serving clients.
         Err(refused @ Error::Budget(_)) if !pods::is_ready(pod) => refused,
-        evicted => return evicted.map(|()| yielded),
+        evicted => return evicted.map(|()| transferred_to),
     };
     let (Some((id, leader)), Some(budget)) = (member, &group.budget) else { return Err(refused) };
-    let is_ending =
-        |name: &str| group.all.iter().any(|pod| pod.name_any() == name && pods::is_terminating(pod));
-    eviction_safety::can_spare(&leader, id, group.election_timeout, is_ending).map_err(Error::Needed)?;
+    let is_terminating =
+        |name: &str| group.pods.iter().any(|pod| pod.name_any() == name && pods::is_terminating(pod));
+    eviction_safety::can_spare(&leader, id, group.election_timeout, is_terminating).map_err(Error::Needed)?;
     // While the budget is lifted, a drain may evict another unready pod too. A terminating voter keeps
     // serving until it is replaced or its grace period ends.
     tracing::info!(engine = %engine.name, pod = name, "group can spare the pod; lifting the budget");
@@ -81,27 +81,27 @@ pub(super) async fn release(
     if let Err(error) = api::put(&engine.name, budget, context).await {
         tracing::warn!(error, engine = %engine.name, "failed to restore the disruption budget; will retry");
     }
-    evicted.map(|()| yielded)
+    evicted.map(|()| transferred_to)
 }
 
 /// Returns the ID of the pod's member and the leader's view of the group. Falls back to the member's own view
 /// if no leader responds.
 async fn member(
     engine: &Engine,
-    all: &[Arc<Pod>],
+    pods: &[Arc<Pod>],
     pod: &Pod,
     context: &Context,
 ) -> Option<(MemberId, Member)> {
-    let ask = async |pod: &Pod| {
+    let query = async |pod: &Pod| {
         let agent = agent(pod, &engine.name.name)?;
         context.calls.get::<Member>(&agent, path::MEMBER).await.ok()
     };
-    let own = ask(pod).await?;
+    let own = query(pod).await?;
     let (id, leader) = (own.id, own.leader.filter(|leader| *leader != own.id));
     let place = leader.and_then(|leader| own.membership.as_ref()?.members.get(&leader));
-    let leads = place.and_then(|place| all.iter().find(|pod| pod.name_any() == place.pod));
-    let leader = match leads {
-        Some(pod) => ask(pod).await,
+    let leader_pod = place.and_then(|place| pods.iter().find(|pod| pod.name_any() == place.pod));
+    let leader = match leader_pod {
+        Some(pod) => query(pod).await,
         None => None,
     };
     Some((id, leader.unwrap_or(own)))

@@ -91,7 +91,7 @@ async fn secret_and_pods(
     object: &DecisionEngine,
     context: &Context,
 ) -> Result<(Option<Secret>, Vec<Arc<Pod>>), Error> {
-    let mut pods = context.stores.pods.state_filter(|pod| is_of(pod, name));
+    let mut pods = context.stores.pods.state_filter(|pod| belongs_to(pod, name));
     let secret =
         context.documents.get(&context.client, name, sidecar_configs::is_needed(&pods), Instant::now());
     let secret =
@@ -142,7 +142,7 @@ async fn cluster(context: &Context) -> Result<String, kube::Error> {
     context.cluster.get_or_try_init(|| client::uid(&context.client)).await.cloned()
 }
 
-fn is_of(pod: &Pod, name: &EngineName) -> bool {
+fn belongs_to(pod: &Pod, name: &EngineName) -> bool {
     pod.metadata.namespace.as_deref() == Some(&name.namespace)
         && pod.labels().get(labels::ENGINE) == Some(&name.name)
 }
@@ -156,10 +156,10 @@ async fn services(
         service.metadata.namespace.as_deref() == Some(&name.namespace)
             && resources::belongs_to(&service.metadata, &name.name)
     });
-    let seen: BTreeSet<String> = services.iter().map(|service| service.name_any()).collect();
+    let cached: BTreeSet<String> = services.iter().map(|service| service.name_any()).collect();
     let wanted = object.spec.agents.iter().filter_map(|agent| agent.replicate.as_ref()?.service.as_ref());
     let api = Api::<Service>::namespaced(context.client.clone(), &name.namespace);
-    for wanted in wanted.filter(|wanted| !seen.contains(&wanted.name)) {
+    for wanted in wanted.filter(|wanted| !cached.contains(&wanted.name)) {
         services.extend(api.get_opt(&wanted.name).await?.map(Arc::new));
     }
     Ok(services)
@@ -177,9 +177,9 @@ mod tests {
     use crate::model::spec::example;
 
     #[test]
-    fn no_pod_is_missed_while_all_are_asked_whether_they_have_applied_a_command() {
+    fn the_pod_list_must_be_complete_while_a_command_is_held() {
         let object = DecisionEngine::new("policy", serde_json::from_str(r#"{"agents": []}"#).unwrap());
-        let needs = |released: Option<bool>| {
+        let needs_list = |released: Option<bool>| {
             let place = Place { log: Incarnation("one".into()), position: Position(7) };
             let withheld = released.map(|released| Withheld { place, asked: 1, released, of_itself: false });
             let skips = Skips { withheld, ..Skips::default() };
@@ -187,6 +187,6 @@ mod tests {
             let secret = resources::secret::secret(&example(), &Document { skips, ..document }, &Data::new());
             needs_complete_pod_list(&object, Some(&secret.unwrap()), &[])
         };
-        assert!(needs(Some(false)) && !needs(Some(true)) && !needs(None));
+        assert!(needs_list(Some(false)) && !needs_list(Some(true)) && !needs_list(None));
     }
 }

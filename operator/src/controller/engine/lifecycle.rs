@@ -71,18 +71,18 @@ pub fn is_paused(object: &DecisionEngine) -> bool {
 /// Chooses the finalizer step from the deletion policy and the engine's state.
 #[must_use]
 pub fn step(object: &DecisionEngine) -> Step {
-    let held = object.finalizers().iter().any(|finalizer| finalizer == labels::FINALIZER);
+    let has_finalizer = object.finalizers().iter().any(|finalizer| finalizer == labels::FINALIZER);
     let kafka = object.spec.kafka.as_ref();
     let delete = kafka.is_some_and(|kafka| kafka.deletion_policy == DeletionPolicy::Delete);
     if object.metadata.deletion_timestamp.is_none() {
-        return match (delete, held) {
+        return match (delete, has_finalizer) {
             (true, false) => Step::Hold,
             (false, true) => Step::LetGo,
             (true, true) | (false, false) => Step::Stay,
         };
     }
     match object.status.as_ref().and_then(|status| status.topic.clone()) {
-        _ if !held => Step::Stay,
+        _ if !has_finalizer => Step::Stay,
         Some(topic) if delete && !topic.created => Step::Spare { topic: topic.name },
         // Do not wait for the pause to end: a namespace must always be able to terminate.
         Some(topic) if delete && is_paused(object) => Step::Keep { topic: topic.name },
@@ -96,8 +96,8 @@ pub fn step(object: &DecisionEngine) -> Step {
 /// deletion timestamp, because the operator may have been down.
 fn deadline_passed(object: &DecisionEngine, now: Timestamp) -> bool {
     let mut conditions = object.status.iter().flat_map(|status| &status.conditions);
-    let tried = conditions.find(|condition| condition.type_ == "Deleting");
-    tried.is_some_and(|tried| now.duration_since(tried.last_transition_time.0) >= DELETION_DEADLINE)
+    let deleting = conditions.find(|condition| condition.type_ == "Deleting");
+    deleting.is_some_and(|deleting| now.duration_since(deleting.last_transition_time.0) >= DELETION_DEADLINE)
 }
 
 /// Adds or removes the finalizer of a live engine to match its deletion policy.
@@ -130,11 +130,11 @@ pub async fn finalize(
     object: &DecisionEngine,
     context: &Context,
 ) -> Result<Option<Duration>, apply::Error> {
-    let left = |message: String| Warning.about(object, "TopicsLeft", message);
-    let told = match step(object) {
+    let topics_left = |message: String| Warning.about(object, "TopicsLeft", message);
+    let event = match step(object) {
         Step::Stay | Step::Hold => return Ok(None),
         Step::LetGo => None,
-        Step::Spare { topic } => Some(left(format!(
+        Step::Spare { topic } => Some(topics_left(format!(
             "Topics {topic} and {} were kept because the log topic existed before this engine. Delete them \
              with Kafka's tools if you no longer need them.",
             labels::heartbeats_topic(&topic)
@@ -143,9 +143,9 @@ pub async fn finalize(
             // The Secret is needed only for the Event, so a failed read must not block deletion.
             let secret = context.documents.get(&context.client, name, false, Instant::now()).await;
             let secret = secret.ok().flatten();
-            let topics = secret.as_ref().map(mirrors).unwrap_or_default();
+            let topics = secret.as_ref().map(group_topics).unwrap_or_default();
             (!topics.is_empty()).then(|| {
-                left(format!(
+                topics_left(format!(
                     "The group's topics were kept regardless of deletionPolicy, because it may still use \
                      them: {}. If you no longer need them, delete them with Kafka's tools after all of the \
                      group's pods have stopped.",
@@ -153,7 +153,7 @@ pub async fn finalize(
                 ))
             })
         }
-        Step::Keep { topic } => Some(left(format!(
+        Step::Keep { topic } => Some(topics_left(format!(
             "Topics {topic} and {} were kept regardless of deletionPolicy, because the engine was deleted \
              while paused ({}). Recreate the engine under the same name to reuse them, or delete them with \
              Kafka's tools.",
@@ -171,7 +171,7 @@ pub async fn finalize(
             // Someone recreated the topic. Neither it nor its heartbeats topic belongs to this engine.
             let replaced = matches!(deleted, Err(topics::Error::Replaced(_)));
             match deleted.err().filter(|_| !replaced) {
-                Some(error) if deadline_passed(object, Timestamp::now()) => Some(left(format!(
+                Some(error) if deadline_passed(object, Timestamp::now()) => Some(topics_left(format!(
                     "The engine's topics could not be deleted within {} s and were left behind: {error}. \
                      Delete them with Kafka's tools.",
                     DELETION_DEADLINE.as_secs()
@@ -197,12 +197,12 @@ pub async fn finalize(
         }
     };
     writes::finalizer(name, object, false, context).await?;
-    context.events.tell(told.into_iter().collect()).await;
+    context.events.tell(event.into_iter().collect()).await;
     Ok(None)
 }
 
 /// Describes the group's proposals and decisions topics, as last written to the sidecar configuration.
-fn mirrors(secret: &Secret) -> Vec<String> {
+fn group_topics(secret: &Secret) -> Vec<String> {
     let document = secret.data.as_ref().and_then(|data| data.get(FILE));
     let document = document.and_then(|document| serde_json::from_slice::<Document>(&document.0).ok());
     let Some(group) = document.and_then(|document| document.group) else { return vec![] };
@@ -299,12 +299,12 @@ type ConditionState<'a> = (&'a str, bool, &'a str);
 async fn set_condition(
     name: &EngineName,
     object: &DecisionEngine,
-    told: ConditionState<'_>,
+    condition: ConditionState<'_>,
     message: String,
     context: &Context,
 ) -> Result<(), apply::Error> {
     let previous = object.status.clone().unwrap_or_default();
-    let status = with_condition(&previous, told, message, object.metadata.generation, Timestamp::now());
+    let status = with_condition(&previous, condition, message, object.metadata.generation, Timestamp::now());
     if status == previous {
         return Ok(());
     }
@@ -350,8 +350,8 @@ pub async fn finalize_or_pause(
     context.documents.forget(name);
     context.engine_cache().schedule_recheck(name, Instant::now());
     pause(name, &object, context).await?;
-    let needs = ca_bundle::renew(name, &object, context).await?;
-    Ok(needs.then_some(CA_CHECK_INTERVAL))
+    let uses_bundle = ca_bundle::renew(name, &object, context).await?;
+    Ok(uses_bundle.then_some(CA_CHECK_INTERVAL))
 }
 
 #[cfg(test)]
@@ -366,9 +366,14 @@ mod tests {
     use crate::model::spec::{Backend, Engine, example, example_kafka};
     use crate::resources;
 
-    fn engine(policy: &str, held: bool, created: Option<bool>, deleted: Option<i64>) -> DecisionEngine {
+    fn engine(
+        policy: &str,
+        has_finalizer: bool,
+        created: Option<bool>,
+        deleted: Option<i64>,
+    ) -> DecisionEngine {
         let finalizers =
-            if held { vec!["other/finalizer", labels::FINALIZER] } else { vec!["other/finalizer"] };
+            if has_finalizer { vec!["other/finalizer", labels::FINALIZER] } else { vec!["other/finalizer"] };
         let mut object: DecisionEngine = serde_json::from_value(json!({
             "apiVersion": "decree.dev/v1alpha1", "kind": "DecisionEngine",
             "metadata": {"name": "policy", "namespace": "shop", "finalizers": finalizers},
@@ -393,24 +398,33 @@ mod tests {
     }
 
     #[test]
-    fn only_what_this_engine_made_is_deleted_and_not_for_ever() {
-        let made = engine("Delete", true, Some(true), Some(0));
+    fn only_topics_that_the_engine_created_are_deleted_until_the_deadline() {
+        let created = engine("Delete", true, Some(true), Some(0));
         let delete = Step::DeleteTopics { topic: "t".into(), id: "one".into() };
-        assert_eq!(step(&made), delete);
-        let (now, told) = (at(1_000), ("Deleting", true, "Deleting"));
-        let status = with_condition(made.status.as_ref().unwrap(), told, "away".into(), None, now);
-        let tried = DecisionEngine { status: Some(status), ..made.clone() };
-        assert!(!deadline_passed(&made, now), "nobody has tried before");
-        assert!(!deadline_passed(&tried, at(1_119)) && deadline_passed(&tried, at(1_120)));
-        let spare = Step::Spare { topic: "t".into() };
-        assert_eq!(step(&engine("Delete", true, Some(false), Some(0))), spare, "and it is said");
+        assert_eq!(step(&created), delete);
+        let (now, condition) = (at(1_000), ("Deleting", true, "Deleting"));
+        let status =
+            with_condition(created.status.as_ref().unwrap(), condition, "timed out".into(), None, now);
+        let deleting = DecisionEngine { status: Some(status), ..created.clone() };
+        assert!(!deadline_passed(&created, now), "there was no earlier attempt");
+        assert!(!deadline_passed(&deleting, at(1_119)) && deadline_passed(&deleting, at(1_120)));
+        let retained = Step::Spare { topic: "t".into() };
+        assert_eq!(
+            step(&engine("Delete", true, Some(false), Some(0))),
+            retained,
+            "the kept topic is reported"
+        );
         assert_eq!(step(&engine("Delete", true, None, Some(0))), Step::LetGo);
         assert_eq!(step(&engine("Retain", true, Some(true), Some(0))), Step::LetGo);
-        assert_eq!(step(&engine("Delete", false, Some(true), Some(0))), Step::Stay, "it may go already");
+        assert_eq!(
+            step(&engine("Delete", false, Some(true), Some(0))),
+            Step::Stay,
+            "the finalizer is already removed"
+        );
     }
 
     #[test]
-    fn what_is_beside_a_group_stays_and_is_named() {
+    fn the_topics_of_a_group_are_kept_and_listed() {
         let mut object = engine("Delete", true, None, Some(0));
         object.spec.consensus_group = serde_json::from_value(json!({"name": "policy"})).unwrap();
         assert_eq!(step(&object), Step::SpareMirrors);
@@ -426,7 +440,7 @@ mod tests {
             resources::group::group("policy", &decree_crds::ConsensusGroupSpec::default(), None, "i:1", None);
         let named = |group: &Group| {
             let written = render(&engine, "cluster", Log::Group(Box::new(group.clone())));
-            mirrors(&resources::secret::secret(&engine, &written, &Data::new()).unwrap())
+            group_topics(&resources::secret::secret(&engine, &written, &Data::new()).unwrap())
         };
         assert_eq!(named(&group), [""; 0]);
         group.ingest = Some(Ingest { topic: "p".into(), topic_id: None });
@@ -436,21 +450,21 @@ mod tests {
     }
 
     #[test]
-    fn of_a_paused_engine_nothing_is_deleted_but_itself() {
+    fn deleting_a_paused_engine_keeps_its_topics() {
         let paused = |created, deleted| {
             let mut object = engine("Delete", true, created, deleted);
             object.annotations_mut().insert(labels::PAUSED.into(), "true".into());
             object
         };
         let keep = Step::Keep { topic: "t".into() };
-        assert_eq!(step(&paused(Some(true), Some(0))), keep, "and it goes at once");
+        assert_eq!(step(&paused(Some(true), Some(0))), keep, "the deletion does not wait");
         assert_eq!(step(&paused(Some(false), Some(0))), Step::Spare { topic: "t".into() });
         assert_eq!(step(&paused(None, Some(0))), Step::LetGo);
         assert_eq!(step(&paused(Some(true), None)), Step::Stay);
     }
 
     #[test]
-    fn a_pause_is_said_beside_what_was_true_before() {
+    fn setting_one_condition_keeps_the_others() {
         let mut previous = DecisionEngineStatus::default();
         previous.conditions.push(Condition {
             type_: "Ready".into(),
@@ -460,12 +474,12 @@ mod tests {
             observed_generation: Some(1),
             last_transition_time: Time(at(0)),
         });
-        let told = ("Paused", true, "Paused");
-        let paused = with_condition(&previous, told, "p".into(), Some(2), at(5));
+        let condition = ("Paused", true, "Paused");
+        let paused = with_condition(&previous, condition, "p".into(), Some(2), at(5));
         assert_eq!(paused.conditions.len(), 2);
         assert!(paused.conditions.contains(&previous.conditions[0]));
-        assert_eq!(paused.observed_generation, previous.observed_generation, "nobody has looked at the spec");
-        assert_eq!(with_condition(&paused, told, "p".into(), Some(2), at(9)), paused);
+        assert_eq!(paused.observed_generation, previous.observed_generation, "the spec was not reconciled");
+        assert_eq!(with_condition(&paused, condition, "p".into(), Some(2), at(9)), paused);
         // Reporting a failed reconcile also keeps the other conditions.
         let failed = with_condition(&paused, ("Ready", false, "FetchFailed"), "f".into(), Some(2), at(7));
         assert_eq!(failed.conditions.len(), 2);

@@ -117,8 +117,8 @@ mod tests {
     }
 
     /// Summarizes each action in a word.
-    pub(super) fn deeds(plan: &Plan) -> Vec<&'static str> {
-        let word = |action: &Action| match action {
+    pub(super) fn action_names(plan: &Plan) -> Vec<&'static str> {
+        let name = |action: &Action| match action {
             Action::ApplySecret(_) => "secret",
             Action::Hurry => "hurry",
             Action::ApplyService(_) => "service",
@@ -131,11 +131,11 @@ mod tests {
             Action::ReadSettings { .. } => "read",
             Action::FindSettings { .. } => "find",
         };
-        plan.actions.iter().map(word).collect()
+        plan.actions.iter().map(name).collect()
     }
 
     /// The observed state after the plan's API server writes.
-    fn carried_out(plan: &Plan, mut fetched: Fetched) -> Fetched {
+    fn after_writes(plan: &Plan, mut fetched: Fetched) -> Fetched {
         for action in &plan.actions {
             match action {
                 Action::ApplySecret(secret) => fetched.secret = Some(secret.as_ref().clone()),
@@ -147,85 +147,89 @@ mod tests {
     }
 
     #[test]
-    fn what_needs_no_kafka_comes_first_and_happens_without_it() {
+    fn the_secret_and_services_are_planned_while_kafka_is_unavailable() {
         let first = plan(&example(), &fetched(None));
-        assert_eq!(deeds(&first), ["secret", "service"]);
+        assert_eq!(action_names(&first), ["secret", "service"]);
         assert!(first.waiting.is_some() && first.problems.is_empty());
-        let away = plan(&example(), &fetched(Some(Err(Error::Unreachable("x".into())))));
-        assert_eq!(deeds(&away), ["secret", "service"]);
-        assert_eq!(away.problems[0].reason, "KafkaUnreachable");
-        assert!(away.problems[0].message.contains("kafka-0.kafka:9092"));
+        let outage = plan(&example(), &fetched(Some(Err(Error::Unreachable("x".into())))));
+        assert_eq!(action_names(&outage), ["secret", "service"]);
+        assert_eq!(outage.problems[0].reason, "KafkaUnreachable");
+        assert!(outage.problems[0].message.contains("kafka-0.kafka:9092"));
     }
 
     #[test]
-    fn a_log_is_made_begun_and_then_left_alone() {
-        let none =
+    fn a_log_is_created_then_initialized_and_then_needs_no_actions() {
+        let empty =
             ObservedTopics { brokers: 3, start: 0, log: None, heartbeats: None, mirrored: BTreeMap::new() };
-        let state = fetched(Some(Ok(none)));
-        let made = plan(&example(), &state);
-        assert_eq!(deeds(&made), ["secret", "service", "topic", "log"]);
+        let state = fetched(Some(Ok(empty)));
+        let creating = plan(&example(), &state);
+        assert_eq!(action_names(&creating), ["secret", "service", "topic", "log"]);
 
-        let mut found = provisioned();
-        found.log.as_mut().unwrap().1 = Scan::None { next: 0 };
+        let mut topics = provisioned();
+        topics.log.as_mut().unwrap().1 = Scan::None { next: 0 };
         // The response to the create request was lost.
-        let state = Fetched { topics: Some(Ok(found)), asked: true, ..carried_out(&made, state) };
-        let begun = plan(&example(), &state);
-        assert!(begun.topic.as_ref().is_some_and(|topic| topic.created), "{:?}", begun.topic);
-        assert_eq!(deeds(&begun), ["secret", "settings"], "the document now has the topic's id");
+        let state = Fetched { topics: Some(Ok(topics)), asked: true, ..after_writes(&creating, state) };
+        let initializing = plan(&example(), &state);
+        assert!(initializing.topic.as_ref().is_some_and(|topic| topic.created), "{:?}", initializing.topic);
+        assert_eq!(
+            action_names(&initializing),
+            ["secret", "settings"],
+            "the document now has the topic's id"
+        );
 
-        let state = Fetched { topics: Some(Ok(provisioned())), ..carried_out(&begun, state) };
+        let state = Fetched { topics: Some(Ok(provisioned())), ..after_writes(&initializing, state) };
         let settled = plan(&example(), &state);
         assert_eq!(settled.actions, []);
         assert!(settled.problems.is_empty() && settled.alerts.is_empty() && settled.waiting.is_none());
-        let followed = settled.follow.unwrap().source;
-        assert!(matches!(followed, Source::Topic { topic, .. } if topic == "decree.shop.policy.heartbeats"));
+        let source = settled.follow.unwrap().source;
+        assert!(matches!(source, Source::Topic { topic, .. } if topic == "decree.shop.policy.heartbeats"));
     }
 
     #[test]
-    fn a_log_that_was_adopted_goes_on_under_the_name_of_the_cluster_that_is_lost() {
+    fn an_adopted_log_keeps_the_uid_of_its_original_cluster() {
         let mut adopting = example();
-        let Backend::Kafka(kafka) = &mut adopting.order else { panic!("a group orders") };
+        let Backend::Kafka(kafka) = &mut adopting.order else { panic!("not the Kafka backend") };
         kafka.adopt = true;
-        let mut found = provisioned();
+        let mut topics = provisioned();
         let settings = Box::new(example().settings("lost"));
-        found.log.as_mut().unwrap().1 = Scan::Settings { position: 0, settings };
-        let mut state = fetched(Some(Ok(found.clone())));
+        topics.log.as_mut().unwrap().1 = Scan::Settings { position: 0, settings };
+        let mut state = fetched(Some(Ok(topics.clone())));
         state.object.annotations_mut().insert(labels::ACCEPT_NEW_LOG.into(), "lost".into());
         let adopted = plan(&adopting, &state);
-        assert_eq!(deeds(&adopted), ["secret", "service"], "the settings in force are the engine's own");
+        assert_eq!(action_names(&adopted), ["secret", "service"], "the effective settings match the spec");
         let Some(Action::ApplySecret(secret)) = adopted.actions.first() else { panic!("no document") };
         let document = Document::read(&secret.data.as_ref().unwrap()[FILE].0).unwrap();
         assert_eq!(document.cluster, "lost");
 
         // A restarted operator, before and after its first Kafka query.
-        let mut later = carried_out(&adopted, state);
+        let mut later = after_writes(&adopted, state);
         later.object.status =
             Some(DecisionEngineStatus { topic: adopted.topic, ..DecisionEngineStatus::default() });
-        for topics in [None, Some(Ok(found))] {
-            later.topics = topics;
+        for response in [None, Some(Ok(topics))] {
+            later.topics = response;
             let next = plan(&example(), &later);
             assert!(next.actions.is_empty() && next.problems.is_empty(), "{next:?}");
         }
     }
 
     #[test]
-    fn an_engine_that_is_applied_again_does_not_lower_the_logs_version() {
+    fn a_recreated_engine_does_not_lower_the_logs_version() {
         let engine = Engine { version: Some(1), ..example() };
         let raised = Settings { version: Some(2), ..engine.settings("cluster") };
         let read =
             SettingsScan { last: Some((5, Box::new(raised))), end: true, next: 6, ..SettingsScan::default() };
         let state = Fetched { read: Some(read), ..fetched(Some(Ok(provisioned()))) };
         let planned = plan(&engine, &state);
-        assert!(!deeds(&planned).contains(&"settings"), "{planned:?}");
+        assert!(!action_names(&planned).contains(&"settings"), "{planned:?}");
         assert_eq!(planned.alerts[0].reason, "VersionBehindLog");
         let settings = planned.topic.and_then(|topic| topic.settings).unwrap();
         assert_eq!((settings.position, settings.version), (5, Some(2)));
-        let silent = plan(&example(), &state);
-        assert!(!deeds(&silent).contains(&"settings"), "{silent:?}");
+        let unversioned = plan(&example(), &state);
+        assert!(!action_names(&unversioned).contains(&"settings"), "{unversioned:?}");
     }
 
     #[test]
-    fn agents_read_at_once_that_a_command_is_withheld_and_later_looks_leave_it_so() {
+    fn a_new_hold_refreshes_the_mounts_and_later_rounds_change_nothing() {
         let mut state = fetched(Some(Ok(provisioned())));
         let log = Some(Incarnation("one".into()));
         let heartbeat = Heartbeat { incarnation: log, poisoned: Some(Position(7)), ..suspect::example("a") };
@@ -234,38 +238,38 @@ mod tests {
         state.view.agents.insert("a".into(), agent);
         state.pods.push(Arc::new(pods::example("a", false)));
         state.object.annotations_mut().insert(labels::SKIP.into(), "7".into());
-        let asked = plan(&example(), &state);
-        assert_eq!(deeds(&asked), ["secret", "hurry", "service"]);
-        let Some(Action::ApplySecret(secret)) = asked.actions.first() else { panic!("no document") };
+        let holding = plan(&example(), &state);
+        assert_eq!(action_names(&holding), ["secret", "hurry", "service"]);
+        let Some(Action::ApplySecret(secret)) = holding.actions.first() else { panic!("no document") };
         let document = Document::read(&secret.data.as_ref().unwrap()[FILE].0).unwrap();
         assert!(document.skips.holds_back(&Incarnation("one".into()), Position(7)));
-        let later = Fetched { now: Timestamp::from_second(9).unwrap(), ..carried_out(&asked, state) };
-        assert_eq!(deeds(&plan(&example(), &later)), [""; 0]);
+        let later = Fetched { now: Timestamp::from_second(9).unwrap(), ..after_writes(&holding, state) };
+        assert_eq!(action_names(&plan(&example(), &later)), [""; 0]);
     }
 
     #[test]
-    fn too_few_brokers_make_nothing_and_leave_what_is_there() {
-        let none =
+    fn too_few_brokers_block_only_the_creation_of_topics() {
+        let empty =
             ObservedTopics { brokers: 1, start: 0, log: None, heartbeats: None, mirrored: BTreeMap::new() };
-        let few = plan(&example(), &fetched(Some(Ok(none))));
-        assert_eq!(few.problems[0].reason, "InsufficientBrokers");
-        assert!(few.problems[0].message.contains("replicationFactor to 1 or less"), "{few:?}");
-        assert_eq!(deeds(&few), ["secret", "service"]);
+        let refused = plan(&example(), &fetched(Some(Ok(empty))));
+        assert_eq!(refused.problems[0].reason, "InsufficientBrokers");
+        assert!(refused.problems[0].message.contains("replicationFactor to 1 or less"), "{refused:?}");
+        assert_eq!(action_names(&refused), ["secret", "service"]);
         let one_is_down = ObservedTopics { brokers: 2, ..provisioned() };
         assert!(plan(&example(), &fetched(Some(Ok(one_is_down)))).problems.is_empty());
     }
 
     #[test]
-    fn next_to_somebody_elses_topic_nothing_is_made() {
-        let mut found = ObservedTopics { heartbeats: None, ..provisioned() };
-        found.log.as_mut().unwrap().0.partitions = 2;
-        let refused = plan(&example(), &fetched(Some(Ok(found))));
+    fn no_topic_is_created_while_the_log_topic_is_foreign() {
+        let mut topics = ObservedTopics { heartbeats: None, ..provisioned() };
+        topics.log.as_mut().unwrap().0.partitions = 2;
+        let refused = plan(&example(), &fetched(Some(Ok(topics))));
         assert_eq!(refused.problems[0].reason, "TopicConflict");
-        assert_eq!(deeds(&refused), ["secret", "service"]);
+        assert_eq!(action_names(&refused), ["secret", "service"]);
     }
 
     #[test]
-    fn somebody_elses_topic_of_heartbeats_is_not_touched() {
+    fn a_foreign_heartbeats_topic_is_not_reconfigured() {
         let mut heartbeats = provisioned().heartbeats;
         Arc::make_mut(&mut heartbeats.as_mut().unwrap().config).insert("retention.ms".into(), "-1".into());
         let foreign = ObservedTopics {
@@ -277,32 +281,36 @@ mod tests {
         };
         let refused = plan(&example(), &fetched(Some(Ok(foreign))));
         assert_eq!(refused.problems[0].reason, "TopicConflict");
-        assert_eq!(deeds(&refused), ["secret", "service"]);
+        assert_eq!(action_names(&refused), ["secret", "service"]);
         let drifted = ObservedTopics { heartbeats, ..provisioned() };
-        let ours = plan(&example(), &fetched(Some(Ok(drifted))));
-        assert_eq!(deeds(&ours), ["secret", "service", "config"], "beside a log of ours it is ours");
+        let owned = plan(&example(), &fetched(Some(Ok(drifted))));
+        assert_eq!(
+            action_names(&owned),
+            ["secret", "service", "config"],
+            "the owner of the log also owns the heartbeats topic"
+        );
     }
 
     #[test]
-    fn drift_is_put_back_and_copies_are_reported() {
-        let mut found = provisioned();
-        let log = &mut found.log.as_mut().unwrap().0;
+    fn configuration_drift_is_reverted_and_replication_drift_is_reported() {
+        let mut topics = provisioned();
+        let log = &mut topics.log.as_mut().unwrap().0;
         Arc::make_mut(&mut log.config).insert("retention.ms".into(), "1000".into());
         log.replication = 1;
-        let drifted = plan(&example(), &fetched(Some(Ok(found))));
-        assert_eq!(deeds(&drifted), ["secret", "service", "config"]);
+        let drifted = plan(&example(), &fetched(Some(Ok(topics))));
+        assert_eq!(action_names(&drifted), ["secret", "service", "config"]);
         assert_eq!(drifted.alerts[0].reason, "ReplicationDrift");
     }
 
     #[test]
-    fn what_is_somebody_elses_is_left_and_what_is_ours_and_unwanted_goes() {
+    fn foreign_objects_are_kept_and_obsolete_services_are_deleted() {
         let service = |name: &str, labels: serde_json::Value| {
             let service =
                 json!({"metadata": {"name": name, "namespace": "shop", "uid": name, "labels": labels}});
             Arc::new(serde_json::from_value::<Service>(service).unwrap())
         };
-        let ours = json!({"app.kubernetes.io/managed-by": "decree", "decree.dev/engine": "policy"});
-        let services = vec![service("policy", json!({})), service("old", ours)];
+        let owned = json!({"app.kubernetes.io/managed-by": "decree", "decree.dev/engine": "policy"});
+        let services = vec![service("policy", json!({})), service("old", owned)];
         let secret = serde_json::from_value(json!({"metadata": {"name": "decree-policy"}})).unwrap();
         let state = Fetched { services, secret: Some(secret), ..fetched(None) };
         let conflicted = plan(&example(), &state);

@@ -15,7 +15,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::runtime::reflector::Store;
 use kube::{Resource, ResourceExt};
 
-use super::evict::{self, release};
+use super::evict::{self, evict_pod};
 use super::observed::Fetched;
 use super::plan::skip;
 use crate::backend::kafka::consumer_groups;
@@ -60,29 +60,30 @@ pub struct RemediationResult {
 
 /// Runs one remediation pass. It evicts at most one pod, and the next pass starts from fresh state.
 pub async fn remediate(engine: &Engine, fetched: &Fetched, context: &Context) -> RemediationResult {
-    let mut tended = RemediationResult::default();
+    let mut result = RemediationResult::default();
     let budgets = of_namespace(&context.stores.budgets, engine);
-    guard(engine, fetched, &budgets, context, &mut tended).await;
+    protect(engine, fetched, &budgets, context, &mut result).await;
     let services = of_namespace(&context.stores.services, engine);
-    tended.alerts.extend(bypass::bypassed(engine, &fetched.pods, &services));
-    tended.alerts.extend(bypass::unresolved_port_name(&fetched.pods, &services));
-    tended.alerts.extend(divergence::advice(engine, &fetched.object, &fetched.view));
-    tended.alerts.extend(group_warnings(fetched));
-    tended.alerts.extend(outdated::sidecars(&fetched.view));
-    tended.alerts.extend(outdated::pods(&fetched.object, &fetched.pods, &context.installed));
-    replace(engine, fetched, &budgets, context, &mut tended).await;
-    tended.attempts =
-        Some(context.engine_cache().with_eviction_history(&engine.name, |memory| memory.attempts.counted()));
-    clean_consumer_groups(engine, fetched, context, &mut tended).await;
-    tended
+    result.alerts.extend(bypass::bypassed(engine, &fetched.pods, &services));
+    result.alerts.extend(bypass::unresolved_port_name(&fetched.pods, &services));
+    result.alerts.extend(divergence::advice(engine, &fetched.object, &fetched.view));
+    result.alerts.extend(group_warnings(fetched));
+    result.alerts.extend(outdated::sidecars(&fetched.view));
+    result.alerts.extend(outdated::pods(&fetched.object, &fetched.pods, &context.installed));
+    replace(engine, fetched, &budgets, context, &mut result).await;
+    result.attempts = Some(
+        context.engine_cache().with_eviction_history(&engine.name, |history| history.attempts.counted()),
+    );
+    clean_consumer_groups(engine, fetched, context, &mut result).await;
+    result
 }
 
 /// Copies the group's conditions that also matter to someone who only looks at the engine.
 fn group_warnings(fetched: &Fetched) -> Vec<Alert> {
-    let object = fetched.group.as_ref().and_then(|ledger| ledger.object.as_ref());
+    let object = fetched.group.as_ref().and_then(|group| group.object.as_ref());
     let conditions = object.and_then(|object| object.status.as_ref()).map(|status| &status.conditions);
-    let told = |reason| Some(Alert { reason, message: find_true(conditions?, reason)?.message.clone() });
-    ENGINE_CONDITIONS.into_iter().filter_map(told).collect()
+    let warning = |reason| Some(Alert { reason, message: find_true(conditions?, reason)?.message.clone() });
+    ENGINE_CONDITIONS.into_iter().filter_map(warning).collect()
 }
 
 fn of_namespace<K>(store: &Store<K>, engine: &Engine) -> Vec<Arc<K>>
@@ -93,15 +94,15 @@ where
     store.state_filter(|object| object.meta().namespace.as_ref() == Some(namespace))
 }
 
-async fn guard(
+async fn protect(
     engine: &Engine,
     fetched: &Fetched,
     budgets: &[Arc<PodDisruptionBudget>],
     context: &Context,
-    tended: &mut RemediationResult,
+    result: &mut RemediationResult,
 ) {
     let policies = of_namespace(&context.stores.policies, engine);
-    let guards = protection::guards(engine, &fetched.pods, budgets, &policies, spared(fetched));
+    let guards = protection::guards(engine, &fetched.pods, budgets, &policies, disruption_allowance(fetched));
     let mut results = vec![];
     for budget in &guards.budgets {
         results.push(api::put(&engine.name, budget, context).await);
@@ -116,16 +117,16 @@ async fn guard(
         results.push(api::delete::<NetworkPolicy>(&engine.name, name, uid, context).await);
     }
     let failed = results.into_iter().filter_map(Result::err);
-    tended.problems.extend(failed.map(|message| Problem::time("ApplyFailed", message)));
-    tended.alerts.extend(guards.alerts);
+    result.problems.extend(failed.map(|message| Problem::time("ApplyFailed", message)));
+    result.alerts.extend(guards.alerts);
 }
 
 /// How many members the engine's group can spare. `None` on the Kafka backend.
-fn spared(fetched: &Fetched) -> Option<DisruptionAllowance> {
+fn disruption_allowance(fetched: &Fetched) -> Option<DisruptionAllowance> {
     let object = fetched.group.as_ref()?.object.as_deref();
-    let ending =
+    let terminating =
         fetched.pods.iter().filter(|pod| pods::is_terminating(pod)).map(|pod| pod.name_any()).collect();
-    Some(DisruptionAllowance::of(object, fetched.object.spec.kafka.is_some(), &ending))
+    Some(DisruptionAllowance::of(object, fetched.object.spec.kafka.is_some(), &terminating))
 }
 
 /// The group state needed for an eviction. `None` on the Kafka backend.
@@ -136,7 +137,7 @@ fn group<'a>(
     budgets: &[Arc<PodDisruptionBudget>],
 ) -> Option<evict::Group<'a>> {
     let object = fetched.group.as_ref()?.object.as_ref()?;
-    let mut budget = protection::budget_of_group(engine, spared(fetched)?, all);
+    let mut budget = protection::budget_of_group(engine, disruption_allowance(fetched)?, all);
     let own = budgets.iter().find(|own| {
         own.metadata.name == budget.metadata.name && resources::belongs_to(own.meta(), &engine.name.name)
     });
@@ -145,7 +146,7 @@ fn group<'a>(
         budget.metadata.uid = own.uid();
         budget
     });
-    Some(evict::Group { all, budget, election_timeout: object.spec.election_timeout.into() })
+    Some(evict::Group { pods: all, budget, election_timeout: object.spec.election_timeout.into() })
 }
 
 /// Evicts the next pod that needs replacing, if an eviction is allowed.
@@ -154,39 +155,41 @@ async fn replace(
     fetched: &Fetched,
     budgets: &[Arc<PodDisruptionBudget>],
     context: &Context,
-    tended: &mut RemediationResult,
+    result: &mut RemediationResult,
 ) {
     let mut decision = decide_eviction(engine, fetched, &fetched.pods, budgets, context);
     if let Some(next) = decision.next.take() {
         let uid = next.uid.clone();
-        let went = evict(engine, fetched, &next, context).await;
-        match went {
-            Ok(Some(note)) => tended.notes.push(note),
-            Ok(None) => tended.again = Some(STALE_CACHE_DELAY),
-            Err(why) => {
-                let told = decision.outstanding.iter_mut().filter(|out| out.uid == uid);
-                told.for_each(|out| out.hindrance = Some(why.clone()));
-                context.engine_cache().with_eviction_history(&engine.name, |memory| {
-                    memory.refused(&uid, why.clone(), Instant::now())
+        let evicted = evict(engine, fetched, &next, context).await;
+        match evicted {
+            Ok(Some(event)) => result.notes.push(event),
+            Ok(None) => result.again = Some(STALE_CACHE_DELAY),
+            Err(error) => {
+                let affected = decision.outstanding.iter_mut().filter(|pending| pending.uid == uid);
+                affected.for_each(|pending| pending.hindrance = Some(error.clone()));
+                context.engine_cache().with_eviction_history(&engine.name, |history| {
+                    history.refused(&uid, error.clone(), Instant::now())
                 });
-                tended.again = Some(Duration::from_secs(10));
+                result.again = Some(Duration::from_secs(10));
             }
         }
     }
     let lagging = (!fetched.view.lagging.is_empty()).then_some(lag::RECHECK_INTERVAL);
-    tended.again = [tended.again, decision.again, lagging].into_iter().flatten().min();
-    let about = |uid: &str| fetched.pods.iter().find(|pod| pod.uid().as_deref() == Some(uid));
-    for out in decision.outstanding.iter().filter(|out| out.hindrance.is_some() && !out.cause.bare) {
-        let Some(pod) = about(&out.uid) else { continue };
-        tended.notes.push(Warning.about(pod.as_ref(), "EvictionCalledFor", describe_eviction(out)));
+    result.again = [result.again, decision.again, lagging].into_iter().flatten().min();
+    let find_pod = |uid: &str| fetched.pods.iter().find(|pod| pod.uid().as_deref() == Some(uid));
+    for pending in
+        decision.outstanding.iter().filter(|pending| pending.hindrance.is_some() && !pending.cause.bare)
+    {
+        let Some(pod) = find_pod(&pending.uid) else { continue };
+        result.notes.push(Warning.about(pod.as_ref(), "EvictionCalledFor", describe_eviction(pending)));
     }
     for (uid, trouble) in &decision.poisoned {
-        let Some(pod) = about(uid) else { continue };
-        tended.notes.push(Warning.about(pod.as_ref(), &trouble.reason, &trouble.message));
+        let Some(pod) = find_pod(uid) else { continue };
+        result.notes.push(Warning.about(pod.as_ref(), &trouble.reason, &trouble.message));
     }
-    tended.poisoned = decision.poisoned;
-    tended.alerts.extend(evictions(&decision.outstanding));
-    tended.alerts.extend(without_sidecar(&fetched.pods, &decision.outstanding));
+    result.poisoned = decision.poisoned;
+    result.alerts.extend(evictions(&decision.outstanding));
+    result.alerts.extend(without_sidecar(&fetched.pods, &decision.outstanding));
 }
 
 fn decide_eviction(
@@ -197,30 +200,30 @@ fn decide_eviction(
     context: &Context,
 ) -> Decision {
     let now = Instant::now();
-    context.engine_cache().with_eviction_history(&engine.name, |memory| {
-        memory.look(all, now);
-        memory.settle(engine, all);
+    context.engine_cache().with_eviction_history(&engine.name, |history| {
+        history.look(all, now);
+        history.settle(engine, all);
         let complete = protection::complete(engine, all, budgets);
         let present = present(engine, all, &complete);
-        complete.iter().for_each(|class| memory.complete(class, &present));
+        complete.iter().for_each(|class| history.complete(class, &present));
         let status = fetched.object.status.as_ref();
-        let counted = status.map(|status| status.attempts.as_slice()).unwrap_or_default();
-        memory.attempts.resume(counted, all.iter().filter_map(|pod| pod.uid()), now);
+        let recorded = status.map(|status| status.attempts.as_slice()).unwrap_or_default();
+        history.attempts.resume(recorded, all.iter().filter_map(|pod| pod.uid()), now);
         let mut causes = lag::evictions(engine, &fetched.view, is_backend_up(fetched));
         causes.extend(divergence::evictions(engine, &fetched.view));
         causes.extend(eviction_requests(&fetched.view));
-        let mut poisoned = memory.attempts.poisoned(engine, &fetched.view, now);
+        let mut poisoned = history.attempts.poisoned(engine, &fetched.view, now);
         // A skipped command cannot crash the replacement pod.
         poisoned.retain(|uid, _| !skip::in_doubt_is_skipped(fetched, uid));
         causes.retain(|uid, _| !poisoned.contains_key(uid));
         let topic = status.and_then(|status| Some(status.topic.as_ref()?.id.as_str()));
         let log = topic.or(status.and_then(|status| Some(status.log.as_ref()?.incarnation.as_str())));
         causes.extend(on_replaced_log(&fetched.view, log));
-        for pod in uninjected::replaceable(all, memory) {
+        for pod in uninjected::replaceable(all, history) {
             let cause = Cause { why: "it has no sidecar".to_owned(), bare: true, doubt: None, lag: None };
             causes.insert(pod.uid().unwrap_or_default(), cause);
         }
-        Decision { poisoned, ..decide(engine, &present, &causes, memory, now) }
+        Decision { poisoned, ..decide(engine, &present, &causes, history, now) }
     })
 }
 
@@ -255,32 +258,33 @@ async fn evict(
     uninjected::would_be_injected(pod, &fetched.object, &context.installed)?;
     if next.cause.bare {
         let injects = context.evictor.injects().await;
-        injects.map_err(|why| format!("eviction is deferred until sidecar injection works: {why}"))?;
+        injects.map_err(|error| format!("eviction is deferred until sidecar injection works: {error}"))?;
     }
     let group = group(engine, fetched, &all, &budgets);
-    let yielded = match release(engine, group.as_ref(), pod, context).await {
-        Ok(yielded) => yielded,
+    let transferred_to = match evict_pod(engine, group.as_ref(), pod, context).await {
+        Ok(transferred_to) => transferred_to,
         Err(evictor::Error::Gone) => return Ok(None),
         Err(error) => return Err(error.to_string()),
     };
     tracing::info!(engine = %engine.name, pod = next.pod, why = next.cause.why, "evicted pod");
-    let there: BTreeSet<String> = all.iter().filter_map(|pod| pod.uid()).collect();
-    context.engine_cache().with_eviction_history(&engine.name, |memory| {
+    let existing: BTreeSet<String> = all.iter().filter_map(|pod| pod.uid()).collect();
+    context.engine_cache().with_eviction_history(&engine.name, |history| {
         match next.cause.lag {
-            Some(_) => memory.evicted_for_lag(&next.uid, &next.owner, Instant::now()),
-            None => memory.evicted(&next.uid, &next.owner, Instant::now()),
+            Some(_) => history.evicted_for_lag(&next.uid, &next.owner, Instant::now()),
+            None => history.evicted(&next.uid, &next.owner, Instant::now()),
         }
-        if let Some(doubt) = &next.cause.doubt {
-            memory.attempts.evicted(doubt, &next.uid, &there, Instant::now());
+        if let Some(delivery) = &next.cause.doubt {
+            history.attempts.evicted(delivery, &next.uid, &existing, Instant::now());
         }
         if next.cause.bare {
-            memory.tried(&next.owner, there);
+            history.tried(&next.owner, existing);
         } else {
             let (pod, owner, class) = (next.pod.clone(), next.owned_by.clone(), next.class.clone());
-            memory.awaits(&next.uid, AwaitedReplacement { pod, owner, class, there });
+            history.awaits(&next.uid, AwaitedReplacement { pod, owner, class, there: existing });
         }
     });
-    let first = yielded.map_or_else(String::new, |to| format!(" after a leadership transfer to member {to}"));
+    let first =
+        transferred_to.map_or_else(String::new, |to| format!(" after a leadership transfer to member {to}"));
     let (reason, detail) = match next.cause.lag {
         Some(lag) => ("RestartedForLag", format!(". It was {:.1}s behind the log.", lag.as_secs_f64())),
         None => ("Evicted", String::new()),
@@ -295,41 +299,44 @@ async fn evict(
     )))
 }
 
-fn describe_eviction(out: &PendingEviction) -> String {
-    let hindrance = out.hindrance.as_deref().unwrap_or("in progress");
-    format!("Eviction required ({}): {hindrance}", out.cause.why)
+fn describe_eviction(pending: &PendingEviction) -> String {
+    let obstacle = pending.hindrance.as_deref().unwrap_or("in progress");
+    format!("Eviction required ({}): {obstacle}", pending.cause.why)
 }
 
 fn evictions(outstanding: &[PendingEviction]) -> Option<Alert> {
-    const MOST: usize = 5;
-    let calls: Vec<&PendingEviction> = outstanding.iter().filter(|out| !out.cause.bare).collect();
-    let some = calls.iter().take(MOST).map(|out| format!("{}: {}", out.pod, describe_eviction(out)));
-    let more = calls.len().saturating_sub(MOST);
+    const MAX_LISTED: usize = 5;
+    let required: Vec<&PendingEviction> = outstanding.iter().filter(|pending| !pending.cause.bare).collect();
+    let listed = required
+        .iter()
+        .take(MAX_LISTED)
+        .map(|pending| format!("{}: {}", pending.pod, describe_eviction(pending)));
+    let more = required.len().saturating_sub(MAX_LISTED);
     let more = if more == 0 { String::new() } else { format!("; and {more} more") };
-    (!calls.is_empty()).then(|| Alert {
+    (!required.is_empty()).then(|| Alert {
         reason: "EvictionCalledFor",
-        message: format!("{}{more}", some.collect::<Vec<_>>().join("; ")),
+        message: format!("{}{more}", listed.collect::<Vec<_>>().join("; ")),
     })
 }
 
 fn without_sidecar(all: &[Arc<Pod>], outstanding: &[PendingEviction]) -> Option<Alert> {
     let names: Vec<String> = uninjected::without_sidecar(all).map(|pod| pod.name_any()).collect();
-    let hindrances: BTreeSet<String> = outstanding
+    let obstacles: BTreeSet<String> = outstanding
         .iter()
-        .filter(|out| out.cause.bare)
-        .filter_map(|out| Some(format!("{}: {}", out.pod, out.hindrance.as_ref()?)))
+        .filter(|pending| pending.cause.bare)
+        .filter_map(|pending| Some(format!("{}: {}", pending.pod, pending.hindrance.as_ref()?)))
         .collect();
-    let hindrances: Vec<&str> = hindrances.iter().take(3).map(String::as_str).collect();
-    let hindrances = match hindrances.as_slice() {
+    let obstacles: Vec<&str> = obstacles.iter().take(3).map(String::as_str).collect();
+    let obstacles = match obstacles.as_slice() {
         [] => String::new(),
-        some => format!(" Not evicted yet: {}", some.join("; ")),
+        listed => format!(" Not evicted yet: {}", listed.join("; ")),
     };
     (!names.is_empty()).then(|| Alert {
         reason: "BareAgents",
         message: format!(
             "These pods have the engine label but no sidecar, so they receive no commands and do not count \
              as ready: {}. Make sure the label is in the pod template, then delete them so that they are \
-             recreated.{hindrances}",
+             recreated.{obstacles}",
             pods::named(names.iter().map(String::as_str))
         ),
     })
@@ -341,7 +348,7 @@ async fn clean_consumer_groups(
     engine: &Engine,
     fetched: &Fetched,
     context: &Context,
-    tended: &mut RemediationResult,
+    result: &mut RemediationResult,
 ) {
     let log = fetched.object.status.as_ref().and_then(|status| status.topic.as_ref());
     let (Some(log), Some(cluster)) = (log, context.engine_cache().kafka_client(&engine.name)) else { return };
@@ -349,21 +356,21 @@ async fn clean_consumer_groups(
         return;
     }
     let name = &engine.name;
-    let (gone, list) = context.engine_cache().with_eviction_history(name, |memory| {
-        (memory.gone(&fetched.pods), memory.groups_due(Instant::now()))
+    let (gone, list) = context.engine_cache().with_eviction_history(name, |history| {
+        (history.gone(&fetched.pods), history.groups_due(Instant::now()))
     });
-    let there = list.then(|| fetched.pods.iter().map(|pod| pod.name_any()).collect());
-    let deleted = groups_of_gone_pods(name, &log.name, &gone, there, cluster.as_ref()).await;
+    let existing = list.then(|| fetched.pods.iter().map(|pod| pod.name_any()).collect());
+    let deleted = groups_of_gone_pods(name, &log.name, &gone, existing, cluster.as_ref()).await;
     // Retry a failure on each reconcile until the next listing, which finds any leftovers.
     if deleted.is_ok() || list {
-        context.engine_cache().with_eviction_history(name, |memory| memory.cleaned(&gone));
+        context.engine_cache().with_eviction_history(name, |history| history.cleaned(&gone));
     }
     match deleted {
         Ok(groups) if groups.is_empty() => {}
         Ok(groups) => {
             tracing::info!(engine = %name, ?groups, "deleted orphaned consumer groups")
         }
-        Err(error) => tended.notes.push(Warning.about(
+        Err(error) => result.notes.push(Warning.about(
             &fetched.object,
             "GroupsNotDeleted",
             format!("Failed to delete orphaned consumer groups, which are harmless: {error}"),
@@ -371,22 +378,22 @@ async fn clean_consumer_groups(
     }
 }
 
-/// Deletes the consumer groups of the `gone` pods. If `there` holds the names of all current pods, also lists
+/// Deletes the consumer groups of the `gone` pods. If `existing` holds the names of all current pods, also lists
 /// the groups and deletes any other orphans.
 async fn groups_of_gone_pods(
     name: &EngineName,
     log: &str,
     gone: &BTreeSet<String>,
-    there: Option<BTreeSet<String>>,
+    existing: Option<BTreeSet<String>>,
     cluster: &dyn Topics,
 ) -> Result<Vec<String>, topics::Error> {
     let mut groups: Vec<String> =
         gone.iter().map(|pod| labels::consumer_group(&name.namespace, &name.name, pod)).collect();
-    if let Some(there) = there {
+    if let Some(existing) = existing {
         groups.extend(consumer_groups::orphaned(
             name,
             &cluster.groups(&consumer_groups::prefix(name)).await?,
-            &there,
+            &existing,
         ));
     }
     // Keep only groups with offsets on this log, because an engine with the same name on another cluster has
@@ -404,14 +411,14 @@ mod tests {
     use crate::backend::kafka::topics::memory::MemoryTopics;
 
     #[tokio::test]
-    async fn groups_of_an_engine_of_that_name_on_another_cluster_stay() {
+    async fn consumer_groups_of_a_same_named_engine_on_another_cluster_are_kept() {
         let cluster = MemoryTopics::default();
         let own = ["decree.shop.policy.ended", "decree.shop.policy.missed", "decree.shop.policy.runs"];
         own.iter().for_each(|group| cluster.commit(group, "log", false));
         cluster.commit("decree.shop.policy.other", "log-of-another", false);
         let name = EngineName { namespace: "shop".into(), name: "policy".into() };
-        let [gone, there] = ["ended", "runs"].map(|pod| BTreeSet::from([pod.to_owned()]));
-        let mut deleted = groups_of_gone_pods(&name, "log", &gone, Some(there), &cluster).await.unwrap();
+        let [gone, existing] = ["ended", "runs"].map(|pod| BTreeSet::from([pod.to_owned()]));
+        let mut deleted = groups_of_gone_pods(&name, "log", &gone, Some(existing), &cluster).await.unwrap();
         deleted.dedup();
         assert_eq!(deleted, own[..2]);
         let left = ["decree.shop.policy.other", "decree.shop.policy.runs"];

@@ -64,54 +64,54 @@ pub struct StatusInputs<'a> {
 
 /// Builds the engine's status.
 #[must_use]
-pub fn status(facts: &StatusInputs<'_>) -> DecisionEngineStatus {
-    let heard = agents::agents(facts.pods, facts.view, facts.poisoned, facts.order == "kafka");
-    let none = DecisionEngineStatus::default();
-    let previous = facts.previous.unwrap_or(&none);
-    let mut counted = heard.agents;
-    let (mut head, mut lag) = (heard.head.or(previous.head), heard.lag);
+pub fn status(inputs: &StatusInputs<'_>) -> DecisionEngineStatus {
+    let reported = agents::agents(inputs.pods, inputs.view, inputs.poisoned, inputs.order == "kafka");
+    let empty = DecisionEngineStatus::default();
+    let previous = inputs.previous.unwrap_or(&empty);
+    let mut agents = reported.agents;
+    let (mut head, mut lag) = (reported.head.or(previous.head), reported.lag);
     // With no agents left, `head` and `slowest` keep their last values. A group uses them to detect that its
     // decisions topic is missing the end of the log.
     let slowest = previous.agents.as_ref().and_then(|agents| agents.slowest.clone());
-    counted.slowest = counted.slowest.filter(|_| facts.numbers).or(slowest);
-    let before = previous.passed.as_ref();
-    if !facts.numbers {
+    agents.slowest = agents.slowest.filter(|_| inputs.numbers).or(slowest);
+    let earlier = previous.passed.as_ref();
+    if !inputs.numbers {
         head = previous.head;
         lag = previous.lag.clone();
     }
-    let settings = facts.topic.as_ref().and_then(|topic| topic.settings.as_ref());
-    let settings = settings.or(facts.log.as_ref().and_then(|log| log.settings.as_ref()));
-    let log = facts.topic.as_ref().map(|topic| topic.id.as_str());
-    let log = log.or(facts.log.as_ref().map(|log| log.incarnation.as_str()));
+    let settings = inputs.topic.as_ref().and_then(|topic| topic.settings.as_ref());
+    let settings = settings.or(inputs.log.as_ref().and_then(|log| log.settings.as_ref()));
+    let log = inputs.topic.as_ref().map(|topic| topic.id.as_str());
+    let log = log.or(inputs.log.as_ref().map(|log| log.incarnation.as_str()));
     DecisionEngineStatus {
-        observed_generation: facts.generation,
-        conditions: conditions(facts, previous, &heard.alerts),
-        topic: facts.topic.clone(),
-        log: facts.log.clone(),
-        order: Some(facts.order.into()),
+        observed_generation: inputs.generation,
+        conditions: conditions(inputs, previous, &reported.alerts),
+        topic: inputs.topic.clone(),
+        log: inputs.log.clone(),
+        order: Some(inputs.order.into()),
         version: settings.and_then(|settings| settings.version),
         head,
-        agents: Some(counted),
+        agents: Some(agents),
         lag,
-        digests: Some(heard.digests),
-        attempts: facts.attempts.unwrap_or(&previous.attempts).to_vec(),
-        skipped: facts.skipped.unwrap_or(&previous.skipped).to_vec(),
+        digests: Some(reported.digests),
+        attempts: inputs.attempts.unwrap_or(&previous.attempts).to_vec(),
+        skipped: inputs.skipped.unwrap_or(&previous.skipped).to_vec(),
         // Write the first value immediately: until one is recorded, the whole log counts as passed.
-        passed: facts.passed.filter(|_| facts.numbers || before.is_none()).or(before).cloned(),
-        broker_quota_pods: facts.broker_quota_pods.unwrap_or(&previous.broker_quota_pods).to_vec(),
-        snapshots: snapshots::newest(&previous.snapshots, facts.view, log, facts.numbers),
+        passed: inputs.passed.filter(|_| inputs.numbers || earlier.is_none()).or(earlier).cloned(),
+        broker_quota_pods: inputs.broker_quota_pods.unwrap_or(&previous.broker_quota_pods).to_vec(),
+        snapshots: snapshots::newest(&previous.snapshots, inputs.view, log, inputs.numbers),
     }
 }
 
 fn conditions(
-    facts: &StatusInputs<'_>,
+    inputs: &StatusInputs<'_>,
     previous: &DecisionEngineStatus,
     reported: &[Alert],
 ) -> Vec<Condition> {
-    let mut conditions = Conditions::new(&previous.conditions, facts.generation, facts.now);
-    if !facts.problems.is_empty() {
-        conditions.push_not_ready(facts.problems, separator);
-    } else if let Some(waiting) = facts.waiting {
+    let mut conditions = Conditions::new(&previous.conditions, inputs.generation, inputs.now);
+    if !inputs.problems.is_empty() {
+        conditions.push_not_ready(inputs.problems, separator);
+    } else if let Some(waiting) = inputs.waiting {
         // Work in progress does not make a provisioned engine unready.
         match find_true(&previous.conditions, READY) {
             Some(ready) => conditions.push(READY, true, &ready.reason, ready.message.clone()),
@@ -123,7 +123,7 @@ fn conditions(
         conditions.push(READY, true, PROVISIONED, message.into());
     }
     // What the agents report comes before the commands that remedy it.
-    conditions.finish(facts.problems, reported.iter().chain(facts.alerts), separator)
+    conditions.finish(inputs.problems, reported.iter().chain(inputs.alerts), separator)
 }
 
 /// A semicolon follows a message unless it ends in a full stop, so that a trailing command stays distinct from
@@ -161,7 +161,7 @@ mod tests {
 
     static NONE: BTreeMap<String, Trouble> = BTreeMap::new();
 
-    fn facts<'a>(previous: Option<&'a DecisionEngineStatus>, view: &'a View) -> StatusInputs<'a> {
+    fn inputs<'a>(previous: Option<&'a DecisionEngineStatus>, view: &'a View) -> StatusInputs<'a> {
         StatusInputs {
             previous,
             generation: Some(2),
@@ -187,7 +187,7 @@ mod tests {
     fn joined_messages_keep_sentences_and_commands_apart() {
         let problems =
             ["First.", "Run: kubectl get pods", "Last."].map(|text| Problem::time("X", text.into()));
-        let status = status(&StatusInputs { problems: &problems, ..facts(None, &View::default()) });
+        let status = status(&StatusInputs { problems: &problems, ..inputs(None, &View::default()) });
         assert_eq!(status.conditions.len(), 3);
         for condition in &status.conditions {
             assert_eq!(condition.message, "First. Run: kubectl get pods; Last.");
@@ -195,14 +195,14 @@ mod tests {
     }
 
     #[test]
-    fn as_kstatus_reads_it() {
+    fn conditions_follow_the_kstatus_conventions() {
         let view = View::default();
-        let ready = status(&facts(None, &view));
+        let ready = status(&inputs(None, &view));
         assert_eq!(summary(&ready.conditions), [("Ready", "True", "Provisioned")]);
         assert_eq!(ready.agents.as_ref().unwrap().summary, "0/0");
 
-        let away = [Problem::time("KafkaUnreachable", "away".into())];
-        let unreachable = status(&StatusInputs { problems: &away, ..facts(Some(&ready), &view) });
+        let outage = [Problem::time("KafkaUnreachable", "timed out".into())];
+        let unreachable = status(&StatusInputs { problems: &outage, ..inputs(Some(&ready), &view) });
         assert_eq!(
             summary(&unreachable.conditions),
             [
@@ -211,8 +211,8 @@ mod tests {
                 ("Reconciling", "True", "KafkaUnreachable")
             ]
         );
-        let conflict = [away[0].clone(), Problem::person("TopicConflict", "two".into())];
-        let stalled = status(&StatusInputs { problems: &conflict, ..facts(Some(&ready), &view) });
+        let conflict = [outage[0].clone(), Problem::person("TopicConflict", "two".into())];
+        let stalled = status(&StatusInputs { problems: &conflict, ..inputs(Some(&ready), &view) });
         assert_eq!(
             summary(&stalled.conditions),
             [
@@ -227,67 +227,71 @@ mod tests {
     #[test]
     fn work_on_a_provisioned_engine_leaves_it_ready() {
         let view = View::default();
-        let first = status(&StatusInputs { waiting: Some("at work"), ..facts(None, &view) });
+        let first = status(&StatusInputs { waiting: Some("at work"), ..inputs(None, &view) });
         assert_eq!(
             summary(&first.conditions),
             [("Ready", "False", "Provisioning"), ("Reconciling", "True", "Provisioning")]
         );
-        let ready = status(&facts(Some(&first), &view));
-        let again = status(&StatusInputs { waiting: Some("at work"), ..facts(Some(&ready), &view) });
+        let ready = status(&inputs(Some(&first), &view));
+        let later_work = status(&StatusInputs { waiting: Some("at work"), ..inputs(Some(&ready), &view) });
         assert_eq!(
-            summary(&again.conditions),
+            summary(&later_work.conditions),
             [("Ready", "True", "Provisioned"), ("Reconciling", "True", "Provisioning")]
         );
     }
 
     #[test]
-    fn how_far_the_log_went_is_remembered_when_nobody_is_heard() {
+    fn head_and_slowest_are_kept_while_there_are_no_heartbeats() {
         let view = View::default();
         let slowest = Some(SlowestAgent { pod: "opa-a".into(), position: 9 });
         let agents = Some(AgentsStatus { slowest: slowest.clone(), ..AgentsStatus::default() });
-        let before = DecisionEngineStatus { head: Some(10), agents, ..status(&facts(None, &view)) };
-        for numbers in [false, true] {
-            let after = status(&StatusInputs { numbers, ..facts(Some(&before), &view) });
+        let earlier = DecisionEngineStatus { head: Some(10), agents, ..status(&inputs(None, &view)) };
+        for progress_due in [false, true] {
+            let after = status(&StatusInputs { numbers: progress_due, ..inputs(Some(&earlier), &view) });
             assert_eq!((after.head, after.agents.unwrap().slowest), (Some(10), slowest.clone()));
         }
     }
 
     #[test]
-    fn how_far_agents_came_is_a_number_but_for_the_first_time() {
-        let (view, mut before) = (View::default(), status(&facts(None, &View::default())));
-        for (at, numbers, is) in [(5, false, 5), (6, false, 5), (7, true, 7)] {
+    fn passed_is_written_at_once_and_then_only_periodically() {
+        let (view, mut earlier) = (View::default(), status(&inputs(None, &View::default())));
+        for (at, progress_due, expected) in [(5, false, 5), (6, false, 5), (7, true, 7)] {
             let passed = PlaceStatus { log: "one".into(), position: at };
-            before = status(&StatusInputs { passed: Some(&passed), numbers, ..facts(Some(&before), &view) });
-            assert_eq!(before.passed.as_ref().map(|passed| passed.position), Some(is));
+            earlier = status(&StatusInputs {
+                passed: Some(&passed),
+                numbers: progress_due,
+                ..inputs(Some(&earlier), &view)
+            });
+            assert_eq!(earlier.passed.as_ref().map(|passed| passed.position), Some(expected));
         }
-        assert!(status(&facts(Some(&before), &view)).passed.is_some());
+        assert!(status(&inputs(Some(&earlier), &view)).passed.is_some());
     }
 
     #[test]
-    fn what_is_no_longer_said_is_told_from_what_is_new() {
+    fn dropping_a_condition_is_distinguished_from_adding_one() {
         let (view, alert) = (View::default(), |reason| [Alert { reason, message: String::new() }]);
         let (halted, pending) = (alert("AgentHalted"), alert("VersionPending"));
-        let ready = status(&facts(None, &view));
-        let before = status(&StatusInputs { alerts: &halted, ..facts(Some(&ready), &view) });
+        let ready = status(&inputs(None, &view));
+        let earlier = status(&StatusInputs { alerts: &halted, ..inputs(Some(&ready), &view) });
         assert!(
-            only_drops_conditions(&before, &ready)
-                && !only_drops_conditions(&ready, &before)
-                && !only_drops_conditions(&before, &before)
+            only_drops_conditions(&earlier, &ready)
+                && !only_drops_conditions(&ready, &earlier)
+                && !only_drops_conditions(&earlier, &earlier)
         );
-        let other = status(&StatusInputs { alerts: &pending, ..facts(Some(&before), &view) });
-        assert!(!only_drops_conditions(&before, &other), "that is news");
-        let works = status(&StatusInputs { waiting: Some("at work"), ..facts(Some(&ready), &view) });
-        assert!(!only_drops_conditions(&works, &ready), "who waits for it need not wait longer");
+        let other = status(&StatusInputs { alerts: &pending, ..inputs(Some(&earlier), &view) });
+        assert!(!only_drops_conditions(&earlier, &other), "a condition was added");
+        let working = status(&StatusInputs { waiting: Some("at work"), ..inputs(Some(&ready), &view) });
+        assert!(!only_drops_conditions(&working, &ready), "the end of provisioning is written at once");
     }
 
     #[test]
-    fn the_same_facts_later_give_the_same_status() {
+    fn transition_times_change_only_with_a_conditions_status() {
         let view = View::default();
-        let first = status(&facts(None, &view));
+        let first = status(&inputs(None, &view));
         let later = Timestamp::from_second(2000).unwrap();
-        assert_eq!(status(&StatusInputs { now: later, ..facts(Some(&first), &view) }), first);
-        let away = [Problem::time("KafkaUnreachable", "away".into())];
-        let changed = status(&StatusInputs { now: later, problems: &away, ..facts(Some(&first), &view) });
+        assert_eq!(status(&StatusInputs { now: later, ..inputs(Some(&first), &view) }), first);
+        let outage = [Problem::time("KafkaUnreachable", "timed out".into())];
+        let changed = status(&StatusInputs { now: later, problems: &outage, ..inputs(Some(&first), &view) });
         assert!(changed.conditions.iter().all(|c| c.last_transition_time.0 == later));
     }
 }

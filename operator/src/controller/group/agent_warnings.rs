@@ -13,19 +13,22 @@ use crate::remediation::{mirror_stalls, volumes};
 const REPORTED_REASONS: [&str; 4] =
     [reason::VOLUME_NEARLY_FULL, reason::VOLUME_FULL, reason::INGEST_STALLED, reason::PUBLISH_STALLED];
 
-/// Returns the current warnings. `before` holds the existing conditions.
+/// Returns the current warnings. `existing` holds the current conditions.
 #[must_use]
-pub fn reported_warnings(view: &View, before: &[Condition]) -> Vec<Alert> {
+pub fn reported_warnings(view: &View, existing: &[Condition]) -> Vec<Alert> {
     let mut alerts = [volumes::volume_warnings(view), mirror_stalls::stalled(view)].concat();
-    let unheard = view.agents.values().all(|agent| agent.heartbeat.is_none());
+    let has_no_heartbeats = view.agents.values().all(|agent| agent.heartbeat.is_none());
     let live = view.agents.values().filter(|agent| agent.liveness == Liveness::Live);
     let live: Vec<&Heartbeat> = live.filter_map(|agent| agent.heartbeat.as_ref()).collect();
-    let still = |reason: &str| live.iter().flat_map(|said| &said.troubles).any(|why| why.reason == reason);
+    let persists = |reason: &str| {
+        live.iter().flat_map(|heartbeat| &heartbeat.troubles).any(|trouble| trouble.reason == reason)
+    };
     for reason in REPORTED_REASONS {
-        let known = before.iter().find(|condition| condition.type_ == reason);
-        let told = alerts.iter().any(|alert| alert.reason == reason);
-        if let Some(known) = known.filter(|_| !told && (unheard || still(reason))) {
-            alerts.push(Alert { reason, message: known.message.clone() });
+        let condition = existing.iter().find(|condition| condition.type_ == reason);
+        let is_reported = alerts.iter().any(|alert| alert.reason == reason);
+        if let Some(condition) = condition.filter(|_| !is_reported && (has_no_heartbeats || persists(reason)))
+        {
+            alerts.push(Alert { reason, message: condition.message.clone() });
         }
     }
     alerts
@@ -41,8 +44,8 @@ mod tests {
     use crate::remediation::detector::suspect::{AgentView, example};
 
     #[test]
-    fn what_was_said_stays_until_it_is_known_to_be_over() {
-        let before = [Condition {
+    fn a_warning_is_kept_until_heartbeats_show_that_it_is_resolved() {
+        let existing = [Condition {
             type_: reason::PUBLISH_STALLED.into(),
             status: "True".into(),
             reason: reason::PUBLISH_STALLED.into(),
@@ -50,18 +53,22 @@ mod tests {
             observed_generation: None,
             last_transition_time: Time(Timestamp::UNIX_EPOCH),
         }];
-        let why = Trouble { reason: reason::PUBLISH_STALLED.into(), message: "now".into() };
-        let told = |troubles: &[Trouble], lasting: &[Trouble], before: &[Condition]| -> Vec<String> {
+        let trouble = Trouble { reason: reason::PUBLISH_STALLED.into(), message: "now".into() };
+        let warnings = |troubles: &[Trouble], lasting: &[Trouble], existing: &[Condition]| -> Vec<String> {
             let heartbeat = Some(Heartbeat { troubles: troubles.to_vec(), ..example("a") });
             let (pod, class, lasting) = ("a".into(), "c".into(), lasting.to_vec());
             let agent = AgentView { pod, class, liveness: Liveness::Live, heartbeat, lasting };
             let view = View { agents: [("a".into(), agent)].into(), ..View::default() };
-            reported_warnings(&view, before).into_iter().map(|alert| alert.message).collect()
+            reported_warnings(&view, existing).into_iter().map(|alert| alert.message).collect()
         };
-        let all = std::slice::from_ref(&why);
-        assert_eq!(reported_warnings(&View::default(), &before)[0].message, "before", "nobody was heard yet");
-        assert_eq!(told(all, &[], &before), ["before"], "it may last");
-        assert_eq!(told(all, all, &before), ["Publishing decisions to Kafka has stalled: now"]);
-        assert_eq!((told(all, &[], &[]), told(&[], &[], &before)), (vec![], vec![]));
+        let all = std::slice::from_ref(&trouble);
+        assert_eq!(
+            reported_warnings(&View::default(), &existing)[0].message,
+            "before",
+            "no heartbeat has arrived yet"
+        );
+        assert_eq!(warnings(all, &[], &existing), ["before"], "the trouble may persist");
+        assert_eq!(warnings(all, all, &existing), ["Publishing decisions to Kafka has stalled: now"]);
+        assert_eq!((warnings(all, &[], &[]), warnings(&[], &[], &existing)), (vec![], vec![]));
     }
 }

@@ -78,23 +78,23 @@ pub async fn apply(
     fetched: &Fetched,
     context: &Context,
 ) -> Applied {
-    let beside = Box::pin(beside(name, plan, costs, fetched, context));
+    let side_actions = Box::pin(side_actions(name, plan, costs, fetched, context));
     let step = Box::pin(step(name, plan.step.as_ref(), fetched, context));
-    let (mut beside, mut step) = futures::future::join(beside, step).await;
-    step.problems.append(&mut beside.problems);
-    step.alerts.append(&mut beside.alerts);
-    let applied = Applied { look_again: step.look_again || beside.look_again, ..step };
+    let (mut side_actions, mut step) = futures::future::join(side_actions, step).await;
+    step.problems.append(&mut side_actions.problems);
+    step.alerts.append(&mut side_actions.alerts);
+    let applied = Applied { look_again: step.look_again || side_actions.look_again, ..step };
     if !applied.look_again {
         // Skipped when another round follows, because the reasons would be out of date immediately.
-        Box::pin(explain(name, plan, fetched, context)).await;
+        Box::pin(explain_closed_gates(name, plan, fetched, context)).await;
     }
     applied
 }
 
 /// Records on each pod why its readiness gate is closed, unless the pod already has that reason.
-async fn explain(name: &GroupName, plan: &Plan, fetched: &Fetched, context: &Context) {
-    for (pod, why) in &plan.closed {
-        let closed = |asked: &QueriedPod| gate::closed(&asked.pod, *why, Timestamp::now());
+async fn explain_closed_gates(name: &GroupName, plan: &Plan, fetched: &Fetched, context: &Context) {
+    for (pod, reason) in &plan.closed {
+        let closed = |queried: &QueriedPod| gate::closed(&queried.pod, *reason, Timestamp::now());
         let Some(closed) = fetched.pod(pod).and_then(closed) else { continue };
         // The reason is only informational, so a failure does not affect the group.
         if let Err(error) = write_gate(name, pod, &closed, context).await {
@@ -103,7 +103,7 @@ async fn explain(name: &GroupName, plan: &Plan, fetched: &Fetched, context: &Con
     }
 }
 
-async fn beside(
+async fn side_actions(
     name: &GroupName,
     plan: &Plan,
     costs: &[(String, &'static str)],
@@ -112,8 +112,8 @@ async fn beside(
 ) -> Applied {
     let mut applied = Applied::default();
     for pod in &plan.opens {
-        let Some(asked) = fetched.pod(pod) else { continue };
-        let open = gate::open(&asked.pod, Timestamp::now());
+        let Some(queried) = fetched.pod(pod) else { continue };
+        let open = gate::open(&queried.pod, Timestamp::now());
         let opened = write_gate(name, pod, &open, context).await;
         record_api_result(opened, &format!("open the readiness gate of pod {pod}"), &mut applied);
     }
@@ -123,7 +123,7 @@ async fn beside(
     }
     join(plan, fetched, context, &mut applied).await;
     record_results(recover::send_addresses(&plan.tells, fetched, &context.calls).await, &mut applied);
-    record_results(let_go(&plan.let_go, fetched, &context.calls).await, &mut applied);
+    record_results(allow_exit(&plan.let_go, fetched, &context.calls).await, &mut applied);
     record_results(recover::renew(&plan.renews, fetched, &context.calls).await, &mut applied);
     applied
 }
@@ -133,10 +133,10 @@ async fn step(name: &GroupName, step: Option<&Step>, fetched: &Fetched, context:
     match step {
         None => {}
         Some(Step::Remember { genesis, lost }) => {
-            let part = json!({"genesis": genesis_patch(genesis::written(genesis, *lost))});
-            let goes_on = decided(&fetched.object).and(genesis.parent()).is_some();
-            let told = || recover::genesis_message(genesis, *lost, goes_on);
-            remember(name, part, told, fetched, context, &mut applied).await;
+            let patch = json!({"genesis": genesis_patch(genesis::written(genesis, *lost))});
+            let is_successor = stored_genesis(&fetched.object).and(genesis.parent()).is_some();
+            let message = || recover::genesis_message(genesis, *lost, is_successor);
+            record_genesis(name, patch, message, fetched, context, &mut applied).await;
         }
         Some(Step::Find { pod, topic }) => {
             let Some(agent) = fetched.agent(pod) else { return applied };
@@ -144,53 +144,53 @@ async fn step(name: &GroupName, step: Option<&Step>, fetched: &Fetched, context:
             applied.look_again = recover::find(name, agent, (uid, topic.as_str()), context).await;
         }
         Some(Step::Resume { genesis, last }) => {
-            let begun = GenesisStatus { asked: 1, ..genesis::written(genesis, None) };
-            let mut part = json!({"genesis": genesis_patch(begun)});
+            let started = GenesisStatus { asked: 1, ..genesis::written(genesis, None) };
+            let mut patch = json!({"genesis": genesis_patch(started)});
             if let Some(last) = last {
                 // Later epochs must not reuse a position that is on the topic.
-                part["committed"] = json!(last);
+                patch["committed"] = json!(last);
             }
-            let told = || recover::resumed(genesis, *last);
-            remember(name, part, told, fetched, context, &mut applied).await;
+            let message = || recover::resumed(genesis, *last);
+            record_genesis(name, patch, message, fetched, context, &mut applied).await;
         }
         Some(Step::Initialize { pod, genesis, place }) => {
             let body = Initialize { genesis: genesis.clone(), place: place.clone() };
-            let first = StartRequest { pod, genesis, at: path::INITIALIZE, body: &body };
-            first.begin(name, fetched, context, &mut applied).await;
+            let start = StartRequest { pod, genesis, path: path::INITIALIZE, body: &body };
+            start.send(name, fetched, context, &mut applied).await;
         }
         Some(Step::Hold { pods }) => {
             record_results(recover::hold(pods, fetched, &context.calls).await, &mut applied)
         }
         Some(Step::Recover { pod, genesis, place }) => {
             let body = Recover { genesis: genesis.clone(), place: place.clone() };
-            let first = StartRequest { pod, genesis, at: path::RECOVER, body: &body };
-            first.begin(name, fetched, context, &mut applied).await;
+            let start = StartRequest { pod, genesis, path: path::RECOVER, body: &body };
+            start.send(name, fetched, context, &mut applied).await;
         }
         Some(Step::Survey { pod, genesis }) => {
             let Some(agent) = fetched.agent(pod) else { return applied };
             // The survey fences the topic permanently. Record first that the epoch is ending, so that it is
             // never treated as live again.
-            if !ending(name, fetched, context, &mut applied).await {
+            if !mark_ending(name, fetched, context, &mut applied).await {
                 return applied;
             }
             match recover::survey(name, agent, genesis, context).await {
                 Ok(()) => applied.look_again = true,
-                Err(unread) => applied.alerts.push(unread),
+                Err(warning) => applied.alerts.push(warning),
             }
         }
         Some(Step::Restore { pod, genesis, place }) => {
             let body = Recover { genesis: genesis.clone(), place: place.clone() };
-            let first = StartRequest { pod, genesis, at: path::RESTORE, body: &body };
-            first.begin(name, fetched, context, &mut applied).await;
+            let start = StartRequest { pod, genesis, path: path::RESTORE, body: &body };
+            start.send(name, fetched, context, &mut applied).await;
         }
-        Some(Step::Lead { pod, order }) => {
+        Some(Step::Lead { pod, order: request }) => {
             let Some(agent) = fetched.agent(pod) else { return applied };
-            match request::ask(agent, order, &context.calls).await {
+            match request::send(agent, request, &context.calls).await {
                 Ok(()) => {
-                    applied.told.push(request::event_for(order, fetched));
+                    applied.told.push(request::event_for(request, fetched));
                     applied.look_again = true;
                 }
-                Err(error) => failed(&error, &mut applied),
+                Err(error) => record_step_failure(&error, &mut applied),
             }
         }
     }
@@ -209,7 +209,7 @@ fn record_api_result(result: Result<(), Error>, what: &str, applied: &mut Applie
 
 /// Handles a failed step, which may or may not have taken effect. The next round finds out. A permanent
 /// refusal becomes a warning.
-fn failed(error: &client::Error, applied: &mut Applied) {
+fn record_step_failure(error: &client::Error, applied: &mut Applied) {
     tracing::info!(%error, "group membership step failed");
     match error {
         // Another operator was faster, or the leader has changed.
@@ -227,14 +227,14 @@ fn failed(error: &client::Error, applied: &mut Applied) {
 
 /// Handles a failed recovery step. A 409 becomes a warning, because it will recur unless our view of the
 /// member is stale.
-fn refused(error: &client::Error, applied: &mut Applied) {
+fn record_recovery_failure(error: &client::Error, applied: &mut Applied) {
     match error {
         client::Error::Refused { status: 409, .. } => {
             tracing::info!(%error, "group recovery step refused");
             let message = format!("A sidecar refused a recovery step: {error}.");
             applied.alerts.push(Alert { reason: "StepRefused", message });
         }
-        error => failed(error, applied),
+        error => record_step_failure(error, applied),
     }
 }
 
@@ -245,7 +245,7 @@ fn record_results(results: Vec<recover::RequestResult>, applied: &mut Applied) {
                 applied.look_again = true;
                 applied.told.extend(what);
             }
-            Err(error) => refused(&error, applied),
+            Err(error) => record_recovery_failure(&error, applied),
         }
     }
 }
@@ -255,53 +255,53 @@ async fn join(plan: &Plan, fetched: &Fetched, context: &Context, applied: &mut A
     let Some(Ok(genesis)) = status.map(genesis::read) else { return };
     let agents = plan.joins.iter().filter_map(|pod| fetched.agent(pod));
     let body = Join { genesis };
-    let asked = agents.map(|agent| context.calls.post::<_, IgnoredAny>(agent, path::JOIN, &body));
-    for answer in futures::future::join_all(asked).await {
-        match answer {
+    let requests = agents.map(|agent| context.calls.post::<_, IgnoredAny>(agent, path::JOIN, &body));
+    for response in futures::future::join_all(requests).await {
+        match response {
             Ok(_) => applied.look_again = true,
-            Err(error) => failed(&error, applied),
+            Err(error) => record_step_failure(&error, applied),
         }
     }
 }
 
 /// Tells terminating voters that they may exit and keep their vote.
-async fn let_go(
+async fn allow_exit(
     pods: &[String],
     fetched: &Fetched,
-    calls: &client::PeerClient,
+    peers: &client::PeerClient,
 ) -> Vec<recover::RequestResult> {
     let agents = pods.iter().filter_map(|pod| fetched.agent(pod));
-    let asked = agents.map(|agent| async move {
-        calls.post::<_, IgnoredAny>(agent, path::LET_GO, &()).await.map(|_| None)
+    let requests = agents.map(|agent| async move {
+        peers.post::<_, IgnoredAny>(agent, path::LET_GO, &()).await.map(|_| None)
     });
-    futures::future::join_all(asked).await
+    futures::future::join_all(requests).await
 }
 
 /// Serializes a genesis as a merge patch that replaces the previous one. Absent fields become `null`, so that
 /// old values are removed.
 fn genesis_patch(genesis: GenesisStatus) -> Value {
-    let mut part = json!(genesis);
+    let mut patch = json!(genesis);
     for absent in ["ending", "lost", "ancestors"] {
-        part.as_object_mut().into_iter().for_each(|part| _ = part.entry(absent).or_insert(Value::Null));
+        patch.as_object_mut().into_iter().for_each(|patch| _ = patch.entry(absent).or_insert(Value::Null));
     }
-    part
+    patch
 }
 
 /// Writes the status patch that holds the genesis, unless the stored genesis has changed since planning.
-async fn remember(
+async fn record_genesis(
     name: &GroupName,
-    part: Value,
-    told: impl FnOnce() -> String,
+    patch: Value,
+    message: impl FnOnce() -> String,
     fetched: &Fetched,
     context: &Context,
     applied: &mut Applied,
 ) {
-    let written = patch_genesis(name, part, fetched, context);
+    let written = patch_genesis(name, patch, fetched, context);
     match written.await {
         Ok(written) => {
             applied.look_again = true;
             if written.is_some() {
-                applied.told.push(("GenesisDecided", told()));
+                applied.told.push(("GenesisDecided", message()));
             }
         }
         Err(error) => record_api_result(Err(error), "write status.genesis", applied),
@@ -309,8 +309,8 @@ async fn remember(
 }
 
 /// Sets `status.genesis.ending` if necessary. Returns whether it is now set.
-async fn ending(name: &GroupName, fetched: &Fetched, context: &Context, applied: &mut Applied) -> bool {
-    if decided(&fetched.object).is_some_and(|genesis| genesis.ending) {
+async fn mark_ending(name: &GroupName, fetched: &Fetched, context: &Context, applied: &mut Applied) -> bool {
+    if stored_genesis(&fetched.object).is_some_and(|genesis| genesis.ending) {
         return true;
     }
     let written = patch_genesis(name, json!({"genesis": {"ending": true}}), fetched, context);
@@ -330,56 +330,56 @@ async fn ending(name: &GroupName, fetched: &Fetched, context: &Context, applied:
 struct StartRequest<'a, B> {
     pod: &'a str,
     genesis: &'a Genesis,
-    at: &'static str,
+    path: &'static str,
     body: &'a B,
 }
 
 impl<B: Serialize + Sync> StartRequest<'_, B> {
     /// Increments `status.genesis.asked`, then sends the request.
-    async fn begin(&self, name: &GroupName, fetched: &Fetched, context: &Context, applied: &mut Applied) {
-        let Self { pod, genesis, at, body } = self;
+    async fn send(&self, name: &GroupName, fetched: &Fetched, context: &Context, applied: &mut Applied) {
+        let Self { pod, genesis, path, body } = self;
         let Some(agent) = fetched.agent(pod) else { return };
-        let before = asked(&fetched.object);
-        let counted = patch_genesis(name, json!({"genesis": {"asked": before + 1}}), fetched, context);
-        let counted = match counted.await {
-            Ok(Some(counted)) => counted,
+        let previous = start_requests(&fetched.object);
+        let incremented = patch_genesis(name, json!({"genesis": {"asked": previous + 1}}), fetched, context);
+        let incremented = match incremented.await {
+            Ok(Some(incremented)) => incremented,
             Ok(None) => {
                 applied.look_again = true;
                 return;
             }
             Err(error) => return record_api_result(Err(error), "write status.genesis.asked", applied),
         };
-        match context.calls.post::<_, IgnoredAny>(agent, at, body).await {
+        match context.calls.post::<_, IgnoredAny>(agent, path, body).await {
             Ok(_) => {
                 applied.look_again = true;
-                let does = match *at == path::RESTORE {
+                let verb = match *path == path::RESTORE {
                     true => "is restoring the log to start the group",
                     false => "started the group",
                 };
-                applied.told.push(("GroupBegun", format!("Member {} in pod {pod} {does}.", genesis.first)));
+                applied.told.push(("GroupBegun", format!("Member {} in pod {pod} {verb}.", genesis.first)));
             }
             Err(error) => {
-                if before == 0 && error.is_unsent() {
+                if previous == 0 && error.is_unsent() {
                     // Our request was never sent, so roll back the counter. Any other operator increments it
                     // before sending, which makes this write fail.
-                    let taken_back =
-                        compare_and_swap(name, &counted, json!({"genesis": {"asked": 0}}), context).await;
-                    record_api_result(taken_back.map(drop), "write status.genesis.asked", applied);
+                    let rolled_back =
+                        compare_and_swap(name, &incremented, json!({"genesis": {"asked": 0}}), context).await;
+                    record_api_result(rolled_back.map(drop), "write status.genesis.asked", applied);
                 }
-                match *at {
-                    path::RECOVER | path::RESTORE => refused(&error, applied),
-                    _ => failed(&error, applied),
+                match *path {
+                    path::RECOVER | path::RESTORE => record_recovery_failure(&error, applied),
+                    _ => record_step_failure(&error, applied),
                 }
             }
         }
     }
 }
 
-fn asked(group: &ConsensusGroup) -> i64 {
-    decided(group).map_or(0, |genesis| genesis.asked)
+fn start_requests(group: &ConsensusGroup) -> i64 {
+    stored_genesis(group).map_or(0, |genesis| genesis.asked)
 }
 
-fn decided(group: &ConsensusGroup) -> Option<&GenesisStatus> {
+fn stored_genesis(group: &ConsensusGroup) -> Option<&GenesisStatus> {
     group.status.as_ref()?.genesis.as_ref()
 }
 
@@ -387,27 +387,30 @@ fn decided(group: &ConsensusGroup) -> Option<&GenesisStatus> {
 /// on. Returns the updated group, or `None` if they are not.
 async fn patch_genesis(
     name: &GroupName,
-    part: Value,
+    patch: Value,
     fetched: &Fetched,
     context: &Context,
 ) -> Result<Option<ConsensusGroup>, Error> {
     match fetch::read_group(name, context).await? {
-        Some(fresh) if fresh.uid() == fetched.object.uid() && decided(&fresh) == decided(&fetched.object) => {
-            compare_and_swap(name, &fresh, part, context).await
+        Some(fresh)
+            if fresh.uid() == fetched.object.uid()
+                && stored_genesis(&fresh) == stored_genesis(&fetched.object) =>
+        {
+            compare_and_swap(name, &fresh, patch, context).await
         }
         Some(_) | None => Ok(None),
     }
 }
 
 /// Patches the status by compare-and-swap. Returns the updated group, or `None` if it has changed since
-/// `seen` was read.
+/// `observed` was read.
 async fn compare_and_swap(
     name: &GroupName,
-    seen: &ConsensusGroup,
-    part: Value,
+    observed: &ConsensusGroup,
+    patch: Value,
     context: &Context,
 ) -> Result<Option<ConsensusGroup>, Error> {
-    let written = compare_and_swap_uncached(&context.client, name, seen, part).await?;
+    let written = compare_and_swap_uncached(&context.client, name, observed, patch).await?;
     if let Some(group) = &written {
         context.group_cache().record_write(name, api::version(group));
     }
@@ -421,13 +424,13 @@ async fn compare_and_swap(
 async fn compare_and_swap_uncached(
     client: &Client,
     name: &GroupName,
-    seen: &ConsensusGroup,
-    part: Value,
+    observed: &ConsensusGroup,
+    patch: Value,
 ) -> Result<Option<ConsensusGroup>, Error> {
     let api = Api::<ConsensusGroup>::namespaced(client.clone(), &name.namespace);
     let patch = json!({
-        "metadata": {"uid": seen.uid(), "resourceVersion": seen.resource_version()},
-        "status": part,
+        "metadata": {"uid": observed.uid(), "resourceVersion": observed.resource_version()},
+        "status": patch,
     });
     let parameters = PatchParams {
         field_manager: Some(labels::GENESIS_FIELD_MANAGER.to_owned()),

@@ -10,7 +10,7 @@ use crate::kubernetes::pods;
 
 /// Looks up the archive, unless the group has a leader. The result is never cached, because only a lookup after
 /// the old members are gone is final.
-pub(super) async fn look_up(queried: &[QueriedPod], calls: &PeerClient) -> Archive {
+pub(super) async fn look_up(queried: &[QueriedPod], peers: &PeerClient) -> Archive {
     let has_leader =
         queried.iter().filter_map(|pod| pod.answer.as_ref()).any(|member| member.role == Role::Leader);
     let responding = queried.iter().filter(|pod| pod.answer.is_some() && !pods::is_terminating(&pod.pod));
@@ -18,10 +18,10 @@ pub(super) async fn look_up(queried: &[QueriedPod], calls: &PeerClient) -> Archi
     let Some(agent) = newest.and_then(|pod| pod.agent.as_ref()).filter(|_| !has_leader) else {
         return Archive::Unknown(None);
     };
-    match calls.get::<Option<Archived>>(agent, path::ARCHIVE).await {
+    match peers.get::<Option<Archived>>(agent, path::ARCHIVE).await {
         Ok(Some(archived)) => Archive::Found(archived),
         Ok(None) => Archive::Empty,
-        Err(Error::Refused { status: 503, why, .. }) => Archive::Unknown(Some(why)),
+        Err(Error::Refused { status: 503, why: reason, .. }) => Archive::Unknown(Some(reason)),
         Err(error) => Archive::Unknown(Some(error.to_string())),
     }
 }

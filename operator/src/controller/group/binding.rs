@@ -19,27 +19,33 @@ pub fn group_of(engine: &DecisionEngine) -> Option<&str> {
 ///
 /// 1. The engine that the group is already bound to.
 /// 2. A re-created engine with the same name.
-/// 3. The oldest engine, unless the group is bound and has `begun`.
+/// 3. The oldest engine, unless the group is bound and has `started`.
 ///
 /// A log belongs to one engine permanently. If that engine is briefly absent, its pods keep running, and
 /// another engine's pods must not replace them.
 #[must_use]
 pub fn select_engine(
     bound: Option<&EngineStatus>,
-    begun: bool,
-    naming: &[Arc<DecisionEngine>],
+    started: bool,
+    candidates: &[Arc<DecisionEngine>],
 ) -> Option<EngineStatus> {
     let uid = |engine: &DecisionEngine| engine.uid().unwrap_or_default();
-    let of = |engine: &Arc<DecisionEngine>| EngineStatus { name: engine.name_any(), uid: uid(engine) };
+    let status = |engine: &Arc<DecisionEngine>| EngineStatus { name: engine.name_any(), uid: uid(engine) };
     let is_bound = |engine: &&Arc<DecisionEngine>| bound.is_some_and(|bound| bound.uid == uid(engine));
-    let is_again = |engine: &&Arc<DecisionEngine>| bound.is_some_and(|bound| bound.name == engine.name_any());
-    let first = || {
-        naming.iter().filter(|_| !begun || bound.is_none()).min_by_key(|engine| {
-            let made = engine.metadata.creation_timestamp.as_ref().map(|time| time.0);
-            (made.is_none(), made, engine.name_any())
+    let is_recreated =
+        |engine: &&Arc<DecisionEngine>| bound.is_some_and(|bound| bound.name == engine.name_any());
+    let oldest = || {
+        candidates.iter().filter(|_| !started || bound.is_none()).min_by_key(|engine| {
+            let created = engine.metadata.creation_timestamp.as_ref().map(|time| time.0);
+            (created.is_none(), created, engine.name_any())
         })
     };
-    naming.iter().find(is_bound).or_else(|| naming.iter().find(is_again)).or_else(first).map(of)
+    candidates
+        .iter()
+        .find(is_bound)
+        .or_else(|| candidates.iter().find(is_recreated))
+        .or_else(oldest)
+        .map(status)
 }
 
 #[cfg(test)]
@@ -62,20 +68,28 @@ mod tests {
     }
 
     #[test]
-    fn the_first_is_bound_and_stays_so() {
+    fn the_oldest_engine_is_selected_and_an_existing_binding_is_kept() {
         let (old, new) = (engine("b", "1", 1), engine("a", "2", 2));
         let all = [new.clone(), old.clone()];
         assert_eq!(group_of(&old), Some("g"));
         assert_eq!(select_engine(None, false, &[]), None);
         assert_eq!(select_engine(None, false, &all), Some(bound("b", "1")));
         assert_eq!(select_engine(Some(&bound("a", "2")), true, &all), Some(bound("a", "2")));
-        let stray = [new];
-        assert_eq!(select_engine(Some(&bound("b", "1")), false, &stray), Some(bound("a", "2")), "it is gone");
-        assert_eq!(select_engine(Some(&bound("b", "1")), true, &stray), None, "and has left a log");
+        let remaining = [new];
+        assert_eq!(
+            select_engine(Some(&bound("b", "1")), false, &remaining),
+            Some(bound("a", "2")),
+            "the bound engine is gone"
+        );
+        assert_eq!(
+            select_engine(Some(&bound("b", "1")), true, &remaining),
+            None,
+            "the log belongs to the bound engine"
+        );
     }
 
     #[test]
-    fn an_engine_that_was_made_again_goes_on_with_its_group() {
+    fn a_recreated_engine_keeps_its_group() {
         let all = [engine("a", "2", 1), engine("b", "3", 9)];
         assert_eq!(select_engine(Some(&bound("b", "1")), true, &all), Some(bound("b", "3")));
     }

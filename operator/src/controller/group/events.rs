@@ -35,8 +35,8 @@ pub fn changes(
 
 /// Events for completed actions.
 #[must_use]
-pub fn action_events(group: &ConsensusGroup, told: &[(&'static str, String)]) -> Vec<PendingEvent> {
-    told.iter().map(|(reason, message)| Normal.about(group, reason, message)).collect()
+pub fn action_events(group: &ConsensusGroup, actions: &[(&'static str, String)]) -> Vec<PendingEvent> {
+    actions.iter().map(|(reason, message)| Normal.about(group, reason, message)).collect()
 }
 
 #[cfg(test)]
@@ -51,21 +51,27 @@ mod tests {
     }
 
     #[test]
-    fn what_a_person_should_know_is_told_once() {
+    fn gaining_or_losing_the_quorum_raises_events_once() {
         let group: ConsensusGroup = serde_json::from_value(json!({
             "apiVersion": "decree.dev/v1alpha1", "kind": "ConsensusGroup",
             "metadata": {"name": "g", "namespace": "shop", "uid": "u"}, "spec": {},
         }))
         .unwrap();
-        let told = |before: &[(&str, &str)], after: &[(&str, &str)]| {
-            let notes = changes(&group, &status(before), &status(after));
-            notes.into_iter().map(|note| (note.warning, note.reason)).collect::<Vec<_>>()
+        let events_for = |before: &[(&str, &str)], after: &[(&str, &str)]| {
+            let events = changes(&group, &status(before), &status(after));
+            events.into_iter().map(|event| (event.warning, event.reason)).collect::<Vec<_>>()
         };
-        let led = [("Quorum", "True"), ("Ready", "True")];
-        assert_eq!(told(&[("Ready", "True")], &[("Quorum", "False"), ("Ready", "True")]), []);
-        assert_eq!(told(&[("Quorum", "False"), ("Ready", "True")], &led), [(false, "QuorumTrue".into())]);
+        let with_quorum = [("Quorum", "True"), ("Ready", "True")];
+        assert_eq!(events_for(&[("Ready", "True")], &[("Quorum", "False"), ("Ready", "True")]), []);
+        assert_eq!(
+            events_for(&[("Quorum", "False"), ("Ready", "True")], &with_quorum),
+            [(false, "QuorumTrue".into())]
+        );
         let lost = [("Quorum", "False"), ("QuorumLost", "True"), ("Ready", "False"), ("Stalled", "True")];
-        assert_eq!(told(&led, &lost), [(true, "QuorumFalse".into()), (true, "QuorumLostTrue".into())]);
-        assert_eq!(told(&lost, &lost), []);
+        assert_eq!(
+            events_for(&with_quorum, &lost),
+            [(true, "QuorumFalse".into()), (true, "QuorumLostTrue".into())]
+        );
+        assert_eq!(events_for(&lost, &lost), []);
     }
 }

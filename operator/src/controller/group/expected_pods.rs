@@ -19,41 +19,42 @@ pub fn stateful_sets<'a>(
     pods: &[&Pod],
     members: impl Iterator<Item = &'a str>,
 ) -> BTreeMap<String, Option<String>> {
-    let of = |pod: &&Pod| {
+    let with_owner = |pod: &&Pod| {
         let owner = pods::owner(pod).filter(|o| o.kind == "StatefulSet" && o.api_version == "apps/v1");
         let set = owner.map(|owner| owner.name.clone());
         (set.is_some() || !pods::is_terminating(pod)).then(|| (pod.name_any(), set))
     };
     let absent = members.filter(|member| pods.iter().all(|pod| pod.name_any() != *member));
-    let absent = absent.filter_map(|member| Some((member.to_owned(), Some(numbered(member)?.0.to_owned()))));
-    pods.iter().filter_map(of).chain(absent).collect()
+    let absent =
+        absent.filter_map(|member| Some((member.to_owned(), Some(split_ordinal(member)?.0.to_owned()))));
+    pods.iter().filter_map(with_owner).chain(absent).collect()
 }
 
-/// The pods in `makers` that should exist. A StatefulSet that is not in `sets` has been deleted.
+/// The pods in `owners` that should exist. A StatefulSet that is not in `sets` has been deleted.
 #[must_use]
 pub fn wanted(
-    makers: &BTreeMap<String, Option<String>>,
+    owners: &BTreeMap<String, Option<String>>,
     sets: &BTreeMap<String, StatefulSet>,
 ) -> BTreeSet<String> {
-    let is_to_be = |(pod, set): &(&String, &Option<String>)| {
-        set.as_ref().is_none_or(|set| sets.get(set).is_some_and(|set| makes(set, pod)))
+    let is_expected = |(pod, set): &(&String, &Option<String>)| {
+        set.as_ref().is_none_or(|set| sets.get(set).is_some_and(|set| includes(set, pod)))
     };
-    makers.iter().filter(is_to_be).map(|(pod, _)| pod.clone()).collect()
+    owners.iter().filter(is_expected).map(|(pod, _)| pod.clone()).collect()
 }
 
-fn makes(set: &StatefulSet, pod: &str) -> bool {
+fn includes(set: &StatefulSet, pod: &str) -> bool {
     let Some(spec) = set.spec.as_ref().filter(|_| set.metadata.deletion_timestamp.is_none()) else {
         return false;
     };
     let first = spec.ordinals.as_ref().and_then(|ordinals| ordinals.start).unwrap_or(0);
     let pods = first..first.saturating_add(spec.replicas.unwrap_or(1));
-    numbered(pod).is_some_and(|(_, number)| pods.contains(&number))
+    split_ordinal(pod).is_some_and(|(_, ordinal)| pods.contains(&ordinal))
 }
 
 /// Splits a pod name into StatefulSet name and ordinal.
-fn numbered(pod: &str) -> Option<(&str, i32)> {
-    let (set, number) = pod.rsplit_once('-')?;
-    Some((set, number.parse().ok()?))
+fn split_ordinal(pod: &str) -> Option<(&str, i32)> {
+    let (set, ordinal) = pod.rsplit_once('-')?;
+    Some((set, ordinal.parse().ok()?))
 }
 
 #[cfg(test)]
@@ -62,12 +63,12 @@ mod tests {
 
     use super::*;
 
-    fn pod(name: &str, (version, kind): (&str, &str), ending: bool) -> Pod {
+    fn pod(name: &str, (version, kind): (&str, &str), terminating: bool) -> Pod {
         let mut pod = pods::example(name, true);
         let owner = &mut pod.metadata.owner_references.as_mut().unwrap()[0];
         (owner.api_version, owner.kind, owner.name) = (version.into(), kind.into(), "opa".into());
         pod.metadata.deletion_timestamp =
-            ending.then(|| serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap());
+            terminating.then(|| serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap());
         pod
     }
 
@@ -79,28 +80,28 @@ mod tests {
     const SET: (&str, &str) = ("apps/v1", "StatefulSet");
 
     #[test]
-    fn a_stateful_set_says_which_of_its_pods_come_again() {
+    fn the_replicas_and_ordinals_of_a_stateful_set_decide_its_expected_pods() {
         let all = [pod("opa-0", SET, false), pod("opa-1", SET, true)];
-        let makers = stateful_sets(&all.each_ref(), ["opa-0", "opa-2", "other-7", "lone"].into_iter());
+        let owners = stateful_sets(&all.each_ref(), ["opa-0", "opa-2", "other-7", "lone"].into_iter());
         let spec = |more: Value| {
             let mut spec = json!({"selector": {}, "serviceName": "opa", "template": {}});
             spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-            wanted(&makers, &set(&spec)).into_iter().collect::<Vec<_>>()
+            wanted(&owners, &set(&spec)).into_iter().collect::<Vec<_>>()
         };
         assert_eq!(spec(json!({"replicas": 3})), ["opa-0", "opa-1", "opa-2"]);
         assert_eq!(spec(json!({"replicas": 2})), ["opa-0", "opa-1"]);
-        assert_eq!(spec(json!({})), ["opa-0"], "one, if nothing is said");
+        assert_eq!(spec(json!({})), ["opa-0"], "the default is one replica");
         assert_eq!(spec(json!({"replicas": 2, "ordinals": {"start": 1}})), ["opa-1", "opa-2"]);
         assert!(spec(json!({"replicas": 0})).is_empty());
-        assert!(wanted(&makers, &BTreeMap::new()).is_empty(), "it was deleted, and its pods follow");
+        assert!(wanted(&owners, &BTreeMap::new()).is_empty(), "the StatefulSet was deleted");
     }
 
     #[test]
-    fn pods_of_others_stay_until_they_go() {
+    fn pods_of_other_controllers_are_expected_until_they_terminate() {
         for other in [("apps.kruise.io/v1beta1", "StatefulSet"), ("apps/v1", "ReplicaSet")] {
             let all = [pod("opa-0", other, false), pod("opa-1", other, true)];
-            let makers = stateful_sets(&all.each_ref(), std::iter::empty());
-            assert_eq!(wanted(&makers, &BTreeMap::new()), BTreeSet::from(["opa-0".to_owned()]), "{other:?}");
+            let owners = stateful_sets(&all.each_ref(), std::iter::empty());
+            assert_eq!(wanted(&owners, &BTreeMap::new()), BTreeSet::from(["opa-0".to_owned()]), "{other:?}");
         }
     }
 }

@@ -79,7 +79,7 @@ impl Fetched {
     /// Looks up a pod by name.
     #[must_use]
     pub fn pod(&self, pod: &str) -> Option<&QueriedPod> {
-        self.pods.iter().find(|asked| asked.pod.name_any() == pod)
+        self.pods.iter().find(|queried| queried.pod.name_any() == pod)
     }
 }
 
@@ -109,24 +109,25 @@ pub async fn fetch(name: &GroupName, context: &Context) -> Result<Option<Fetched
     let Some(object) = object.filter(|object| object.metadata.deletion_timestamp.is_none()) else {
         return Ok(None);
     };
-    let naming = referencing_engines(name, context);
+    let referencing = referencing_engines(name, context);
     let status = object.status.as_ref();
     let bound = status.and_then(|status| status.engine.as_ref());
-    let begun = status.and_then(|status| status.genesis.as_ref()).is_some_and(|genesis| genesis.asked > 0);
-    let engine = binding::select_engine(bound, begun, &naming);
-    let is_it = |object: &&Arc<DecisionEngine>| {
+    let started = status.and_then(|status| status.genesis.as_ref()).is_some_and(|genesis| genesis.asked > 0);
+    let engine = binding::select_engine(bound, started, &referencing);
+    let is_bound = |object: &&Arc<DecisionEngine>| {
         engine.as_ref().is_some_and(|engine| object.uid().is_some_and(|uid| uid == engine.uid))
     };
-    let kafka = naming.iter().find(is_it).is_some_and(|engine| engine.spec.kafka.is_some());
+    let kafka = referencing.iter().find(is_bound).is_some_and(|engine| engine.spec.kafka.is_some());
     let pods = match &engine {
-        Some(engine) => asked(name, &object, engine, context).await?,
+        Some(engine) => engine_pods(name, &object, engine, context).await?,
         None => vec![],
     };
     let claims = claims(name, &object, &pods, context).await?;
     let wanted =
         if claims.is_empty() { BTreeSet::new() } else { wanted(name, &object, &pods, context).await? };
-    let elders = elders(name, &object, &pods, context).await?;
-    let (heard, dealt) = engine.as_ref().map(|engine| heard(name, engine, context)).unwrap_or_default();
+    let older_claims = older_claims(name, &object, &pods, context).await?;
+    let (highest, processed) =
+        engine.as_ref().map(|engine| known_positions(name, engine, context)).unwrap_or_default();
     let fresh = Incarnation(uuid::Uuid::new_v4().to_string());
     let survey = survey(name, &object, context);
     let decisions = engine.as_ref().filter(|_| kafka).and_then(|engine| {
@@ -140,7 +141,7 @@ pub async fn fetch(name: &GroupName, context: &Context) -> Result<Option<Fetched
     });
     let has_bucket =
         |engine: &Arc<DecisionEngine>| engine.spec.snapshots.iter().any(|snapshots| snapshots.s3.is_some());
-    let archive = match naming.iter().find(is_it).is_some_and(has_bucket) {
+    let archive = match referencing.iter().find(is_bound).is_some_and(has_bucket) {
         true => archive::look_up(&pods, &context.calls).await,
         false => Archive::NotConfigured,
     };
@@ -151,9 +152,9 @@ pub async fn fetch(name: &GroupName, context: &Context) -> Result<Option<Fetched
         pods,
         claims,
         wanted,
-        elders,
-        heard,
-        dealt,
+        elders: older_claims,
+        heard: highest,
+        dealt: processed,
         survey,
         decisions,
         archive,
@@ -163,8 +164,8 @@ pub async fn fetch(name: &GroupName, context: &Context) -> Result<Option<Fetched
 
 fn survey(name: &GroupName, object: &ConsensusGroup, context: &Context) -> Survey {
     let genesis = object.status.as_ref().and_then(|status| status.genesis.as_ref());
-    let of = genesis.map(|genesis| Incarnation(genesis.incarnation.clone()));
-    of.map(|of| context.group_cache().survey(name, &of, Instant::now())).unwrap_or_default()
+    let epoch = genesis.map(|genesis| Incarnation(genesis.incarnation.clone()));
+    epoch.map(|epoch| context.group_cache().survey(name, &epoch, Instant::now())).unwrap_or_default()
 }
 
 /// The surviving claims of members whose pods are missing, not started or terminating. A replacement pod may
@@ -176,7 +177,7 @@ async fn claims(
     context: &Context,
 ) -> Result<BTreeSet<String>, Error> {
     let runs = |pod: &Pod| has_begun(pod) && !pods::is_terminating(pod);
-    let runs = |pod: &str| pods.iter().any(|asked| asked.pod.name_any() == pod && runs(&asked.pod));
+    let runs = |pod: &str| pods.iter().any(|queried| queried.pod.name_any() == pod && runs(&queried.pod));
     let members = object.status.iter().flat_map(|status| &status.members);
     let absent = members.filter(|member| !runs(&member.pod)).filter_map(|member| member.claim.clone());
     let mut kept = BTreeSet::new();
@@ -198,19 +199,19 @@ async fn wanted(
     context: &Context,
 ) -> Result<BTreeSet<String>, Error> {
     let members = object.status.iter().flat_map(|status| &status.members).map(|member| member.pod.as_str());
-    let pods: Vec<&Pod> = pods.iter().map(|asked| asked.pod.as_ref()).collect();
-    let makers = expected_pods::stateful_sets(&pods, members);
+    let pods: Vec<&Pod> = pods.iter().map(|queried| queried.pod.as_ref()).collect();
+    let owners = expected_pods::stateful_sets(&pods, members);
     let api = Api::<StatefulSet>::namespaced(context.client.clone(), &name.namespace);
     let mut sets = BTreeMap::new();
-    for set in makers.values().flatten().collect::<BTreeSet<_>>() {
+    for set in owners.values().flatten().collect::<BTreeSet<_>>() {
         sets.extend(read(name, api.get_opt(set)).await?.map(|found| (set.clone(), found)));
     }
-    Ok(expected_pods::wanted(&makers, &sets))
+    Ok(expected_pods::wanted(&owners, &sets))
 }
 
 /// Claims of unresponsive pods that predate the group. Volumes and their log can survive the deletion and
 /// re-creation of a group, in which case the pods are newer than the group but their claims are older.
-async fn elders(
+async fn older_claims(
     name: &GroupName,
     object: &ConsensusGroup,
     pods: &[QueriedPod],
@@ -220,18 +221,18 @@ async fn elders(
     if genesis.is_some_and(|genesis| genesis.asked > 0) {
         return Ok(BTreeSet::new());
     }
-    let silent = pods.iter().filter(|asked| asked.answer.is_none());
-    let silent = silent.filter_map(|asked| Status::of(&asked.pod)?.claim);
-    let mut elders = BTreeSet::new();
-    for claim in silent.collect::<BTreeSet<_>>() {
+    let unresponsive = pods.iter().filter(|queried| queried.answer.is_none());
+    let unresponsive = unresponsive.filter_map(|queried| Status::of(&queried.pod)?.claim);
+    let mut older_claims = BTreeSet::new();
+    for claim in unresponsive.collect::<BTreeSet<_>>() {
         let found = volume(name, &claim, context).await?;
         // Creation timestamps have one-second resolution. A claim from the same second counts as created with
         // the group.
         if found.is_some_and(|found| found.creation_timestamp < object.metadata.creation_timestamp) {
-            elders.insert(claim);
+            older_claims.insert(claim);
         }
     }
-    Ok(elders)
+    Ok(older_claims)
 }
 
 /// The metadata of a PersistentVolumeClaim, if it exists.
@@ -241,18 +242,22 @@ async fn volume(name: &GroupName, claim: &str, context: &Context) -> Result<Opti
 }
 
 /// The highest known position and the highest processed position, from heartbeats and the engine's status.
-fn heard(name: &GroupName, engine: &EngineStatus, context: &Context) -> (Option<Position>, Option<Position>) {
+fn known_positions(
+    name: &GroupName,
+    engine: &EngineStatus,
+    context: &Context,
+) -> (Option<Position>, Option<Position>) {
     let engine = EngineName { namespace: name.namespace.clone(), name: engine.name.clone() };
     let view = context.heartbeats.peek(&engine, Instant::now());
-    let told = || view.agents.values().filter_map(|agent| agent.heartbeat.as_ref());
-    let dealt = told().filter_map(|heartbeat| heartbeat.position).max();
-    let head = told().filter_map(|heartbeat| heartbeat.head).max();
+    let heartbeats = || view.agents.values().filter_map(|agent| agent.heartbeat.as_ref());
+    let processed = heartbeats().filter_map(|heartbeat| heartbeat.position).max();
+    let head = heartbeats().filter_map(|heartbeat| heartbeat.head).max();
     let object = context.stores.engines.get(&ObjectRef::new(&engine.name).within(&engine.namespace));
     let status = object.as_ref().and_then(|object| object.status.as_ref());
     let position = |number: i64| u64::try_from(number).ok().map(Position);
     let slowest = status.and_then(|status| position(status.agents.as_ref()?.slowest.as_ref()?.position));
-    let dealt = dealt.max(slowest);
-    (head.max(dealt).max(status.and_then(|status| position(status.head?))), dealt)
+    let processed = processed.max(slowest);
+    (head.max(processed).max(status.and_then(|status| position(status.head?))), processed)
 }
 
 /// Reads the group from the watch cache, or from the API server if the cache is behind our last write. The
@@ -292,7 +297,7 @@ fn referencing_engines(name: &GroupName, context: &Context) -> Vec<Arc<DecisionE
 ///
 /// A watch can stall unnoticed for minutes while pods are created and promoted. The pods of unresponsive
 /// members are therefore also looked up on the API server.
-async fn asked(
+async fn engine_pods(
     name: &GroupName,
     object: &ConsensusGroup,
     engine: &EngineStatus,
@@ -307,39 +312,40 @@ async fn asked(
         .stores
         .pods
         .state_filter(|pod| pod.metadata.namespace.as_deref() == Some(&name.namespace) && is_agent(pod));
-    let mut asked = ask(watched, engine, context).await;
-    let mut sought = BTreeSet::new();
+    let mut queried = query_pods(watched, engine, context).await;
+    let mut looked_up = BTreeSet::new();
     loop {
         // Newly found members may report further members.
-        let silent: BTreeSet<String> = silent(object, &asked).difference(&sought).cloned().collect();
-        if silent.is_empty() {
+        let unresponsive: BTreeSet<String> =
+            unresponsive(object, &queried).difference(&looked_up).cloned().collect();
+        if unresponsive.is_empty() {
             break;
         }
-        let mut found = get_pods(name, silent.clone(), context).await?;
-        found.retain(|pod| is_agent(pod) && !asked.iter().any(|before| was_asked(before, pod)));
-        asked.retain(|before| found.iter().all(|pod| pod.name_any() != before.pod.name_any()));
-        asked.extend(ask(found, engine, context).await);
-        sought.extend(silent);
+        let mut found = get_pods(name, unresponsive.clone(), context).await?;
+        found.retain(|pod| is_agent(pod) && !queried.iter().any(|earlier| was_queried(earlier, pod)));
+        queried.retain(|earlier| found.iter().all(|pod| pod.name_any() != earlier.pod.name_any()));
+        queried.extend(query_pods(found, engine, context).await);
+        looked_up.extend(unresponsive);
     }
-    asked.sort_by_key(|asked| asked.pod.name_any());
-    Ok(asked)
+    queried.sort_by_key(|queried| queried.pod.name_any());
+    Ok(queried)
 }
 
 /// Member pods, named by the status or by any sidecar, that neither respond nor are known to be running.
 /// Empty in the steady state.
-fn silent(object: &ConsensusGroup, asked: &[QueriedPod]) -> BTreeSet<String> {
+fn unresponsive(object: &ConsensusGroup, queried: &[QueriedPod]) -> BTreeSet<String> {
     let runs = |pod: &Pod| has_begun(pod) && !pods::is_terminating(pod);
-    let answered = asked.iter().filter(|asked| asked.answer.is_some() || runs(&asked.pod));
-    let answered: BTreeSet<String> = answered.map(|asked| asked.pod.name_any()).collect();
-    let remembered = object.status.iter().flat_map(|status| &status.members).map(|member| &member.pod);
-    let memberships = asked.iter().filter_map(|asked| asked.answer.as_ref()?.membership.as_ref());
+    let responsive = queried.iter().filter(|queried| queried.answer.is_some() || runs(&queried.pod));
+    let responsive: BTreeSet<String> = responsive.map(|queried| queried.pod.name_any()).collect();
+    let recorded = object.status.iter().flat_map(|status| &status.members).map(|member| &member.pod);
+    let memberships = queried.iter().filter_map(|queried| queried.answer.as_ref()?.membership.as_ref());
     let known = memberships.flat_map(|membership| membership.members.values()).map(|place| &place.pod);
-    remembered.chain(known).filter(|pod| !answered.contains(*pod)).cloned().collect()
+    recorded.chain(known).filter(|pod| !responsive.contains(*pod)).cloned().collect()
 }
 
 /// Whether this same pod was already queried in this round.
-fn was_asked(before: &QueriedPod, pod: &Pod) -> bool {
-    before.pod.uid() == pod.uid() && has_begun(&before.pod)
+fn was_queried(earlier: &QueriedPod, pod: &Pod) -> bool {
+    earlier.pod.uid() == pod.uid() && has_begun(&earlier.pod)
 }
 
 /// Reads the named pods from the API server, omitting those that do not exist.
@@ -349,33 +355,33 @@ async fn get_pods(
     context: &Context,
 ) -> Result<Vec<Arc<Pod>>, Error> {
     let api = Api::<Pod>::namespaced(context.client.clone(), &name.namespace);
-    let questions = pods.into_iter().map(|pod| {
+    let requests = pods.into_iter().map(|pod| {
         let api = api.clone();
         async move { read(name, api.get_opt(&pod)).await }
     });
-    let answers: Vec<_> =
-        futures::stream::iter(questions).buffer_unordered(MAX_CONCURRENT_QUERIES).collect().await;
-    let mut there = Vec::new();
-    for found in answers {
-        there.extend(found?.map(Arc::new));
+    let responses: Vec<_> =
+        futures::stream::iter(requests).buffer_unordered(MAX_CONCURRENT_QUERIES).collect().await;
+    let mut existing = Vec::new();
+    for found in responses {
+        existing.extend(found?.map(Arc::new));
     }
-    Ok(there)
+    Ok(existing)
 }
 
-async fn ask(pods: Vec<Arc<Pod>>, engine: &EngineStatus, context: &Context) -> Vec<QueriedPod> {
-    let questions = pods.into_iter().map(|pod| async move {
+async fn query_pods(pods: Vec<Arc<Pod>>, engine: &EngineStatus, context: &Context) -> Vec<QueriedPod> {
+    let requests = pods.into_iter().map(|pod| async move {
         let agent = agent(&pod, &engine.name);
-        let answer = match &agent {
+        let response = match &agent {
             Some(agent) if has_begun(&pod) => query_member(agent, &context.calls).await,
             Some(_) | None => None,
         };
-        QueriedPod { pod, agent, answer }
+        QueriedPod { pod, agent, answer: response }
     });
-    futures::stream::iter(questions).buffer_unordered(MAX_CONCURRENT_QUERIES).collect().await
+    futures::stream::iter(requests).buffer_unordered(MAX_CONCURRENT_QUERIES).collect().await
 }
 
-async fn query_member(agent: &Agent, calls: &PeerClient) -> Option<Member> {
-    match timeout(MEMBER_QUERY_TIMEOUT, calls.get::<Member>(agent, path::MEMBER)).await {
+async fn query_member(agent: &Agent, peers: &PeerClient) -> Option<Member> {
+    match timeout(MEMBER_QUERY_TIMEOUT, peers.get::<Member>(agent, path::MEMBER)).await {
         Ok(Ok(member)) => Some(member),
         Ok(Err(error)) if error.is_unreachable() => {
             tracing::debug!(%error, "sidecar is unreachable for a member state query");
@@ -386,7 +392,7 @@ async fn query_member(agent: &Agent, calls: &PeerClient) -> Option<Member> {
             None
         }
         Err(_) => {
-            calls.forget(agent);
+            peers.forget(agent);
             tracing::debug!(%agent, "member state query timed out");
             None
         }
@@ -402,21 +408,22 @@ mod tests {
     use crate::backend::raft::plan::tests;
 
     #[test]
-    fn a_member_is_looked_for_where_the_watch_does_not_show_a_pod_that_answers() {
-        let of = |pod: crate::backend::raft::facts::Pod| QueriedPod {
+    fn members_without_a_responsive_pod_in_the_watch_are_looked_up() {
+        let to_queried = |pod: crate::backend::raft::facts::Pod| QueriedPod {
             pod: Arc::new(pods::example(&pod.name, true)),
             agent: None,
             answer: pod.answer,
         };
-        let mut asked: Vec<QueriedPod> = tests::group(&[1, 2, 3], &[4]).pods.into_iter().map(of).collect();
+        let mut queried: Vec<QueriedPod> =
+            tests::group(&[1, 2, 3], &[4]).pods.into_iter().map(to_queried).collect();
         let member = |pod: &str| MemberStatus { pod: pod.to_owned(), ..MemberStatus::default() };
         let mut object = ConsensusGroup::new("g", ConsensusGroupSpec::default());
         let members = vec![member("opa-1"), member("opa-4")];
         object.status = Some(ConsensusGroupStatus { members, ..ConsensusGroupStatus::default() });
-        assert_eq!(silent(&object, &asked), BTreeSet::new(), "at rest nobody is");
-        asked.remove(2);
-        asked[1].answer = None;
-        assert_eq!(silent(&object, &asked), BTreeSet::from(["opa-2".into(), "opa-3".into()]));
-        assert_eq!(silent(&object, &[]), BTreeSet::from(["opa-1".into(), "opa-4".into()]));
+        assert_eq!(unresponsive(&object, &queried), BTreeSet::new(), "every member responds");
+        queried.remove(2);
+        queried[1].answer = None;
+        assert_eq!(unresponsive(&object, &queried), BTreeSet::from(["opa-2".into(), "opa-3".into()]));
+        assert_eq!(unresponsive(&object, &[]), BTreeSet::from(["opa-1".into(), "opa-4".into()]));
     }
 }

@@ -65,8 +65,9 @@ pub fn status(facts: &Facts<'_>) -> ConsensusGroupStatus {
     status.voters = Some(format!("{serving}/{}", facts.voters));
     let committed = view.leader.committed.map(|index| number(genesis.position(index).0));
     // A recovered epoch starts a fixed margin beyond this position, so it must not lag too far behind.
-    let far = |known: i64| committed.is_some_and(|now| now.saturating_sub(known) > MAX_COMMITTED_LAG);
-    if facts.numbers || previous.committed.is_none_or(far) {
+    let is_far_behind =
+        |recorded: i64| committed.is_some_and(|now| now.saturating_sub(recorded) > MAX_COMMITTED_LAG);
+    if facts.numbers || previous.committed.is_none_or(is_far_behind) {
         status.committed = committed.or(previous.committed);
     }
     // An uncommitted membership may still be reverted.
@@ -78,60 +79,60 @@ pub fn status(facts: &Facts<'_>) -> ConsensusGroupStatus {
 }
 
 fn members(view: &View<'_>, genesis: &Genesis, facts: &Facts<'_>) -> Vec<MemberStatus> {
-    let before: BTreeMap<&str, &MemberStatus> =
+    let previous_members: BTreeMap<&str, &MemberStatus> =
         facts.previous.members.iter().map(|member| (member.id.as_str(), member)).collect();
     let voters = view.voters();
     let member = |(id, pod): (MemberId, &str)| {
         let name = id.to_string();
         let role = if voters.contains(&id) { Role::Voter } else { Role::Learner };
-        let known = before.get(name.as_str()).filter(|_| !facts.numbers);
-        let (matched, last_seen) = match known {
-            Some(known) => (known.matched, known.last_seen.clone()),
+        let recorded = previous_members.get(name.as_str()).filter(|_| !facts.numbers);
+        let (matched, last_seen) = match recorded {
+            Some(recorded) => (recorded.matched, recorded.last_seen.clone()),
             None => {
                 let matched = view.matched(id).map(|index| number(genesis.position(index).0));
-                (matched, view.seen_ms(id).and_then(|ago| ago_of(ago, facts.now)))
+                (matched, view.seen_ms(id).and_then(|ago| time_ago(ago, facts.now)))
             }
         };
-        let there = view.facts.pods.iter().find(|there| there.name == pod);
-        let claim = match there {
-            Some(there) => there.claim.clone(),
-            None => before.get(name.as_str()).and_then(|known| known.claim.clone()),
+        let observed = view.facts.pods.iter().find(|observed| observed.name == pod);
+        let claim = match observed {
+            Some(observed) => observed.claim.clone(),
+            None => previous_members.get(name.as_str()).and_then(|recorded| recorded.claim.clone()),
         };
         MemberStatus { id: name, pod: pod.to_owned(), role, claim, matched, last_seen }
     };
-    let belong = view.membership.members.iter().map(|(id, place)| member((*id, place.pod.as_str())));
-    belong.chain(voted_out(view, genesis, facts.previous)).collect()
+    let current = view.membership.members.iter().map(|(id, place)| member((*id, place.pod.as_str())));
+    current.chain(returning_members(view, genesis, facts.previous)).collect()
 }
 
 /// Removed members that will return with their disks. They stay in the status, because they hold the log if
 /// all other disks are lost.
-fn voted_out<'a>(
+fn returning_members<'a>(
     view: &'a View<'_>,
     genesis: &Genesis,
     previous: &'a ConsensusGroupStatus,
 ) -> impl Iterator<Item = MemberStatus> + 'a {
-    let own = previous.members_of.as_ref() == Some(&genesis.incarnation.0);
-    let comes_back = |known: &MemberStatus, id: MemberId| match view.facts.health(id, &known.pod) {
+    let is_same_epoch = previous.members_of.as_ref() == Some(&genesis.incarnation.0);
+    let will_return = |recorded: &MemberStatus, id: MemberId| match view.facts.health(id, &recorded.pod) {
         Health::Lost => false,
-        Health::Away => view.facts.returns(id, &known.pod),
-        Health::Well | Health::Silent | Health::Leaving => known.claim.is_some(),
+        Health::Away => view.facts.returns(id, &recorded.pod),
+        Health::Well | Health::Silent | Health::Leaving => recorded.claim.is_some(),
     };
-    let gone = previous.members.iter().filter(move |known| {
-        let id = known.id.parse::<MemberId>().ok().filter(|id| !view.membership.members.contains_key(id));
-        own && id.is_some_and(|id| comes_back(known, id))
+    let gone = previous.members.iter().filter(move |recorded| {
+        let id = recorded.id.parse::<MemberId>().ok().filter(|id| !view.membership.members.contains_key(id));
+        is_same_epoch && id.is_some_and(|id| will_return(recorded, id))
     });
-    gone.map(|known| MemberStatus { role: Role::Learner, ..known.clone() })
+    gone.map(|recorded| MemberStatus { role: Role::Learner, ..recorded.clone() })
 }
 
-fn ago_of(milliseconds: u64, now: Timestamp) -> Option<Time> {
+fn time_ago(milliseconds: u64, now: Timestamp) -> Option<Time> {
     let seconds = i64::try_from(milliseconds / 1000).ok()?;
     let at = now.checked_sub(SignedDuration::from_secs(seconds)).ok()?;
     // The API server truncates to whole seconds, so a finer value would never compare equal.
     Timestamp::from_second(at.as_second()).ok().map(Time)
 }
 
-fn number(of: u64) -> i64 {
-    i64::try_from(of).unwrap_or(i64::MAX)
+fn number(value: u64) -> i64 {
+    i64::try_from(value).unwrap_or(i64::MAX)
 }
 
 fn conditions(facts: &Facts<'_>) -> Vec<Condition> {
@@ -199,12 +200,15 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_ready_when_an_engine_names_it_and_has_a_quorum_when_it_is_led() {
-        let (none, engine) = (ConsensusGroupStatus::default(), EngineStatus::default());
-        let unnamed = [Problem::time("NotNamed", "nobody names it".into())];
-        let alone = Facts { problems: &unnamed, engine: None, ..facts(&none, &engine) };
+    fn a_group_is_ready_when_referenced_and_has_a_quorum_when_it_has_a_leader() {
+        let (empty_status, engine) = (ConsensusGroupStatus::default(), EngineStatus::default());
+        let unreferenced = [Problem::time("NotNamed", "no engine references it".into())];
+        let alone = Facts { problems: &unreferenced, engine: None, ..facts(&empty_status, &engine) };
         assert_eq!(
-            summary(&status(&Facts { no_quorum: Some(("NotNamed", "nobody names it")), ..alone }).conditions),
+            summary(
+                &status(&Facts { no_quorum: Some(("NotNamed", "no engine references it")), ..alone })
+                    .conditions
+            ),
             [
                 ("NotNamed", "True", "NotNamed"),
                 ("Quorum", "False", "NotNamed"),
@@ -212,15 +216,15 @@ mod tests {
                 ("Reconciling", "True", "NotNamed")
             ]
         );
-        let empty = Facts { no_quorum: Some(("NoMembers", "no pod")), ..facts(&none, &engine) };
+        let empty = Facts { no_quorum: Some(("NoMembers", "no pod")), ..facts(&empty_status, &engine) };
         assert_eq!(
             summary(&status(&empty).conditions),
             [("Quorum", "False", "NoMembers"), ("Ready", "True", "Bound")]
         );
-        let known = group(&[1, 2, 3], &[]);
-        let genesis = known.genesis.as_ref().unwrap();
-        let view = View::of(&known, genesis).unwrap();
-        let led = status(&Facts { led: Some((&view, genesis)), ..facts(&none, &engine) });
+        let group_facts = group(&[1, 2, 3], &[]);
+        let genesis = group_facts.genesis.as_ref().unwrap();
+        let view = View::of(&group_facts, genesis).unwrap();
+        let led = status(&Facts { led: Some((&view, genesis)), ..facts(&empty_status, &engine) });
         assert_eq!(summary(&led.conditions), [("Quorum", "True", "Led"), ("Ready", "True", "Bound")]);
         assert_eq!((led.leader.as_deref(), led.term, led.committed), (Some("opa-1"), Some(2), Some(5000)));
         assert_eq!((led.voters.as_deref(), led.members.len()), (Some("3/3"), 3));
@@ -228,61 +232,73 @@ mod tests {
     }
 
     #[test]
-    fn numbers_come_seldom_and_members_only_when_they_are_certain() {
-        let (none, engine) = (ConsensusGroupStatus::default(), EngineStatus::default());
-        let seen =
-            |known: &crate::backend::raft::facts::Facts, previous: &ConsensusGroupStatus, numbers, second| {
-                let genesis = known.genesis.as_ref().unwrap();
-                let view = View::of(known, genesis).unwrap();
-                let now = Timestamp::from_second(second).unwrap();
-                status(&Facts { led: Some((&view, genesis)), numbers, now, ..facts(previous, &engine) })
-            };
-        let first = seen(&group(&[1, 2, 3], &[]), &none, true, 1000);
+    fn positions_are_updated_periodically_and_members_only_when_committed() {
+        let (empty_status, engine) = (ConsensusGroupStatus::default(), EngineStatus::default());
+        let status_at = |group_facts: &crate::backend::raft::facts::Facts,
+                         previous: &ConsensusGroupStatus,
+                         progress_due,
+                         second| {
+            let genesis = group_facts.genesis.as_ref().unwrap();
+            let view = View::of(group_facts, genesis).unwrap();
+            let now = Timestamp::from_second(second).unwrap();
+            status(&Facts {
+                led: Some((&view, genesis)),
+                numbers: progress_due,
+                now,
+                ..facts(previous, &engine)
+            })
+        };
+        let first = status_at(&group(&[1, 2, 3], &[]), &empty_status, true, 1000);
         let mut more = group(&[1, 2, 3], &[]);
         for pod in &mut more.pods {
-            let answer = pod.answer.as_mut().unwrap();
-            (answer.last, answer.committed) = (Some(6000), Some(6000));
+            let response = pod.answer.as_mut().unwrap();
+            (response.last, response.committed) = (Some(6000), Some(6000));
         }
-        assert_eq!(seen(&more, &first, false, 1010), first);
-        assert_eq!(seen(&more, &first, true, 1030).committed, Some(6000));
-        let mut uncertain = group(&[1, 2], &[3]);
-        let membership = uncertain.pods[0].answer.as_mut().unwrap().membership.as_mut().unwrap();
+        assert_eq!(status_at(&more, &first, false, 1010), first);
+        assert_eq!(status_at(&more, &first, true, 1030).committed, Some(6000));
+        let mut uncommitted = group(&[1, 2], &[3]);
+        let membership = uncommitted.pods[0].answer.as_mut().unwrap().membership.as_mut().unwrap();
         membership.committed = false;
-        assert_eq!(seen(&uncertain, &first, true, 1030).members, first.members);
+        assert_eq!(status_at(&uncommitted, &first, true, 1030).members, first.members);
         let lost = status(&Facts { no_quorum: Some(("NoLeader", "none")), ..facts(&first, &engine) });
         assert_eq!((lost.leader.clone(), lost.voters.as_deref()), (None, Some("0/3")));
-        assert_eq!((lost.members, lost.committed), (first.members, first.committed), "it is remembered");
+        assert_eq!(
+            (lost.members, lost.committed),
+            (first.members, first.committed),
+            "the last values are kept"
+        );
     }
 
     #[test]
-    fn who_was_voted_out_and_comes_back_with_its_disk_is_remembered() {
-        let (none, engine) = (ConsensusGroupStatus::default(), EngineStatus::default());
-        let names = |known: &crate::backend::raft::facts::Facts, previous: &ConsensusGroupStatus| {
-            let genesis = known.genesis.as_ref().unwrap();
-            let view = View::of(known, genesis).unwrap();
+    fn a_removed_member_that_will_return_with_its_disk_stays_in_the_status() {
+        let (empty_status, engine) = (ConsensusGroupStatus::default(), EngineStatus::default());
+        let status_of = |group_facts: &crate::backend::raft::facts::Facts,
+                         previous: &ConsensusGroupStatus| {
+            let genesis = group_facts.genesis.as_ref().unwrap();
+            let view = View::of(group_facts, genesis).unwrap();
             status(&Facts { led: Some((&view, genesis)), ..facts(previous, &engine) })
         };
         let mut both = group(&[1, 2], &[]);
         for pod in &mut both.pods {
             pod.claim = Some(format!("state-{}", pod.name));
         }
-        let before = names(&both, &none);
+        let earlier = status_of(&both, &empty_status);
         let mut alone = group(&[1], &[]);
-        let remembered = RecordedMember {
+        let member = RecordedMember {
             id: MemberId(2),
             pod: "opa-2".into(),
             votes: true,
             claim: Some("state-opa-2".into()),
         };
-        alone.remembered.push(remembered);
+        alone.remembered.push(member);
         alone.wanted = ["opa-1", "opa-2"].map(str::to_owned).into();
-        let gone = names(&alone, &before);
+        let gone = status_of(&alone, &earlier);
         assert_eq!(gone.members.len(), 1, "its volume was deleted");
         alone.claims.insert("state-opa-2".into());
-        let away = names(&alone, &before);
-        assert_eq!((away.members.len(), away.members[1].role), (2, Role::Learner));
-        assert_eq!(names(&alone, &away), away, "it stays so until it is back");
+        let unavailable = status_of(&alone, &earlier);
+        assert_eq!((unavailable.members.len(), unavailable.members[1].role), (2, Role::Learner));
+        assert_eq!(status_of(&alone, &unavailable), unavailable, "the member is kept until it returns");
         assert!(alone.wanted.remove("opa-2"));
-        assert_eq!(names(&alone, &away).members.len(), 1, "no pod is to come with it");
+        assert_eq!(status_of(&alone, &unavailable).members.len(), 1, "no pod will use the volume");
     }
 }

@@ -12,11 +12,11 @@ use crate::resources;
 #[must_use]
 pub fn outdated(spec: &ConsensusGroupSpec, all: &[QueriedPod]) -> Option<Alert> {
     let wanted = resources::group::timings(spec);
-    let differs = |asked: &&QueriedPod| {
-        let was = asked.answer.as_ref().and_then(|answer| answer.timings);
-        was.is_some_and(|was| was != wanted) && !pods::is_terminating(&asked.pod)
+    let differs = |queried: &&QueriedPod| {
+        let actual = queried.answer.as_ref().and_then(|member| member.timings);
+        actual.is_some_and(|actual| actual != wanted) && !pods::is_terminating(&queried.pod)
     };
-    let outdated: Vec<String> = all.iter().filter(differs).map(|asked| asked.pod.name_any()).collect();
+    let outdated: Vec<String> = all.iter().filter(differs).map(|queried| queried.pod.name_any()).collect();
     (!outdated.is_empty()).then(|| Alert {
         reason: "PodsOutdated",
         message: format!(
@@ -36,7 +36,7 @@ mod tests {
     use crate::backend::raft::plan::tests::group;
 
     #[test]
-    fn members_that_were_begun_with_other_timings_are_named() {
+    fn members_that_started_with_other_timings_are_listed() {
         let before = ConsensusGroupSpec::default();
         let mut all: Vec<QueriedPod> = group(&[1, 2, 3], &[])
             .pods
@@ -48,8 +48,8 @@ mod tests {
             })
             .collect();
         // Older sidecars do not report their timings. The outdated-build warning covers those.
-        for asked in &mut all[..2] {
-            asked.answer.as_mut().unwrap().timings = Some(resources::group::timings(&before));
+        for queried in &mut all[..2] {
+            queried.answer.as_mut().unwrap().timings = Some(resources::group::timings(&before));
         }
         assert_eq!(outdated(&before, &all), None);
         let after = ConsensusGroupSpec { election_timeout: Duration::from_secs(3).into(), ..before };

@@ -46,82 +46,82 @@ pub fn validate(fetched: &Fetched) -> Result<Valid, Problem> {
         pods,
         claims,
         wanted,
-        elders,
-        heard,
-        dealt,
+        elders: older_claims,
+        heard: highest,
+        dealt: processed,
         survey,
         decisions,
         archive,
         fresh,
     } = fetched;
-    let none = ConsensusGroupStatus::default();
-    let status = object.status.as_ref().unwrap_or(&none);
+    let empty = ConsensusGroupStatus::default();
+    let status = object.status.as_ref().unwrap_or(&empty);
     let engine = engine.clone().ok_or_else(|| not_referenced(&object.name_any(), status.engine.as_ref()))?;
-    let begun = status.genesis.as_ref();
-    let decided = begun.map(genesis::read).transpose().map_err(|why| {
+    let recorded = status.genesis.as_ref();
+    let parsed = recorded.map(genesis::read).transpose().map_err(|error| {
         Problem::person(
             "GenesisUnreadable",
             format!(
-                "status.genesis is invalid ({why}), so the group cannot be reconciled. Restore its previous \
+                "status.genesis is invalid ({error}), so the group cannot be reconciled. Restore its previous \
                  value."
             ),
         )
     })?;
-    let faults = faults(&object.spec);
+    let errors = spec_errors(&object.spec);
     // A started group is reconciled despite an invalid spec. Otherwise its membership would go unmanaged.
-    if let (None, Some(faults)) = (&decided, &faults) {
-        return Err(Problem::person("InvalidSpec", faults.clone()));
+    if let (None, Some(errors)) = (&parsed, &errors) {
+        return Err(Problem::person("InvalidSpec", errors.clone()));
     }
-    let asked = begun.is_some_and(|genesis| genesis.asked > 0);
+    let start_requested = recorded.is_some_and(|genesis| genesis.asked > 0);
     // An epoch known only from its topic does not fix the durability of the next one.
-    let lived = |genesis: &&Genesis| genesis.first != MemberId::NOBODY;
+    let had_members = |genesis: &&Genesis| genesis.first != MemberId::NOBODY;
     let facts = Facts {
         name: GroupName::of(object),
         voters: usize::try_from(object.spec.voters).unwrap_or(1).max(1),
         election_timeout: Duration::from(object.spec.election_timeout),
-        durability: match decided.as_ref().filter(lived) {
+        durability: match parsed.as_ref().filter(had_members) {
             // Durability is fixed once the group has started, regardless of the current spec.
-            Some(genesis) if asked || genesis.parent().is_some() => genesis.durability,
+            Some(genesis) if start_requested || genesis.parent().is_some() => genesis.durability,
             Some(_) | None => durability::wanted(&object.spec, *kafka, pods)?,
         },
-        genesis: decided,
-        asked,
-        ending: begun.is_some_and(|genesis| genesis.ending),
-        remembered: remembered(status)?,
+        genesis: parsed,
+        asked: start_requested,
+        ending: recorded.is_some_and(|genesis| genesis.ending),
+        remembered: recorded_members(status)?,
         remembered_of: status.members_of.clone().map(Incarnation),
         claims: claims.clone(),
         wanted: wanted.clone(),
         committed: status.committed.and_then(|position| u64::try_from(position).ok()).map(Position),
-        heard: *heard,
+        heard: *highest,
         seen: status.members.iter().filter_map(|member| Some(member.last_seen.as_ref()?.0)).max(),
-        dealt: *dealt,
+        dealt: *processed,
         recover: object.annotations().get(labels::RECOVER).map(|named| Incarnation(named.trim().to_owned())),
-        lost: begun.and_then(genesis::lost),
+        lost: recorded.and_then(genesis::lost),
         published_once: durability::once(&object.spec, *kafka),
         surveyed: survey.surveyed,
         unread: survey.unread,
         decisions: decisions.clone(),
         archive: archive.clone(),
-        pods: pods.iter().map(|asked| pod(asked, object, elders)).collect(),
+        pods: pods.iter().map(|queried| pod(queried, object, older_claims)).collect(),
         fresh: fresh.clone(),
     };
-    let mut alerts = durability::alerts(&object.spec, *kafka, facts.genesis.as_ref().filter(lived));
+    let mut alerts = durability::alerts(&object.spec, *kafka, facts.genesis.as_ref().filter(had_members));
     alerts.extend(timings::outdated(&object.spec, pods));
-    alerts.extend(faults.map(|message| Alert { reason: "InvalidSpec", message }));
+    alerts.extend(errors.map(|message| Alert { reason: "InvalidSpec", message }));
     Ok(Valid { engine, facts, alerts })
 }
 
 /// The spec's validation errors. The CRD has the same rules, but the installed CRD may be older or newer than
 /// the operator.
-fn faults(spec: &ConsensusGroupSpec) -> Option<String> {
-    let mut faults = ValidationErrors::default();
-    faults.unless(matches!(spec.voters, 1 | 3 | 5 | 7), "spec.voters must be odd: 1, 3, 5 or 7");
+fn spec_errors(spec: &ConsensusGroupSpec) -> Option<String> {
+    let mut errors = ValidationErrors::default();
+    errors.unless(matches!(spec.voters, 1 | 3 | 5 | 7), "spec.voters must be odd: 1, 3, 5 or 7");
     let heartbeat = Duration::from(spec.heartbeat_interval);
-    faults.unless(
+    errors.unless(
         heartbeat.saturating_mul(3) <= Duration::from(spec.election_timeout),
         "spec.heartbeatInterval must be at most a third of spec.electionTimeout",
     );
-    faults.all()
+    errors.all()
 }
 
 fn not_referenced(group: &str, bound: Option<&EngineStatus>) -> Problem {
@@ -138,7 +138,7 @@ fn not_referenced(group: &str, bound: Option<&EngineStatus>) -> Problem {
     Problem::time("NotNamed", message)
 }
 
-fn remembered(status: &ConsensusGroupStatus) -> Result<Vec<RecordedMember>, Problem> {
+fn recorded_members(status: &ConsensusGroupStatus) -> Result<Vec<RecordedMember>, Problem> {
     let members = status.members.iter().map(|member| {
         let id = member.id.parse::<MemberId>().map_err(|error| {
             Problem::person("MembersUnreadable", format!("status.members is invalid: {error}."))
@@ -149,23 +149,23 @@ fn remembered(status: &ConsensusGroupStatus) -> Result<Vec<RecordedMember>, Prob
     members.collect()
 }
 
-/// Builds the planner's view of a pod. `elders` holds the claims that are older than the group.
-fn pod(asked: &QueriedPod, group: &ConsensusGroup, elders: &BTreeSet<String>) -> Pod {
-    let QueriedPod { pod, agent: _, answer } = asked;
-    let made = |meta: &kube::api::ObjectMeta| meta.creation_timestamp.as_ref().map(|time| time.0);
-    let begun = pod::has_begun(pod);
+/// Builds the planner's view of a pod. `older_claims` holds the claims that are older than the group.
+fn pod(queried: &QueriedPod, group: &ConsensusGroup, older_claims: &BTreeSet<String>) -> Pod {
+    let QueriedPod { pod, agent: _, answer: response } = queried;
+    let created = |meta: &kube::api::ObjectMeta| meta.creation_timestamp.as_ref().map(|time| time.0);
+    let started = pod::has_begun(pod);
     let claim = Status::of(pod).and_then(|status| status.claim);
     // Creation timestamps have one-second resolution.
-    let ran = begun && made(&pod.metadata) <= made(&group.metadata);
+    let ran = started && created(&pod.metadata) <= created(&group.metadata);
     Pod {
         name: pod.name_any(),
-        place: asked.place(),
+        place: queried.place(),
         ending: pods::is_terminating(pod),
-        begun,
-        elder: ran || claim.as_ref().is_some_and(|claim| elders.contains(claim)),
+        begun: started,
+        elder: ran || claim.as_ref().is_some_and(|claim| older_claims.contains(claim)),
         open: is_open(pod),
         claim,
-        answer: answer.clone(),
+        answer: response.clone(),
     }
 }
 
@@ -187,7 +187,7 @@ mod tests {
     use crate::controller::cache::groups::Survey;
 
     #[test]
-    fn a_group_does_not_begin_with_what_the_definition_should_have_refused_and_goes_on_with_it() {
+    fn an_invalid_spec_blocks_a_new_group_but_only_warns_for_a_started_one() {
         let valid = |spec: serde_json::Value, status: Option<serde_json::Value>| {
             let mut object = ConsensusGroup::new("g", serde_json::from_value(spec).unwrap());
             object.status = status.map(|status| serde_json::from_value(status).unwrap());
@@ -213,33 +213,39 @@ mod tests {
         assert_eq!(problem.reason, "InvalidSpec");
         assert!(problem.message.contains("voters") && problem.message.contains("heartbeatInterval"));
         assert_eq!(valid(json!({"voters": 9}), None).unwrap_err().reason, "InvalidSpec");
-        let begun = json!({"genesis": {"incarnation": "one", "first": "000000000000001f"}});
-        assert_eq!(valid(bad(), Some(begun)).unwrap().alerts[0].reason, "InvalidSpec");
+        let started = json!({"genesis": {"incarnation": "one", "first": "000000000000001f"}});
+        assert_eq!(valid(bad(), Some(started)).unwrap().alerts[0].reason, "InvalidSpec");
     }
 
     #[test]
-    fn who_ran_before_the_group_was_made_may_know_more_and_so_may_an_older_volume() {
+    fn a_pod_predates_the_group_if_it_ran_earlier_or_has_an_older_claim() {
         let at = |second| Some(Time(Timestamp::from_second(second).unwrap()));
         let mut group = ConsensusGroup::new("g", decree_crds::group::ConsensusGroupSpec::default());
         group.metadata.creation_timestamp = at(100);
-        let is_elder = |made: i64, runs: bool, elders: &[&str]| {
-            let mut asked = pods::example("a", true);
-            asked.metadata.creation_timestamp = at(made);
+        let predates_group = |created: i64, runs: bool, older_claims: &[&str]| {
+            let mut queried = pods::example("a", true);
+            queried.metadata.creation_timestamp = at(created);
             let status = json!({
                 "operator": "1", "engine": "e", "class": "c", "application": "a", "container": "decree", "image": "i",
                 "volumes": [], "claim": "state-a",
             });
-            asked.annotations_mut().insert(labels::STATUS.into(), status.to_string());
+            queried.annotations_mut().insert(labels::STATUS.into(), status.to_string());
             let state = if runs { json!({"running": {}}) } else { json!({"waiting": {}}) };
             let sidecar = json!([{
                 "name": "decree", "image": "i", "imageID": "i", "ready": runs, "restartCount": 0, "state": state,
             }]);
-            asked.status.as_mut().unwrap().init_container_statuses = serde_json::from_value(sidecar).unwrap();
-            let asked = QueriedPod { pod: Arc::new(asked), agent: None, answer: None };
-            let elders: BTreeSet<String> = elders.iter().map(|claim| (*claim).to_owned()).collect();
-            pod(&asked, &group, &elders).elder
+            queried.status.as_mut().unwrap().init_container_statuses =
+                serde_json::from_value(sidecar).unwrap();
+            let queried = QueriedPod { pod: Arc::new(queried), agent: None, answer: None };
+            let older_claims: BTreeSet<String> =
+                older_claims.iter().map(|claim| (*claim).to_owned()).collect();
+            pod(&queried, &group, &older_claims).elder
         };
-        assert!(is_elder(100, true, &[]) && !is_elder(101, true, &[]) && !is_elder(100, false, &[]));
-        assert!(is_elder(101, false, &["state-a"]) && !is_elder(101, false, &["state-b"]));
+        assert!(
+            predates_group(100, true, &[])
+                && !predates_group(101, true, &[])
+                && !predates_group(100, false, &[])
+        );
+        assert!(predates_group(101, false, &["state-a"]) && !predates_group(101, false, &["state-b"]));
     }
 }

@@ -80,7 +80,7 @@ pub struct Heartbeats {
 
 #[derive(Debug)]
 struct Engine {
-    followed: HeartbeatSettings,
+    settings: HeartbeatSettings,
     detector: Detector,
     /// The summary that was last reported.
     reported: Summary,
@@ -92,7 +92,7 @@ impl Engine {
     /// The topic to read, if the engine has running agents. Other topics are left out, because librdkafka
     /// allocates kilobytes per topic and includes every topic in each fetch.
     fn topic(&self) -> Option<(&Connection, &String)> {
-        match &self.followed.source {
+        match &self.settings.source {
             Source::Topic { connection, topic } if self.detector.expects_any() => Some((connection, topic)),
             Source::Topic { .. } | Source::Pulsar { .. } | Source::Leader(_) => None,
         }
@@ -111,26 +111,26 @@ impl Heartbeats {
     pub fn monitor(
         &self,
         name: &EngineName,
-        followed: HeartbeatSettings,
+        settings: HeartbeatSettings,
         pods: Vec<ExpectedPod>,
         now: Instant,
     ) {
         let mut engines = self.engines.lock();
         let engine = engines.entry(name.clone()).or_insert_with(|| {
             Box::new(Engine {
-                followed: followed.clone(),
-                detector: Detector::new(followed.interval, followed.misses),
+                settings: settings.clone(),
+                detector: Detector::new(settings.interval, settings.misses),
                 reported: Summary::default(),
                 read_error: None,
             })
         });
-        engine.detector.set_max_lag(followed.max_lag);
-        if engine.followed != followed {
-            engine.detector.configure(followed.interval, followed.misses);
-            if engine.followed.source != followed.source {
+        engine.detector.set_max_lag(settings.max_lag);
+        if engine.settings != settings {
+            engine.detector.configure(settings.interval, settings.misses);
+            if engine.settings.source != settings.source {
                 engine.detector.interrupt(now);
             }
-            engine.followed = followed;
+            engine.settings = settings;
         }
         engine.detector.expect(pods, now);
     }
@@ -161,8 +161,8 @@ impl Heartbeats {
     #[must_use]
     pub fn read_error(&self, name: &EngineName, now: Instant) -> Option<String> {
         let engines = self.engines.lock();
-        let (since, why) = engines.get(name)?.read_error.as_ref()?;
-        (now.saturating_duration_since(*since) < READ_ERROR_TTL).then(|| why.clone())
+        let (since, message) = engines.get(name)?.read_error.as_ref()?;
+        (now.saturating_duration_since(*since) < READ_ERROR_TTL).then(|| message.clone())
     }
 
     /// Reads heartbeats until `stop` is cancelled, with one task per Kafka connection.
@@ -187,7 +187,7 @@ impl Heartbeats {
                 _ = tick.tick() => {
                     for servers in self.clusters().difference(&running.clone()) {
                         running.insert(servers.clone());
-                        clusters.spawn(listen(self.clone(), servers.clone(), stop.clone()));
+                        clusters.spawn(read_cluster(self.clone(), servers.clone(), stop.clone()));
                     }
                     self.report_changes(Instant::now());
                 }
@@ -218,7 +218,7 @@ impl Heartbeats {
     /// The group leader of every engine whose group has one.
     pub(super) fn leaders(&self) -> Vec<(EngineName, Agent)> {
         let engines = self.engines.lock();
-        let leaders = engines.iter().filter_map(|(name, engine)| match &engine.followed.source {
+        let leaders = engines.iter().filter_map(|(name, engine)| match &engine.settings.source {
             Source::Leader(Some(leader)) => Some((name.clone(), leader.clone())),
             Source::Leader(None) | Source::Topic { .. } | Source::Pulsar { .. } => None,
         });
@@ -228,7 +228,7 @@ impl Heartbeats {
     /// The Pulsar topic of every engine that has one and has running agents.
     pub(super) fn pulsar_topics(&self) -> HashMap<EngineName, (decree_pulsar::Connection, String)> {
         let engines = self.engines.lock();
-        let topics = engines.iter().filter_map(|(name, engine)| match &engine.followed.source {
+        let topics = engines.iter().filter_map(|(name, engine)| match &engine.settings.source {
             Source::Pulsar { connection, topic } if engine.detector.expects_any() => {
                 Some((name.clone(), (connection.clone(), topic.clone())))
             }
@@ -267,11 +267,11 @@ impl Heartbeats {
         }
     }
 
-    pub(super) fn record_read_error(&self, names: &[EngineName], why: &str, now: Instant) {
+    pub(super) fn record_read_error(&self, names: &[EngineName], message: &str, now: Instant) {
         let mut engines = self.engines.lock();
         for name in names {
             if let Some(engine) = engines.get_mut(name) {
-                engine.read_error = Some((now, why.to_owned()));
+                engine.read_error = Some((now, message.to_owned()));
             }
         }
     }
@@ -288,7 +288,7 @@ impl Heartbeats {
 }
 
 /// Reads one connection's topics until none is left or one goes silent. The caller restarts it if needed.
-async fn listen(heartbeats: Heartbeats, connection: Connection, stop: CancellationToken) -> Connection {
+async fn read_cluster(heartbeats: Heartbeats, connection: Connection, stop: CancellationToken) -> Connection {
     let reader = match MultiReader::open(&connection, KAFKA_CLIENT_ID, QUEUE_KBYTES) {
         Ok(reader) => reader,
         Err(error) => {
@@ -301,7 +301,7 @@ async fn listen(heartbeats: Heartbeats, connection: Connection, stop: Cancellati
     let mut reading = BTreeSet::new();
     let mut refused = BTreeSet::new();
     let mut last_seen = BTreeMap::new();
-    let mut again = Instant::now();
+    let mut last_retry = Instant::now();
     while !stop.is_cancelled() {
         let topics = heartbeats.topics(&connection);
         if topics.is_empty() {
@@ -309,33 +309,33 @@ async fn listen(heartbeats: Heartbeats, connection: Connection, stop: Cancellati
         }
         // librdkafka reports an authorization error only once. Add the topic again to see whether it
         // persists.
-        if !refused.is_empty() && again.elapsed() >= UNAUTHORIZED_RETRY_DELAY {
-            again = Instant::now();
+        if !refused.is_empty() && last_retry.elapsed() >= UNAUTHORIZED_RETRY_DELAY {
+            last_retry = Instant::now();
             reading.retain(|topic| !refused.contains(topic));
             refused.clear();
         }
         last_seen.retain(|topic, _| topics.contains_key(topic));
-        let fallen_silent = |(_, (last, limit)): &(&String, &(Instant, Duration))| last.elapsed() >= *limit;
-        if let Some((topic, _)) = last_seen.iter().find(fallen_silent) {
+        let has_timed_out = |(_, (last, limit)): &(&String, &(Instant, Duration))| last.elapsed() >= *limit;
+        if let Some((topic, _)) = last_seen.iter().find(has_timed_out) {
             tracing::debug!(topic, "heartbeats topic is silent; recreating the Kafka client");
             break;
         }
         for topic in topics.keys().filter(|topic| !reading.contains(*topic)) {
             last_seen.insert(topic.clone(), (Instant::now(), FIRST_HEARTBEAT_TIMEOUT));
         }
-        follow(&reader, &mut reading, &topics).await;
-        let heard = tokio::select! {
+        sync_topics(&reader, &mut reading, &topics).await;
+        let batch = tokio::select! {
             biased;
             () = stop.cancelled() => break,
-            heard = reader.next(BATCH, TICK) => heard,
+            batch = reader.next(BATCH, TICK) => batch,
         };
-        match heard {
-            Ok(heard) => {
-                for heard in heard {
-                    if let Heard::Record { topic, .. } = &heard {
+        match batch {
+            Ok(events) => {
+                for event in events {
+                    if let Heard::Record { topic, .. } = &event {
                         last_seen.insert(topic.clone(), (Instant::now(), SILENCE_TIMEOUT));
                     }
-                    refused.extend(take(&heartbeats, &topics, heard));
+                    refused.extend(handle_event(&heartbeats, &topics, event));
                 }
             }
             Err(error) => {
@@ -347,7 +347,7 @@ async fn listen(heartbeats: Heartbeats, connection: Connection, stop: Cancellati
     connection
 }
 
-async fn follow(
+async fn sync_topics(
     reader: &MultiReader,
     reading: &mut BTreeSet<String>,
     topics: &BTreeMap<String, Vec<EngineName>>,
@@ -365,8 +365,12 @@ async fn follow(
 }
 
 /// Handles one reader event. Returns the topic if the event is an authorization error.
-fn take(heartbeats: &Heartbeats, topics: &BTreeMap<String, Vec<EngineName>>, heard: Heard) -> Option<String> {
-    match heard {
+fn handle_event(
+    heartbeats: &Heartbeats,
+    topics: &BTreeMap<String, Vec<EngineName>>,
+    event: Heard,
+) -> Option<String> {
+    match event {
         Heard::Record { topic, record } => {
             let names = topics.get(&topic).map(Vec::as_slice).unwrap_or_default();
             match Heartbeat::read(&record.value.unwrap_or_default()) {
@@ -411,7 +415,7 @@ mod tests {
 
     #[tokio::test]
     #[ignore = "needs Kafka: DECREE_KAFKA=host:port"]
-    async fn agents_are_heard_and_one_that_falls_silent_is_told() {
+    async fn heartbeats_are_received_and_an_agent_that_stops_becomes_suspect() {
         let servers = std::env::var("DECREE_KAFKA").unwrap();
         let run = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_nanos();
         let topic = format!("operator-heartbeats-{run}");
@@ -423,15 +427,15 @@ mod tests {
         let (heartbeats, mut changed) = Heartbeats::new();
         let interval = Duration::from_millis(200);
         let source = Source::Topic { connection: connection.clone(), topic: topic.clone() };
-        let followed = HeartbeatSettings { source, interval, misses: 3, max_lag: None };
-        heartbeats.monitor(&name(), followed, vec![expected("a"), expected("b")], Instant::now());
+        let settings = HeartbeatSettings { source, interval, misses: 3, max_lag: None };
+        heartbeats.monitor(&name(), settings, vec![expected("a"), expected("b")], Instant::now());
         let stop = CancellationToken::new();
         let running = tokio::spawn({
             let (heartbeats, stop) = (heartbeats.clone(), stop.clone());
             async move { heartbeats.run(stop).await }
         });
         let producer = Producer::open(&connection, &ProducerSettings::default()).unwrap();
-        let speak = async |uid: &str| {
+        let send = async |uid: &str| {
             let value = format!(
                 r#"{{"level":1,"pod":"{uid}","uid":"{uid}","class":"a","sequence":1,"incarnation":null,"position":null,
                 "head":null,"lag":null,"lagMs":null,"digest":null,"version":1,"state":"Running","ready":true}}"#
@@ -442,21 +446,21 @@ mod tests {
         let deadline = Instant::now() + Duration::from_secs(30);
         let live = |uid: &str| heartbeats.view(&name(), Instant::now()).agents[uid].liveness;
         while live("a") != Liveness::Live || live("b") != Liveness::Live {
-            assert!(Instant::now() < deadline, "both are heard");
-            speak("a").await;
-            speak("b").await;
+            assert!(Instant::now() < deadline, "both agents become live");
+            send("a").await;
+            send("b").await;
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         while changed.try_recv().is_ok() {}
         while changed.try_recv().is_err() {
-            assert!(Instant::now() < deadline, "the silence is told");
-            speak("a").await;
+            assert!(Instant::now() < deadline, "the change is reported");
+            send("a").await;
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         // If the test itself stalled, no heartbeats arrived and no agent is suspect for a moment.
         while live("b") != Liveness::Suspect {
-            assert!(Instant::now() < deadline, "the silent one is suspect");
-            speak("a").await;
+            assert!(Instant::now() < deadline, "the stopped agent becomes suspect");
+            send("a").await;
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         stop.cancel();

@@ -77,29 +77,29 @@ impl KafkaTopics {
     }
 
     /// Runs `call`, or fails fast if the cluster was recently unreachable.
-    async fn ask<T>(&self, call: impl Future<Output = decree_kafka::Result<T>>) -> Result<T, Error> {
+    async fn request<T>(&self, call: impl Future<Output = decree_kafka::Result<T>>) -> Result<T, Error> {
         let recent = self.unreachable.lock().clone();
         if let Some((since, error)) = recent
             && since.elapsed() < UNREACHABLE_FOR
         {
             return Err(error);
         }
-        let answer = call.await.map_err(Error::from);
+        let result = call.await.map_err(Error::from);
         let mut unreachable = self.unreachable.lock();
-        *unreachable = match &answer {
+        *unreachable = match &result {
             Err(error @ Error::Unreachable(_)) => Some((Instant::now(), error.clone())),
             _ => None,
         };
-        answer
+        result
     }
 
     /// The topic, and whether it has a leader.
     ///
     /// Brokers learn of a new topic at different times, and a broker cut off from the controllers never does.
     /// A topic therefore counts as absent only if the controller confirms it.
-    async fn found(&self, name: &str) -> Result<Option<(Topic, bool)>, Error> {
-        let Some(found) = self.ask(self.admin.topic(name)).await? else {
-            return match self.ask(self.admin.is_topic_taken(name)).await {
+    async fn describe(&self, name: &str) -> Result<Option<(Topic, bool)>, Error> {
+        let Some(found) = self.request(self.admin.topic(name)).await? else {
+            return match self.request(self.admin.is_topic_taken(name)).await {
                 Ok(true) => Err(Error::Missing(name.to_owned())),
                 // This check needs the Create ACL. Without it, the caller checks again before trusting the
                 // result.
@@ -108,7 +108,7 @@ impl KafkaTopics {
             };
         };
         // A different broker may serve this request. `Missing` then means that metadata is still propagating.
-        let config = self.ask(self.admin.topic_config(name)).await?;
+        let config = self.request(self.admin.topic_config(name)).await?;
         let config: Config =
             config.into_iter().filter_map(|(key, entry)| entry.value.map(|value| (key, value))).collect();
         let config = config.into();
@@ -116,10 +116,10 @@ impl KafkaTopics {
         Ok(Some((Topic { id, partitions, replication, config }, has_leader)))
     }
 
-    async fn visible(&self, name: &str) -> Result<Topic, Error> {
+    async fn wait_until_visible(&self, name: &str) -> Result<Topic, Error> {
         let deadline = Instant::now() + VISIBLE_WITHIN;
         loop {
-            match self.found(name).await {
+            match self.describe(name).await {
                 Ok(Some((topic, true))) => return Ok(topic),
                 Ok(Some((_, false)) | None) | Err(Error::Missing(_)) => {} // Metadata is still propagating.
                 Err(error) => return Err(error),
@@ -140,8 +140,9 @@ impl KafkaTopics {
         let mut reader = Reader::open(&self.connection, settings)?;
         let deadline = Instant::now() + SCAN_TIMEOUT;
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let fetched = self.ask(reader.next(SCAN_RECORDS, SCAN_KBYTES as usize * 1024, left)).await?;
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let fetched =
+                self.request(reader.next(SCAN_RECORDS, SCAN_KBYTES as usize * 1024, remaining)).await?;
             let caught_up = fetched.caught_up();
             let next = u64::try_from(fetched.next).unwrap_or(from);
             if let Some(found) = fetched.records.into_iter().find_map(first_settings) {
@@ -166,34 +167,34 @@ fn first_settings(read: decree_kafka::Record) -> Option<Scan> {
 #[async_trait]
 impl Topics for KafkaTopics {
     async fn brokers(&self) -> Result<usize, Error> {
-        self.ask(self.admin.brokers()).await
+        self.request(self.admin.brokers()).await
     }
 
     async fn topic(&self, name: &str) -> Result<Option<Topic>, Error> {
-        Ok(self.found(name).await?.map(|(topic, _)| topic))
+        Ok(self.describe(name).await?.map(|(topic, _)| topic))
     }
 
     async fn create(&self, name: &str, topic: &NewTopic) -> Result<Topic, Error> {
         let NewTopic { replication, config } = topic.clone();
         let new = decree_kafka::NewTopic { partitions: 1, replication, config };
-        self.ask(self.admin.create_topic(name, &new)).await?;
+        self.request(self.admin.create_topic(name, &new)).await?;
         // The topic exists now, so a later authorization error must not imply that nothing was created.
-        self.visible(name).await.map_err(|error| match error.created_nothing() {
+        self.wait_until_visible(name).await.map_err(|error| match error.created_nothing() {
             true => Error::Failed(format!("topic {name} was created but cannot be described: {error}")),
             false => error,
         })
     }
 
     async fn set_config(&self, name: &str, entries: &BTreeMap<String, String>) -> Result<(), Error> {
-        self.ask(self.admin.set_topic_config(name, entries)).await
+        self.request(self.admin.set_topic_config(name, entries)).await
     }
 
     async fn may(&self, name: &str, rights: &[Right]) -> Result<(), Error> {
-        self.ask(self.admin.may(name, rights)).await
+        self.request(self.admin.may(name, rights)).await
     }
 
     async fn start(&self, name: &str) -> Result<u64, Error> {
-        let marks = self.ask(self.admin.watermarks(name)).await?;
+        let marks = self.request(self.admin.watermarks(name)).await?;
         Ok(u64::try_from(marks.low).unwrap_or(0))
     }
 
@@ -201,37 +202,37 @@ impl Topics for KafkaTopics {
         let before =
             i64::try_from(before).map_err(|_| Error::Invalid(format!("{before} is not a Kafka offset")))?;
         // The request carries no topic ID, so verify it first.
-        match self.ask(self.admin.topic(name)).await? {
-            Some(topic) if topic.id == id => self.ask(self.admin.trim(name, before)).await.map(drop),
+        match self.request(self.admin.topic(name)).await? {
+            Some(topic) if topic.id == id => self.request(self.admin.trim(name, before)).await.map(drop),
             Some(_) => Err(Error::Replaced(name.to_owned())),
             None => Err(Error::Missing(name.to_owned())),
         }
     }
 
     async fn delete(&self, name: &str, id: Option<&str>) -> Result<(), Error> {
-        match self.ask(self.admin.topic(name)).await? {
+        match self.request(self.admin.topic(name)).await? {
             // One broker's metadata may be stale. Confirm with the controller.
-            None => match self.ask(self.admin.is_topic_taken(name)).await {
+            None => match self.request(self.admin.is_topic_taken(name)).await {
                 Ok(true) => Err(Error::Missing(name.to_owned())),
                 Ok(false) | Err(Error::Unauthorized(_)) => Ok(()),
                 Err(error) => Err(error),
             },
             Some(topic) if id.is_some_and(|id| topic.id != id) => Err(Error::Replaced(name.to_owned())),
-            Some(_) => match self.ask(self.admin.delete_topic(name)).await {
+            Some(_) => match self.request(self.admin.delete_topic(name)).await {
                 Err(Error::Missing(_)) => Ok(()),
-                answer => answer,
+                result => result,
             },
         }
     }
 
     async fn scan(&self, name: &str, id: &str, from: Option<u64>) -> Result<Scan, Error> {
-        let marks = self.ask(self.admin.watermarks(name)).await?;
+        let marks = self.request(self.admin.watermarks(name)).await?;
         let offset = |offset: i64| u64::try_from(offset).unwrap_or(0);
         let (low, high) = (offset(marks.low), offset(marks.high));
         let from = from.unwrap_or(low).max(low);
         // Watermarks carry no topic ID, so verify it before reporting that there is nothing to read.
         if from >= high {
-            return match self.ask(self.admin.topic(name)).await? {
+            return match self.request(self.admin.topic(name)).await? {
                 Some(topic) if topic.id == id => Ok(Scan::None { next: high }),
                 Some(_) => Err(Error::Replaced(name.to_owned())),
                 None => Err(Error::Missing(name.to_owned())),
@@ -252,26 +253,26 @@ impl Topics for KafkaTopics {
             &self.connection,
             &ProducerSettings { delivery_limit: REQUEST_TIMEOUT, queue_records: 10, queue_kbytes: 1024 },
         )?;
-        self.ask(producer.send(name, &NewRecord { value, headers, ..NewRecord::default() })).await?;
+        self.request(producer.send(name, &NewRecord { value, headers, ..NewRecord::default() })).await?;
         Ok(())
     }
 
     async fn groups(&self, prefix: &str) -> Result<Vec<String>, Error> {
         // Hold the lock during the request, so that concurrent callers reuse its result.
-        let mut known = self.groups.lock().await;
-        if known.as_ref().is_none_or(|(since, _)| since.elapsed() >= GROUP_CACHE_TTL) {
-            let mut listed = self.ask(self.admin.groups()).await?;
+        let mut cached = self.groups.lock().await;
+        if cached.as_ref().is_none_or(|(since, _)| since.elapsed() >= GROUP_CACHE_TTL) {
+            let mut listed = self.request(self.admin.groups()).await?;
             listed.retain(|group| group.starts_with(labels::CONSUMER_GROUPS));
-            *known = Some((Instant::now(), listed));
+            *cached = Some((Instant::now(), listed));
         }
-        let listed = known.iter().flat_map(|(_, listed)| listed);
+        let listed = cached.iter().flat_map(|(_, listed)| listed);
         Ok(listed.filter(|group| group.starts_with(prefix)).cloned().collect())
     }
 
     async fn committed(&self, groups: &[String], topic: &str) -> Result<Vec<String>, Error> {
         let mut committed = Vec::new();
         for group in groups {
-            if self.ask(self.admin.committed(group, topic)).await?.is_some() {
+            if self.request(self.admin.committed(group, topic)).await?.is_some() {
                 committed.push(group.clone());
             }
         }
@@ -280,10 +281,10 @@ impl Topics for KafkaTopics {
 
     async fn delete_groups(&self, groups: &[String]) -> Result<(), Error> {
         for group in groups {
-            match self.ask(self.admin.delete_group(group)).await {
+            match self.request(self.admin.delete_group(group)).await {
                 Ok(()) => {
-                    let mut known = self.groups.lock().await;
-                    known.iter_mut().for_each(|(_, listed)| listed.retain(|kept| kept != group));
+                    let mut cached = self.groups.lock().await;
+                    cached.iter_mut().for_each(|(_, listed)| listed.retain(|kept| kept != group));
                 }
                 Err(Error::InUse(_)) => {}
                 Err(error) => return Err(error),
@@ -326,20 +327,20 @@ mod tests {
     use crate::backend::kafka::topics::conformance;
 
     #[tokio::test]
-    async fn a_cluster_that_is_away_is_an_answer_and_remembered_for_a_moment() {
+    async fn an_unreachable_cluster_returns_an_error_that_is_cached_briefly() {
         let clusters = KafkaClusters::default();
         let topics = clusters.at(&Connection::plain(["127.0.0.1:1"], KAFKA_CLIENT_ID)).unwrap();
         let error = topics.brokers().await.unwrap_err();
         assert_eq!(error.reason(), "KafkaUnreachable");
         assert!(error.to_string().contains("127.0.0.1:1"), "{error}");
-        let asked = Instant::now();
+        let started = Instant::now();
         assert_eq!(topics.topic("t").await.unwrap_err(), error);
-        assert!(asked.elapsed() < Duration::from_secs(1));
+        assert!(started.elapsed() < Duration::from_secs(1));
     }
 
     #[tokio::test]
     #[ignore = "needs Kafka: DECREE_KAFKA=host:port"]
-    async fn passes_the_suite() {
+    async fn the_kafka_client_passes_the_conformance_suite() {
         let servers = std::env::var("DECREE_KAFKA").unwrap();
         let topics = KafkaTopics::open(Connection::plain(servers.split(','), KAFKA_CLIENT_ID)).unwrap();
         let run = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_nanos();

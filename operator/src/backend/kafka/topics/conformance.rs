@@ -19,78 +19,82 @@ pub fn names(prefix: &str) -> [String; 2] {
 pub async fn all(topics: &dyn Topics, prefix: &str) {
     let [config, settings] = names(prefix);
     assert!(topics.brokers().await.unwrap() >= 1);
-    a_topic_is_made_once_and_configured(topics, &config).await;
+    a_topic_is_created_once_and_can_be_configured(topics, &config).await;
     the_first_settings_entry_is_found(topics, &settings).await;
-    groups_that_are_not_there_are_no_error(topics, prefix).await;
+    missing_consumer_groups_are_not_an_error(topics, prefix).await;
 }
 
-async fn groups_that_are_not_there_are_no_error(topics: &dyn Topics, prefix: &str) {
+async fn missing_consumer_groups_are_not_an_error(topics: &dyn Topics, prefix: &str) {
     assert_eq!(topics.groups(prefix).await, Ok(vec![]));
     let gone = [format!("decree.{prefix}.gone")];
     assert_eq!(topics.committed(&gone, prefix).await, Ok(vec![]));
     assert_eq!(topics.delete_groups(&gone).await, Ok(()));
 }
 
-async fn a_topic_is_made_once_and_configured(topics: &dyn Topics, name: &str) {
+async fn a_topic_is_created_once_and_can_be_configured(topics: &dyn Topics, name: &str) {
     assert_eq!(topics.topic(name).await, Ok(None));
     let missing = topics.set_config(name, &entries([("retention.ms", "1")])).await;
     assert_eq!(missing, Err(Error::Missing(name.to_owned())));
-    let made = made(topics, name).await;
-    assert_eq!((made.partitions, made.replication), (1, 1));
-    assert_converges(async || topics.topic(name).await, &Ok(Some(made))).await;
+    let created = create(topics, name).await;
+    assert_eq!((created.partitions, created.replication), (1, 1));
+    assert_converges(async || topics.topic(name).await, &Ok(Some(created))).await;
     assert_converges(async || topics.may(name, &[Right::Read, Right::Write]).await, &Ok(())).await;
-    let again = topics.create(name, &new()).await;
-    assert_eq!(again, Err(Error::Exists(name.to_owned())), "a topic is never made twice");
+    let duplicate = topics.create(name, &new()).await;
+    assert_eq!(duplicate, Err(Error::Exists(name.to_owned())), "a topic is never created twice");
 
     topics.set_config(name, &entries([("retention.ms", "7200000")])).await.unwrap();
     let retention =
         async || Ok(topics.topic(name).await?.and_then(|t| t.config.get("retention.ms").cloned()));
     assert_converges(retention, &Ok(Some("7200000".to_owned()))).await;
     let config = topics.topic(name).await.unwrap().unwrap().config;
-    assert_eq!(config.get("retention.bytes").map(String::as_str), Some("12345"), "others stay");
+    assert_eq!(
+        config.get("retention.bytes").map(String::as_str),
+        Some("12345"),
+        "other settings are unchanged"
+    );
 }
 
-/// Waits until `ask` consistently returns `wanted`, because metadata reaches brokers at different times.
+/// Waits until `query` consistently returns `wanted`, because metadata reaches brokers at different times.
 async fn assert_converges<T: PartialEq + std::fmt::Debug>(
-    ask: impl AsyncFn() -> Result<T, Error>,
+    query: impl AsyncFn() -> Result<T, Error>,
     wanted: &Result<T, Error>,
 ) {
     // Require enough consecutive matches to have reached every broker.
-    let mut alike = 0;
+    let mut matches = 0;
     for _ in 0..200 {
-        alike = if ask().await == *wanted { alike + 1 } else { 0 };
-        if alike == 10 {
+        matches = if query().await == *wanted { matches + 1 } else { 0 };
+        if matches == 10 {
             return;
         }
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
-    assert_eq!(&ask().await, wanted);
+    assert_eq!(&query().await, wanted);
 }
 
 async fn the_first_settings_entry_is_found(topics: &dyn Topics, name: &str) {
-    let made = made(topics, name).await;
-    assert_converges(async || topics.scan(name, &made.id, None).await, &Ok(Scan::None { next: 0 })).await;
+    let created = create(topics, name).await;
+    assert_converges(async || topics.scan(name, &created.id, None).await, &Ok(Scan::None { next: 0 })).await;
     topics.append_settings(name, &settings("first")).await.unwrap();
     topics.append_settings(name, &settings("second")).await.unwrap();
-    let found = topics.scan(name, &made.id, None).await;
+    let found = topics.scan(name, &created.id, None).await;
     assert_eq!(found, Ok(Scan::Settings { position: 0, settings: Box::new(settings("first")) }));
-    let second = topics.scan(name, &made.id, Some(1)).await;
+    let second = topics.scan(name, &created.id, Some(1)).await;
     assert_eq!(second, Ok(Scan::Settings { position: 1, settings: Box::new(settings("second")) }));
-    let later = topics.scan(name, &made.id, Some(2)).await;
-    assert_eq!(later, Ok(Scan::None { next: 2 }), "an end is not an empty log");
+    let later = topics.scan(name, &created.id, Some(2)).await;
+    assert_eq!(later, Ok(Scan::None { next: 2 }), "a scan at the end returns the next position");
     assert_eq!(topics.start(name).await, Ok(0), "nothing was dropped");
     let other = topics.scan(name, "bm90IHRoaXMgb25lIQ", None).await;
     assert_eq!(other, Err(Error::Replaced(name.to_owned())), "another incarnation is not read");
-    trimming_deletes_only_earlier_records(topics, name, &made.id).await;
+    trimming_deletes_only_earlier_records(topics, name, &created.id).await;
     let other = topics.delete(name, Some("bm90IHRoaXMgb25lIQ")).await;
-    assert_eq!(other, Err(Error::Replaced(name.to_owned())), "nor deleted");
-    topics.delete(name, Some(&made.id)).await.unwrap();
+    assert_eq!(other, Err(Error::Replaced(name.to_owned())), "another incarnation is not deleted");
+    topics.delete(name, Some(&created.id)).await.unwrap();
     let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(10);
     while topics.topic(name).await != Ok(None) {
-        assert!(tokio::time::Instant::now() < deadline, "what is deleted is gone");
+        assert!(tokio::time::Instant::now() < deadline, "the deleted topic disappears");
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
-    assert_eq!(topics.delete(name, Some(&made.id)).await, Ok(()), "what is gone is gone");
+    assert_eq!(topics.delete(name, Some(&created.id)).await, Ok(()), "deletion is idempotent");
 }
 
 /// Expects a topic with the settings entries `first` and `second`. Passes if trimming is not implemented.
@@ -110,7 +114,7 @@ async fn trimming_deletes_only_earlier_records(topics: &dyn Topics, name: &str, 
     }
 }
 
-async fn made(topics: &dyn Topics, name: &str) -> Topic {
+async fn create(topics: &dyn Topics, name: &str) -> Topic {
     topics.create(name, &new()).await.unwrap()
 }
 

@@ -18,9 +18,9 @@ pub struct MemoryTopics {
 
 #[derive(Debug, Default)]
 struct State {
-    made: u64,
-    away: bool,
-    mute: bool,
+    created: u64,
+    unavailable: bool,
+    drops_responses: bool,
     topics: BTreeMap<String, (Topic, Vec<Option<Settings>>)>,
     /// The first retained position of each trimmed topic, by topic ID.
     starts: BTreeMap<String, u64>,
@@ -44,13 +44,13 @@ impl State {
 
 impl MemoryTopics {
     /// Starts or ends a simulated outage.
-    pub fn set_unavailable(&self, away: bool) {
-        self.state.lock().away = away;
+    pub fn set_unavailable(&self, unavailable: bool) {
+        self.state.lock().unavailable = unavailable;
     }
 
     /// While set, creating a topic succeeds but its response is lost.
-    pub fn set_drops_create_responses(&self, mute: bool) {
-        self.state.lock().mute = mute;
+    pub fn set_drops_create_responses(&self, drops_responses: bool) {
+        self.state.lock().drops_responses = drops_responses;
     }
 
     /// Denies or allows `right` on a topic.
@@ -76,9 +76,9 @@ impl MemoryTopics {
         self.state.lock().groups.insert(group.to_owned(), (topic.to_owned(), member));
     }
 
-    fn answering(&self) -> Result<MutexGuard<'_, State>, Error> {
+    fn available_state(&self) -> Result<MutexGuard<'_, State>, Error> {
         let state = self.state.lock();
-        if state.away {
+        if state.unavailable {
             Err(Error::Unreachable("the in-memory cluster is unavailable".into()))
         } else {
             Ok(state)
@@ -86,31 +86,31 @@ impl MemoryTopics {
     }
 }
 
-fn found<'a>(state: &'a mut State, name: &str) -> Result<&'a mut (Topic, Vec<Option<Settings>>), Error> {
+fn topic_mut<'a>(state: &'a mut State, name: &str) -> Result<&'a mut (Topic, Vec<Option<Settings>>), Error> {
     state.topics.get_mut(name).ok_or_else(|| Error::Missing(name.to_owned()))
 }
 
 #[async_trait]
 impl Topics for MemoryTopics {
     async fn brokers(&self) -> Result<usize, Error> {
-        self.answering().map(|_| 3)
+        self.available_state().map(|_| 3)
     }
 
     async fn topic(&self, name: &str) -> Result<Option<Topic>, Error> {
-        Ok(self.answering()?.topics.get(name).map(|(topic, _)| topic.clone()))
+        Ok(self.available_state()?.topics.get(name).map(|(topic, _)| topic.clone()))
     }
 
     async fn create(&self, name: &str, topic: &NewTopic) -> Result<Topic, Error> {
-        let mut state = self.answering()?;
+        let mut state = self.available_state()?;
         if state.topics.contains_key(name) {
             return Err(Error::Exists(name.to_owned()));
         }
         let (replication, config) = (topic.replication, state.supported(topic.config.clone())?);
-        state.made += 1;
-        let id = format!("id-{}", state.made);
+        state.created += 1;
+        let id = format!("id-{}", state.created);
         let topic = Topic { id, partitions: 1, replication, config: config.into() };
         state.topics.insert(name.to_owned(), (topic.clone(), Vec::new()));
-        if state.mute {
+        if state.drops_responses {
             Err(Error::Unreachable(format!("create topic {name}: no response")))
         } else {
             Ok(topic)
@@ -118,16 +118,16 @@ impl Topics for MemoryTopics {
     }
 
     async fn set_config(&self, name: &str, entries: &BTreeMap<String, String>) -> Result<(), Error> {
-        let mut state = self.answering()?;
+        let mut state = self.available_state()?;
         let entries = state.supported(entries.clone())?;
-        let (topic, _) = found(&mut state, name)?;
+        let (topic, _) = topic_mut(&mut state, name)?;
         Arc::make_mut(&mut topic.config).extend(entries);
         Ok(())
     }
 
     async fn may(&self, name: &str, rights: &[Right]) -> Result<(), Error> {
-        let mut state = self.answering()?;
-        found(&mut state, name)?;
+        let mut state = self.available_state()?;
+        topic_mut(&mut state, name)?;
         match rights.iter().find(|right| state.forbidden.contains(&(name.to_owned(), **right))) {
             Some(right) => Err(Error::Unauthorized(format!("{right} on topic {name} is not allowed"))),
             None => Ok(()),
@@ -135,14 +135,14 @@ impl Topics for MemoryTopics {
     }
 
     async fn start(&self, name: &str) -> Result<u64, Error> {
-        let mut state = self.answering()?;
-        let id = found(&mut state, name)?.0.id.clone();
+        let mut state = self.available_state()?;
+        let id = topic_mut(&mut state, name)?.0.id.clone();
         Ok(state.starts.get(&id).copied().unwrap_or(0))
     }
 
     async fn trim(&self, name: &str, id: &str, before: u64) -> Result<(), Error> {
-        let mut state = self.answering()?;
-        let (topic, records) = found(&mut state, name)?;
+        let mut state = self.available_state()?;
+        let (topic, records) = topic_mut(&mut state, name)?;
         if topic.id != id {
             return Err(Error::Replaced(name.to_owned()));
         }
@@ -154,7 +154,7 @@ impl Topics for MemoryTopics {
     }
 
     async fn delete(&self, name: &str, id: Option<&str>) -> Result<(), Error> {
-        let mut state = self.answering()?;
+        let mut state = self.available_state()?;
         match state.topics.get(name) {
             Some((topic, _)) if id.is_some_and(|id| topic.id != id) => Err(Error::Replaced(name.to_owned())),
             Some(_) | None => {
@@ -165,8 +165,8 @@ impl Topics for MemoryTopics {
     }
 
     async fn scan(&self, name: &str, id: &str, from: Option<u64>) -> Result<Scan, Error> {
-        let mut state = self.answering()?;
-        let (topic, records) = found(&mut state, name)?;
+        let mut state = self.available_state()?;
+        let (topic, records) = topic_mut(&mut state, name)?;
         if topic.id != id {
             return Err(Error::Replaced(name.to_owned()));
         }
@@ -180,24 +180,24 @@ impl Topics for MemoryTopics {
     }
 
     async fn append_settings(&self, name: &str, settings: &Settings) -> Result<(), Error> {
-        let mut state = self.answering()?;
-        found(&mut state, name)?.1.push(Some(settings.clone()));
+        let mut state = self.available_state()?;
+        topic_mut(&mut state, name)?.1.push(Some(settings.clone()));
         Ok(())
     }
 
     async fn groups(&self, prefix: &str) -> Result<Vec<String>, Error> {
-        let state = self.answering()?;
+        let state = self.available_state()?;
         Ok(state.groups.keys().filter(|group| group.starts_with(prefix)).cloned().collect())
     }
 
     async fn committed(&self, groups: &[String], topic: &str) -> Result<Vec<String>, Error> {
-        let state = self.answering()?;
-        let there = |group: &&String| state.groups.get(*group).is_some_and(|(there, _)| there == topic);
-        Ok(groups.iter().filter(there).cloned().collect())
+        let state = self.available_state()?;
+        let has_offset = |group: &&String| state.groups.get(*group).is_some_and(|(name, _)| name == topic);
+        Ok(groups.iter().filter(has_offset).cloned().collect())
     }
 
     async fn delete_groups(&self, groups: &[String]) -> Result<(), Error> {
-        self.answering()?.groups.retain(|group, (_, member)| *member || !groups.contains(group));
+        self.available_state()?.groups.retain(|group, (_, member)| *member || !groups.contains(group));
         Ok(())
     }
 }
@@ -208,12 +208,12 @@ mod tests {
     use crate::backend::kafka::topics::conformance;
 
     #[tokio::test]
-    async fn passes_the_suite() {
+    async fn the_in_memory_cluster_passes_the_conformance_suite() {
         conformance::all(&MemoryTopics::default(), "suite").await;
     }
 
     #[tokio::test]
-    async fn groups_with_members_stay() {
+    async fn consumer_groups_with_members_are_not_deleted() {
         let topics = MemoryTopics::default();
         topics.commit("decree.a.b.gone", "t", false);
         topics.commit("decree.a.b.busy", "t", true);
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_topic_that_is_made_again_is_another() {
+    async fn a_recreated_topic_has_a_new_id() {
         let topics = MemoryTopics::default();
         let new = NewTopic { replication: 1, config: BTreeMap::new() };
         let first = topics.create("t", &new).await.unwrap();

@@ -174,8 +174,8 @@ async fn execute_on_leader(
     let (Round { name, plan, context, .. }, cache) = (round, round.context.engine_cache());
     let Some(leader) = &plan.leader else { return Ok(()) }; // no log actions were planned
     let scan = async |from: Option<u64>| {
-        let asked = member::Scan { from: from.map(Position) };
-        context.calls.post::<_, Scanned>(leader, path::SCAN, &asked).await.map(bound_group::scan)
+        let request = member::Scan { from: from.map(Position) };
+        context.calls.post::<_, Scanned>(leader, path::SCAN, &request).await.map(bound_group::scan)
     };
     match action {
         Action::FindSettings { id, from } => {
@@ -188,9 +188,9 @@ async fn execute_on_leader(
             // Record this first: the append may succeed even if the call fails, so the log must be rescanned.
             cache.record_append_attempt(name);
             let Ordered { position } = context.calls.post(leader, path::SETTINGS, settings.as_ref()).await?;
-            let told =
+            let message =
                 format!("Appended a settings entry to the log of group {group} at position {position}.");
-            applied.told.push(("SettingsAppended", told));
+            applied.told.push(("SettingsAppended", message));
         }
         _ => return Ok(()), // not a Raft log action
     }

@@ -9,24 +9,23 @@ use crate::model::spec::{Backend, Engine};
 
 /// The ACL check to run with the agents' credentials, or `None` if there is nothing to check yet.
 #[must_use]
-pub fn acl_check(engine: &Engine, mirror: &GroupTopics, fetched: &Fetched) -> Option<AclCheck> {
+pub fn acl_check(engine: &Engine, group: &GroupTopics, fetched: &Fetched) -> Option<AclCheck> {
     let connection = fetched.credentials.agents.clone()?;
-    let Some(Ok(found)) = &fetched.topics else { return None };
-    let is_there = |topic: &String| matches!(found.mirrored.get(topic), Some(Some(_)));
+    let Some(Ok(topics)) = &fetched.topics else { return None };
+    let exists = |topic: &String| matches!(topics.mirrored.get(topic), Some(Some(_)));
     let mut needs = Vec::new();
     match &engine.order {
         Backend::Kafka(kafka) => {
-            let (log, heartbeats) = (found.log.as_ref(), found.heartbeats.as_ref());
+            let (log, heartbeats) = (topics.log.as_ref(), topics.heartbeats.as_ref());
             needs.extend(log.map(|_| (kafka.topic.clone(), vec![Right::Read, Right::Write])));
             needs.extend(heartbeats.map(|_| (kafka.heartbeats.clone(), vec![Right::Write])));
         }
         Backend::Pulsar(_) => return None,
         Backend::Group(_) => {
-            let proposals = mirror.proposals.iter().map(|topic| (topic, vec![Right::Read]));
-            let decisions =
-                mirror.decisions.iter().map(|(topic, _)| (topic, vec![Right::Read, Right::Write]));
-            let those = proposals.chain(decisions).filter(|(topic, _)| is_there(topic));
-            needs.extend(those.map(|(topic, rights)| (topic.clone(), rights)));
+            let proposals = group.proposals.iter().map(|topic| (topic, vec![Right::Read]));
+            let decisions = group.decisions.iter().map(|(topic, _)| (topic, vec![Right::Read, Right::Write]));
+            let existing = proposals.chain(decisions).filter(|(topic, _)| exists(topic));
+            needs.extend(existing.map(|(topic, rights)| (topic.clone(), rights)));
         }
     }
     if let Some(events) = &engine.features.events {
@@ -34,7 +33,7 @@ pub fn acl_check(engine: &Engine, mirror: &GroupTopics, fetched: &Fetched) -> Op
             (events.topic.clone(), vec![Right::Write]),
             (events.cursors_topic(), vec![Right::Read, Right::Write]),
         ];
-        needs.extend(all.into_iter().filter(|(topic, _)| is_there(topic)));
+        needs.extend(all.into_iter().filter(|(topic, _)| exists(topic)));
     }
     (!needs.is_empty()).then_some(AclCheck { connection, needs })
 }
@@ -57,32 +56,36 @@ mod tests {
         fetched
     }
 
-    fn needs(question: Option<AclCheck>) -> Vec<(String, Vec<Right>)> {
-        question.map(|question| question.needs).unwrap_or_default()
+    fn needs(check: Option<AclCheck>) -> Vec<(String, Vec<Right>)> {
+        check.map(|check| check.needs).unwrap_or_default()
     }
 
     #[test]
-    fn agents_read_and_write_the_log_and_write_heartbeats_once_there_are_such() {
+    fn agents_need_acls_on_the_log_and_heartbeats_topics_once_they_exist() {
         let first = Fetched { refusal: Some(Error::Unauthorized("READ".into())), ..with_agents(None) };
         let first = plan(&example(), &first);
         assert_eq!((first.rights, first.alerts[0].reason), (None, "KafkaUnauthorized"));
-        assert!(first.problems.is_empty(), "without agents it is provisioned all the same");
-        let there = plan(&example(), &with_agents(Some(Ok(provisioned())))).rights;
+        assert!(first.problems.is_empty(), "a failed check does not block provisioning");
+        let existing = plan(&example(), &with_agents(Some(Ok(provisioned())))).rights;
         let log = ("decree.shop.policy".to_owned(), vec![Right::Read, Right::Write]);
-        assert_eq!(needs(there), [log, ("decree.shop.policy.heartbeats".to_owned(), vec![Right::Write])]);
-        let nobody = plan(&example(), &fetched(Some(Ok(provisioned())))).rights;
-        assert_eq!(nobody, None, "with no credentials there is nobody to ask about");
+        assert_eq!(needs(existing), [log, ("decree.shop.policy.heartbeats".to_owned(), vec![Right::Write])]);
+        let anonymous = plan(&example(), &fetched(Some(Ok(provisioned())))).rights;
+        assert_eq!(anonymous, None, "there are no credentials to check");
     }
 
     #[test]
-    fn of_a_group_they_use_what_feeds_and_mirrors_it() {
+    fn agents_of_a_group_need_acls_on_its_existing_topics() {
         let decisions = Some(("d".to_owned(), Guarantee::ExactlyOnce));
-        let mirror = GroupTopics { proposals: Some("p".to_owned()), decisions, decided: true };
+        let group = GroupTopics { proposals: Some("p".to_owned()), decisions, decided: true };
         let engine = Engine { order: Backend::Group("policy".into()), ..example() };
         let topic = provisioned().heartbeats;
         let mirrored = [("p".to_owned(), topic), ("d".to_owned(), None)].into();
-        let found = ObservedTopics { log: None, heartbeats: None, mirrored, ..provisioned() };
-        let asked = acl_check(&engine, &mirror, &with_agents(Some(Ok(found))));
-        assert_eq!(needs(asked), [("p".to_owned(), vec![Right::Read])], "the other is not made yet");
+        let topics = ObservedTopics { log: None, heartbeats: None, mirrored, ..provisioned() };
+        let check = acl_check(&engine, &group, &with_agents(Some(Ok(topics))));
+        assert_eq!(
+            needs(check),
+            [("p".to_owned(), vec![Right::Read])],
+            "the decisions topic does not exist yet"
+        );
     }
 }

@@ -15,19 +15,19 @@ pub(crate) fn steps(engine: &Engine, group: &GroupTopics, fetched: &Fetched) -> 
     let mut steps = Steps::default();
     let Some((kafka, events)) = engine.kafka().zip(engine.features.events.as_ref()) else { return steps };
     let (Events { topic }, cursors) = (events, events.cursors_topic());
-    let of_log = [kafka.topic.as_str(), &kafka.heartbeats];
-    let of_log = of_log.into_iter().filter(|_| matches!(engine.order, Backend::Kafka(_)));
-    if let Some(taken) = of_log.chain(group.names()).find(|name| name == topic || *name == cursors) {
+    let log_topics = [kafka.topic.as_str(), &kafka.heartbeats];
+    let log_topics = log_topics.into_iter().filter(|_| matches!(engine.order, Backend::Kafka(_)));
+    if let Some(taken) = log_topics.chain(group.names()).find(|name| name == topic || *name == cursors) {
         let message = format!(
             "Topic {taken} is needed for events, but the engine has another use for it. Change {FIELD}."
         );
         steps.problems.push(Problem::person("TopicConflict", message));
         return steps;
     }
-    if let Some(found) = steps.observed(kafka, fetched) {
-        let (enforced, of_cursors) = (topic_config::enforced_events(kafka), topic_config::cursors(kafka));
-        steps.topic(kafka, (topic, FIELD), (topic_config::events(kafka), &enforced), found);
-        steps.topic(kafka, (&cursors, FIELD), (of_cursors.clone(), &of_cursors), found);
+    if let Some(topics) = steps.observed(kafka, fetched) {
+        let (enforced, cursors_config) = (topic_config::enforced_events(kafka), topic_config::cursors(kafka));
+        steps.topic(kafka, (topic, FIELD), (topic_config::events(kafka), &enforced), topics);
+        steps.topic(kafka, (&cursors, FIELD), (cursors_config.clone(), &cursors_config), topics);
     }
     steps
 }
@@ -44,8 +44,8 @@ mod tests {
         let mut engine = example();
         engine.features.events = Some(Events { topic: topic.into() });
         let mirrored = [(topic.to_owned(), None), (format!("{topic}.cursors"), None)].into();
-        let found = ObservedTopics { brokers: 3, start: 0, log: None, heartbeats: None, mirrored };
-        steps(&engine, &GroupTopics::default(), &fetched(Some(Ok(found))))
+        let topics = ObservedTopics { brokers: 3, start: 0, log: None, heartbeats: None, mirrored };
+        steps(&engine, &GroupTopics::default(), &fetched(Some(Ok(topics))))
     }
 
     #[test]
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn events_never_go_to_the_log() {
+    fn the_log_topic_cannot_be_the_events_topic() {
         let Steps { steps, problems, .. } = planned("decree.shop.policy");
         assert!(steps.is_empty() && problems[0].reason == "TopicConflict");
     }

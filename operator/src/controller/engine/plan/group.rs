@@ -27,8 +27,8 @@ pub enum Verdict {
 
 /// Classifies the named group.
 #[must_use]
-pub fn classify(engine: &Engine, cluster: &str, name: &str, ledger: &GroupView) -> Verdict {
-    let Some(object) = &ledger.object else {
+pub fn classify(engine: &Engine, cluster: &str, name: &str, view: &GroupView) -> Verdict {
+    let Some(object) = &view.object else {
         return Verdict::Refused(Problem::time(
             "GroupMissing",
             format!(
@@ -41,19 +41,19 @@ pub fn classify(engine: &Engine, cluster: &str, name: &str, ledger: &GroupView) 
     if let Some(problem) = unbound(engine, name, object).or_else(|| not_ready(object)) {
         return Verdict::Refused(problem);
     }
-    if ledger.begun.is_none() || ledger.leader.is_none() {
+    if view.begun.is_none() || view.leader.is_none() {
         return Verdict::Unled;
     }
     // A recovery from S3 may have brought the log from another cluster.
-    let recovered = ledger.begun.iter().any(|genesis| ancestor::last(&genesis.ancestors).is_some());
-    match &ledger.first {
+    let recovered = view.begun.iter().any(|genesis| ancestor::last(&genesis.ancestors).is_some());
+    match &view.first {
         None => Verdict::Reading(None),
         Some(Scan::Unfinished { next, .. }) => Verdict::Reading(Some(*next)),
         Some(Scan::None { .. }) => Verdict::Unsettled,
-        Some(Scan::Unreadable(why)) => Verdict::Refused(Problem::person(
+        Some(Scan::Unreadable(error)) => Verdict::Refused(Problem::person(
             "SettingsUnreadable",
             format!(
-                "Cannot parse the settings entry in the log of group {name}: {why}. Upgrade the operator."
+                "Cannot parse the settings entry in the log of group {name}: {error}. Upgrade the operator."
             ),
         )),
         Some(Scan::Settings { position, settings })
@@ -116,7 +116,7 @@ mod tests {
     use k8s_openapi::api::core::v1::Secret;
     use serde_json::{Value, json};
 
-    use super::super::tests::{deeds, fetched};
+    use super::super::tests::{action_names, fetched};
     use super::super::{Action, Plan, plan};
     use super::*;
     use crate::backend::raft::client::Agent;
@@ -130,7 +130,7 @@ mod tests {
         Engine { order: Backend::Group("policy".into()), ..example() }
     }
 
-    fn begun(uid: &str, members: bool) -> Value {
+    fn group_status(uid: &str, members: bool) -> Value {
         let members = if members { json!([{"id": "000000000000001f", "pod": "opa-0"}]) } else { json!([]) };
         json!({
             "engine": {"name": if uid == "engine-uid" { "policy" } else { "other" }, "uid": uid},
@@ -140,16 +140,16 @@ mod tests {
     }
 
     /// Observed state with this group status and settings scan.
-    fn of(status: Option<Value>, first: Option<Scan>) -> Fetched {
+    fn observed(status: Option<Value>, first: Option<Scan>) -> Fetched {
         let group = status.map(|status| {
             let group = json!({"apiVersion": "decree.dev/v1alpha1", "kind": "ConsensusGroup",
                 "metadata": {"name": "policy", "namespace": "shop"}, "spec": {}, "status": status});
             Arc::new(serde_json::from_value::<ConsensusGroup>(group).unwrap())
         });
         let status = group.as_ref().and_then(|group| group.status.clone()).unwrap_or_default();
-        let decided = status.genesis.as_ref().map(|decided| genesis::read(decided).unwrap());
-        let begun = decided.clone().filter(|_| !status.members.is_empty());
-        let leader = begun.as_ref().map(|_| Agent {
+        let genesis = status.genesis.as_ref().map(|genesis| genesis::read(genesis).unwrap());
+        let started = genesis.clone().filter(|_| !status.members.is_empty());
+        let leader = started.as_ref().map(|_| Agent {
             namespace: "shop".into(),
             engine: "policy".into(),
             pod: "opa-0".into(),
@@ -157,20 +157,28 @@ mod tests {
             address: "10.0.0.1:7073".into(),
         });
         let issuer = "decree-webhook.decree.svc:443".into();
-        let ledger = GroupView { object: group, decided, begun, leader, first, issuer, authorities: None };
-        Fetched { group: Some(ledger), ..fetched(None) }
+        let view = GroupView {
+            object: group,
+            decided: genesis,
+            begun: started,
+            leader,
+            first,
+            issuer,
+            authorities: None,
+        };
+        Fetched { group: Some(view), ..fetched(None) }
     }
 
     fn planned(status: Option<Value>, first: Option<Scan>) -> Plan {
-        plan(&engine(), &of(status, first))
+        plan(&engine(), &observed(status, first))
     }
 
     #[test]
-    fn sidecars_are_told_whose_pods_are_gone_and_a_new_operator_knows_it_too() {
+    fn deleted_pods_are_listed_in_the_secret_across_operator_restarts() {
         let pods = |names: &[&str]| names.iter().map(|name| Arc::new(pod(name, true))).collect::<Vec<_>>();
-        let look = |names: &[&str], secret: Option<Secret>| {
-            let status = Some(begun("engine-uid", true));
-            plan(&engine(), &Fetched { pods: pods(names), secret, ..of(status, None) })
+        let plan_for = |names: &[&str], secret: Option<Secret>| {
+            let status = Some(group_status("engine-uid", true));
+            plan(&engine(), &Fetched { pods: pods(names), secret, ..observed(status, None) })
         };
         let written = |plan: &Plan| match plan.actions.first() {
             Some(Action::ApplySecret(secret)) => Some(secret.as_ref().clone()),
@@ -180,12 +188,12 @@ mod tests {
             let document = Document::read(&secret.data.as_ref().unwrap()[FILE].0).unwrap();
             document.group.unwrap().gone
         };
-        let first = written(&look(&["a", "b"], None)).unwrap();
+        let first = written(&plan_for(&["a", "b"], None)).unwrap();
         assert_eq!(gone(&first), Vec::<String>::new());
-        assert_eq!(written(&look(&["a", "b"], Some(first.clone()))), None, "nothing has changed");
-        let second = written(&look(&["b", "c"], Some(first))).unwrap();
+        assert_eq!(written(&plan_for(&["a", "b"], Some(first.clone()))), None, "nothing has changed");
+        let second = written(&plan_for(&["b", "c"], Some(first))).unwrap();
         assert_eq!(gone(&second), ["uid-a"]);
-        assert_eq!(written(&look(&["b", "c"], Some(second))), None);
+        assert_eq!(written(&plan_for(&["b", "c"], Some(second))), None);
     }
 
     fn reason(plan: &Plan) -> Option<&'static str> {
@@ -193,32 +201,32 @@ mod tests {
     }
 
     #[test]
-    fn without_its_group_an_engine_has_its_secret_and_says_what_is_missing() {
+    fn an_engine_without_a_usable_group_gets_its_secret_and_reports_why() {
         let missing = planned(None, None);
-        assert_eq!(deeds(&missing), ["secret", "service"]);
+        assert_eq!(action_names(&missing), ["secret", "service"]);
         assert_eq!(reason(&missing), Some("GroupMissing"));
         assert!(missing.problems[0].message.contains("Create it in namespace shop."));
         let unbound = planned(Some(json!({})), None);
         assert_eq!(reason(&unbound), Some("GroupNotBound"));
         assert!(unbound.problems[0].message.ends_with("kubectl -n shop describe consensusgroup policy"));
-        let taken = planned(Some(begun("another", true)), None);
+        let taken = planned(Some(group_status("another", true)), None);
         assert_eq!(reason(&taken), Some("GroupInUse"));
-        assert!(taken.leader.is_none(), "and it is asked nothing");
+        assert!(taken.leader.is_none(), "its leader gets no requests");
     }
 
     #[test]
-    fn a_group_without_members_is_well() {
-        let empty = planned(Some(begun("engine-uid", false)), None);
+    fn a_group_without_members_is_not_a_problem() {
+        let empty = planned(Some(group_status("engine-uid", false)), None);
         assert!(empty.problems.is_empty() && empty.waiting.is_none(), "{empty:?}");
-        assert_eq!(deeds(&empty), ["secret", "service"]);
+        assert_eq!(action_names(&empty), ["secret", "service"]);
         assert_eq!(empty.log, None);
     }
 
     #[test]
-    fn nobody_is_missed_more_often_than_the_leader_is_asked_for_heartbeats() {
+    fn the_heartbeat_interval_is_at_least_the_leader_poll_interval() {
         let interval = |heartbeat| {
             let engine = Engine { heartbeat, ..engine() };
-            plan(&engine, &of(None, None)).follow.unwrap().interval
+            plan(&engine, &observed(None, None)).follow.unwrap().interval
         };
         let slow = Duration::from_secs(5);
         assert_eq!(
@@ -228,14 +236,14 @@ mod tests {
     }
 
     #[test]
-    fn a_log_gets_its_settings_once_somebody_leads() {
-        let status = || Some(begun("engine-uid", true));
-        assert_eq!(deeds(&planned(status(), None)), ["secret", "service", "find"]);
-        let none = planned(status(), Some(Scan::None { next: 3 }));
-        assert_eq!(deeds(&none), ["secret", "service", "settings"]);
-        let own = || Scan::Settings { position: 3, settings: Box::new(engine().settings("cluster")) };
-        let settled = planned(status(), Some(own()));
-        assert_eq!(deeds(&settled), ["secret", "service"]);
+    fn a_log_gets_its_settings_once_the_group_has_a_leader() {
+        let status = || Some(group_status("engine-uid", true));
+        assert_eq!(action_names(&planned(status(), None)), ["secret", "service", "find"]);
+        let unsettled = planned(status(), Some(Scan::None { next: 3 }));
+        assert_eq!(action_names(&unsettled), ["secret", "service", "settings"]);
+        let first = || Scan::Settings { position: 3, settings: Box::new(engine().settings("cluster")) };
+        let settled = planned(status(), Some(first()));
+        assert_eq!(action_names(&settled), ["secret", "service"]);
         let log = settled.log.unwrap();
         assert_eq!((log.incarnation.as_str(), log.settings.unwrap().position), ("one", 3));
         let foreign = Scan::Settings { position: 3, settings: Box::new(engine().settings("another")) };

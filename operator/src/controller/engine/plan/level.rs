@@ -15,9 +15,9 @@ use crate::remediation::outdated;
 
 /// The highest level known to be in the log. The scan is consulted too, because a recreated engine has lost
 /// its status.
-pub(super) fn known(remembered: Option<&SettingsStatus>, read: Option<&SettingsScan>) -> Option<u32> {
-    let remembered = remembered.and_then(|settings| u32::try_from(settings.level?).ok());
-    remembered.max(read.and_then(|read| read.last.as_ref()?.1.level))
+pub(super) fn known(recorded: Option<&SettingsStatus>, scan: Option<&SettingsScan>) -> Option<u32> {
+    let recorded = recorded.and_then(|settings| u32::try_from(settings.level?).ok());
+    recorded.max(scan.and_then(|scan| scan.last.as_ref()?.1.level))
 }
 
 /// The first settings entry of a new log. It applies from the log's start, so it has the spec's `finalStatuses`, its

@@ -81,7 +81,7 @@ pub(crate) struct TopicSpec<'a> {
 
 /// Classifies the topic by its ID or, if the status records none, by its contents.
 #[must_use]
-pub fn classify(engine: &EngineName, kafka: &Kafka, cluster: &str, known: &Evidence<'_>) -> Verdict {
+pub fn classify(engine: &EngineName, kafka: &Kafka, cluster: &str, evidence: &Evidence<'_>) -> Verdict {
     let spec = TopicSpec {
         name: &kafka.topic,
         adopt: kafka.adopt,
@@ -89,7 +89,7 @@ pub fn classify(engine: &EngineName, kafka: &Kafka, cluster: &str, known: &Evide
         adopt_field: "spec.kafka.topic.adopt",
         id_changed_by: "deleted and recreated",
     };
-    classify_topic(engine, spec, cluster, known)
+    classify_topic(engine, spec, cluster, evidence)
 }
 
 /// [`classify`] for any backend with a log topic.
@@ -97,34 +97,34 @@ pub(crate) fn classify_topic(
     engine: &EngineName,
     spec: TopicSpec<'_>,
     cluster: &str,
-    known: &Evidence<'_>,
+    evidence: &Evidence<'_>,
 ) -> Verdict {
     let TopicSpec { name, adopt, name_field, adopt_field, id_changed_by } = spec;
-    let given_up = |remembered: &TopicStatus| known.accepted == Some(&remembered.id);
-    let chosen = |remembered: &TopicStatus, scan: &Scan| {
+    let loss_accepted = |recorded: &TopicStatus| evidence.accepted == Some(&recorded.id);
+    let chosen = |recorded: &TopicStatus, scan: &Scan| {
         let Scan::Settings { settings, .. } = scan else { return false };
-        let of = &settings.cluster;
-        adopt && known.accepted == Some(of) && remembered.cluster.as_ref() != Some(of)
+        let origin = &settings.cluster;
+        adopt && evidence.accepted == Some(origin) && recorded.cluster.as_ref() != Some(origin)
     };
     // A log that was started without an ID keeps running.
-    let has_no_id = known.found.is_some_and(|(topic, _)| topic.id == NO_TOPIC_ID);
-    if has_no_id && known.remembered.is_none_or(|remembered| remembered.id != NO_TOPIC_ID) {
+    let has_no_id = evidence.found.is_some_and(|(topic, _)| topic.id == NO_TOPIC_ID);
+    if has_no_id && evidence.remembered.is_none_or(|recorded| recorded.id != NO_TOPIC_ID) {
         return Verdict::Refused(without_id(name));
     }
-    let (remembered, topic, scan) = match (known.remembered, known.found) {
+    let (recorded, topic, scan) = match (evidence.remembered, evidence.found) {
         (None, None) => return Verdict::Absent,
-        (Some(remembered), None) if given_up(remembered) => return Verdict::Absent,
-        (Some(remembered), None) => return Verdict::Refused(lost(engine, remembered)),
-        (Some(remembered), Some((topic, scan))) if remembered.id != topic.id => {
+        (Some(recorded), None) if loss_accepted(recorded) => return Verdict::Absent,
+        (Some(recorded), None) => return Verdict::Refused(lost(engine, recorded)),
+        (Some(recorded), Some((topic, scan))) if recorded.id != topic.id => {
             // The annotation must name the old ID, because it stays on the engine and must not approve a
             // later replacement. It holds only one value, so naming the cluster that started the found log
             // also counts as choosing that log over the recorded one.
-            if !given_up(remembered) && !chosen(remembered, scan) {
-                return Verdict::Refused(replaced(engine, remembered, topic, id_changed_by));
+            if !loss_accepted(recorded) && !chosen(recorded, scan) {
+                return Verdict::Refused(replaced(engine, recorded, topic, id_changed_by));
             }
             (None, topic, scan)
         }
-        (remembered, Some((topic, scan))) => (remembered, topic, scan),
+        (recorded, Some((topic, scan))) => (recorded, topic, scan),
     };
     if topic.partitions != 1 {
         return conflict(format!(
@@ -134,23 +134,25 @@ pub(crate) fn classify_topic(
         ));
     }
     // An accepted replacement for the old log is adopted with whatever records it has.
-    let adopts = adopt || known.remembered.is_some();
+    let adopts = adopt || evidence.remembered.is_some();
     // Once the status records an adoption, it holds regardless of the current spec.
-    let continues = |of: &str| {
-        let given_up = adopt && known.accepted == Some(of);
-        of == cluster || given_up || remembered.is_some_and(|topic| topic.cluster.as_deref() == Some(of))
+    let continues = |origin: &str| {
+        let loss_accepted = adopt && evidence.accepted == Some(origin);
+        origin == cluster
+            || loss_accepted
+            || recorded.is_some_and(|topic| topic.cluster.as_deref() == Some(origin))
     };
-    let ours = |settings: Option<(u64, Box<Settings>)>, created| {
+    let owned = |settings: Option<(u64, Box<Settings>)>, created| {
         let first = settings.as_ref().map(|(_, first)| first.as_ref());
-        let trimmed = match check_start(name, remembered, first, known) {
+        let trimmed = match check_start(name, recorded, first, evidence) {
             Ok(trimmed) => trimmed,
             Err(problem) => return Verdict::Refused(problem),
         };
         let (name, id) = (name.clone(), topic.id.clone());
-        let of_found = || TopicStatus { name, id, created, ..TopicStatus::default() };
-        let began = first.map(|first| &first.cluster).or(remembered.and_then(|topic| topic.cluster.as_ref()));
-        let other = began.filter(|of| *of != cluster).cloned();
-        let topic = TopicStatus { cluster: other, trimmed, ..remembered.cloned().unwrap_or_else(of_found) };
+        let new_status = || TopicStatus { name, id, created, ..TopicStatus::default() };
+        let origin = first.map(|first| &first.cluster).or(recorded.and_then(|topic| topic.cluster.as_ref()));
+        let other = origin.filter(|origin| *origin != cluster).cloned();
+        let topic = TopicStatus { cluster: other, trimmed, ..recorded.cloned().unwrap_or_else(new_status) };
         Verdict::Ours { topic, settings }
     };
     match scan {
@@ -158,7 +160,7 @@ pub(crate) fn classify_topic(
         Scan::Settings { position, settings }
             if settings.engine == *engine && continues(&settings.cluster) =>
         {
-            ours(Some((*position, settings.clone())), known.asked)
+            owned(Some((*position, settings.clone())), evidence.asked)
         }
         Scan::Settings { settings, .. } if settings.engine == *engine => conflict(format!(
             "Topic {name} is the log of an engine with this name on another cluster (kube-system UID {}). If \
@@ -179,9 +181,9 @@ pub(crate) fn classify_topic(
         )),
         // An empty topic was just created by this operator, by one that exited before writing the status, or
         // in advance by an administrator.
-        Scan::None { next: 0 } => ours(None, known.asked),
+        Scan::None { next: 0 } => owned(None, evidence.asked),
         // A plain producer wrote before the settings entry, or an existing topic is being adopted.
-        Scan::None { .. } if adopts => ours(None, false),
+        Scan::None { .. } if adopts => owned(None, false),
         Scan::None { .. } => conflict(format!(
             "Topic {name} has records but no settings entry for this engine. To apply them as commands, set \
              {adopt_field}: true. Otherwise recreate the engine with a different \
@@ -194,27 +196,27 @@ pub(crate) fn classify_topic(
 /// `status.topic.trimmed`. `first` is the engine's own first settings entry that the scan found.
 fn check_start(
     name: &str,
-    remembered: Option<&TopicStatus>,
+    recorded: Option<&TopicStatus>,
     first: Option<&Settings>,
-    known: &Evidence<'_>,
+    evidence: &Evidence<'_>,
 ) -> Result<Option<i64>, Problem> {
-    let recorded = remembered.and_then(|topic| topic.trimmed);
-    if known.start == 0 {
-        return Ok(recorded);
+    let recorded_start = recorded.and_then(|topic| topic.trimmed);
+    if evidence.start == 0 {
+        return Ok(recorded_start);
     }
-    let start = Some(i64::try_from(known.start).unwrap_or(i64::MAX));
-    let replaced = match remembered {
+    let start = Some(i64::try_from(evidence.start).unwrap_or(i64::MAX));
+    let replaced = match recorded {
         // Without a settings entry in either place, the log's version and level would be lost.
         Some(topic) if first.is_none() && topic.settings.is_none() => false,
-        Some(_) => start <= recorded || Some(known.start) <= known.covered,
+        Some(_) => start <= recorded_start || Some(evidence.start) <= evidence.covered,
         // The record of earlier trims was lost with the status, and no agent runs before the topic is accepted.
         None => first.is_some_and(|first| first.level() >= SNAPSHOT_LEVEL),
     };
     match replaced {
-        true if known.snapshots => Ok(recorded.max(start)),
-        true => Err(trimmed_without_snapshots(name, known.start)),
-        false if remembered.is_some() || first.is_some() => Err(trimmed(name, known.start)),
-        false => Err(trimmed_before_adoption(name, known.start)),
+        true if evidence.snapshots => Ok(recorded_start.max(start)),
+        true => Err(trimmed_without_snapshots(name, evidence.start)),
+        false if recorded.is_some() || first.is_some() => Err(trimmed(name, evidence.start)),
+        false => Err(trimmed_before_adoption(name, evidence.start)),
     }
 }
 
@@ -237,8 +239,8 @@ fn without_id(name: &str) -> Problem {
     )
 }
 
-fn lost(engine: &EngineName, remembered: &TopicStatus) -> Problem {
-    let TopicStatus { name, id, .. } = remembered;
+fn lost(engine: &EngineName, recorded: &TopicStatus) -> Problem {
+    let TopicStatus { name, id, .. } = recorded;
     Problem::person(
         "LogLost",
         format!(
@@ -249,8 +251,8 @@ fn lost(engine: &EngineName, remembered: &TopicStatus) -> Problem {
     )
 }
 
-fn replaced(engine: &EngineName, remembered: &TopicStatus, topic: &Topic, how: &str) -> Problem {
-    let TopicStatus { name, id, .. } = remembered;
+fn replaced(engine: &EngineName, recorded: &TopicStatus, topic: &Topic, how: &str) -> Problem {
+    let TopicStatus { name, id, .. } = recorded;
     Problem::person(
         "LogReplaced",
         format!(
@@ -326,22 +328,22 @@ mod tests {
         Topic { id: id.into(), partitions, replication: 3, config: Arc::default() }
     }
 
-    fn remembered() -> TopicStatus {
+    fn recorded() -> TopicStatus {
         let (name, id) = ("decree.shop.policy".into(), "one".into());
         TopicStatus { name, id, created: true, ..TopicStatus::default() }
     }
 
-    fn of(settings: Settings) -> Scan {
+    fn scan_of(settings: Settings) -> Scan {
         Scan::Settings { position: 0, settings: Box::new(settings) }
     }
 
     fn own() -> Scan {
-        of(example().settings("cluster"))
+        scan_of(example().settings("cluster"))
     }
 
-    fn verdict(remembered: Option<&TopicStatus>, found: Option<(Topic, Scan)>) -> Verdict {
-        let known = Evidence { remembered, found: found.as_ref(), ..PLAIN };
-        classify(&example().name, &example_kafka(), "cluster", &known)
+    fn verdict(recorded: Option<&TopicStatus>, found: Option<(Topic, Scan)>) -> Verdict {
+        let evidence = Evidence { remembered: recorded, found: found.as_ref(), ..PLAIN };
+        classify(&example().name, &example_kafka(), "cluster", &evidence)
     }
 
     fn reason(verdict: Verdict) -> &'static str {
@@ -352,18 +354,18 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_is_remembered_is_known_by_its_id() {
+    fn a_recorded_log_is_identified_by_its_topic_id() {
         assert_eq!(verdict(None, None), Verdict::Absent);
-        assert_eq!(reason(verdict(Some(&remembered()), None)), "LogLost");
-        assert_eq!(reason(verdict(Some(&remembered()), Some((topic("two", 1), own())))), "LogReplaced");
+        assert_eq!(reason(verdict(Some(&recorded()), None)), "LogLost");
+        assert_eq!(reason(verdict(Some(&recorded()), Some((topic("two", 1), own())))), "LogReplaced");
         for scan in [own(), Scan::None { next: 0 }, Scan::None { next: 7 }] {
             let settings = match &scan {
                 Scan::Settings { position, settings } => Some((*position, settings.clone())),
                 _ => None,
             };
             assert_eq!(
-                verdict(Some(&remembered()), Some((topic("one", 1), scan))),
-                Verdict::Ours { topic: remembered(), settings }
+                verdict(Some(&recorded()), Some((topic("one", 1), scan))),
+                Verdict::Ours { topic: recorded(), settings }
             );
         }
     }
@@ -372,20 +374,20 @@ mod tests {
     fn the_all_zero_id_starts_no_log_and_replaces_none() {
         let found = || Some((topic(NO_TOPIC_ID, 1), own()));
         assert_eq!(reason(verdict(None, found())), "TopicIdMissing");
-        assert_eq!(reason(verdict(Some(&remembered()), found())), "TopicIdMissing");
-        let running = TopicStatus { id: NO_TOPIC_ID.into(), ..remembered() };
+        assert_eq!(reason(verdict(Some(&recorded()), found())), "TopicIdMissing");
+        let running = TopicStatus { id: NO_TOPIC_ID.into(), ..recorded() };
         assert!(matches!(verdict(Some(&running), found()), Verdict::Ours { .. }));
     }
 
     #[test]
-    fn a_log_met_for_the_first_time_is_known_by_what_stands_in_it() {
-        let adopted = TopicStatus { created: false, ..remembered() };
+    fn an_unrecorded_log_is_identified_by_its_contents() {
+        let adopted = TopicStatus { created: false, ..recorded() };
         let first = |scan| verdict(None, Some((topic("one", 1), scan)));
         assert!(matches!(first(own()), Verdict::Ours { topic, settings: Some(_) } if topic == adopted));
         assert!(matches!(first(Scan::None { next: 0 }), Verdict::Ours { settings: None, .. }));
         assert_eq!(reason(first(Scan::None { next: 7 })), "TopicConflict");
         assert_eq!(first(Scan::Unfinished { next: 7, end: 9 }), Verdict::Reading(7));
-        let foreign = |settings: Settings| reason(first(of(settings)));
+        let foreign = |settings: Settings| reason(first(scan_of(settings)));
         assert_eq!(foreign(example().settings("another")), "TopicConflict", "the same name elsewhere");
         let mut other = example().settings("cluster");
         other.engine.name = "other".into();
@@ -393,31 +395,36 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_this_engine_asked_for_is_its_own_work() {
-        let judged = |asked, scan| {
+    fn a_log_counts_as_created_only_if_the_engine_requested_it() {
+        let classify_with = |requested, scan| {
             let found = (topic("one", 1), scan);
-            let known = Evidence { remembered: None, found: Some(&found), accepted: None, asked, ..PLAIN };
-            classify(&example().name, &example_kafka(), "cluster", &known)
+            let evidence =
+                Evidence { remembered: None, found: Some(&found), accepted: None, asked: requested, ..PLAIN };
+            classify(&example().name, &example_kafka(), "cluster", &evidence)
         };
-        for asked in [true, false] {
+        for requested in [true, false] {
             for scan in [Scan::None { next: 0 }, own()] {
-                let verdict = judged(asked, scan);
+                let verdict = classify_with(requested, scan);
                 assert!(
-                    matches!(&verdict, Verdict::Ours { topic, .. } if topic.created == asked),
+                    matches!(&verdict, Verdict::Ours { topic, .. } if topic.created == requested),
                     "{verdict:?}"
                 );
             }
-            assert_eq!(reason(judged(asked, Scan::None { next: 7 })), "TopicConflict", "that was another's");
+            assert_eq!(
+                reason(classify_with(requested, Scan::None { next: 7 })),
+                "TopicConflict",
+                "the records are foreign"
+            );
         }
     }
 
     #[test]
-    fn who_lost_a_log_is_told_the_whole_command_that_gives_it_up() {
+    fn a_lost_log_is_reported_with_the_command_that_accepts_the_loss() {
         let command =
             "kubectl -n shop annotate decisionengine policy --overwrite decree.dev/accept-new-log=one";
         for found in [None, Some((topic("two", 1), own()))] {
-            let Verdict::Refused(refused) = verdict(Some(&remembered()), found) else {
-                panic!("it is gone");
+            let Verdict::Refused(refused) = verdict(Some(&recorded()), found) else {
+                panic!("expected a lost log");
             };
             assert!(refused.message.ends_with(command), "{}", refused.message);
         }
@@ -425,124 +432,133 @@ mod tests {
 
     #[test]
     fn several_partitions_are_refused() {
-        for known in [None, Some(&remembered())] {
-            assert_eq!(reason(verdict(known, Some((topic("one", 2), own())))), "TopicConflict");
+        for status in [None, Some(&recorded())] {
+            assert_eq!(reason(verdict(status, Some((topic("one", 2), own())))), "TopicConflict");
         }
     }
 
     #[test]
-    fn a_persons_word_puts_a_new_log_in_the_place_of_the_old_one() {
-        let old = remembered();
-        let judged = |accepted, found: Option<&(Topic, Scan)>| {
-            let known = Evidence { remembered: Some(&old), found, accepted, ..PLAIN };
-            classify(&example().name, &example_kafka(), "cluster", &known)
+    fn the_accept_annotation_allows_a_new_log_to_replace_the_old_one() {
+        let old = recorded();
+        let classify_with = |accepted, found: Option<&(Topic, Scan)>| {
+            let evidence = Evidence { remembered: Some(&old), found, accepted, ..PLAIN };
+            classify(&example().name, &example_kafka(), "cluster", &evidence)
         };
-        assert_eq!(judged(Some("one"), None), Verdict::Absent);
-        assert_eq!(reason(judged(Some("other"), None)), "LogLost");
-        let strange = (topic("two", 1), Scan::None { next: 7 });
-        assert_eq!(reason(judged(None, Some(&strange))), "LogReplaced");
-        let taken = judged(Some("one"), Some(&strange));
+        assert_eq!(classify_with(Some("one"), None), Verdict::Absent);
+        assert_eq!(reason(classify_with(Some("other"), None)), "LogLost");
+        let unknown = (topic("two", 1), Scan::None { next: 7 });
+        assert_eq!(reason(classify_with(None, Some(&unknown))), "LogReplaced");
+        let adopted_topic = classify_with(Some("one"), Some(&unknown));
         assert!(
-            matches!(&taken, Verdict::Ours { topic, settings: None } if topic.id == "two" && !topic.created),
-            "{taken:?}"
+            matches!(&adopted_topic, Verdict::Ours { topic, settings: None } if topic.id == "two" && !topic.created),
+            "{adopted_topic:?}"
         );
         // The annotation approves a replacement only if it names the old log.
-        assert_eq!(reason(judged(Some("two"), Some(&strange))), "LogReplaced");
+        assert_eq!(reason(classify_with(Some("two"), Some(&unknown))), "LogReplaced");
         let mut other = example().settings("cluster");
         other.engine.name = "other".into();
-        let foreign = (topic("two", 1), of(other));
+        let foreign = (topic("two", 1), scan_of(other));
         assert_eq!(
-            reason(judged(Some("one"), Some(&foreign))),
+            reason(classify_with(Some("one"), Some(&foreign))),
             "TopicConflict",
-            "another engine's stays its own"
+            "another engine's log is never adopted"
         );
     }
 
     #[test]
-    fn somebodys_topic_is_adopted_where_the_spec_says_so() {
+    fn an_existing_topic_is_adopted_only_if_the_spec_allows_it() {
         let (engine, mut kafka) = (example().name, example_kafka());
         let found = (topic("one", 1), Scan::None { next: 7 });
-        let known = Evidence { remembered: None, found: Some(&found), ..PLAIN };
-        assert_eq!(reason(classify(&engine, &kafka, "cluster", &known)), "TopicConflict");
+        let evidence = Evidence { remembered: None, found: Some(&found), ..PLAIN };
+        assert_eq!(reason(classify(&engine, &kafka, "cluster", &evidence)), "TopicConflict");
         kafka.adopt = true;
-        let adopted = classify(&engine, &kafka, "cluster", &known);
+        let adopted = classify(&engine, &kafka, "cluster", &evidence);
         assert!(matches!(&adopted, Verdict::Ours { topic, settings: None } if !topic.created), "{adopted:?}");
-        let trimmed = Evidence { start: 3, ..known };
+        let trimmed = Evidence { start: 3, ..evidence };
         let Verdict::Refused(refused) = classify(&engine, &kafka, "cluster", &trimmed) else {
-            panic!("its history is gone");
+            panic!("expected a trimmed log");
         };
         assert_eq!(refused.reason, "LogTrimmed");
         assert!(refused.message.contains("Copy the records"), "{}", refused.message);
     }
 
     #[test]
-    fn the_log_of_a_lost_cluster_is_taken_where_the_spec_says_so_and_then_kept() {
+    fn the_log_of_a_lost_cluster_is_adopted_on_request_and_stays_adopted() {
         let (engine, mut kafka) = (example().name, example_kafka());
-        let found = (topic("one", 1), of(example().settings("lost")));
-        let known = Evidence { remembered: None, found: Some(&found), ..PLAIN };
-        let Verdict::Refused(refused) = classify(&engine, &kafka, "cluster", &known) else {
-            panic!("that cluster may be there");
+        let found = (topic("one", 1), scan_of(example().settings("lost")));
+        let evidence = Evidence { remembered: None, found: Some(&found), ..PLAIN };
+        let Verdict::Refused(refused) = classify(&engine, &kafka, "cluster", &evidence) else {
+            panic!("the other cluster may still exist");
         };
-        let told = ["UID lost", "permanently gone", "topic.adopt: true"];
-        assert!(told.iter().all(|part| refused.message.contains(part)), "{}", refused.message);
+        let expected = ["UID lost", "permanently gone", "topic.adopt: true"];
+        assert!(expected.iter().all(|part| refused.message.contains(part)), "{}", refused.message);
         kafka.adopt = true;
         assert_eq!(
-            reason(classify(&engine, &kafka, "cluster", &known)),
+            reason(classify(&engine, &kafka, "cluster", &evidence)),
             "TopicConflict",
-            "nobody gave it up"
+            "the loss was not accepted"
         );
-        let known = Evidence { accepted: Some("lost"), ..known };
-        let adopted = classify(&engine, &kafka, "cluster", &known);
-        let Verdict::Ours { topic: taken, settings: Some(_) } = &adopted else { panic!("{adopted:?}") };
-        assert_eq!((taken.cluster.as_deref(), taken.created), (Some("lost"), false));
-        let (made, known_before) = (TopicStatus { id: "made".into(), ..remembered() }, known);
-        let known = Evidence { remembered: Some(&made), ..known_before };
+        let evidence = Evidence { accepted: Some("lost"), ..evidence };
+        let adopted = classify(&engine, &kafka, "cluster", &evidence);
+        let Verdict::Ours { topic: adopted_topic, settings: Some(_) } = &adopted else {
+            panic!("{adopted:?}")
+        };
+        assert_eq!((adopted_topic.cluster.as_deref(), adopted_topic.created), (Some("lost"), false));
+        let (created, base) = (TopicStatus { id: "made".into(), ..recorded() }, evidence);
+        let evidence = Evidence { remembered: Some(&created), ..base };
         assert_eq!(
-            classify(&engine, &kafka, "cluster", &known),
+            classify(&engine, &kafka, "cluster", &evidence),
             adopted,
-            "the engine had begun another here meanwhile"
+            "the engine had created another log meanwhile"
         );
-        let again = TopicStatus { id: "before".into(), ..taken.clone() };
-        let known = Evidence { remembered: Some(&again), ..known_before };
+        let earlier = TopicStatus { id: "before".into(), ..adopted_topic.clone() };
+        let evidence = Evidence { remembered: Some(&earlier), ..base };
         assert_eq!(
-            reason(classify(&engine, &kafka, "cluster", &known)),
+            reason(classify(&engine, &kafka, "cluster", &evidence)),
             "LogReplaced",
-            "that was said of the one before"
+            "the annotation applied to the earlier log"
         );
         kafka.adopt = false;
-        let known = Evidence { remembered: Some(taken), accepted: None, ..known };
-        let kept = classify(&engine, &kafka, "cluster", &known);
-        assert!(matches!(&kept, Verdict::Ours { topic, .. } if topic == taken), "{kept:?}");
+        let evidence = Evidence { remembered: Some(adopted_topic), accepted: None, ..evidence };
+        let kept = classify(&engine, &kafka, "cluster", &evidence);
+        assert!(matches!(&kept, Verdict::Ours { topic, .. } if topic == adopted_topic), "{kept:?}");
 
         kafka.adopt = true;
         let mut other = example().settings("lost");
         other.engine.name = "other".into();
-        let found = (topic("one", 1), of(other));
-        let known = Evidence { remembered: None, found: Some(&found), ..PLAIN };
-        assert_eq!(reason(classify(&engine, &kafka, "cluster", &known)), "TopicConflict", "another engine's");
+        let found = (topic("one", 1), scan_of(other));
+        let evidence = Evidence { remembered: None, found: Some(&found), ..PLAIN };
+        assert_eq!(
+            reason(classify(&engine, &kafka, "cluster", &evidence)),
+            "TopicConflict",
+            "the log is another engine's"
+        );
     }
 
     #[test]
-    fn a_log_without_its_beginning_is_not_begun_again() {
+    fn a_log_that_was_trimmed_without_snapshots_is_refused() {
         for scan in [own(), Scan::None { next: 7 }] {
             let found = (topic("one", 1), scan);
-            let known = Evidence {
-                remembered: Some(&remembered()),
+            let evidence = Evidence {
+                remembered: Some(&recorded()),
                 found: Some(&found),
                 start: 5,
                 accepted: None,
                 asked: false,
                 ..PLAIN
             };
-            assert_eq!(reason(classify(&example().name, &example_kafka(), "cluster", &known)), "LogTrimmed");
+            assert_eq!(
+                reason(classify(&example().name, &example_kafka(), "cluster", &evidence)),
+                "LogTrimmed"
+            );
         }
     }
 
     /// Classifies a topic that starts at position 50. Returns the recorded trim, or the problem's message.
-    fn trimmed_topic(scan: Scan, known: Evidence<'_>) -> Result<Option<i64>, String> {
+    fn trimmed_topic(scan: Scan, evidence: Evidence<'_>) -> Result<Option<i64>, String> {
         let found = (topic("one", 1), scan);
-        let known = Evidence { found: Some(&found), start: 50, ..known };
-        match classify(&example().name, &example_kafka(), "cluster", &known) {
+        let evidence = Evidence { found: Some(&found), start: 50, ..evidence };
+        match classify(&example().name, &example_kafka(), "cluster", &evidence) {
             Verdict::Ours { topic, .. } => Ok(topic.trimmed),
             Verdict::Refused(problem) if problem.reason == "LogTrimmed" => Err(problem.message),
             other => panic!("{other:?}"),
@@ -551,20 +567,20 @@ mod tests {
 
     #[test]
     fn a_trim_is_accepted_if_it_is_recorded_or_covered_by_snapshots() {
-        let judged = |trimmed, covered, snapshots| {
-            let remembered = TopicStatus { trimmed, ..remembered() };
-            trimmed_topic(own(), Evidence { remembered: Some(&remembered), snapshots, covered, ..PLAIN })
+        let classify_with = |trimmed, covered, snapshots| {
+            let recorded = TopicStatus { trimmed, ..recorded() };
+            trimmed_topic(own(), Evidence { remembered: Some(&recorded), snapshots, covered, ..PLAIN })
         };
-        assert_eq!(judged(Some(60), None, true), Ok(Some(60)));
-        assert_eq!(judged(Some(40), Some(50), true), Ok(Some(50)));
-        assert!(judged(Some(40), Some(49), true).unwrap_err().contains("Find what trimmed it"));
-        assert!(judged(None, None, true).unwrap_err().contains("Find what trimmed it"));
-        assert!(judged(Some(50), None, false).unwrap_err().contains("Set spec.snapshots again"));
+        assert_eq!(classify_with(Some(60), None, true), Ok(Some(60)));
+        assert_eq!(classify_with(Some(40), Some(50), true), Ok(Some(50)));
+        assert!(classify_with(Some(40), Some(49), true).unwrap_err().contains("Find what trimmed it"));
+        assert!(classify_with(None, None, true).unwrap_err().contains("Find what trimmed it"));
+        assert!(classify_with(Some(50), None, false).unwrap_err().contains("Set spec.snapshots again"));
     }
 
     #[test]
     fn a_recreated_engine_accepts_its_trimmed_log_only_with_snapshots() {
-        let at_level = |level| of(Settings { level: Some(level), ..example().settings("cluster") });
+        let at_level = |level| scan_of(Settings { level: Some(level), ..example().settings("cluster") });
         let with_snapshots = Evidence { snapshots: true, ..PLAIN };
         assert_eq!(trimmed_topic(at_level(4), with_snapshots), Ok(Some(50)));
         assert!(trimmed_topic(at_level(3), with_snapshots).is_err());

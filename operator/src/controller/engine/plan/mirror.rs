@@ -41,13 +41,13 @@ pub struct Steps {
 
 /// Plans the changes to a group's topics.
 #[must_use]
-pub fn steps(kafka: &Kafka, mirror: &GroupTopics, fetched: &Fetched) -> Steps {
+pub fn steps(kafka: &Kafka, group_topics: &GroupTopics, fetched: &Fetched) -> Steps {
     let mut steps = Steps::default();
-    if mirror.names().next().is_none() {
+    if group_topics.names().next().is_none() {
         return steps;
     }
     if let Some((decisions, _)) =
-        mirror.decisions.as_ref().filter(|(of, _)| mirror.proposals.as_ref() == Some(of))
+        group_topics.decisions.as_ref().filter(|(name, _)| group_topics.proposals.as_ref() == Some(name))
     {
         steps.problems.push(Problem::person(
             "TopicConflict",
@@ -59,18 +59,18 @@ pub fn steps(kafka: &Kafka, mirror: &GroupTopics, fetched: &Fetched) -> Steps {
         ));
         return steps;
     }
-    let Some(found) = steps.observed(kafka, fetched) else { return steps };
-    if let Some(name) = &mirror.proposals {
-        let kept = topic_config::enforced_proposals(kafka);
-        steps.topic(kafka, (name, FIELD), (topic_config::proposals(kafka), &kept), found);
+    let Some(observed) = steps.observed(kafka, fetched) else { return steps };
+    if let Some(name) = &group_topics.proposals {
+        let enforced = topic_config::enforced_proposals(kafka);
+        steps.topic(kafka, (name, FIELD), (topic_config::proposals(kafka), &enforced), observed);
     }
-    if let Some((name, _)) = &mirror.decisions {
-        let kept = topic_config::decisions(kafka);
-        let is_there = matches!(found.mirrored.get(name), Some(Some(topic)) if topic.partitions == 1);
+    if let Some((name, _)) = &group_topics.decisions {
+        let enforced = topic_config::decisions(kafka);
+        let exists = matches!(observed.mirrored.get(name), Some(Some(topic)) if topic.partitions == 1);
         // Until the group has a genesis, an existing topic may belong to someone else, so leave its
         // configuration alone.
-        if mirror.decided || !is_there {
-            steps.topic(kafka, (name, FIELD), (kept.clone(), &kept), found);
+        if group_topics.decided || !exists {
+            steps.topic(kafka, (name, FIELD), (enforced.clone(), &enforced), observed);
         }
     }
     steps
@@ -82,40 +82,40 @@ impl Steps {
         match &fetched.topics {
             None => self.waiting = Some("Fetching topic metadata from Kafka."),
             Some(Err(error)) => self.problems.push(Problem::kafka(error, &kafka.servers)),
-            Some(Ok(found)) => return Some(found),
+            Some(Ok(observed)) => return Some(observed),
         }
         None
     }
 
-    /// Creates the topic as `new`, or restores the settings `kept`. The user names it in `field`.
+    /// Creates the topic as `new`, or restores the settings `enforced`. The user names it in `field`.
     pub(super) fn topic(
         &mut self,
         kafka: &Kafka,
         (name, field): (&str, &str),
-        (new, kept): (NewTopic, &NewTopic),
-        found: &ObservedTopics,
+        (new, enforced): (NewTopic, &NewTopic),
+        observed: &ObservedTopics,
     ) {
-        match found.mirrored.get(name) {
+        match observed.mirrored.get(name) {
             None => self.waiting = Some("Fetching topic metadata from Kafka."),
-            Some(None) => match replication::insufficient_brokers(kafka, found.brokers) {
+            Some(None) => match replication::insufficient_brokers(kafka, observed.brokers) {
                 Some(problem) => self.problems.push(problem),
                 None => self.steps.push((name.to_owned(), Step::Make(new))),
             },
-            Some(Some(topic)) => self.keep(kafka, (name, field), kept, topic),
+            Some(Some(topic)) => self.enforce(kafka, (name, field), enforced, topic),
         }
     }
 
-    fn keep(&mut self, kafka: &Kafka, (name, field): (&str, &str), kept: &NewTopic, topic: &Topic) {
+    fn enforce(&mut self, kafka: &Kafka, (name, field): (&str, &str), enforced: &NewTopic, topic: &Topic) {
         if topic.partitions != 1 {
-            let (many, reason) = (topic.partitions, "TopicConflict");
-            let why = format!(
-                "Topic {name} has {many} partitions, but a total order requires exactly one. Delete it, or \
+            let (partitions, reason) = (topic.partitions, "TopicConflict");
+            let message = format!(
+                "Topic {name} has {partitions} partitions, but a total order requires exactly one. Delete it, or \
                  name a different topic in {field}."
             );
-            self.problems.push(Problem::person(reason, why));
+            self.problems.push(Problem::person(reason, message));
             return;
         }
-        let drift = topic_config::config_drift(kafka, kept, topic);
+        let drift = topic_config::config_drift(kafka, enforced, topic);
         if !drift.is_empty() {
             self.steps.push((name.to_owned(), Step::PutBack(drift)));
         }
@@ -126,29 +126,29 @@ impl Steps {
 /// The ingest and publish sections of the sidecar configuration. They name only topics that exist, and keep
 /// their previous values while Kafka's state is unknown.
 #[must_use]
-pub fn sidecar_topics(mirror: &GroupTopics, fetched: &Fetched) -> (Option<Ingest>, Option<Publish>) {
-    let found = fetched.topics.as_ref().and_then(|answer| answer.as_ref().ok());
-    let before = before(fetched);
-    let (ingested, published) = before.map(|group| (group.ingest, group.publish)).unwrap_or_default();
+pub fn sidecar_topics(group_topics: &GroupTopics, fetched: &Fetched) -> (Option<Ingest>, Option<Publish>) {
+    let observed = fetched.topics.as_ref().and_then(|response| response.as_ref().ok());
+    let group = stored(fetched);
+    let (ingested, published) = group.map(|group| (group.ingest, group.publish)).unwrap_or_default();
     let id = |name: &String, known: Option<(String, Option<String>)>| -> Option<Option<String>> {
-        match found.and_then(|found| found.mirrored.get(name)) {
+        match observed.and_then(|observed| observed.mirrored.get(name)) {
             Some(Some(topic)) => (topic.partitions == 1).then(|| Some(topic.id.clone())),
             Some(None) => None,
             None => known.filter(|(topic, _)| topic == name).map(|(_, id)| id),
         }
     };
-    let ingest = mirror.proposals.as_ref().and_then(|topic| {
+    let ingest = group_topics.proposals.as_ref().and_then(|topic| {
         let topic_id = id(topic, ingested.map(|Ingest { topic, topic_id }| (topic, topic_id)))?;
         Some(Ingest { topic: topic.clone(), topic_id })
     });
-    let publish = mirror.decisions.as_ref().and_then(|(topic, guarantee)| {
+    let publish = group_topics.decisions.as_ref().and_then(|(topic, guarantee)| {
         let topic_id = id(topic, published.map(|Publish { topic, topic_id, .. }| (topic, topic_id)))?;
         Some(Publish { topic: topic.clone(), topic_id, guarantee: *guarantee })
     });
     (ingest, publish)
 }
 
-fn before(fetched: &Fetched) -> Option<Group> {
+fn stored(fetched: &Fetched) -> Option<Group> {
     let data: &BTreeMap<_, _> = fetched.secret.as_ref()?.data.as_ref()?;
     serde_json::from_slice::<Document>(&data.get(decree_wire::document::FILE)?.0).ok()?.group
 }
@@ -173,7 +173,7 @@ mod tests {
         GroupTopics { proposals: Some(PROPOSALS.to_owned()), decisions, decided: true }
     }
 
-    fn found(brokers: usize, topics: [(&str, Option<NewTopic>); 2]) -> Fetched {
+    fn observed(brokers: usize, topics: [(&str, Option<NewTopic>); 2]) -> Fetched {
         let topic = |(name, new): (&str, Option<NewTopic>)| {
             let topic = new.map(|NewTopic { replication, config }| Topic {
                 id: format!("id-of-{name}"),
@@ -187,71 +187,72 @@ mod tests {
         fetched(Some(Ok(ObservedTopics { brokers, start: 0, log: None, heartbeats: None, mirrored })))
     }
 
-    fn made() -> [NewTopic; 2] {
+    fn new_topics() -> [NewTopic; 2] {
         [topic_config::proposals(&example_kafka()), topic_config::decisions(&example_kafka())]
     }
 
-    fn words(steps: &Steps) -> Vec<String> {
-        let word = |(name, step): &(String, Step)| match step {
-            Step::Make(_) => format!("make {name}"),
+    fn describe(steps: &Steps) -> Vec<String> {
+        let describe_step = |(name, step): &(String, Step)| match step {
+            Step::Make(_) => format!("create {name}"),
             Step::PutBack(entries) => {
                 format!("{name}: {}", entries.keys().cloned().collect::<Vec<_>>().join(", "))
             }
         };
-        steps.steps.iter().map(word).collect()
+        steps.steps.iter().map(describe_step).collect()
     }
 
     #[test]
-    fn topics_are_made_and_then_left_alone() {
+    fn missing_topics_are_created_and_existing_ones_need_no_steps() {
         let kafka = example_kafka();
-        let none = steps(&kafka, &both(), &found(3, [(PROPOSALS, None), (DECISIONS, None)]));
-        assert_eq!(words(&none), ["make p", "make d"]);
-        let few = steps(&kafka, &both(), &found(2, [(PROPOSALS, None), (DECISIONS, None)]));
+        let missing = steps(&kafka, &both(), &observed(3, [(PROPOSALS, None), (DECISIONS, None)]));
+        assert_eq!(describe(&missing), ["create p", "create d"]);
+        let few = steps(&kafka, &both(), &observed(2, [(PROPOSALS, None), (DECISIONS, None)]));
         assert_eq!((few.steps.len(), few.problems[0].reason), (0, "InsufficientBrokers"));
-        let [proposals, decisions] = made();
-        let there = found(3, [(PROPOSALS, Some(proposals)), (DECISIONS, Some(decisions))]);
-        assert_eq!(steps(&kafka, &both(), &there), Steps::default());
+        let [proposals, decisions] = new_topics();
+        let existing = observed(3, [(PROPOSALS, Some(proposals)), (DECISIONS, Some(decisions))]);
+        assert_eq!(steps(&kafka, &both(), &existing), Steps::default());
     }
 
     #[test]
-    fn how_long_proposals_are_kept_is_the_users_business_and_decisions_stay() {
-        let [mut proposals, mut decisions] = made();
+    fn retention_is_enforced_for_decisions_but_not_for_proposals() {
+        let [mut proposals, mut decisions] = new_topics();
         for topic in [&mut proposals, &mut decisions] {
             topic.config.insert("retention.ms".into(), "1000".into());
             topic.config.insert("min.insync.replicas".into(), "1".into());
         }
-        let drifted = found(3, [(PROPOSALS, Some(proposals)), (DECISIONS, Some(decisions))]);
-        let put_back = steps(&example_kafka(), &both(), &drifted);
-        assert_eq!(words(&put_back), ["p: min.insync.replicas", "d: min.insync.replicas, retention.ms"]);
-        let before = GroupTopics { decided: false, ..both() };
-        assert_eq!(words(&steps(&example_kafka(), &before, &drifted)), ["p: min.insync.replicas"]);
+        let drifted = observed(3, [(PROPOSALS, Some(proposals)), (DECISIONS, Some(decisions))]);
+        let reverted = steps(&example_kafka(), &both(), &drifted);
+        assert_eq!(describe(&reverted), ["p: min.insync.replicas", "d: min.insync.replicas, retention.ms"]);
+        let undecided = GroupTopics { decided: false, ..both() };
+        assert_eq!(describe(&steps(&example_kafka(), &undecided, &drifted)), ["p: min.insync.replicas"]);
     }
 
     #[test]
-    fn kafka_is_waited_for_only_where_a_topic_is_wanted() {
-        let away = || fetched(Some(Err(Error::Unreachable("x".into()))));
-        assert_eq!(steps(&example_kafka(), &GroupTopics::default(), &away()), Steps::default());
-        let steps = |mirror: &GroupTopics, fetched: &Fetched| steps(&example_kafka(), mirror, fetched);
-        assert_eq!(steps(&both(), &away()).problems[0].reason, "KafkaUnreachable");
+    fn kafka_is_required_only_if_the_group_has_topics() {
+        let outage = || fetched(Some(Err(Error::Unreachable("x".into()))));
+        assert_eq!(steps(&example_kafka(), &GroupTopics::default(), &outage()), Steps::default());
+        let steps =
+            |group_topics: &GroupTopics, fetched: &Fetched| steps(&example_kafka(), group_topics, fetched);
+        assert_eq!(steps(&both(), &outage()).problems[0].reason, "KafkaUnreachable");
         assert!(steps(&both(), &fetched(None)).waiting.is_some());
-        let others = found(3, [("other", None), ("another", None)]);
+        let others = observed(3, [("other", None), ("another", None)]);
         assert!(steps(&both(), &others).waiting.is_some(), "the group names other topics by now");
-        let one = GroupTopics { proposals: Some(DECISIONS.to_owned()), ..both() };
-        assert_eq!(steps(&one, &fetched(None)).problems[0].reason, "TopicConflict");
+        let shared = GroupTopics { proposals: Some(DECISIONS.to_owned()), ..both() };
+        assert_eq!(steps(&shared, &fetched(None)).problems[0].reason, "TopicConflict");
     }
 
     #[test]
-    fn sidecars_are_told_of_what_is_there_and_do_not_forget_it_while_kafka_is_silent() {
+    fn sidecars_keep_their_topic_ids_while_the_state_of_kafka_is_unknown() {
         let id = |(ingest, publish): (Option<Ingest>, Option<Publish>)| {
-            (ingest.and_then(|of| of.topic_id), publish.and_then(|of| of.topic_id))
+            (ingest.and_then(|section| section.topic_id), publish.and_then(|section| section.topic_id))
         };
-        let [proposals, decisions] = made();
-        let there = found(3, [(PROPOSALS, Some(proposals)), (DECISIONS, Some(decisions))]);
+        let [proposals, decisions] = new_topics();
+        let existing = observed(3, [(PROPOSALS, Some(proposals)), (DECISIONS, Some(decisions))]);
         let known = (Some("id-of-p".to_owned()), Some("id-of-d".to_owned()));
-        assert_eq!(id(sidecar_topics(&both(), &there)), known);
+        assert_eq!(id(sidecar_topics(&both(), &existing)), known);
         assert_eq!(sidecar_topics(&both(), &fetched(None)), (None, None));
 
-        let (ingest, publish) = sidecar_topics(&both(), &there);
+        let (ingest, publish) = sidecar_topics(&both(), &existing);
         let mut group =
             resources::group::group("policy", &decree_crds::ConsensusGroupSpec::default(), None, "i:1", None);
         (group.ingest, group.publish) = (ingest, publish);
@@ -262,9 +263,9 @@ mod tests {
         assert_eq!(written.kafka.as_ref().map(|kafka| kafka.topic.as_str()), Some(""));
         let secret =
             resources::secret::secret(&engine, &written, &crate::model::credentials::Data::new()).unwrap();
-        let silent = Fetched { secret: Some(secret), ..fetched(None) };
-        assert_eq!(id(sidecar_topics(&both(), &silent)), known);
+        let unqueried = Fetched { secret: Some(secret), ..fetched(None) };
+        assert_eq!(id(sidecar_topics(&both(), &unqueried)), known);
         let other = GroupTopics { proposals: Some("other".into()), ..both() };
-        assert_eq!(id(sidecar_topics(&other, &silent)), (None, known.1));
+        assert_eq!(id(sidecar_topics(&other, &unqueried)), (None, known.1));
     }
 }

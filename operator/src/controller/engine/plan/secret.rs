@@ -32,11 +32,11 @@ pub(super) fn plan(
 ) {
     let LogPlan { config, certified, epoch, ancestors, .. } = log;
     // Use the cluster UID recorded in the log, even while Kafka is unavailable.
-    let began = plan.topic.as_ref().and_then(|topic| topic.cluster.as_ref());
-    let document = sidecar_config::render(engine, began.unwrap_or(&fetched.cluster), config);
-    let told = resources::secret::skips(&engine.name.name, fetched.secret.as_ref());
+    let origin = plan.topic.as_ref().and_then(|topic| topic.cluster.as_ref());
+    let document = sidecar_config::render(engine, origin.unwrap_or(&fetched.cluster), config);
+    let stored_skips = resources::secret::skips(&engine.name.name, fetched.secret.as_ref());
     let log = epoch.as_ref().map(|own| skip::Log { own, ancestors: &ancestors });
-    let document = Document { skips: skip::plan(engine, fetched, &told, log, plan), ..document };
+    let document = Document { skips: skip::plan(engine, fetched, &stored_skips, log, plan), ..document };
     let (mut extensions, mut files) = (extensions::render(&fetched.object), files(&document, fetched));
     extensions.previous_buckets.clone_from(&locations.previous);
     files.extend(locations.files.clone());
@@ -52,12 +52,15 @@ pub(super) fn plan(
         };
     let certified = certified.map(|text| BTreeMap::from([(labels::CERTIFIED.to_owned(), text)]));
     desired.metadata.annotations = certified;
-    let before = fetched.secret.as_ref().and_then(|secret| secret.metadata.owner_references.as_deref());
+    let stored_owners =
+        fetched.secret.as_ref().and_then(|secret| secret.metadata.owner_references.as_deref());
     let owners = desired.metadata.owner_references.get_or_insert_default();
     owners.extend(secret_owners(&fetched.pods));
     // Keep the existing order, as the API server does, so that the comparison below is stable.
     owners.sort_by_key(|owner| {
-        before.and_then(|before| before.iter().position(|old| old.uid == owner.uid)).unwrap_or(usize::MAX)
+        stored_owners
+            .and_then(|stored_owners| stored_owners.iter().position(|old| old.uid == owner.uid))
+            .unwrap_or(usize::MAX)
     });
     match &fetched.secret {
         Some(existing) if !resources::belongs_to(&existing.metadata, &engine.name.name) => {
@@ -67,7 +70,7 @@ pub(super) fn plan(
         Some(_) | None => {
             plan.actions.push(Action::ApplySecret(Box::new(desired)));
             // Agents are blocked until they see the new skip state or an accepted replay.
-            let is_urgent = document.skips != told
+            let is_urgent = document.skips != stored_skips
                 || extensions.accept_replay != stored_acceptance(fetched)
                 || backend.needs_refresh(&document, fetched.secret.as_ref());
             plan.actions.extend(is_urgent.then_some(Action::Hurry));

@@ -89,8 +89,8 @@ pub(crate) fn plan(
     None
 }
 
-/// Chooses the next step. `first` is the log's first settings entry, `remembered` is the effective entry
-/// according to the status, and `read` is the progress of the scan from there.
+/// Chooses the next step. `first` is the log's first settings entry, `recorded` is the effective entry
+/// according to the status, and `scan` is the progress of the scan from there.
 ///
 /// If an operator appended an entry and exited before writing the status, the scan finds that entry, so it is
 /// not appended twice.
@@ -98,28 +98,28 @@ pub(crate) fn plan(
 pub fn step(
     wanted: &Settings,
     first: (u64, &Settings),
-    remembered: Option<&SettingsStatus>,
-    read: Option<&SettingsScan>,
+    recorded: Option<&SettingsStatus>,
+    scan: Option<&SettingsScan>,
 ) -> Step {
     let hash = hash(wanted);
-    if remembered.is_some_and(|remembered| remembered.hash == hash) {
+    if recorded.is_some_and(|recorded| recorded.hash == hash) {
         return Step::Settled;
     }
     // Include the recorded entry in the scan, so that a build that serializes or hashes it differently still
     // finds it unchanged.
-    let behind = remembered.map_or(first.0 + 1, |remembered| u64::try_from(remembered.position).unwrap_or(0));
-    let Some(read) = read else { return Step::Read(behind) };
-    if let Some(reason) = &read.unreadable {
+    let from = recorded.map_or(first.0 + 1, |recorded| u64::try_from(recorded.position).unwrap_or(0));
+    let Some(scan) = scan else { return Step::Read(from) };
+    if let Some(reason) = &scan.unreadable {
         return Step::Refused(Problem::person(
             "SettingsUnreadable",
             format!("Cannot parse a settings entry in the log: {reason}. Upgrade the operator."),
         ));
     }
-    if !read.end {
-        return Step::Read(read.next);
+    if !scan.end {
+        return Step::Read(scan.next);
     }
-    let begun = remembered.is_none().then_some(first);
-    let last = read.last.as_ref().map(|(position, settings)| (*position, settings.as_ref())).or(begun);
+    let initial = recorded.is_none().then_some(first);
+    let last = scan.last.as_ref().map(|(position, settings)| (*position, settings.as_ref())).or(initial);
     match last {
         Some((position, last)) if last.engine != wanted.engine || last.cluster != wanted.cluster => {
             Step::Refused(foreign(position, last))
@@ -166,24 +166,24 @@ mod tests {
         engine.settings("cluster")
     }
 
-    fn read(last: Option<(u64, u32)>, next: u64, end: bool) -> SettingsScan {
+    fn scan(last: Option<(u64, u32)>, next: u64, end: bool) -> SettingsScan {
         let last = last.map(|(position, attempts)| (position, Box::new(settings(attempts))));
         SettingsScan { last, next, end, unreadable: None }
     }
 
-    fn remembered(step: Step) -> SettingsStatus {
+    fn recorded(step: Step) -> SettingsStatus {
         match step {
             Step::Remember(status) => status,
-            other => panic!("to be remembered, not {other:?}"),
+            other => panic!("expected a status to record, not {other:?}"),
         }
     }
 
     #[test]
-    fn what_is_in_force_is_found_once_and_then_remembered() {
+    fn the_effective_settings_are_scanned_once_and_then_recorded() {
         let (first, wanted) = (settings(8), settings(8));
         assert_eq!(step(&wanted, (4, &first), None, None), Step::Read(5));
-        assert_eq!(step(&wanted, (4, &first), None, Some(&read(None, 7, false))), Step::Read(7));
-        let status = remembered(step(&wanted, (4, &first), None, Some(&read(None, 9, true))));
+        assert_eq!(step(&wanted, (4, &first), None, Some(&scan(None, 7, false))), Step::Read(7));
+        let status = recorded(step(&wanted, (4, &first), None, Some(&scan(None, 9, true))));
         assert_eq!(status.position, 4);
         assert_eq!(step(&wanted, (4, &first), Some(&status), None), Step::Settled);
     }
@@ -191,51 +191,52 @@ mod tests {
     #[test]
     fn a_changed_spec_is_appended_once() {
         let (first, wanted) = (settings(8), settings(3));
-        let before = remembered(step(&first, (0, &first), None, Some(&read(None, 1, true))));
+        let before = recorded(step(&first, (0, &first), None, Some(&scan(None, 1, true))));
         assert_eq!(step(&wanted, (0, &first), Some(&before), None), Step::Read(0));
-        assert_eq!(step(&wanted, (0, &first), Some(&before), Some(&read(None, 9, true))), Step::Append);
+        assert_eq!(step(&wanted, (0, &first), Some(&before), Some(&scan(None, 9, true))), Step::Append);
         // The spec is reverted before the appended entry has been read back.
-        let doubted = before.clone().doubted();
-        assert_eq!(step(&first, (0, &first), Some(&doubted), None), Step::Read(0));
+        let in_doubt = before.clone().doubted();
+        assert_eq!(step(&first, (0, &first), Some(&in_doubt), None), Step::Read(0));
         assert_eq!(
-            step(&first, (0, &first), Some(&doubted), Some(&read(Some((9, 3)), 10, true))),
+            step(&first, (0, &first), Some(&in_doubt), Some(&scan(Some((9, 3)), 10, true))),
             Step::Append
         );
         // The operator exited after appending, and its successor finds the entry.
-        let found = read(Some((9, 3)), 10, true);
-        let after = remembered(step(&wanted, (0, &first), Some(&before), Some(&found)));
+        let scanned = scan(Some((9, 3)), 10, true);
+        let after = recorded(step(&wanted, (0, &first), Some(&before), Some(&scanned)));
         assert_eq!(after.position, 9);
-        assert_eq!(step(&wanted, (0, &first), Some(&after), Some(&found)), Step::Settled);
+        assert_eq!(step(&wanted, (0, &first), Some(&after), Some(&scanned)), Step::Settled);
         // Reverting the spec now needs another entry.
-        let behind = read(None, 12, true);
-        assert_eq!(step(&first, (0, &first), Some(&after), Some(&behind)), Step::Append);
+        let unchanged = scan(None, 12, true);
+        assert_eq!(step(&first, (0, &first), Some(&after), Some(&unchanged)), Step::Append);
     }
 
     #[test]
-    fn another_build_that_hashes_otherwise_appends_nothing() {
+    fn a_build_with_a_different_hash_appends_nothing() {
         let wanted = settings(3);
         let before =
             SettingsStatus { position: 9, hash: "of another build".into(), version: None, level: None };
         assert_eq!(step(&wanted, (0, &settings(8)), Some(&before), None), Step::Read(9));
-        let found = read(Some((9, 3)), 12, true);
-        assert_eq!(remembered(step(&wanted, (0, &settings(8)), Some(&before), Some(&found))).position, 9);
+        let scanned = scan(Some((9, 3)), 12, true);
+        assert_eq!(recorded(step(&wanted, (0, &settings(8)), Some(&before), Some(&scanned))).position, 9);
     }
 
     #[test]
-    fn an_engine_that_was_applied_again_goes_by_the_last_entry_and_not_the_first() {
+    fn a_recreated_engine_compares_its_spec_with_the_last_entry() {
         let first = settings(8);
-        let found = read(Some((5, 3)), 6, true);
-        assert_eq!(step(&first, (0, &first), None, Some(&found)), Step::Append);
-        assert_eq!(remembered(step(&settings(3), (0, &first), None, Some(&found))).position, 5);
+        let scanned = scan(Some((5, 3)), 6, true);
+        assert_eq!(step(&first, (0, &first), None, Some(&scanned)), Step::Append);
+        assert_eq!(recorded(step(&settings(3), (0, &first), None, Some(&scanned))).position, 5);
     }
 
     #[test]
-    fn what_another_engine_wrote_is_not_overwritten() {
+    fn a_foreign_or_unreadable_entry_is_not_overwritten() {
         let first = settings(8);
         let mut foreign = settings(8);
         foreign.cluster = "another".into();
-        let found = SettingsScan { last: Some((5, Box::new(foreign))), next: 6, end: true, unreadable: None };
-        assert!(matches!(step(&first, (0, &first), None, Some(&found)), Step::Refused(_)));
+        let scanned =
+            SettingsScan { last: Some((5, Box::new(foreign))), next: 6, end: true, unreadable: None };
+        assert!(matches!(step(&first, (0, &first), None, Some(&scanned)), Step::Refused(_)));
         let newer = SettingsScan { last: None, next: 6, end: true, unreadable: Some("a field".into()) };
         assert!(matches!(step(&first, (0, &first), None, Some(&newer)), Step::Refused(_)));
     }

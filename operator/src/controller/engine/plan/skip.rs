@@ -78,64 +78,66 @@ fn place(PlaceStatus { log, position }: &PlaceStatus) -> Place {
 #[must_use]
 pub fn passed(fetched: &Fetched, log: Log<'_>) -> Option<Place> {
     let before = fetched.object.status.as_ref().and_then(|status| status.passed.as_ref()).map(place);
-    let before = before.filter(|before| log.has(&before.log)).map(|before| before.position);
-    let said = fetched.view.agents.values().filter_map(|agent| agent.heartbeat.as_ref());
+    let before = before.filter(|before| log.has_epoch(&before.log)).map(|before| before.position);
+    let heartbeats = fetched.view.agents.values().filter_map(|agent| agent.heartbeat.as_ref());
     // Include departed agents: the status lags, and all pods can be deleted at once.
-    let said = said.chain(&fetched.view.departed).filter(|said| log.is_of(said));
-    let came = said.filter_map(|said| match before {
-        Some(_) => said.position,
-        None => said.head.map(|head| Position(head.0.saturating_sub(1))),
+    let heartbeats =
+        heartbeats.chain(&fetched.view.departed).filter(|heartbeat| log.is_followed_by(heartbeat));
+    let positions = heartbeats.filter_map(|heartbeat| match before {
+        Some(_) => heartbeat.position,
+        None => heartbeat.head.map(|head| Position(head.0.saturating_sub(1))),
     });
-    came.chain(before).max().map(|position| log.place(position))
+    positions.chain(before).max().map(|position| log.place(position))
 }
 
 /// Whether the command that this agent is in doubt about has been skipped.
 #[must_use]
 pub fn in_doubt_is_skipped(fetched: &Fetched, uid: &str) -> bool {
-    let said = fetched.view.agents.get(uid).and_then(|agent| agent.heartbeat.as_ref());
-    let doubt = said.and_then(|said| said.incarnation.as_ref().zip(said.in_doubt));
-    let begun = fetched.group.as_ref().and_then(|group| group.begun.as_ref());
-    let ancestors = begun.map_or(&[][..], |begun| &begun.ancestors);
+    let heartbeat = fetched.view.agents.get(uid).and_then(|agent| agent.heartbeat.as_ref());
+    let in_doubt = heartbeat.and_then(|heartbeat| heartbeat.incarnation.as_ref().zip(heartbeat.in_doubt));
+    let genesis = fetched.group.as_ref().and_then(|group| group.begun.as_ref());
+    let ancestors = genesis.map_or(&[][..], |genesis| &genesis.ancestors);
     let mut skips = Skips::default();
     merge_from_status(&mut skips, fetched);
-    doubt.is_some_and(|(own, position)| skips.skips(ancestor::life(own, ancestors, position), position))
+    in_doubt.is_some_and(|(own, position)| skips.skips(ancestor::life(own, ancestors, position), position))
 }
 
-/// Computes the next skip state from `told`, the state in the current sidecar configuration. `log` is `None`
+/// Computes the next skip state from `stored`, the state in the current sidecar configuration. `log` is `None`
 /// while the log's identity is unknown.
 #[must_use]
-pub fn next(engine: &Engine, fetched: &Fetched, told: &Skips, log: Option<Log<'_>>) -> SkipPlan {
-    let mut skips = told.clone();
+pub fn next(engine: &Engine, fetched: &Fetched, stored: &Skips, log: Option<Log<'_>>) -> SkipPlan {
+    let mut skips = stored.clone();
     merge_from_status(&mut skips, fetched);
     let Some(log) = log else { return SkipPlan { skips, alerts: vec![] } };
     let annotation = fetched.object.annotations().get(labels::SKIP).map(|value| value.trim());
-    let named = annotation.and_then(|value| value.parse().ok()).map(Position);
-    drop_stale(&mut skips, log, named);
-    let is_over = |position: &Position| skips.skipped.iter().any(|place| place.position == *position);
+    let annotated = annotation.and_then(|value| value.parse().ok()).map(Position);
+    drop_stale(&mut skips, log, annotated);
+    let is_skipped = |position: &Position| skips.skipped.iter().any(|place| place.position == *position);
     let held = skips.withheld.as_ref().filter(|withheld| !withheld.released);
     // Only an automatic hold sustains itself. A manual one ends when the annotation is removed.
-    let of_itself = held.filter(|withheld| withheld.of_itself).map(|withheld| withheld.place.position);
+    let automatic = held.filter(|withheld| withheld.of_itself).map(|withheld| withheld.place.position);
     let held = held.map(|withheld| withheld.place.position);
     // Pods created since the hold began wait at the command without having attempted it.
-    let is_met = |position: &Position| held == Some(*position) || is_blocked_at(fetched, log, *position);
-    let request = named.filter(|position| !is_over(position));
+    let is_blocking = |position: &Position| held == Some(*position) || is_blocked_at(fetched, log, *position);
+    let request = annotated.filter(|position| !is_skipped(position));
     let passed = passed(fetched, log).map(|passed| passed.position);
-    let itself =
-        || automatic_skip(engine, fetched, log, passed, of_itself).filter(|position| !is_over(position));
-    let request_met = request.filter(is_met);
-    let wanted = request_met.or_else(itself);
+    let automatic_request =
+        || automatic_skip(engine, fetched, log, passed, automatic).filter(|position| !is_skipped(position));
+    let manual_request = request.filter(is_blocking);
+    let wanted = manual_request.or_else(automatic_request);
 
     let mut alerts: Vec<Alert> =
-        annotation.and_then(|value| invalid_annotation(value, named)).into_iter().collect();
-    alerts.extend(request.filter(|position| !is_met(position)).map(nothing_blocked));
-    let old = named.filter(|at| {
-        is_over(at) && !skips.skipped.contains(&log.place(*at)) && is_blocked_at(fetched, log, *at)
+        annotation.and_then(|value| invalid_annotation(value, annotated)).into_iter().collect();
+    alerts.extend(request.filter(|position| !is_blocking(position)).map(nothing_blocked));
+    let old = annotated.filter(|at| {
+        is_skipped(at) && !skips.skipped.contains(&log.place(*at)) && is_blocked_at(fetched, log, *at)
     });
     alerts.extend(old.map(stale_annotation));
-    let halts = halts(fetched, log).filter(|position| Some(*position) != wanted && !is_over(position));
+    let halted_at =
+        halted_at(fetched, log).filter(|position| Some(*position) != wanted && !is_skipped(position));
     let remedy = |position| Alert { reason: "AgentHalted", message: poison::remedy(&engine.name, position) };
-    alerts.extend(halts.map(remedy));
-    let overdue = overdue(fetched, log).filter(|position| Some(*position) != wanted && !is_over(position));
+    alerts.extend(halted_at.map(remedy));
+    let overdue = overdue(fetched, log).filter(|position| Some(*position) != wanted && !is_skipped(position));
     alerts.extend(overdue.map(|position| Alert { reason: "AgentOverdue", ..remedy(position) }));
 
     let before = skips.withheld.take();
@@ -148,8 +150,8 @@ pub fn next(engine: &Engine, fetched: &Fetched, told: &Skips, log: Option<Log<'_
         let before = before.filter(|withheld| withheld.place == place);
         match step(engine, fetched, log, before, &place) {
             Step::Hold(withheld, alert) => {
-                let of_itself = withheld.of_itself || request_met.is_none();
-                skips.withheld = Some(Withheld { of_itself, ..withheld });
+                let automatic = withheld.of_itself || manual_request.is_none();
+                skips.withheld = Some(Withheld { of_itself: automatic, ..withheld });
                 alerts.push(alert);
             }
             Step::Skip => skips.skipped.push(place),
@@ -169,11 +171,11 @@ fn merge_from_status(skips: &mut Skips, fetched: &Fetched) {
 
 /// Drops the skip state of a log that no longer exists. An entry is kept while the annotation still names its
 /// position, so that the stale annotation does not apply to the replacement log.
-fn drop_stale(skips: &mut Skips, log: Log<'_>, named: Option<Position>) {
-    let is_there = |place: &Place| *place == log.place(place.position);
-    let lost = skips.withheld.take_if(|withheld| !is_there(&withheld.place));
+fn drop_stale(skips: &mut Skips, log: Log<'_>, annotated: Option<Position>) {
+    let is_in_log = |place: &Place| *place == log.place(place.position);
+    let lost = skips.withheld.take_if(|withheld| !is_in_log(&withheld.place));
     skips.skipped.extend(lost.map(|lost| lost.place));
-    skips.skipped.retain(|place| is_there(place) || named == Some(place.position));
+    skips.skipped.retain(|place| is_in_log(place) || annotated == Some(place.position));
 }
 
 /// The next state of a command that is to be skipped.
@@ -188,23 +190,23 @@ enum Step {
 fn step(engine: &Engine, fetched: &Fetched, log: Log<'_>, before: Option<Withheld>, place: &Place) -> Step {
     let position = place.position;
     let now = fetched.now.as_millisecond();
-    let asks = || Withheld { place: place.clone(), asked: now, released: false, of_itself: false };
+    let new_hold = || Withheld { place: place.clone(), asked: now, released: false, of_itself: false };
     let is_held = before.as_ref().is_some_and(|withheld| !withheld.released);
-    let withheld = before.unwrap_or_else(asks);
+    let withheld = before.unwrap_or_else(new_hold);
     // An agent that is restoring a snapshot with the command reports that it has not applied it.
     let stranded = snapshots::stranded_by_skip(engine, fetched, position);
     if !stranded.is_empty() {
         return Step::Hold(Withheld { released: true, ..withheld }, in_snapshots(position, &stranded));
     }
-    let answers = hold_responses(fetched, log, &withheld);
-    let HoldResponses { applied, missing, .. } = &answers;
+    let responses = hold_responses(fetched, log, &withheld);
+    let HoldResponses { applied, missing, .. } = &responses;
     match (applied.as_slice(), is_held, missing.as_slice()) {
         ([], true, []) => Step::Skip,
         ([], true, missing) => Step::Hold(withheld, pending(position, missing)),
         // Start a new hold. Either there was none, or it was released and the agents that had applied the
         // command are gone. The others may have applied it since, so their old responses do not count.
-        ([], false, missing) => Step::Hold(asks(), pending(position, missing)),
-        _ => Step::Hold(Withheld { released: true, ..withheld }, has_applied(engine, position, &answers)),
+        ([], false, missing) => Step::Hold(new_hold(), pending(position, missing)),
+        _ => Step::Hold(Withheld { released: true, ..withheld }, has_applied(engine, position, &responses)),
     }
 }
 
@@ -221,30 +223,35 @@ struct HoldResponses {
 /// apply commands until they are gone. Unscheduled pods do not, because they will see the hold before they
 /// apply anything.
 fn hold_responses(fetched: &Fetched, log: Log<'_>, withheld: &Withheld) -> HoldResponses {
-    let mut answers = HoldResponses::default();
+    let mut responses = HoldResponses::default();
     let may_run = |pod: &Pod| pods::is_injected(pod) && !pods::is_terminal(pod) && !pods::is_unscheduled(pod);
     for pod in fetched.pods.iter().filter(|pod| may_run(pod)) {
         let agent = pod.metadata.uid.as_ref().and_then(|uid| fetched.view.agents.get(uid));
-        let said = agent.and_then(|agent| agent.heartbeat.as_ref());
+        let heartbeat = agent.and_then(|agent| agent.heartbeat.as_ref());
         // The same position in a replaced log is a different command.
-        let elsewhere = said.is_some_and(|said| log.is_left_by(said));
-        let answer = said.and_then(|said| said.withheld);
-        match answer.filter(|said| said.asked == withheld.asked && said.position == withheld.place.position) {
-            Some(said) if !said.applied || elsewhere => answers.not_applied.push(pod.name_any()),
+        let is_in_other_log = heartbeat.is_some_and(|heartbeat| log.is_foreign(heartbeat));
+        let response = heartbeat.and_then(|heartbeat| heartbeat.withheld);
+        match response.filter(|response| {
+            response.asked == withheld.asked && response.position == withheld.place.position
+        }) {
+            Some(response) if !response.applied || is_in_other_log => {
+                responses.not_applied.push(pod.name_any())
+            }
             // A terminating pod's state disappears with it. Count it as missing, so that the hold stays in
             // place for its replacement.
-            Some(_) if !pods::is_terminating(pod) => answers.applied.push(pod.name_any()),
-            Some(_) | None => answers.missing.push(pod.name_any()),
+            Some(_) if !pods::is_terminating(pod) => responses.applied.push(pod.name_any()),
+            Some(_) | None => responses.missing.push(pod.name_any()),
         }
     }
-    answers
+    responses
 }
 
 /// Whether any agent is blocked on the command at `position`.
 fn is_blocked_at(fetched: &Fetched, log: Log<'_>, position: Position) -> bool {
-    let mut said = fetched.view.agents.values().filter_map(|agent| log.of(agent));
-    said.any(|said| {
-        [said.poisoned, said.in_doubt, said.refused.map(|refused| refused.position)].contains(&Some(position))
+    let mut heartbeats = fetched.view.agents.values().filter_map(|agent| log.heartbeat_of(agent));
+    heartbeats.any(|heartbeat| {
+        [heartbeat.poisoned, heartbeat.in_doubt, heartbeat.refused.map(|refused| refused.position)]
+            .contains(&Some(position))
     })
 }
 
@@ -254,21 +261,21 @@ fn overdue(fetched: &Fetched, log: Log<'_>) -> Option<Position> {
         fetched.view.agents.values().filter(|agent| {
             agent.lasting.iter().any(|trouble| trouble.reason == reason::APPLICATION_OVERDUE)
         });
-    reported.filter_map(|agent| Some(log.of(agent)?.refused?.position)).min()
+    reported.filter_map(|agent| Some(log.heartbeat_of(agent)?.refused?.position)).min()
 }
 
 /// The lowest position at which an agent is halted.
-fn halts(fetched: &Fetched, log: Log<'_>) -> Option<Position> {
+fn halted_at(fetched: &Fetched, log: Log<'_>) -> Option<Position> {
     let halted = fetched.view.agents.values().filter(|agent| agent.halted().is_some());
-    halted.filter_map(|agent| log.of(agent)?.poisoned).min()
+    halted.filter_map(|agent| log.heartbeat_of(agent)?.poisoned).min()
 }
 
 fn refused(message: String) -> Alert {
     Alert { reason: "SkipRefused", message }
 }
 
-fn invalid_annotation(value: &str, named: Option<Position>) -> Option<Alert> {
-    named.is_none().then(|| {
+fn invalid_annotation(value: &str, annotated: Option<Position>) -> Option<Alert> {
+    annotated.is_none().then(|| {
         refused(format!(
             "The annotation {} has the value {:?}, which is not a log position. Use the position shown in \
              the AgentHalted or AgentOverdue condition.",
@@ -294,11 +301,11 @@ fn stale_annotation(position: Position) -> Alert {
     ))
 }
 
-fn has_applied(engine: &Engine, position: Position, answers: &HoldResponses) -> Alert {
-    let HoldResponses { applied, not_applied, missing } = answers;
-    let without = not_applied.len() * 2 > applied.len() + not_applied.len() + missing.len();
+fn has_applied(engine: &Engine, position: Position, responses: &HoldResponses) -> Alert {
+    let HoldResponses { applied, not_applied, missing } = responses;
+    let has_majority_left = not_applied.len() * 2 > applied.len() + not_applied.len() + missing.len();
     let remedy = match &engine.order {
-        Backend::Group(group) if !without => {
+        Backend::Group(group) if !has_majority_left => {
             format!(". Do not delete these pods: group {group} could lose its log with them.")
         }
         _ => format!(
@@ -327,7 +334,7 @@ fn in_snapshots(position: Position, classes: &[&str]) -> Alert {
 }
 
 fn pending(position: Position, missing: &[String]) -> Alert {
-    let whom = match missing {
+    let awaited = match missing {
         [] => "all agents".to_owned(),
         missing => pods::named(missing.iter().map(String::as_str)),
     };
@@ -335,7 +342,7 @@ fn pending(position: Position, missing: &[String]) -> Alert {
         reason: "SkipPending",
         message: format!(
             "The command at position {position} is held and will be skipped once every agent confirms that \
-             it has not applied it. Waiting for {whom}. If this persists, restart the pods listed in \
+             it has not applied it. Waiting for {awaited}. If this persists, restart the pods listed in \
              SidecarsOutdated and delete pods that are not running (with --force if their node is \
              permanently gone)."
         ),
@@ -360,20 +367,21 @@ mod tests {
     const POISON: Position = Position(7);
 
     /// An engine, its agents' heartbeats and the current skip state.
-    struct World {
+    struct Fixture {
         engine: Engine,
         fetched: Fetched,
-        told: Skips,
+        stored: Skips,
         log: Incarnation,
     }
 
-    impl World {
+    impl Fixture {
         /// Starts with every agent halted at the poison command.
         fn new(names: &[&str]) -> Self {
             let log = Incarnation("one".into());
-            let mut world = Self { engine: example(), fetched: fetched(None), told: Skips::default(), log };
-            names.iter().for_each(|name| world.join(name));
-            world
+            let mut fixture =
+                Self { engine: example(), fetched: fetched(None), stored: Skips::default(), log };
+            names.iter().for_each(|name| fixture.join(name));
+            fixture
         }
 
         fn join(&mut self, name: &str) {
@@ -381,10 +389,10 @@ mod tests {
             let uid = pod.metadata.uid.clone().unwrap();
             let log = Some(self.log.clone());
             let halted = Heartbeat { state: State::Halted, poisoned: Some(POISON), ..suspect::example(&uid) };
-            let said = Heartbeat { incarnation: log, ..halted };
-            let (class, liveness) = (said.class.clone(), Liveness::Live);
+            let heartbeat = Heartbeat { incarnation: log, ..halted };
+            let (class, liveness) = (heartbeat.class.clone(), Liveness::Live);
             let agent =
-                AgentView { pod: name.into(), class, liveness, heartbeat: Some(said), lasting: vec![] };
+                AgentView { pod: name.into(), class, liveness, heartbeat: Some(heartbeat), lasting: vec![] };
             self.fetched.view.agents.insert(uid, agent);
             self.fetched.pods.push(Arc::new(pod));
         }
@@ -394,307 +402,349 @@ mod tests {
             self.fetched.view.agents.retain(|_, agent| agent.pod != name);
         }
 
-        fn wants(&mut self, word: &str) {
-            self.fetched.object.annotations_mut().insert(labels::SKIP.into(), word.into());
+        fn annotate(&mut self, value: &str) {
+            self.fetched.object.annotations_mut().insert(labels::SKIP.into(), value.into());
         }
 
-        fn said(&mut self, name: &str) -> &mut Heartbeat {
+        fn heartbeat(&mut self, name: &str) -> &mut Heartbeat {
             let agent = self.fetched.view.agents.values_mut().find(|agent| agent.pod == name).unwrap();
             agent.heartbeat.as_mut().unwrap()
         }
 
-        fn answers(&mut self, name: &str, applied: bool) {
-            let Withheld { place, asked, .. } = self.told.withheld.clone().unwrap();
-            self.said(name).withheld = Some(heartbeat::Withheld { position: place.position, asked, applied });
+        fn respond(&mut self, name: &str, applied: bool) {
+            let Withheld { place, asked, .. } = self.stored.withheld.clone().unwrap();
+            self.heartbeat(name).withheld =
+                Some(heartbeat::Withheld { position: place.position, asked, applied });
         }
 
         /// Plans again one second later, and returns the warning reasons other than `AgentHalted`.
-        fn look(&mut self) -> Vec<&'static str> {
+        fn reconcile(&mut self) -> Vec<&'static str> {
             let second = self.fetched.now.as_second() + 1;
             self.fetched.now = Timestamp::from_second(second).unwrap();
             let next =
-                next(&self.engine, &self.fetched, &self.told, Some(Log { own: &self.log, ancestors: &[] }));
-            self.told = next.skips;
+                next(&self.engine, &self.fetched, &self.stored, Some(Log { own: &self.log, ancestors: &[] }));
+            self.stored = next.skips;
             let passed = passed(&self.fetched, Log { own: &self.log, ancestors: &[] });
             let status = self.fetched.object.status.get_or_insert_default();
             (status.skipped, status.passed) =
-                (skipped_status(&self.told), passed.as_ref().map(super::status));
+                (skipped_status(&self.stored), passed.as_ref().map(super::status));
             next.alerts.iter().map(|alert| alert.reason).filter(|reason| *reason != "AgentHalted").collect()
         }
 
         fn is_withheld(&self) -> bool {
-            self.told.holds_back(&self.log, POISON) && !self.is_skipped()
+            self.stored.holds_back(&self.log, POISON) && !self.is_skipped()
         }
 
         fn is_skipped(&self) -> bool {
-            self.told.skips(&self.log, POISON)
+            self.stored.skips(&self.log, POISON)
         }
     }
 
     #[test]
-    fn it_is_given_up_once_every_agent_has_said_that_it_has_not_applied_it() {
-        let mut world = World::new(&["a", "b"]);
-        assert!(world.look().is_empty() && world.told.is_empty(), "nobody wants that");
-        world.wants("7");
-        assert_eq!((world.look(), world.is_withheld()), (vec!["SkipPending"], true));
-        let first = world.told.clone();
-        world.answers("a", false);
-        assert_eq!((world.look(), &world.told), (vec!["SkipPending"], &first), "and is asked once");
-        world.answers("b", false);
-        let silent = Arc::new(pods::example("c", false));
-        world.fetched.pods.push(silent);
-        assert_eq!((world.look(), world.is_withheld()), (vec!["SkipPending"], true), "one never spoke");
-        world.leave("c");
+    fn a_command_is_skipped_once_every_agent_confirms_it_has_not_applied_it() {
+        let mut fixture = Fixture::new(&["a", "b"]);
+        assert!(fixture.reconcile().is_empty() && fixture.stored.is_empty(), "no skip was requested");
+        fixture.annotate("7");
+        assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipPending"], true));
+        let first = fixture.stored.clone();
+        fixture.respond("a", false);
+        assert_eq!(
+            (fixture.reconcile(), &fixture.stored),
+            (vec!["SkipPending"], &first),
+            "the hold is not restarted"
+        );
+        fixture.respond("b", false);
+        let unreporting = Arc::new(pods::example("c", false));
+        fixture.fetched.pods.push(unreporting);
+        assert_eq!(
+            (fixture.reconcile(), fixture.is_withheld()),
+            (vec!["SkipPending"], true),
+            "one pod has sent no heartbeat"
+        );
+        fixture.leave("c");
         let mut waiting = pods::example("d", false);
         let unscheduled =
             PodCondition { type_: "PodScheduled".into(), status: "False".into(), ..PodCondition::default() };
         waiting.status.as_mut().unwrap().conditions = Some(vec![unscheduled]);
-        world.fetched.pods.push(Arc::new(waiting));
-        assert_eq!((world.look(), world.is_skipped()), (vec![], true), "one has no node");
-        let done = world.told.clone();
-        assert_eq!((world.look(), &world.told), (vec![], &done), "the word may stay");
-        world.told = Skips::default();
-        assert_eq!((world.look(), &world.told), (vec![], &done), "the Secret was deleted");
+        fixture.fetched.pods.push(Arc::new(waiting));
+        assert_eq!(
+            (fixture.reconcile(), fixture.is_skipped()),
+            (vec![], true),
+            "an unscheduled pod does not count"
+        );
+        let done = fixture.stored.clone();
+        assert_eq!((fixture.reconcile(), &fixture.stored), (vec![], &done), "the annotation may stay");
+        fixture.stored = Skips::default();
+        assert_eq!((fixture.reconcile(), &fixture.stored), (vec![], &done), "the Secret was deleted");
     }
 
     #[test]
-    fn who_has_applied_it_is_named_and_once_it_is_gone_all_are_asked_anew() {
-        let mut world = World::new(&["a", "b"]);
-        world.said("b").poisoned = None;
-        world.wants("7");
-        world.look();
-        world.answers("a", false);
-        world.answers("b", true);
+    fn a_skip_is_refused_until_the_agent_that_applied_the_command_is_gone() {
+        let mut fixture = Fixture::new(&["a", "b"]);
+        fixture.heartbeat("b").poisoned = None;
+        fixture.annotate("7");
+        fixture.reconcile();
+        fixture.respond("a", false);
+        fixture.respond("b", true);
         for _ in 0..2 {
-            assert_eq!((world.look(), world.is_withheld()), (vec!["SkipRefused"], false));
+            assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipRefused"], false));
         }
-        let ends = Some(Time(world.fetched.now));
-        Arc::make_mut(&mut world.fetched.pods[1]).metadata.deletion_timestamp = ends;
+        let deleted_at = Some(Time(fixture.fetched.now));
+        Arc::make_mut(&mut fixture.fetched.pods[1]).metadata.deletion_timestamp = deleted_at;
         for _ in 0..2 {
             // The hold resumes before the replacement pod starts.
-            assert_eq!((world.look(), world.is_withheld()), (vec!["SkipPending"], true));
-            world.answers("b", true);
+            assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipPending"], true));
+            fixture.respond("b", true);
         }
-        world.leave("b");
+        fixture.leave("b");
         assert_eq!(
-            (world.look(), world.is_skipped()),
+            (fixture.reconcile(), fixture.is_skipped()),
             (vec!["SkipPending"], false),
-            "the old answer is none"
+            "a response to the earlier hold does not count"
         );
-        world.answers("a", false);
-        assert_eq!((world.look(), world.is_skipped()), (vec![], true));
+        fixture.respond("a", false);
+        assert_eq!((fixture.reconcile(), fixture.is_skipped()), (vec![], true));
     }
 
     #[test]
     fn a_skip_is_refused_unless_every_class_can_rebuild_from_before_it() {
         for (oldest, can_rebuild) in [(Some(6), true), (Some(7), false), (None, false)] {
-            let mut world = World::new(&["a", "b"]);
-            world.engine.order = Backend::Group("group".into());
-            world.engine.classes.push(Class { name: "other".into(), ..world.engine.classes[0].clone() });
+            let mut fixture = Fixture::new(&["a", "b"]);
+            fixture.engine.order = Backend::Group("group".into());
+            fixture.engine.classes.push(Class { name: "other".into(), ..fixture.engine.classes[0].clone() });
             let report = |position, oldest: Option<u64>| {
                 let (position, trim_before) = (Position(position), oldest.map(Position));
                 Some(decree_wire::snapshot::SnapshotReport { position, bytes: 1, time: 0, trim_before })
             };
-            (world.said("a").class, world.said("a").snapshot) = ("opa".into(), report(5, Some(3)));
+            (fixture.heartbeat("a").class, fixture.heartbeat("a").snapshot) =
+                ("opa".into(), report(5, Some(3)));
             // This pod is still restoring a snapshot that includes the command.
-            let restoring = world.said("b");
+            let restoring = fixture.heartbeat("b");
             (restoring.class, restoring.poisoned, restoring.snapshot) =
                 ("other".into(), None, report(20, oldest));
-            world.wants("7");
-            world.look();
-            ["a", "b"].into_iter().for_each(|pod| world.answers(pod, false));
+            fixture.annotate("7");
+            fixture.reconcile();
+            ["a", "b"].into_iter().for_each(|pod| fixture.respond(pod, false));
             let expected = if can_rebuild { vec![] } else { vec!["SkipRefused"] };
             assert_eq!(
-                (world.look(), world.is_skipped(), world.is_withheld()),
+                (fixture.reconcile(), fixture.is_skipped(), fixture.is_withheld()),
                 (expected, can_rebuild, false)
             );
         }
     }
 
     #[test]
-    fn a_word_that_fits_nothing_is_refused_and_one_that_is_taken_back_forgotten() {
-        for word in ["", "seven", "-1", "8"] {
-            let mut world = World::new(&["a"]);
-            world.wants(word);
-            assert_eq!((world.look(), world.told.is_empty()), (vec!["SkipRefused"], true), "{word:?}");
+    fn an_invalid_annotation_is_refused_and_a_removed_one_ends_the_hold() {
+        for value in ["", "seven", "-1", "8"] {
+            let mut fixture = Fixture::new(&["a"]);
+            fixture.annotate(value);
+            assert_eq!(
+                (fixture.reconcile(), fixture.stored.is_empty()),
+                (vec!["SkipRefused"], true),
+                "{value:?}"
+            );
         }
-        let mut world = World::new(&["a"]);
-        world.wants("7");
-        world.look();
-        world.fetched.object.annotations_mut().clear();
-        assert!(world.look().is_empty() && world.told.is_empty());
+        let mut fixture = Fixture::new(&["a"]);
+        fixture.annotate("7");
+        fixture.reconcile();
+        fixture.fetched.object.annotations_mut().clear();
+        assert!(fixture.reconcile().is_empty() && fixture.stored.is_empty());
     }
 
     #[test]
-    fn what_a_person_took_back_is_not_given_up_before_the_application_was_mended_and_tried() {
-        let mut world = World::new(&["a", "b"]);
-        world.engine.classes[0].skips = true;
-        world.said("b").poisoned = None;
-        world.wants("7");
-        assert_eq!((world.look(), world.is_withheld()), (vec!["SkipPending"], true));
-        world.said("a").poisoned = None; // its pod was recreated and the command is held
-        world.fetched.object.annotations_mut().clear();
-        assert!(world.look().is_empty() && world.told.is_empty());
+    fn a_withdrawn_manual_hold_does_not_become_an_automatic_skip() {
+        let mut fixture = Fixture::new(&["a", "b"]);
+        fixture.engine.classes[0].skips = true;
+        fixture.heartbeat("b").poisoned = None;
+        fixture.annotate("7");
+        assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipPending"], true));
+        fixture.heartbeat("a").poisoned = None; // its pod was recreated and the command is held
+        fixture.fetched.object.annotations_mut().clear();
+        assert!(fixture.reconcile().is_empty() && fixture.stored.is_empty());
     }
 
     #[test]
-    fn nobody_is_told_to_delete_the_pods_that_hold_a_groups_log() {
+    fn the_advice_never_deletes_pods_that_a_group_needs_for_its_log() {
         let mut engine = example();
-        let said = |engine: &Engine, [applied, not_applied, missing]: [&[&str]; 3]| {
+        let message = |engine: &Engine, [applied, not_applied, missing]: [&[&str]; 3]| {
             let [applied, not_applied, missing] = [applied, not_applied, missing]
                 .map(|pods| pods.iter().map(|pod| (*pod).to_owned()).collect());
             has_applied(engine, POISON, &HoldResponses { applied, not_applied, missing }).message
         };
-        assert!(said(&engine, [&["a", "b"], &["c"], &[]]).ends_with("kubectl -n shop delete pod a b"));
+        assert!(message(&engine, [&["a", "b"], &["c"], &[]]).ends_with("kubectl -n shop delete pod a b"));
         engine.order = Backend::Group("voters".into());
         for few in [[&["a", "b"][..], &["c"], &[]], [&["a"], &["b"], &["c"]], [&["a"], &[], &[]]] {
-            assert!(!said(&engine, few).contains("delete pod"), "{few:?}");
+            assert!(!message(&engine, few).contains("delete pod"), "{few:?}");
         }
-        assert!(said(&engine, [&["a"], &["b", "c"], &[]]).ends_with("kubectl -n shop delete pod a"));
+        assert!(message(&engine, [&["a"], &["b", "c"], &[]]).ends_with("kubectl -n shop delete pod a"));
     }
 
     #[test]
-    fn it_does_not_speak_of_the_log_that_took_its_place() {
-        for answered in [true, false] {
-            let mut world = World::new(&["a"]);
-            world.wants("7");
-            world.look();
-            if answered {
-                world.answers("a", false);
-                world.look();
+    fn a_skip_annotation_does_not_apply_to_a_replacement_log() {
+        for responded in [true, false] {
+            let mut fixture = Fixture::new(&["a"]);
+            fixture.annotate("7");
+            fixture.reconcile();
+            if responded {
+                fixture.respond("a", false);
+                fixture.reconcile();
             }
-            world.log = Incarnation("two".into());
-            world.engine.classes[0].skips = true;
+            fixture.log = Incarnation("two".into());
+            fixture.engine.classes[0].skips = true;
             assert_eq!(
-                (world.look(), world.is_withheld()),
+                (fixture.reconcile(), fixture.is_withheld()),
                 (vec![], false),
-                "{answered}: it stands in the old one"
+                "{responded}: the agent is halted in the old log"
             );
             // The rebuilt agent follows the new log and halts at the same position.
-            world.engine.classes[0].skips = false;
-            world.said("a").incarnation = Some(world.log.clone());
-            assert_eq!((world.look(), world.is_withheld()), (vec!["SkipRefused"], false), "{answered}");
-            world.fetched.object.annotations_mut().clear();
-            assert!(world.look().is_empty() && world.told.is_empty());
-            world.wants("7");
-            assert_eq!((world.look(), world.is_withheld()), (vec!["SkipPending"], true), "{answered}");
+            fixture.engine.classes[0].skips = false;
+            fixture.heartbeat("a").incarnation = Some(fixture.log.clone());
+            assert_eq!(
+                (fixture.reconcile(), fixture.is_withheld()),
+                (vec!["SkipRefused"], false),
+                "{responded}"
+            );
+            fixture.fetched.object.annotations_mut().clear();
+            assert!(fixture.reconcile().is_empty() && fixture.stored.is_empty());
+            fixture.annotate("7");
+            assert_eq!(
+                (fixture.reconcile(), fixture.is_withheld()),
+                (vec!["SkipPending"], true),
+                "{responded}"
+            );
         }
     }
 
     #[test]
-    fn who_still_follows_a_log_that_is_gone_has_no_say() {
-        for of_itself in [false, true] {
-            let mut world = World::new(&["a", "b"]);
-            world.engine.classes[0].skips = of_itself;
-            let said = world.said("b");
-            (said.incarnation, said.poisoned) = (Some(Incarnation("zero".into())), None);
-            if !of_itself {
-                world.wants("7");
+    fn an_agent_on_a_replaced_log_does_not_block_a_skip() {
+        for automatic in [false, true] {
+            let mut fixture = Fixture::new(&["a", "b"]);
+            fixture.engine.classes[0].skips = automatic;
+            let heartbeat = fixture.heartbeat("b");
+            (heartbeat.incarnation, heartbeat.poisoned) = (Some(Incarnation("zero".into())), None);
+            if !automatic {
+                fixture.annotate("7");
             }
-            assert_eq!((world.look(), world.is_withheld()), (vec!["SkipPending"], true));
-            world.answers("a", false);
-            world.answers("b", true);
-            assert_eq!((world.look(), world.is_skipped()), (vec![], true));
+            assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipPending"], true));
+            fixture.respond("a", false);
+            fixture.respond("b", true);
+            assert_eq!((fixture.reconcile(), fixture.is_skipped()), (vec![], true));
         }
     }
 
     #[test]
-    fn an_engine_that_says_so_gives_up_what_halts_every_live_agent_of_a_class() {
-        let mut world = World::new(&["a", "b"]);
-        world.engine.classes[0].skips = true;
-        world.said("b").poisoned = None;
-        assert!(world.look().is_empty() && world.told.is_empty(), "one goes on");
-        world.said("b").poisoned = Some(POISON);
-        assert_eq!((world.look(), world.is_withheld()), (vec!["SkipPending"], true));
-        world.said("b").poisoned = None; // its pod was recreated in the meantime
-        assert_eq!((world.look(), world.is_withheld()), (vec!["SkipPending"], true));
-        world.fetched.view.agents.values_mut().for_each(|agent| agent.liveness = Liveness::Unknown);
-        assert_eq!((world.look(), world.is_withheld()), (vec!["SkipPending"], true), "nobody is heard");
-        let heard = std::mem::take(&mut world.fetched.view);
-        assert_eq!((world.look(), world.is_withheld()), (vec!["SkipPending"], true), "or ever was");
-        world.fetched.view = heard;
-        world.answers("a", false);
-        world.answers("b", false);
-        assert_eq!((world.look(), world.is_skipped()), (vec![], true));
+    fn a_command_that_halts_every_live_agent_of_a_class_is_skipped_automatically() {
+        let mut fixture = Fixture::new(&["a", "b"]);
+        fixture.engine.classes[0].skips = true;
+        fixture.heartbeat("b").poisoned = None;
+        assert!(fixture.reconcile().is_empty() && fixture.stored.is_empty(), "one agent is not halted");
+        fixture.heartbeat("b").poisoned = Some(POISON);
+        assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipPending"], true));
+        fixture.heartbeat("b").poisoned = None; // its pod was recreated in the meantime
+        assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipPending"], true));
+        fixture.fetched.view.agents.values_mut().for_each(|agent| agent.liveness = Liveness::Unknown);
+        assert_eq!(
+            (fixture.reconcile(), fixture.is_withheld()),
+            (vec!["SkipPending"], true),
+            "no agent is live"
+        );
+        let view = std::mem::take(&mut fixture.fetched.view);
+        assert_eq!(
+            (fixture.reconcile(), fixture.is_withheld()),
+            (vec!["SkipPending"], true),
+            "no agent is known"
+        );
+        fixture.fetched.view = view;
+        fixture.respond("a", false);
+        fixture.respond("b", false);
+        assert_eq!((fixture.reconcile(), fixture.is_skipped()), (vec![], true));
     }
 
     #[test]
-    fn what_any_agent_ever_came_past_only_a_person_gives_up() {
-        let mut world = World::new(&["a", "b"]);
-        world.engine.classes[0].skips = true;
-        let (log, at) = (Some(world.log.clone()), |position| Some(Position(position)));
+    fn a_command_that_any_agent_has_passed_is_skipped_only_manually() {
+        let mut fixture = Fixture::new(&["a", "b"]);
+        fixture.engine.classes[0].skips = true;
+        let (log, at) = (Some(fixture.log.clone()), |position| Some(Position(position)));
         for name in ["a", "b"] {
-            let said = world.said(name);
-            (said.incarnation, said.head, said.position) = (log.clone(), at(20), at(6));
+            let heartbeat = fixture.heartbeat(name);
+            (heartbeat.incarnation, heartbeat.head, heartbeat.position) = (log.clone(), at(20), at(6));
         }
         for _ in 0..2 {
-            assert!(world.look().is_empty() && world.told.is_empty(), "it may be an old log");
+            assert!(fixture.reconcile().is_empty() && fixture.stored.is_empty(), "it may be an old log");
         }
         for name in ["a", "b"] {
-            let said = world.said(name);
-            (said.head, said.position, said.poisoned) = (at(30), at(24), at(25));
+            let heartbeat = fixture.heartbeat(name);
+            (heartbeat.head, heartbeat.position, heartbeat.poisoned) = (at(30), at(24), at(25));
         }
         assert_eq!(
-            (world.look(), world.told.holds_back(&world.log, Position(25))),
+            (fixture.reconcile(), fixture.stored.holds_back(&fixture.log, Position(25))),
             (vec!["SkipPending"], true)
         );
 
         // Every agent that passed the command is gone, and the replacements have no journal of it.
-        let mut world = World::new(&["a"]);
-        world.engine.classes[0].skips = true;
+        let mut fixture = Fixture::new(&["a"]);
+        fixture.engine.classes[0].skips = true;
         let passed = Some(PlaceStatus { log: "one".into(), position: 1 });
-        world.fetched.object.status =
+        fixture.fetched.object.status =
             Some(DecisionEngineStatus { passed, ..DecisionEngineStatus::default() });
         let gone = Heartbeat { incarnation: log.clone(), position: at(7), ..suspect::example("uid-gone") };
-        world.fetched.view.departed = Some(gone);
-        assert!(world.look().is_empty() && world.told.is_empty(), "its client was told so");
+        fixture.fetched.view.departed = Some(gone);
+        assert!(
+            fixture.reconcile().is_empty() && fixture.stored.is_empty(),
+            "a departed agent applied the command"
+        );
 
         // A command that one class applied and that halts the other does not block skipping a newer one.
-        let mut world = World::new(&["a", "b"]);
-        let other = Class { name: "ml".into(), skips: true, ..world.engine.classes[0].clone() };
-        world.engine.classes = vec![Class { skips: true, ..world.engine.classes[0].clone() }, other];
+        let mut fixture = Fixture::new(&["a", "b"]);
+        let other = Class { name: "ml".into(), skips: true, ..fixture.engine.classes[0].clone() };
+        fixture.engine.classes = vec![Class { skips: true, ..fixture.engine.classes[0].clone() }, other];
         let passed = Some(PlaceStatus { log: "one".into(), position: 1 });
-        world.fetched.object.status =
+        fixture.fetched.object.status =
             Some(DecisionEngineStatus { passed, ..DecisionEngineStatus::default() });
-        let said = world.said("b");
-        (said.incarnation, said.position, said.poisoned) = (log, at(8), at(9));
-        world.fetched.view.agents.get_mut("uid-b").unwrap().class = "ml".into();
+        let heartbeat = fixture.heartbeat("b");
+        (heartbeat.incarnation, heartbeat.position, heartbeat.poisoned) = (log, at(8), at(9));
+        fixture.fetched.view.agents.get_mut("uid-b").unwrap().class = "ml".into();
         assert_eq!(
-            (world.look(), world.told.holds_back(&world.log, Position(9))),
+            (fixture.reconcile(), fixture.stored.holds_back(&fixture.log, Position(9))),
             (vec!["SkipPending"], true)
         );
-        world.wants("7");
-        assert_eq!((world.look(), world.is_withheld()), (vec!["SkipPending"], true));
+        fixture.annotate("7");
+        assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipPending"], true));
     }
 
     #[test]
-    fn a_word_that_can_not_be_carried_out_does_not_keep_the_engine_from_its_own() {
-        let mut world = World::new(&["a"]);
-        world.engine.classes[0].skips = true;
-        world.wants("9");
-        assert_eq!((world.look(), world.is_withheld()), (vec!["SkipRefused", "SkipPending"], true));
-        world.answers("a", false);
-        assert_eq!((world.look(), world.is_skipped()), (vec!["SkipRefused"], true));
+    fn a_refused_annotation_does_not_block_an_automatic_skip() {
+        let mut fixture = Fixture::new(&["a"]);
+        fixture.engine.classes[0].skips = true;
+        fixture.annotate("9");
+        assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipRefused", "SkipPending"], true));
+        fixture.respond("a", false);
+        assert_eq!((fixture.reconcile(), fixture.is_skipped()), (vec!["SkipRefused"], true));
     }
 
     #[test]
-    fn who_doubts_what_was_given_up_in_another_log_may_have_to_go() {
-        let mut world = World::new(&["a"]);
+    fn an_in_doubt_command_counts_as_skipped_only_in_the_same_log() {
+        let mut fixture = Fixture::new(&["a"]);
         let skipped = vec![PlaceStatus { log: "one".into(), position: 7 }];
-        world.fetched.object.status =
+        fixture.fetched.object.status =
             Some(DecisionEngineStatus { skipped, ..DecisionEngineStatus::default() });
-        for (log, doubt, is_skipped) in [("one", 7, true), ("one", 8, false), ("two", 7, false)] {
-            let said = world.said("a");
-            (said.incarnation, said.in_doubt) = (Some(Incarnation(log.into())), Some(Position(doubt)));
-            assert_eq!(in_doubt_is_skipped(&world.fetched, "uid-a"), is_skipped, "{log} {doubt}");
+        for (log, in_doubt, is_skipped) in [("one", 7, true), ("one", 8, false), ("two", 7, false)] {
+            let heartbeat = fixture.heartbeat("a");
+            (heartbeat.incarnation, heartbeat.in_doubt) =
+                (Some(Incarnation(log.into())), Some(Position(in_doubt)));
+            assert_eq!(in_doubt_is_skipped(&fixture.fetched, "uid-a"), is_skipped, "{log} {in_doubt}");
         }
     }
 
     #[test]
-    fn who_is_halted_is_told_how_to_give_up() {
-        let world = World::new(&["a"]);
-        let next =
-            next(&world.engine, &world.fetched, &world.told, Some(Log { own: &world.log, ancestors: &[] }));
+    fn the_halt_warning_has_the_command_that_requests_a_skip() {
+        let fixture = Fixture::new(&["a"]);
+        let next = next(
+            &fixture.engine,
+            &fixture.fetched,
+            &fixture.stored,
+            Some(Log { own: &fixture.log, ancestors: &[] }),
+        );
         let [Alert { reason: "AgentHalted", message }] = &next.alerts[..] else { panic!("{next:?}") };
         let command = "kubectl -n shop annotate decisionengine policy --overwrite decree.dev/skip=7";
         assert!(message.contains(command), "{message}");

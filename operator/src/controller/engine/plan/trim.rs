@@ -92,7 +92,7 @@ pub(crate) fn covered(engine: &Engine, view: &View, log: &str) -> Option<u64> {
 
 /// The position before which records may be deleted now, or `None` if none may.
 ///
-/// It spares agents that are applying the log from restoring a snapshot. Their last processed entry is kept,
+/// Agents that are applying the log must not need to restore a snapshot. Their last processed entry is kept,
 /// because a replica reads it again when it resumes.
 fn bound(engine: &Engine, view: &View, log: &str) -> Option<u64> {
     let covered = covered(engine, view, log).filter(|_| engine.trim_log)?;
@@ -153,7 +153,7 @@ mod tests {
     use decree_wire::snapshot::SnapshotReport;
 
     use super::super::plan;
-    use super::super::tests::{deeds, fetched, provisioned};
+    use super::super::tests::{action_names, fetched, provisioned};
     use super::*;
     use crate::backend::kafka::topics::memory::MemoryTopics;
     use crate::backend::kafka::topics::{NewTopic, Scan, Topics};
@@ -248,11 +248,11 @@ mod tests {
                 cache.forget(&engine.name);
             }
             cache.observe_generation(&engine.name, &("uid".into(), 1));
-            let mut found = provisioned();
-            let (topic, scan) = found.log.as_mut().unwrap();
+            let mut topics = provisioned();
+            let (topic, scan) = topics.log.as_mut().unwrap();
             (topic.id, *scan) = (id.clone(), kafka.scan("log", &id, None).await.unwrap());
-            found.start = kafka.start("log").await.unwrap();
-            let mut fetched = fetched(Some(Ok(found)));
+            topics.start = kafka.start("log").await.unwrap();
+            let mut fetched = fetched(Some(Ok(topics)));
             fetched.object.status.get_or_insert_default().topic.clone_from(&status);
             fetched.view = example_view([agent("a", Some(70))]);
             (fetched.read, fetched.trims) =
@@ -303,9 +303,9 @@ mod tests {
 
     /// A topic without agents that starts at position 70, and whose first scan has this result.
     fn trimmed(first: Scan) -> Fetched {
-        let mut found = provisioned();
-        (found.start, found.log.as_mut().unwrap().1) = (70, first);
-        fetched(Some(Ok(found)))
+        let mut topics = provisioned();
+        (topics.start, topics.log.as_mut().unwrap().1) = (70, first);
+        fetched(Some(Ok(topics)))
     }
 
     fn latest_settings() -> Box<Settings> {
@@ -315,7 +315,7 @@ mod tests {
     #[test]
     fn a_recreated_engine_keeps_the_level_and_version_of_its_trimmed_log() {
         let plan = plan(&trimming(), &trimmed(Scan::Settings { position: 101, settings: latest_settings() }));
-        assert_eq!(deeds(&plan), ["secret", "service"]);
+        assert_eq!(action_names(&plan), ["secret", "service"]);
         let topic = plan.topic.unwrap();
         let settings = topic.settings.unwrap();
         assert_eq!((topic.trimmed, settings.level, settings.version), (Some(70), Some(4), Some(2)));

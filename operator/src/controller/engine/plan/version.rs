@@ -18,10 +18,10 @@ const MIN_VERSION: u32 = 1;
 /// The highest version known to be in the log. The scan is consulted too, because a recreated engine has lost
 /// its status.
 #[must_use]
-pub fn known(remembered: Option<&SettingsStatus>, read: Option<&SettingsScan>) -> Option<u32> {
-    let remembered = remembered.and_then(|settings| u32::try_from(settings.version?).ok());
-    let read = read.and_then(|read| read.last.as_ref()?.1.version);
-    remembered.max(read)
+pub fn known(recorded: Option<&SettingsStatus>, scan: Option<&SettingsScan>) -> Option<u32> {
+    let recorded = recorded.and_then(|settings| u32::try_from(settings.version?).ok());
+    let scan = scan.and_then(|scan| scan.last.as_ref()?.1.version);
+    recorded.max(scan)
 }
 
 /// Returns the version that the log should have, and a warning if it differs from the spec. `known` is the
@@ -37,15 +37,15 @@ pub fn next(
     level: u32,
     known: Option<u32>,
 ) -> (Option<u32>, Option<Alert>) {
-    let least = engine.version.unwrap_or(MIN_VERSION);
-    if let Some(known) = known.filter(|known| *known >= least) {
-        return (Some(known), (known > least).then(|| behind(engine.version, known)));
+    let minimum = engine.version.unwrap_or(MIN_VERSION);
+    if let Some(known) = known.filter(|known| *known >= minimum) {
+        return (Some(known), (known > minimum).then(|| behind(engine.version, known)));
     }
     let Some(wanted) = engine.version else { return (known, None) };
-    match waits_for(engine, fetched, level, wanted) {
+    match blocker(engine, fetched, level, wanted) {
         None => (Some(wanted), None),
         // Do not warn before the first heartbeat: the agents may not exist yet.
-        Some(whom) => (known, heard(fetched).next().map(|_| pending(wanted, &whom))),
+        Some(awaited) => (known, heartbeats(fetched).next().map(|_| pending(wanted, &awaited))),
     }
 }
 
@@ -61,15 +61,15 @@ fn behind(wanted: Option<u32>, known: u32) -> Alert {
     }
 }
 
-fn pending(wanted: u32, whom: &str) -> Alert {
+fn pending(wanted: u32, awaited: &str) -> Alert {
     Alert {
         reason: "VersionPending",
-        message: format!("The log has not reached spec.version {wanted} yet. Waiting for {whom}."),
+        message: format!("The log has not reached spec.version {wanted} yet. Waiting for {awaited}."),
     }
 }
 
 /// Describes what blocks the version increase, or returns `None` if nothing does.
-fn waits_for(engine: &Engine, fetched: &Fetched, level: u32, wanted: u32) -> Option<String> {
+fn blocker(engine: &Engine, fetched: &Fetched, level: u32, wanted: u32) -> Option<String> {
     if level < VERSION_LEVEL {
         return Some(
             "heartbeats showing that all sidecars support versions. Restart the pods listed in \
@@ -78,24 +78,28 @@ fn waits_for(engine: &Engine, fetched: &Fetched, level: u32, wanted: u32) -> Opt
         );
     }
     let classes = engine.classes.iter().filter(|_| wanted > MIN_VERSION);
-    let few: Vec<String> = classes.filter_map(|class| shortfall(engine, class, fetched, wanted)).collect();
-    (!few.is_empty()).then(|| {
-        format!("ready agents with a decree.dev/version annotation of {wanted} or higher: {}", few.join(", "))
+    let insufficient: Vec<String> =
+        classes.filter_map(|class| shortfall(engine, class, fetched, wanted)).collect();
+    (!insufficient.is_empty()).then(|| {
+        format!(
+            "ready agents with a decree.dev/version annotation of {wanted} or higher: {}",
+            insufficient.join(", ")
+        )
     })
 }
 
 /// Describes the shortfall if too few agents of the class support the version.
 fn shortfall(engine: &Engine, class: &Class, fetched: &Fetched, wanted: u32) -> Option<String> {
-    let there = fetched.pods.iter().filter(|pod| !pods::is_terminating(pod) && !pods::is_terminal(pod));
+    let running = fetched.pods.iter().filter(|pod| !pods::is_terminating(pod) && !pods::is_terminal(pod));
     let agents: Vec<_> =
-        there.filter(|pod| pods::is_injected(pod) && pods::class(pod, engine) == Some(class)).collect();
-    let able = agents.iter().filter(|pod| supports_version(pod, &fetched.view, wanted)).count();
+        running.filter(|pod| pods::is_injected(pod) && pods::class(pod, engine) == Some(class)).collect();
+    let supporting = agents.iter().filter(|pod| supports_version(pod, &fetched.view, wanted)).count();
     // Tolerate as many unavailable agents as an eviction does.
     let needed = agents.len().saturating_sub(engine.max_unavailable).max(1);
-    (able < needed).then(|| format!("class {} has {able} of {needed} needed", class.name))
+    (supporting < needed).then(|| format!("class {} has {supporting} of {needed} needed", class.name))
 }
 
-fn heard(fetched: &Fetched) -> impl Iterator<Item = &Heartbeat> {
+fn heartbeats(fetched: &Fetched) -> impl Iterator<Item = &Heartbeat> {
     fetched.view.agents.values().filter_map(|agent| agent.heartbeat.as_ref())
 }
 
@@ -112,12 +116,11 @@ mod tests {
 
     use decree_wire::PROTOCOL_LEVEL;
     use decree_wire::settings::Settings;
-    use serde_json::json;
 
     use super::super::tests::fetched;
     use super::*;
     use crate::model::spec::example;
-    use crate::remediation::detector::suspect::AgentView;
+    use crate::remediation::detector::suspect::{self, AgentView};
 
     fn engine(version: Option<u32>) -> Engine {
         Engine { version, ..example() }
@@ -130,11 +133,7 @@ mod tests {
             let name = format!("opa-{number}");
             let pod = pods::example(&name, true);
             let uid = pod.metadata.uid.clone().unwrap();
-            let heartbeat = json!({
-                "level": PROTOCOL_LEVEL, "pod": name, "uid": uid, "class": "opa", "sequence": 0, "version": version,
-                "state": "Running", "ready": true,
-            });
-            let heartbeat = Some(serde_json::from_value(heartbeat).unwrap());
+            let heartbeat = Some(Heartbeat { version: *version, ..suspect::example(&uid) });
             let (class, liveness, lasting) = ("opa".into(), Liveness::Live, vec![]);
             all.view.agents.insert(uid, AgentView { pod: name, class, liveness, heartbeat, lasting });
             all.pods.push(Arc::new(pod));
@@ -153,22 +152,30 @@ mod tests {
     }
 
     #[test]
-    fn it_rises_once_a_class_can_go_on_without_the_others() {
-        let (few, enough): ([&[u32]; 3], [&[u32]; 3]) =
+    fn the_version_increases_once_enough_agents_of_each_class_support_it() {
+        let (insufficient, enough): ([&[u32]; 3], [&[u32]; 3]) =
             ([&[1], &[1, 1, 2], &[1, 1, 2, 2]], [&[2], &[1, 2], &[1, 2, 3]]);
-        for few in few {
-            assert_eq!(after(Some(2), Some(1), few), (Some(1), Some("VersionPending")), "{few:?}");
+        for insufficient in insufficient {
+            assert_eq!(
+                after(Some(2), Some(1), insufficient),
+                (Some(1), Some("VersionPending")),
+                "{insufficient:?}"
+            );
         }
         for enough in enough {
             assert_eq!(after(Some(2), Some(1), enough), (Some(2), None), "{enough:?}");
         }
-        let mut silent = agents(&[2]);
-        silent.view.agents.clear();
-        assert_eq!(next(&engine(Some(2)), &silent, PROTOCOL_LEVEL, None), (None, None), "who comes?");
+        let mut unreported = agents(&[2]);
+        unreported.view.agents.clear();
+        assert_eq!(
+            next(&engine(Some(2)), &unreported, PROTOCOL_LEVEL, None),
+            (None, None),
+            "no warning before the first heartbeat"
+        );
     }
 
     #[test]
-    fn it_never_falls_and_who_says_nothing_leaves_it() {
+    fn the_version_never_decreases_even_if_the_spec_omits_it() {
         assert_eq!(after(Some(1), Some(2), &[1]), (Some(2), Some("VersionBehindLog")));
         assert_eq!(after(Some(2), Some(2), &[1]), (Some(2), None));
         assert_eq!(
@@ -181,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn it_has_none_before_every_sidecar_knows_of_versions() {
+    fn the_log_has_no_version_until_every_sidecar_supports_versions() {
         assert_eq!(after(Some(1), None, &[1]), (Some(1), None), "every application understands it");
         let old = |wanted| next(&engine(Some(wanted)), &agents(&[2]), 1, None);
         assert_eq!(old(2).0, None);
@@ -190,12 +197,12 @@ mod tests {
     }
 
     #[test]
-    fn known_is_the_highest_that_is_written_anywhere() {
-        let remembered = SettingsStatus { version: Some(2), ..SettingsStatus::default() };
+    fn the_known_version_is_the_higher_of_the_status_and_the_scan() {
+        let recorded = SettingsStatus { version: Some(2), ..SettingsStatus::default() };
         let settings = Settings { version: Some(3), ..example().settings("cluster") };
-        let read = SettingsScan { last: Some((7, Box::new(settings))), ..SettingsScan::default() };
+        let scan = SettingsScan { last: Some((7, Box::new(settings))), ..SettingsScan::default() };
         assert_eq!(known(None, None), None);
-        assert_eq!(known(Some(&remembered), None), Some(2));
-        assert_eq!(known(Some(&remembered), Some(&read)), Some(3));
+        assert_eq!(known(Some(&recorded), None), Some(2));
+        assert_eq!(known(Some(&recorded), Some(&scan)), Some(3));
     }
 }

@@ -63,14 +63,14 @@ pub(super) fn agents(
     let ready = count(pods.values().filter(|pod| pods::is_ready(pod)).count());
     let suspect: Vec<&AgentView> =
         views.iter().copied().filter(|agent| agent.liveness == Liveness::Suspect).collect();
-    let those = view.agents.iter().filter(|(uid, _)| pods.contains_key(*uid));
+    let matching = view.agents.iter().filter(|(uid, _)| pods.contains_key(*uid));
     // The operator's attempt count takes precedence, because a sidecar knows only its own attempts.
-    let why = |uid: &String, agent: &AgentView| match poisoned.get(uid) {
+    let cause = |uid: &String, agent: &AgentView| match poisoned.get(uid) {
         Some(trouble) => Some(Some(trouble.clone())),
         None => agent.halted().map(Option::<&Trouble>::cloned),
     };
     let halted: Vec<(&str, Option<Trouble>)> =
-        those.filter_map(|(uid, agent)| Some((agent.pod.as_str(), why(uid, agent)?))).collect();
+        matching.filter_map(|(uid, agent)| Some((agent.pod.as_str(), cause(uid, agent)?))).collect();
     let agents = AgentsStatus {
         summary: format!("{ready}/{total}"),
         total,
@@ -116,15 +116,15 @@ fn suspects(suspect: &[&AgentView]) -> Option<Alert> {
 }
 
 fn halts(halted: &[(&str, Option<Trouble>)]) -> Option<Alert> {
-    let say = |(pod, why): &(&str, Option<Trouble>)| {
-        let said = |trouble: &Trouble| format!("{}: {}", trouble.reason, trouble.message);
-        format!("{pod} ({})", why.as_ref().map_or_else(|| "no reason reported".into(), said))
+    let describe = |(pod, trouble): &(&str, Option<Trouble>)| {
+        let explain = |trouble: &Trouble| format!("{}: {}", trouble.reason, trouble.message);
+        format!("{pod} ({})", trouble.as_ref().map_or_else(|| "no reason reported".into(), explain))
     };
     (!halted.is_empty()).then(|| Alert {
         reason: "AgentHalted",
         message: format!(
             "Halted agents: {}.",
-            pods::named(halted.iter().map(say).collect::<Vec<_>>().iter().map(String::as_str))
+            pods::named(halted.iter().map(describe).collect::<Vec<_>>().iter().map(String::as_str))
         ),
     })
 }
@@ -132,11 +132,11 @@ fn halts(halted: &[(&str, Option<Trouble>)]) -> Option<Alert> {
 /// Warns about applications that neither process nor permanently reject a command, which blocks all later
 /// ones.
 fn overdue(views: &[&AgentView]) -> Option<Alert> {
-    let says = |agent: &&AgentView| {
-        let why = agent.lasting.iter().find(|trouble| trouble.reason == reason::APPLICATION_OVERDUE)?;
-        Some(format!("{} ({})", agent.pod, why.message))
+    let describe = |agent: &&AgentView| {
+        let trouble = agent.lasting.iter().find(|trouble| trouble.reason == reason::APPLICATION_OVERDUE)?;
+        Some(format!("{} ({})", agent.pod, trouble.message))
     };
-    let overdue: Vec<String> = views.iter().filter_map(says).collect();
+    let overdue: Vec<String> = views.iter().filter_map(describe).collect();
     (!overdue.is_empty()).then(|| Alert {
         reason: "AgentOverdue",
         message: format!("Overdue agents: {}.", pods::named(overdue.iter().map(String::as_str))),
@@ -148,8 +148,8 @@ fn overdue(views: &[&AgentView]) -> Option<Alert> {
 fn trimmed(views: &[&AgentView], on_kafka: bool) -> Option<Alert> {
     let trimmed = |agent: &&AgentView| {
         let mut troubles = agent.heartbeat.iter().flat_map(|heartbeat| &heartbeat.troubles);
-        let why = troubles.find(|trouble| trouble.reason == "LogTrimmed")?;
-        Some(format!("{} ({})", agent.pod, why.message))
+        let trouble = troubles.find(|trouble| trouble.reason == "LogTrimmed")?;
+        Some(format!("{} ({})", agent.pod, trouble.message))
     };
     let trimmed: Vec<String> = views.iter().filter_map(trimmed).collect();
     let kafka_advice = " To prevent unintended trimming, keep retention.ms and retention.bytes at -1 and \
@@ -167,17 +167,17 @@ fn trimmed(views: &[&AgentView], on_kafka: bool) -> Option<Alert> {
 
 /// Warns about applications whose outcomes during replay differ from their original ones.
 fn not_deterministic(views: &[&AgentView]) -> Option<Alert> {
-    let says = |agent: &&AgentView| {
+    let describe = |agent: &&AgentView| {
         let mut troubles = agent.heartbeat.iter().flat_map(|heartbeat| &heartbeat.troubles);
-        let why = troubles.find(|trouble| trouble.reason == "NotDeterministic")?;
-        Some(format!("{} ({})", agent.pod, why.message))
+        let trouble = troubles.find(|trouble| trouble.reason == "NotDeterministic")?;
+        Some(format!("{} ({})", agent.pod, trouble.message))
     };
-    let those: Vec<String> = views.iter().filter_map(says).collect();
-    (!those.is_empty()).then(|| Alert {
+    let matching: Vec<String> = views.iter().filter_map(describe).collect();
+    (!matching.is_empty()).then(|| Alert {
         reason: "Diverged",
         message: format!(
             "These agents produced different outcomes after a rebuild: {}.",
-            pods::named(those.iter().map(String::as_str))
+            pods::named(matching.iter().map(String::as_str))
         ),
     })
 }
@@ -189,20 +189,20 @@ fn state_changed(views: &[&AgentView]) -> Option<Alert> {
 
 /// Warns about live agents whose requests Kafka rejects.
 fn refused(views: &[&AgentView]) -> Option<Alert> {
-    let says = |agent: &&AgentView| {
-        let why = agent.lasting.iter().find(|trouble| trouble.reason == reason::KAFKA_REFUSES)?;
+    let describe = |agent: &&AgentView| {
+        let trouble = agent.lasting.iter().find(|trouble| trouble.reason == reason::KAFKA_REFUSES)?;
         // Drop the broker's own text in parentheses, which changes between attempts.
-        let brief = why.message.split(" (").next().unwrap_or_default();
+        let brief = trouble.message.split(" (").next().unwrap_or_default();
         Some(format!("{} ({brief})", agent.pod))
     };
     let live = views.iter().filter(|agent| agent.liveness == Liveness::Live);
-    let those: Vec<String> = live.filter_map(says).collect();
-    (!those.is_empty()).then(|| Alert {
+    let matching: Vec<String> = live.filter_map(describe).collect();
+    (!matching.is_empty()).then(|| Alert {
         reason: reason::KAFKA_REFUSES,
         message: format!(
             "Kafka is rejecting requests from running agents: {}. Check their ACLs and the Secrets in \
              spec.kafka (see docs/how-to/kafka.md).",
-            pods::named(those.iter().map(String::as_str))
+            pods::named(matching.iter().map(String::as_str))
         ),
     })
 }
@@ -292,100 +292,84 @@ mod tests {
 
     fn agent(uid: &str, liveness: Liveness, position: u64, lag_ms: u64) -> (String, AgentView) {
         let heartbeat = Heartbeat {
-            isolated: false,
-            snapshot: None,
-            snapshotting: false,
-            delivery_ms: None,
-            refused: None,
-            comparison: Default::default(),
-            needs_rules: false,
-            level: 1,
             pod: format!("opa-{uid}"),
-            uid: uid.into(),
-            class: "opa".into(),
-            sequence: 0,
-            incarnation: None,
             position: Some(Position(position)),
             head: Some(Position(10)),
-            lag: None,
             lag_ms: Some(lag_ms),
-            digest: None,
-            version: 1,
-            state: State::Running,
-            ready: true,
-            troubles: vec![],
-            calls_for: None,
-            in_doubt: None,
-            poisoned: None,
-            withheld: None,
-            rebuild: None,
-            build: String::new(),
+            ..suspect::example(uid)
         };
         let (pod, class) = (heartbeat.pod.clone(), heartbeat.class.clone());
         (uid.into(), AgentView { pod, class, liveness, heartbeat: Some(heartbeat), lasting: vec![] })
     }
 
     #[test]
-    fn an_agent_that_answers_otherwise_than_before_its_rebuild_has_diverged() {
+    fn an_agent_with_different_outcomes_after_a_rebuild_has_diverged() {
         let (uid, mut differs) = agent("a", Liveness::Live, 9, 0);
         if let Some(heartbeat) = &mut differs.heartbeat {
-            let message = "it did not give the answers that it gave before".into();
+            let message = "it did not give the same responses".into();
             heartbeat.troubles = vec![Trouble { reason: "NotDeterministic".into(), message }];
         }
-        let heard = agents(
+        let summary = agents(
             &[pod("a", true)],
             &View { agents: [(uid, differs)].into(), ..View::default() },
             &BTreeMap::new(),
             true,
         );
-        assert_eq!(heard.alerts[0].reason, "Diverged");
-        assert!(heard.alerts[0].message.contains("opa-a (it did not give"), "{}", heard.alerts[0].message);
+        assert_eq!(summary.alerts[0].reason, "Diverged");
+        assert!(
+            summary.alerts[0].message.contains("opa-a (it did not give"),
+            "{}",
+            summary.alerts[0].message
+        );
     }
 
     #[test]
-    fn what_brokers_refuse_to_an_agent_that_is_heard_is_told_in_words_that_stay() {
+    fn kafka_rejections_of_live_agents_are_reported_with_a_stable_message() {
         let (uid, mut refused) = agent("a", Liveness::Live, 9, 0);
         let message = "describe topic t: b:1 do not take these credentials (after 3 ms)".into();
         refused.lasting = vec![Trouble { reason: "KafkaRefuses".into(), message }];
-        let silent = AgentView { liveness: Liveness::Suspect, ..refused.clone() };
+        let suspected = AgentView { liveness: Liveness::Suspect, ..refused.clone() };
         let alerts = |agent: AgentView| {
             let view = View { agents: [(uid.clone(), agent)].into(), ..View::default() };
             agents(&[pod("a", true)], &view, &BTreeMap::new(), true).alerts
         };
-        let told = alerts(refused);
-        assert_eq!(told[0].reason, "KafkaRefuses");
-        assert!(told[0].message.contains("opa-a (describe topic t: b:1 do not take these credentials)"));
-        assert!(alerts(silent).iter().all(|alert| alert.reason != "KafkaRefuses"), "that is long ago");
+        let reported = alerts(refused);
+        assert_eq!(reported[0].reason, "KafkaRefuses");
+        assert!(reported[0].message.contains("opa-a (describe topic t: b:1 do not take these credentials)"));
+        assert!(
+            alerts(suspected).iter().all(|alert| alert.reason != "KafkaRefuses"),
+            "a suspect agent's report is stale"
+        );
     }
 
     #[test]
-    fn the_silent_are_named_and_their_numbers_do_not_count() {
+    fn suspect_agents_are_listed_and_their_positions_are_ignored() {
         let pods = [pod("a", true), pod("b", false)];
         let view = View {
             agents: [agent("a", Liveness::Live, 9, 250), agent("b", Liveness::Suspect, 1, 9000)].into(),
             ..View::default()
         };
-        let heard = agents(&pods, &view, &BTreeMap::new(), true);
-        assert_eq!(heard.agents.summary, "1/2");
-        assert_eq!(heard.agents.suspect, 1);
-        assert_eq!(heard.agents.slowest.unwrap().position, 9);
-        assert_eq!((heard.head, heard.lag.as_deref()), (Some(10), Some("0.2s")));
-        assert_eq!(heard.alerts[0].reason, "AgentSuspect");
-        assert!(heard.alerts[0].message.contains("opa-b"));
-        assert_eq!(heard.digests, Digests::Unknown);
+        let summary = agents(&pods, &view, &BTreeMap::new(), true);
+        assert_eq!(summary.agents.summary, "1/2");
+        assert_eq!(summary.agents.suspect, 1);
+        assert_eq!(summary.agents.slowest.unwrap().position, 9);
+        assert_eq!((summary.head, summary.lag.as_deref()), (Some(10), Some("0.2s")));
+        assert_eq!(summary.alerts[0].reason, "AgentSuspect");
+        assert!(summary.alerts[0].message.contains("opa-b"));
+        assert_eq!(summary.digests, Digests::Unknown);
     }
 
     #[test]
-    fn an_agent_behind_a_trimmed_log_is_named_as_such() {
+    fn an_agent_that_needs_trimmed_entries_is_listed_in_a_warning() {
         let (uid, mut behind) = agent("a", Liveness::Live, 4, 0);
-        let why = Trouble { reason: "LogTrimmed".into(), message: "it begins at 9".into() };
-        behind.heartbeat.as_mut().unwrap().troubles = vec![why];
+        let trouble = Trouble { reason: "LogTrimmed".into(), message: "it begins at 9".into() };
+        behind.heartbeat.as_mut().unwrap().troubles = vec![trouble];
         let other = agent("b", Liveness::Live, 9, 0);
         let view = View { agents: [(uid, behind), other].into(), ..View::default() };
         let (pods, poisoned) = ([pod("a", false), pod("b", true)], BTreeMap::new());
         for on_kafka in [true, false] {
-            let heard = agents(&pods, &view, &poisoned, on_kafka);
-            let [alert] = &heard.alerts[..] else { panic!("one alert, not {:?}", heard.alerts) };
+            let summary = agents(&pods, &view, &poisoned, on_kafka);
+            let [alert] = &summary.alerts[..] else { panic!("one alert, not {:?}", summary.alerts) };
             assert_eq!(alert.reason, "LogTrimmed");
             assert!(alert.message.contains("opa-a (it begins at 9)") && !alert.message.contains("opa-b"));
             assert_eq!(alert.message.contains("retention.ms"), on_kafka, "{}", alert.message);
@@ -398,50 +382,54 @@ mod tests {
         let heartbeat = halted.heartbeat.as_mut().unwrap();
         heartbeat.state = State::Halted;
         heartbeat.troubles = vec![Trouble { reason: "InDoubt".into(), message: "restart the pod".into() }];
-        let heard = agents(
+        let summary = agents(
             &[pod("a", false)],
             &View { agents: [(uid, halted)].into(), ..View::default() },
             &BTreeMap::new(),
             true,
         );
-        assert_eq!(heard.agents.halted, 1);
-        assert_eq!(heard.alerts[0].message, "Halted agents: opa-a (InDoubt: restart the pod).");
+        assert_eq!(summary.agents.halted, 1);
+        assert_eq!(summary.alerts[0].message, "Halted agents: opa-a (InDoubt: restart the pod).");
     }
 
     #[test]
-    fn an_agent_whose_application_is_overdue_is_named_once_that_lasts() {
+    fn an_overdue_application_is_reported_only_if_it_persists() {
         let (uid, mut overdue) = agent("a", Liveness::Live, 4, 0);
-        let why =
-            Trouble { reason: "ApplicationOverdue".into(), message: "position 5, it answered 429".into() };
-        overdue.heartbeat.as_mut().unwrap().troubles = vec![why.clone()];
-        let heard = |overdue: &AgentView| {
+        let trouble =
+            Trouble { reason: "ApplicationOverdue".into(), message: "position 5, it returned 429".into() };
+        overdue.heartbeat.as_mut().unwrap().troubles = vec![trouble.clone()];
+        let summary = |overdue: &AgentView| {
             let both = [(uid.clone(), overdue.clone()), agent("b", Liveness::Live, 9, 0)].into();
             let view = View { agents: both, ..View::default() };
             agents(&[pod("a", false), pod("b", true)], &view, &BTreeMap::new(), true).alerts
         };
-        assert!(heard(&overdue).is_empty(), "a moment ago");
-        overdue.lasting = vec![why];
-        let alerts = heard(&overdue);
+        assert!(summary(&overdue).is_empty(), "the trouble has only just begun");
+        overdue.lasting = vec![trouble];
+        let alerts = summary(&overdue);
         let [alert] = &alerts[..] else { panic!("one alert, not {alerts:?}") };
-        let told = (alert.reason, alert.message.as_str());
-        assert_eq!(told, ("AgentOverdue", "Overdue agents: opa-a (position 5, it answered 429)."));
+        let reported = (alert.reason, alert.message.as_str());
+        assert_eq!(reported, ("AgentOverdue", "Overdue agents: opa-a (position 5, it returned 429)."));
     }
 
     #[test]
-    fn one_whose_predecessors_died_of_the_same_command_is_halted_too() {
+    fn an_agent_whose_predecessors_crashed_on_a_command_counts_as_halted() {
         let view = View { agents: [agent("a", Liveness::Live, 4, 0)].into(), ..View::default() };
-        let why = Trouble { reason: "Poisoned".into(), message: "position 5".into() };
-        let heard = agents(&[pod("a", false)], &view, &[("a".into(), why.clone())].into(), true);
-        assert_eq!(heard.agents.halted, 1);
+        let trouble = Trouble { reason: "Poisoned".into(), message: "position 5".into() };
+        let summary = agents(&[pod("a", false)], &view, &[("a".into(), trouble.clone())].into(), true);
+        assert_eq!(summary.agents.halted, 1);
         assert_eq!(
-            (heard.alerts[0].reason, heard.alerts[0].message.as_str()),
+            (summary.alerts[0].reason, summary.alerts[0].message.as_str()),
             ("AgentHalted", "Halted agents: opa-a (Poisoned: position 5).")
         );
-        assert_eq!(agents(&[], &view, &[("a".into(), why)].into(), true).agents.halted, 0, "it is gone");
+        assert_eq!(
+            agents(&[], &view, &[("a".into(), trouble)].into(), true).agents.halted,
+            0,
+            "the pod is gone"
+        );
     }
 
     #[test]
-    fn one_class_that_differs_is_diverged() {
+    fn the_engine_has_diverged_if_any_class_has() {
         let groups = vec![("aaaaaaaaaa".into(), vec!["x".into()]), ("b".into(), vec!["y".into()])];
         let agreement = [
             ("one".into(), Agreement::Equal),
@@ -450,12 +438,12 @@ mod tests {
                 Agreement::Diverged { position: Position(7), groups, difference: Difference::Digest },
             ),
         ];
-        let heard =
+        let summary =
             agents(&[], &View { agreement: agreement.into(), ..View::default() }, &BTreeMap::new(), true);
-        assert_eq!(heard.digests, Digests::Diverged);
-        assert!(heard.alerts[0].message.contains("class two"));
-        assert!(heard.alerts[0].message.contains("x has aaaaaaaa, y has b"));
-        assert!(heard.alerts[0].message.contains("at or before position 7"));
+        assert_eq!(summary.digests, Digests::Diverged);
+        assert!(summary.alerts[0].message.contains("class two"));
+        assert!(summary.alerts[0].message.contains("x has aaaaaaaa, y has b"));
+        assert!(summary.alerts[0].message.contains("at or before position 7"));
     }
 
     #[test]

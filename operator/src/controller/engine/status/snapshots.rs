@@ -11,13 +11,13 @@ use crate::remediation::detector::suspect::View;
 
 /// The newest snapshot of each class in the log with the incarnation `log`, sorted by class.
 ///
-/// A class keeps its `previous` value while no agent reports one, and while `numbers` is false. Its first
+/// A class keeps its `previous` value while no agent reports one, and while `progress_due` is false. Its first
 /// snapshot is shown immediately.
 pub(super) fn newest(
     previous: &[SnapshotStatus],
     view: &View,
     log: Option<&str>,
-    numbers: bool,
+    progress_due: bool,
 ) -> Vec<SnapshotStatus> {
     let Some(log) = log else { return previous.to_vec() };
     let mut reports: Vec<_> = view
@@ -27,9 +27,9 @@ pub(super) fn newest(
     reports.sort_by_key(|(_, report)| report.position);
     let mut classes: BTreeMap<&str, SnapshotStatus> =
         reports.into_iter().map(|(class, report)| (class, status(class, log, report))).collect();
-    for known in previous.iter().filter(|known| known.log == log) {
-        if !numbers || !classes.contains_key(known.class.as_str()) {
-            classes.insert(&known.class, known.clone());
+    for recorded in previous.iter().filter(|recorded| recorded.log == log) {
+        if !progress_due || !classes.contains_key(recorded.class.as_str()) {
+            classes.insert(&recorded.class, recorded.clone());
         }
     }
     classes.into_values().collect()
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_snapshot_is_shown_at_once_and_later_ones_with_the_numbers() {
+    fn the_first_snapshot_is_shown_at_once_and_later_ones_periodically() {
         let first = newest(&[], &reporting(&[10, 7]), Some("one"), false);
         let time = Some(Time(Timestamp::from_second(1).unwrap()));
         assert_eq!(
@@ -83,8 +83,8 @@ mod tests {
 
     #[test]
     fn the_last_value_is_kept_until_the_log_is_replaced() {
-        let known = newest(&[], &reporting(&[10]), Some("one"), true);
-        assert_eq!(newest(&known, &View::default(), Some("one"), true), known);
-        assert_eq!(newest(&known, &reporting(&[10]), Some("two"), true), []);
+        let recorded = newest(&[], &reporting(&[10]), Some("one"), true);
+        assert_eq!(newest(&recorded, &View::default(), Some("one"), true), recorded);
+        assert_eq!(newest(&recorded, &reporting(&[10]), Some("two"), true), []);
     }
 }

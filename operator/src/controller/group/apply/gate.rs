@@ -10,30 +10,30 @@ use crate::backend::raft::step::GateReason;
 
 /// The patch that opens the gate.
 pub(super) fn open(pod: &Pod, now: Timestamp) -> Value {
-    let why = ("CaughtUp", "The member has caught up with the log, and no promotion is pending.");
-    condition(pod, "True", why, now)
+    let reason = ("CaughtUp", "The member has caught up with the log, and no promotion is pending.");
+    condition(pod, "True", reason, now)
 }
 
 /// The patch that records why the gate is closed, or `None` if the pod already has that reason.
 ///
 /// The patch is conditional on the pod's resource version. A concurrent write may have opened the gate, and
 /// an open gate must stay open.
-pub(super) fn closed(pod: &Pod, why: GateReason, now: Timestamp) -> Option<Value> {
-    let is_it = |there: &PodCondition| {
-        there.reason.as_deref() == Some(why.0) && there.message.as_deref() == Some(why.1)
+pub(super) fn closed(pod: &Pod, reason: GateReason, now: Timestamp) -> Option<Value> {
+    let is_same = |condition: &PodCondition| {
+        condition.reason.as_deref() == Some(reason.0) && condition.message.as_deref() == Some(reason.1)
     };
-    let mut written = condition(pod, "False", why, now);
-    written["metadata"]["resourceVersion"] = json!(pod.resource_version());
-    (!before(pod).is_some_and(is_it)).then_some(written)
+    let mut patch = condition(pod, "False", reason, now);
+    patch["metadata"]["resourceVersion"] = json!(pod.resource_version());
+    (!current(pod).is_some_and(is_same)).then_some(patch)
 }
 
-fn before(pod: &Pod) -> Option<&PodCondition> {
+fn current(pod: &Pod) -> Option<&PodCondition> {
     let conditions = pod.status.as_ref()?.conditions.as_ref()?;
     conditions.iter().find(|condition| condition.type_ == labels::MEMBER_GATE)
 }
 
 fn condition(pod: &Pod, status: &str, (reason, message): GateReason, now: Timestamp) -> Value {
-    let same = before(pod).filter(|before| before.status == status);
+    let same = current(pod).filter(|before| before.status == status);
     let since = same.and_then(|before| before.last_transition_time.as_ref()).map_or(now, |since| since.0);
     json!({
         "apiVersion": Pod::api_version(&()), "kind": Pod::kind(&()),
@@ -50,33 +50,33 @@ mod tests {
     use super::*;
     use crate::kubernetes::pods::example;
 
-    const WHY: GateReason = ("CatchingUp", "it catches up");
+    const REASON: GateReason = ("CatchingUp", "it catches up");
 
     fn at(second: i64) -> Timestamp {
         Timestamp::from_second(second).unwrap()
     }
 
     /// The pod with the patch applied.
-    fn with(pod: &Pod, written: &Value) -> Pod {
+    fn patched(pod: &Pod, patch: &Value) -> Pod {
         let mut pod = pod.clone();
-        let conditions = written["status"]["conditions"].clone();
+        let conditions = patch["status"]["conditions"].clone();
         pod.status.as_mut().unwrap().conditions = serde_json::from_value(conditions).unwrap();
         pod
     }
 
     #[test]
-    fn why_it_is_closed_is_written_when_it_changes_and_never_over_what_was_not_seen() {
+    fn a_closed_gates_reason_is_written_conditionally_and_only_when_it_changes() {
         let mut pod = example("a", false);
         pod.metadata.resource_version = Some("7".into());
-        let first = closed(&pod, WHY, at(1)).unwrap();
+        let first = closed(&pod, REASON, at(1)).unwrap();
         assert_eq!(first["metadata"]["resourceVersion"], "7");
-        let pod = with(&pod, &first);
-        assert_eq!(closed(&pod, WHY, at(2)), None);
+        let pod = patched(&pod, &first);
+        assert_eq!(closed(&pod, REASON, at(2)), None);
         let other = closed(&pod, ("Promoting", "it waits"), at(2)).unwrap();
-        let time = |written: &Value| written["status"]["conditions"][0]["lastTransitionTime"].clone();
-        assert_eq!(time(&other), time(&first), "it is closed as before");
+        let time = |patch: &Value| patch["status"]["conditions"][0]["lastTransitionTime"].clone();
+        assert_eq!(time(&other), time(&first), "the gate is still closed");
         let open = open(&pod, at(2));
         assert_ne!(time(&open), time(&first));
-        assert!(open["metadata"].get("resourceVersion").is_none(), "whoever wrote meanwhile");
+        assert!(open["metadata"].get("resourceVersion").is_none(), "opening is unconditional");
     }
 }

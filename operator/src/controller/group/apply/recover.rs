@@ -25,18 +25,18 @@ pub(super) type RequestResult = Result<Option<(&'static str, String)>, Error>;
 pub(super) async fn hold(
     pods: &[(String, Incarnation)],
     fetched: &Fetched,
-    calls: &PeerClient,
+    peers: &PeerClient,
 ) -> Vec<RequestResult> {
-    let asked = pods.iter().filter_map(|(pod, of)| Some((pod, fetched.agent(pod)?, of)));
-    let asked = asked.map(|(pod, agent, of)| async move {
-        let body = Hold { incarnation: of.clone() };
-        calls.post::<_, IgnoredAny>(agent, path::HOLD, &body).await?;
+    let requests = pods.iter().filter_map(|(pod, incarnation)| Some((pod, fetched.agent(pod)?, incarnation)));
+    let requests = requests.map(|(pod, agent, incarnation)| async move {
+        let body = Hold { incarnation: incarnation.clone() };
+        peers.post::<_, IgnoredAny>(agent, path::HOLD, &body).await?;
         Ok(Some((
             "MemberHeld",
-            format!("The member in pod {pod} stopped participating in incarnation {of}."),
+            format!("The member in pod {pod} stopped participating in incarnation {incarnation}."),
         )))
     });
-    join_all(asked).await
+    join_all(requests).await
 }
 
 /// Asks a sidecar which log the decisions topic holds, and caches the result for the group with this UID.
@@ -48,23 +48,23 @@ pub(super) async fn find(
     context: &Context,
 ) -> bool {
     let body = Find { topic: topic.to_owned() };
-    let answer = context.calls.post::<_, Found>(agent, path::FIND, &body).await;
-    let found = answer.map_err(|error| match error {
-        Error::Refused { status: 409 | 503, why, .. } => why,
+    let response = context.calls.post::<_, Found>(agent, path::FIND, &body).await;
+    let found = response.map_err(|error| match error {
+        Error::Refused { status: 409 | 503, why: reason, .. } => reason,
         error => error.to_string(),
     });
-    let known = found.is_ok();
+    let succeeded = found.is_ok();
     context.group_cache().record_decisions(name, (uid, topic.to_owned()), found, Instant::now());
-    known
+    succeeded
 }
 
 /// The Event message for a re-created group that resumes an existing epoch.
 pub(super) fn resumed(genesis: &Genesis, last: Option<Position>) -> String {
-    let of = &genesis.incarnation;
+    let incarnation = &genesis.incarnation;
     match last {
-        None => format!("Resumed incarnation {of}, as reported by the group's pods."),
+        None => format!("Resumed incarnation {incarnation}, as reported by the group's pods."),
         Some(last) => format!(
-            "Resumed incarnation {of}. No pod has its log, but the decisions topic or S3 has it up to \
+            "Resumed incarnation {incarnation}. No pod has its log, but the decisions topic or S3 has it up to \
              position {last}."
         ),
     }
@@ -79,24 +79,24 @@ pub(super) async fn survey(
     context: &Context,
 ) -> Result<(), Alert> {
     let body = Survey { genesis: genesis.clone() };
-    let answer = context.calls.post::<_, Surveyed>(agent, path::SURVEY, &body).await;
-    let surveyed = answer.as_ref().ok().copied();
+    let response = context.calls.post::<_, Surveyed>(agent, path::SURVEY, &body).await;
+    let surveyed = response.as_ref().ok().copied();
     context.group_cache().record_survey(name, &genesis.incarnation, surveyed, Instant::now());
-    answer.map(drop).map_err(|error| {
+    response.map(drop).map_err(|error| {
         tracing::info!(%error, "cannot read the group's decisions topic yet");
-        unread(name, &error, genesis)
+        unreadable_warning(name, &error, genesis)
     })
 }
 
-fn unread(name: &GroupName, error: &Error, genesis: &Genesis) -> Alert {
-    let why = match error {
-        Error::Refused { status: 409 | 503, why, .. } => why.clone(),
+fn unreadable_warning(name: &GroupName, error: &Error, genesis: &Genesis) -> Alert {
+    let reason = match error {
+        Error::Refused { status: 409 | 503, why: reason, .. } => reason.clone(),
         error => error.to_string(),
     };
     Alert {
         reason: "PublishedUnread",
         message: format!(
-            "Cannot read the decisions topic: {why}. Recovery continues automatically once it is readable. \
+            "Cannot read the decisions topic: {reason}. Recovery continues automatically once it is readable. \
              If the topic is permanently lost, accept the loss to continue with the pods' log, or an empty \
              one if they have none: `{}`.",
             name.recover_command(&genesis.incarnation)
@@ -104,18 +104,18 @@ fn unread(name: &GroupName, error: &Error, genesis: &Genesis) -> Alert {
     }
 }
 
-/// The Event message for a newly recorded genesis. `goes_on` is true if it replaces an earlier genesis.
-pub(super) fn genesis_message(new: &Genesis, lost: Option<Lost>, goes_on: bool) -> String {
-    let (of, first) = (&new.incarnation, new.first);
-    match (new.parent().filter(|_| goes_on), lost) {
-        (None, _) => format!("Created incarnation {of} with first member {first}."),
+/// The Event message for a newly recorded genesis. `is_successor` is true if it replaces an earlier genesis.
+pub(super) fn genesis_message(new: &Genesis, lost: Option<Lost>, is_successor: bool) -> String {
+    let (incarnation, first) = (&new.incarnation, new.first);
+    match (new.parent().filter(|_| is_successor), lost) {
+        (None, _) => format!("Created incarnation {incarnation} with first member {first}."),
         (Some(parent), Some(_)) => format!(
-            "Continuing as incarnation {of} with first member {first}. The data loss in incarnation {} \
+            "Continuing as incarnation {incarnation} with first member {first}. The data loss in incarnation {} \
              was accepted by annotation.",
             parent.incarnation
         ),
         (Some(parent), None) => format!(
-            "Continuing as incarnation {of} with first member {first}. No acknowledged \
+            "Continuing as incarnation {incarnation} with first member {first}. No acknowledged \
              entry of incarnation {} was lost.",
             parent.incarnation
         ),
@@ -124,37 +124,37 @@ pub(super) fn genesis_message(new: &Genesis, lost: Option<Lost>, goes_on: bool) 
 
 /// Sends members the current addresses of their peers.
 pub(super) async fn send_addresses(
-    tells: &[(String, BTreeMap<MemberId, Place>)],
+    updates: &[(String, BTreeMap<MemberId, Place>)],
     fetched: &Fetched,
-    calls: &PeerClient,
+    peers: &PeerClient,
 ) -> Vec<RequestResult> {
-    let Some(genesis) = decided(fetched) else { return vec![] };
-    let asked = tells.iter().filter_map(|(pod, places)| Some((fetched.agent(pod)?, places)));
-    let asked = asked.map(|(agent, places)| {
+    let Some(genesis) = stored_genesis(fetched) else { return vec![] };
+    let requests = updates.iter().filter_map(|(pod, places)| Some((fetched.agent(pod)?, places)));
+    let requests = requests.map(|(agent, places)| {
         let body = Places { incarnation: genesis.incarnation.clone(), places: places.clone() };
-        async move { calls.post::<_, IgnoredAny>(agent, path::PLACES, &body).await.map(|_| None) }
+        async move { peers.post::<_, IgnoredAny>(agent, path::PLACES, &body).await.map(|_| None) }
     });
-    join_all(asked).await
+    join_all(requests).await
 }
 
 /// Tells members that hold an earlier epoch's log to discard it and join the current epoch.
-pub(super) async fn renew(pods: &[String], fetched: &Fetched, calls: &PeerClient) -> Vec<RequestResult> {
-    let Some(genesis) = decided(fetched) else { return vec![] };
-    let asked = pods.iter().filter_map(|pod| {
-        let asked = fetched.pod(pod)?;
-        Some((pod, asked.agent.as_ref()?, asked.place()?))
+pub(super) async fn renew(pods: &[String], fetched: &Fetched, peers: &PeerClient) -> Vec<RequestResult> {
+    let Some(genesis) = stored_genesis(fetched) else { return vec![] };
+    let requests = pods.iter().filter_map(|pod| {
+        let queried = fetched.pod(pod)?;
+        Some((pod, queried.agent.as_ref()?, queried.place()?))
     });
-    let asked = asked.map(|(pod, agent, place)| {
+    let requests = requests.map(|(pod, agent, place)| {
         let body = Recover { genesis: genesis.clone(), place };
         async move {
-            calls.post::<_, IgnoredAny>(agent, path::RECOVER, &body).await?;
+            peers.post::<_, IgnoredAny>(agent, path::RECOVER, &body).await?;
             Ok(Some(("MemberRenewed", format!("Pod {pod} is discarding its old log to rejoin the group."))))
         }
     });
-    join_all(asked).await
+    join_all(requests).await
 }
 
-fn decided(fetched: &Fetched) -> Option<Genesis> {
+fn stored_genesis(fetched: &Fetched) -> Option<Genesis> {
     genesis::read(fetched.object.status.as_ref()?.genesis.as_ref()?).ok()
 }
 
@@ -167,7 +167,7 @@ mod tests {
     fn an_unreadable_topic_is_reported_with_a_command_for_this_group() {
         let facts = group(&[1], &[]);
         let error = Error::Refused { agent: "opa-1".into(), status: 503, why: "no broker".into() };
-        let message = unread(&facts.name, &error, facts.genesis.as_ref().unwrap()).message;
+        let message = unreadable_warning(&facts.name, &error, facts.genesis.as_ref().unwrap()).message;
         let command = "`kubectl -n shop annotate consensusgroup policy decree.dev/recover=one --overwrite`";
         assert!(message.contains("no broker") && message.contains(command), "{message}");
     }

@@ -14,17 +14,17 @@ use crate::model::spec::Kafka;
 pub(super) async fn create_log_topic(
     (engine, kafka): (&EngineName, &Kafka),
     (log, new): (&str, &NewTopic),
-    asked: CreateRequest,
+    request: CreateRequest,
     cluster: &dyn Topics,
-    notes: &EngineCache,
+    cache: &EngineCache,
 ) -> Result<Topic, Error> {
-    notes.record_create_request(engine, asked);
-    let made = topic_settings::create(cluster, kafka, log, new).await;
+    cache.record_create_request(engine, request);
+    let created = topic_settings::create(cluster, kafka, log, new).await;
     // Creation definitely failed, so any topic of this name, now or later, belongs to someone else.
-    if made.as_ref().is_err_and(Error::created_nothing) {
-        notes.clear_create_request(engine);
+    if created.as_ref().is_err_and(Error::created_nothing) {
+        cache.clear_create_request(engine);
     }
-    made
+    created
 }
 
 #[cfg(test)]
@@ -37,24 +37,24 @@ mod tests {
     use crate::backend::kafka::topics::memory::MemoryTopics;
 
     #[tokio::test]
-    async fn a_log_is_known_for_ours_though_no_answer_came_and_never_where_it_was_refused() {
-        let (topics, notes) = (MemoryTopics::default(), EngineCache::default());
+    async fn a_create_request_is_kept_after_a_lost_response_but_not_after_a_refusal() {
+        let (topics, cache) = (MemoryTopics::default(), EngineCache::default());
         let engine = EngineName { namespace: "a".into(), name: "b".into() };
-        notes.observe_generation(&engine, &("uid".into(), 1));
-        let asked = || CreateRequest::new(&Connection::plain(["a:1"], "test"), None);
+        cache.observe_generation(&engine, &("uid".into(), 1));
+        let request = || CreateRequest::new(&Connection::plain(["a:1"], "test"), None);
         let new = NewTopic { replication: 1, config: BTreeMap::new() };
         let kafka = crate::model::spec::example_kafka();
-        let make = async |log: &str| {
-            create_log_topic((&engine, &kafka), (log, &new), asked(), &topics, &notes).await
+        let create = async |log: &str| {
+            create_log_topic((&engine, &kafka), (log, &new), request(), &topics, &cache).await
         };
 
-        topics.create("theirs", &new).await.unwrap();
+        topics.create("foreign", &new).await.unwrap();
         topics.set_drops_create_responses(true);
-        assert_eq!(make("ours").await.unwrap_err().reason(), "KafkaUnreachable");
-        assert!(topics.topic("ours").await.unwrap().is_some(), "it was made");
-        assert!(notes.has_create_request(&engine, &asked()));
+        assert_eq!(create("own").await.unwrap_err().reason(), "KafkaUnreachable");
+        assert!(topics.topic("own").await.unwrap().is_some(), "the topic was created");
+        assert!(cache.has_create_request(&engine, &request()));
 
-        assert_eq!(make("theirs").await, Err(Error::Exists("theirs".into())));
-        assert!(!notes.has_create_request(&engine, &asked()), "somebody was quicker");
+        assert_eq!(create("foreign").await, Err(Error::Exists("foreign".into())));
+        assert!(!cache.has_create_request(&engine, &request()), "the topic already existed");
     }
 }

@@ -82,16 +82,16 @@ async fn query_topics(
 async fn inspect_log_topics(
     name: &EngineName,
     object: &DecisionEngine,
-    notes: &EngineCache,
+    cache: &EngineCache,
     cluster: &dyn Topics,
 ) -> TopicsResult {
     let topic = object.spec.kafka.as_ref().and_then(|kafka| kafka.topic.name.clone());
     let topic = topic.unwrap_or_else(|| labels::default_topic(&name.namespace, &name.name));
-    let remembered = object.status.as_ref().is_some_and(|status| status.topic.is_some());
+    let is_recorded = object.status.as_ref().is_some_and(|status| status.topic.is_some());
     let brokers = cluster.brokers().await?;
     let mut log = cluster.topic(&topic).await?;
     for _ in 0..MISSING_TOPIC_RETRIES {
-        if log.is_none() && remembered {
+        if log.is_none() && is_recorded {
             tokio::time::sleep(Duration::from_millis(500)).await;
             log = cluster.topic(&topic).await?;
         }
@@ -100,7 +100,7 @@ async fn inspect_log_topics(
     let log = match log {
         None => None,
         Some(log) => {
-            let scan = match notes.cached_scan(name, &log.id) {
+            let scan = match cache.cached_scan(name, &log.id) {
                 Some(scan @ (Scan::Settings { .. } | Scan::Unreadable(_))) => scan,
                 Some(Scan::Unfinished { next, .. }) => cluster.scan(&topic, &log.id, Some(next)).await?,
                 // A topic with several partitions has no total order, so it is not scanned.
@@ -196,45 +196,45 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn engines_whose_kafka_hangs_do_not_hold_the_workers_that_others_need() {
-        let notes = EngineCache::default();
-        let silent = || Err(Error::Unreachable("away".into()));
+    async fn engines_that_retry_hanging_brokers_do_not_delay_other_engines() {
+        let cache = EngineCache::default();
+        let unreachable = || Err(Error::Unreachable("timed out".into()));
         let long_ago = Instant::now() - Duration::from_secs(3600);
         let engines: Vec<_> = (0..200).map(|n| engine(&format!("bad-{n}"), "bad:1")).collect();
         for (name, _) in &engines {
-            notes.record_topics(name, None, silent(), long_ago);
+            cache.record_topics(name, None, unreachable(), long_ago);
         }
-        the_last_is_answered_at_once(engines, &notes).await;
+        assert_healthy_engine_is_not_delayed(engines, &cache).await;
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nor_do_they_when_the_operator_has_just_started() {
+    async fn hanging_brokers_do_not_delay_other_engines_after_an_operator_restart() {
         let engines = (0..200).map(|n| engine(&format!("bad-{n}"), "bad:1")).collect();
-        the_last_is_answered_at_once(engines, &EngineCache::default()).await;
+        assert_healthy_engine_is_not_delayed(engines, &EngineCache::default()).await;
     }
 
     /// Queues one healthy engine behind `engines`, each with its own credentials, and checks that it is not
     /// delayed.
-    async fn the_last_is_answered_at_once(
+    async fn assert_healthy_engine_is_not_delayed(
         mut engines: Vec<(EngineName, DecisionEngine)>,
-        notes: &EngineCache,
+        cache: &EngineCache,
     ) {
         const WORKERS: usize = 64;
         engines.push(engine("good", "good:1"));
-        let asked = engines.iter().map(async |(name, object)| {
+        let queries = engines.iter().map(async |(name, object)| {
             let servers = object.spec.kafka.clone().unwrap().bootstrap_servers;
             let connection = Connection::plain(servers, &name.name);
-            (name, query_topics(name, (object, None), &connection, notes, &HangingButOne).await)
+            (name, query_topics(name, (object, None), &connection, cache, &HangingButOne).await)
         });
         let start = tokio::time::Instant::now();
-        let mut answers = futures::stream::iter(asked).buffer_unordered(WORKERS);
-        while let Some((name, answer)) = answers.next().await {
+        let mut responses = futures::stream::iter(queries).buffer_unordered(WORKERS);
+        while let Some((name, response)) = responses.next().await {
             if name.name == "good" {
-                assert!(matches!(answer, Some(Ok(_))), "{answer:?}");
+                assert!(matches!(response, Some(Ok(_))), "{response:?}");
                 assert!(start.elapsed() < Duration::from_secs(1), "it waited {:?}", start.elapsed());
                 return;
             }
         }
-        panic!("the good one was never asked");
+        panic!("the healthy engine was never queried");
     }
 }

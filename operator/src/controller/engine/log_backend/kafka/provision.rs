@@ -35,12 +35,13 @@ pub(crate) async fn execute(
     applied.look_again |= !matches!(action, Action::SetConfig(..) | Action::TrimLog { .. });
     match action {
         Action::CreateLog(new) => {
-            let asked = CreateRequest::new(connection, plan.topic.as_ref());
+            let request = CreateRequest::new(connection, plan.topic.as_ref());
             let wanted = (log.as_str(), new);
-            let made =
-                create_log::create_log_topic((engine, kafka), wanted, asked, cluster.as_ref(), cache).await?;
-            applied.told.push(("TopicCreated", format!("Created topic {log} with ID {}.", made.id)));
-            let (name, id) = (log.clone(), made.id);
+            let created =
+                create_log::create_log_topic((engine, kafka), wanted, request, cluster.as_ref(), cache)
+                    .await?;
+            applied.told.push(("TopicCreated", format!("Created topic {log} with ID {}.", created.id)));
+            let (name, id) = (log.clone(), created.id);
             let status = TopicStatus { name, id, created: true, ..TopicStatus::default() };
             applied.made = Some(status).filter(|status| status.id != NO_TOPIC_ID);
         }
@@ -69,8 +70,8 @@ pub(crate) async fn execute(
             applied.requeue_after_trim();
         }
         Action::ReadSettings { id, from } => {
-            let found = cluster.scan(log, id, Some(*from)).await?;
-            cache.advance_settings_scan(engine, id, found);
+            let scan = cluster.scan(log, id, Some(*from)).await?;
+            cache.advance_settings_scan(engine, id, scan);
         }
         _ => {} // not a Kafka action
     }

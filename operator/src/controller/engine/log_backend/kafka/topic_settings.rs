@@ -46,12 +46,12 @@ pub(super) async fn restore(
     for (key, value) in preferred.into_iter().filter(|(key, _)| !cache.is_unsupported(engine, name, key)) {
         match try_setting(cluster, name, &key, &value).await? {
             None => drop(restored.insert(key, value)),
-            Some(why) => unsupported.push((key, value, why)),
+            Some(reason) => unsupported.push((key, value, reason)),
         }
     }
-    for (key, value, why) in unsupported {
+    for (key, value, reason) in unsupported {
         let message = format!(
-            "The brokers do not support {key}={value} on topic {name}: {why}. The engine runs without it. See the \
+            "The brokers do not support {key}={value} on topic {name}: {reason}. The engine runs without it. See the \
              topic settings in docs/how-to/kafka.md for what that affects."
         );
         events.push(("TopicSettingUnsupported", message));
@@ -72,7 +72,7 @@ async fn try_setting(
     value: &str,
 ) -> Result<Option<String>, Error> {
     match cluster.set_config(name, &[(key.to_owned(), value.to_owned())].into()).await {
-        Err(Error::Invalid(why)) => return Ok(Some(why)),
+        Err(Error::Invalid(reason)) => return Ok(Some(reason)),
         set => set?,
     }
     // Only the key is checked. A lagging broker may still report the old value.

@@ -33,11 +33,11 @@ pub(super) async fn topics(
     query::cached_or(name, &[], cache, query).await
 }
 
-async fn inspect(name: &EngineName, cluster: &Cluster, topic: &str, notes: &EngineCache) -> TopicsResult {
+async fn inspect(name: &EngineName, cluster: &Cluster, topic: &str, cache: &EngineCache) -> TopicsResult {
     let log = match cluster.log(topic).await? {
         None => None,
         Some(log) => {
-            let scan = match notes.cached_scan(name, &log.id) {
+            let scan = match cache.cached_scan(name, &log.id) {
                 Some(scan @ (Scan::Settings { .. } | Scan::Unreadable(_))) => scan,
                 Some(Scan::Unfinished { next, .. } | Scan::None { next }) => {
                     cluster.scan(topic, &log.id, next).await?

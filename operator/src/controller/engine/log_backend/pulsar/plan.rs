@@ -50,11 +50,11 @@ fn classify(engine: &Engine, pulsar: &Pulsar, fetched: &Fetched, topics: &Observ
 }
 
 /// The topics that are missing or may lose messages. A log that does not exist yet is not among them.
-fn to_provision(pulsar: &Pulsar, found: &ObservedTopics) -> Vec<(String, Retention)> {
-    let log = found.log.iter().filter(|(log, _)| !retains_everything(log)).map(|_| &pulsar.topic);
+fn to_provision(pulsar: &Pulsar, topics: &ObservedTopics) -> Vec<(String, Retention)> {
+    let log = topics.log.iter().filter(|(log, _)| !retains_everything(log)).map(|_| &pulsar.topic);
     let is_due = |topic: &Option<Topic>| !topic.as_ref().is_some_and(retains_everything);
-    let index = found.mirrored.iter().filter(|(_, topic)| is_due(topic)).map(|(name, _)| name);
-    let heartbeats = found.heartbeats.is_none().then(|| (pulsar.heartbeats.clone(), HEARTBEATS_RETENTION));
+    let index = topics.mirrored.iter().filter(|(_, topic)| is_due(topic)).map(|(name, _)| name);
+    let heartbeats = topics.heartbeats.is_none().then(|| (pulsar.heartbeats.clone(), HEARTBEATS_RETENTION));
     log.chain(index).map(|name| (name.clone(), Retention::Unlimited)).chain(heartbeats).collect()
 }
 

@@ -17,7 +17,7 @@ pub(super) async fn execute(
     (engine, pulsar): (&EngineName, &Pulsar),
     connection: &Connection,
     action: &Action,
-    notes: &EngineCache,
+    cache: &EngineCache,
     applied: &mut Applied,
 ) -> Result<(), Error> {
     let (cluster, log) = (Cluster::new(connection, &pulsar.admin_url).await?, &pulsar.topic);
@@ -25,7 +25,7 @@ pub(super) async fn execute(
         Action::ProvisionPulsarTopic(name, retention) => {
             cluster.provision(name, *retention).await?;
             // Policies take effect asynchronously, so checking at once could loop.
-            notes.schedule_recheck(engine, Instant::now());
+            cache.schedule_recheck(engine, Instant::now());
             return Ok(());
         }
         Action::StartPulsarLog => {
@@ -36,12 +36,12 @@ pub(super) async fn execute(
         }
         Action::AppendSettings(settings) => {
             // Record this first: the append may succeed even if the call fails, so the log must be rescanned.
-            notes.record_append_attempt(engine);
+            cache.record_append_attempt(engine);
             cluster.append_settings(log, settings).await?;
             applied.told.push(("SettingsAppended", format!("Appended a settings entry to topic {log}.")));
         }
         Action::ReadSettings { id, from } => {
-            notes.advance_settings_scan(engine, id, cluster.scan(log, id, *from).await?)
+            cache.advance_settings_scan(engine, id, cluster.scan(log, id, *from).await?)
         }
         _ => return Ok(()), // not a Pulsar action
     }

@@ -26,25 +26,28 @@ pub(super) fn automatic_skip(
     let attempts = fetched.object.status.as_ref().map_or(&[][..], |status| &status.attempts);
     let class = |agent: &AgentView| engine.classes.iter().find(|class| class.name == agent.class);
     let skips = |agent: &AgentView| class(agent).is_some_and(|class| class.skips);
-    let at = |agent: &AgentView| blocking_command(agent, log, class(agent)?, attempts);
+    let blocked_at = |agent: &AgentView| blocking_command(agent, log, class(agent)?, attempts);
     let agents = || fetched.view.agents.values();
     // Ignore agents that still follow a replaced log.
-    let here = |agent: &AgentView| !agent.heartbeat.as_ref().is_some_and(|said| log.is_left_by(said));
-    let live = || agents().filter(|agent| agent.liveness == Liveness::Live && here(agent));
+    let is_in_log =
+        |agent: &AgentView| !agent.heartbeat.as_ref().is_some_and(|heartbeat| log.is_foreign(heartbeat));
+    let live = || agents().filter(|agent| agent.liveness == Liveness::Live && is_in_log(agent));
     let is_new = |position: &Position| Some(*position) > passed;
-    let stays = |position: &Position| {
+    let is_still_automatic = |position: &Position| {
         engine.classes.iter().any(|class| class.skips)
-            && agents().filter(|agent| at(agent) == Some(*position)).all(skips)
+            && agents().filter(|agent| blocked_at(agent) == Some(*position)).all(skips)
     };
-    let positions: BTreeSet<Position> = live().filter_map(at).collect();
-    let all = |position: &Position| {
-        let of = live().filter(|agent| at(agent) == Some(*position));
-        let classes: BTreeSet<&str> = of.map(|agent| agent.class.as_str()).collect();
+    let positions: BTreeSet<Position> = live().filter_map(blocked_at).collect();
+    let blocks_whole_classes = |position: &Position| {
+        let matching = live().filter(|agent| blocked_at(agent) == Some(*position));
+        let classes: BTreeSet<&str> = matching.map(|agent| agent.class.as_str()).collect();
         live()
             .filter(|agent| classes.contains(agent.class.as_str()))
-            .all(|agent| skips(agent) && at(agent) == Some(*position))
+            .all(|agent| skips(agent) && blocked_at(agent) == Some(*position))
     };
-    held.filter(is_new).filter(stays).or_else(|| positions.into_iter().filter(is_new).find(all))
+    held.filter(is_new)
+        .filter(is_still_automatic)
+        .or_else(|| positions.into_iter().filter(is_new).find(blocks_whole_classes))
 }
 
 /// The command that halts the agent, that has used up its attempts across successive pods, or that is overdue and
@@ -55,16 +58,16 @@ fn blocking_command(
     class: &Class,
     attempts: &[AttemptsStatus],
 ) -> Option<Position> {
-    let said = log.of(agent)?;
-    let most = i64::from(class.settings.max_attempts);
-    let died = |position: &Position| {
-        let of = |tried: &&AttemptsStatus| {
-            log.has(&Incarnation(tried.log.clone()))
-                && tried.class == class.name
-                && u64::try_from(tried.position) == Ok(position.0)
+    let heartbeat = log.heartbeat_of(agent)?;
+    let max_attempts = i64::from(class.settings.max_attempts);
+    let is_exhausted = |position: &Position| {
+        let matching = |attempt: &&AttemptsStatus| {
+            log.has_epoch(&Incarnation(attempt.log.clone()))
+                && attempt.class == class.name
+                && u64::try_from(attempt.position) == Ok(position.0)
         };
-        attempts.iter().filter(of).any(|tried| i64::from(tried.times) + 1 >= most)
+        attempts.iter().filter(matching).any(|attempt| i64::from(attempt.times) + 1 >= max_attempts)
     };
-    let refused = said.refused.filter(|refused| !refused.counted).map(|refused| refused.position);
-    said.poisoned.or(said.in_doubt.filter(died)).or(refused)
+    let refused = heartbeat.refused.filter(|refused| !refused.counted).map(|refused| refused.position);
+    heartbeat.poisoned.or(heartbeat.in_doubt.filter(is_exhausted)).or(refused)
 }

@@ -21,22 +21,22 @@ impl Log<'_> {
         Place { log: ancestor::life(self.own, self.ancestors, position).clone(), position }
     }
 
-    /// Whether `life` is one of this log's epochs. An epoch never reuses a predecessor's positions.
-    pub(super) fn has(self, life: &Incarnation) -> bool {
-        self.own == life || self.ancestors.iter().any(|before| before.incarnation == *life)
+    /// Whether `epoch` is one of this log's epochs. An epoch never reuses a predecessor's positions.
+    pub(super) fn has_epoch(self, epoch: &Incarnation) -> bool {
+        self.own == epoch || self.ancestors.iter().any(|ancestor| ancestor.incarnation == *epoch)
     }
 
     /// The agent's heartbeat, if it refers to this log. A position in a replaced log is a different command.
-    pub(super) fn of(self, agent: &AgentView) -> Option<&Heartbeat> {
-        agent.heartbeat.as_ref().filter(|said| self.is_of(said))
+    pub(super) fn heartbeat_of(self, agent: &AgentView) -> Option<&Heartbeat> {
+        agent.heartbeat.as_ref().filter(|heartbeat| self.is_followed_by(heartbeat))
     }
 
-    pub(super) fn is_of(self, said: &Heartbeat) -> bool {
-        said.incarnation.as_ref().is_some_and(|life| self.has(life))
+    pub(super) fn is_followed_by(self, heartbeat: &Heartbeat) -> bool {
+        heartbeat.incarnation.as_ref().is_some_and(|epoch| self.has_epoch(epoch))
     }
 
     /// Whether the heartbeat refers to a different log.
-    pub(super) fn is_left_by(self, said: &Heartbeat) -> bool {
-        said.incarnation.as_ref().is_some_and(|life| !self.has(life))
+    pub(super) fn is_foreign(self, heartbeat: &Heartbeat) -> bool {
+        heartbeat.incarnation.as_ref().is_some_and(|epoch| !self.has_epoch(epoch))
     }
 }
