@@ -15,7 +15,7 @@ use architecture::imports::{self, Edges};
 use architecture::tree;
 
 /// Each crate's name, its folder and the workspace crates that it may depend on.
-const CRATES: [(&str, &str, &[&str]); 12] = [
+const CRATES: [(&str, &str, &[&str]); 13] = [
     ("decree-wire", "crds/wire", &[]),
     ("decree-crds", "crds", &["decree-wire"]),
     ("decree-tls", "sidecar/tls", &[]),
@@ -30,6 +30,7 @@ const CRATES: [(&str, &str, &[&str]); 12] = [
         &["decree-wire", "decree-crds", "decree-tls", "decree-kafka", "decree-pulsar"],
     ),
     ("decree-cli", "operator/cli", &["decree-wire", "decree-crds", "decree-operator", "decree-sidecar"]),
+    ("decree-simulation", "e2e/simulation", &["decree-wire", "decree-operator", "decree-sidecar"]),
     ("decree-start", "e2e/start", &[]),
     ("decree-e2e", "e2e", &["decree-start", "decree-wire", "decree-crds", "decree-kafka", "decree-pulsar"]),
 ];

@@ -3,13 +3,14 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use decree_wire::comparison::Comparison;
 use decree_wire::document::StateCheck;
 use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::skips::Skips;
 use decree_wire::document::snapshots;
-use decree_wire::heartbeat::{Heartbeat, State};
+use decree_wire::heartbeat::{CallsFor, Heartbeat, State};
 use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::probe::Restart;
 use futures::future::LocalBoxFuture;
@@ -37,6 +38,12 @@ pub use disk::{Crash, Disk};
 /// Makes the clock and the random IDs on this thread depend only on `seed` and on tokio's time.
 pub fn begin(seed: u64) {
     ambient::simulate(seed);
+}
+
+/// The time since [`begin`].
+#[must_use]
+pub fn now() -> Duration {
+    Duration::from_millis(ambient::now_ms().unsigned_abs())
 }
 
 /// The configuration of one agent.
@@ -181,6 +188,12 @@ impl Sidecar {
     pub fn serving_before(&self) -> Option<Position> {
         let next = self.replica.with_progress(|progress| is_ready(progress).then_some(progress.next))?;
         self.replica.application_known().ok().map(|()| next)
+    }
+
+    /// The remediation that the replica asks for.
+    #[must_use]
+    pub fn calls_for(&self) -> Option<CallsFor> {
+        self.replica.with_progress(|progress| progress.calls_for)
     }
 
     /// Notes that a client has received the outcome of the command at `position`.

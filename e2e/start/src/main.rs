@@ -1,4 +1,4 @@
-//! Launcher behind the cargo aliases: builds and runs the quickstart, or the decree-e2e program of that name.
+//! Launcher behind the cargo aliases: builds and runs the quickstart, or the development tool of that name.
 
 use std::io::{Error, IsTerminal, Result};
 use std::os::unix::process::CommandExt;
@@ -19,7 +19,7 @@ fn start() -> Result<std::convert::Infallible> {
     let mut arguments = std::env::args_os().skip(1);
     let program = arguments
         .next()
-        .ok_or_else(|| Error::other("expected a program name: artifacts, bed, demo, quickstart or verify"))?;
+        .ok_or_else(|| Error::other("expected a program name: artifacts, bed, demo, quickstart, simulate or verify"))?;
     // Prefer the runtime value, because this binary may have been compiled in another clone.
     let here =
         std::env::var_os("CARGO_MANIFEST_DIR").map_or(env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
@@ -54,7 +54,8 @@ fn start() -> Result<std::convert::Infallible> {
     }
     // Keep the working directory, because the program's arguments may be relative paths.
     cargo.arg("--manifest-path").arg(copy.join("Cargo.toml"));
-    cargo.args(["--package", "decree-e2e", "--bin"]).arg(program).arg("--").args(arguments);
+    let package = if program == "simulate" { "decree-simulation" } else { "decree-e2e" };
+    cargo.args(["--package", package, "--bin"]).arg(program).arg("--").args(arguments);
     Err(cargo.exec())
 }
 

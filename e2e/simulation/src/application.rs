@@ -1,0 +1,213 @@
+//! The application in a pod. It fails on poison commands, and checks that no instance receives a command twice.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use decree_sidecar::app::instance::{self, InstanceDetector, InstanceId};
+use decree_sidecar::app::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome};
+use decree_sidecar::simulation;
+use decree_wire::position::Position;
+use parking_lot::Mutex;
+
+use crate::model::{self, State};
+use crate::process::Process;
+use crate::scenario::{CLASSES, Class, ClassId, SAVE_PATH};
+use crate::world::World;
+
+/// The payload of a command that kills the applications of the classes named after it.
+pub(crate) const KILL: &str = "kill";
+/// The same for a command that they reject.
+pub(crate) const REJECT: &str = "reject";
+
+/// The body of the response to a command after which the state has `hash`.
+pub(crate) fn response(class: &Class, hash: u64) -> Bytes {
+    if class.is_opaque { Bytes::new() } else { Bytes::copy_from_slice(&hash.to_be_bytes()) }
+}
+
+/// One run of the application's container.
+#[derive(Debug, Default)]
+pub(crate) struct Instance {
+    number: u32,
+    pub(crate) state: State,
+    /// The last command that it has applied, even if it has lost its state since.
+    last_applied: Option<Position>,
+    /// Its state is wrong in a way that the sidecar is not expected to prevent.
+    pub(crate) is_excused: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Container {
+    pub(crate) running: Option<Instance>,
+    starts: u32,
+    /// The instance that the sidecar's connection leads to.
+    pub(crate) connected: Option<u32>,
+}
+
+impl Container {
+    pub(crate) fn start(&mut self) {
+        self.starts += 1;
+        self.running = Some(Instance { number: self.starts, ..Instance::default() });
+    }
+
+    fn number(&self) -> Option<u32> {
+        self.running.as_ref().map(|instance| instance.number)
+    }
+
+    fn instance(&mut self, number: Option<u32>) -> Option<&mut Instance> {
+        self.running.as_mut().filter(|instance| Some(instance.number) == number)
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Application {
+    pub(crate) pod: String,
+    pub(crate) class: ClassId,
+    pub(crate) process: Arc<Process>,
+    pub(crate) container: Mutex<Container>,
+}
+
+fn outcome(status: u16, body: Bytes) -> Outcome {
+    Outcome { status, headers: Vec::new(), body, omitted: None }
+}
+
+impl Application {
+    /// Handles one request over the sidecar's connection.
+    fn handle(&self, batch: &[Delivery<'_>]) -> Result<Vec<Outcome>, DeliveryError> {
+        let (mut world, mut container) = (self.process.world.lock(), self.container.lock());
+        let (connected, rate) = (container.connected, world.scenario.delivery_failure_rate);
+        let mut outcomes = Vec::new();
+        let is_lost = world.injects(rate);
+        let processed = if is_lost { world.rng.usize(..=batch.len()) } else { batch.len() };
+        for Delivery { command, place, .. } in &batch[..processed] {
+            let payload = str::from_utf8(&command.payload).unwrap_or_default();
+            let is_poison = world.has_faults && payload.contains(CLASSES[self.class]);
+            if is_poison && payload.starts_with(KILL) {
+                tracing::info!(position = %place.position, "the command kills the application");
+                container.running.take_if(|instance| Some(instance.number) == connected);
+            }
+            let Some(instance) = container.instance(connected) else { break };
+            if is_poison || world.injects(rate) {
+                outcomes.push(outcome(if is_poison { 500 } else { 429 }, Bytes::new()));
+                break;
+            }
+            outcomes.push(self.apply(&mut world, instance, place.position));
+        }
+        if is_lost || container.instance(connected).is_none() {
+            world.count("deliveries in doubt");
+            container.connected = None;
+            return Err(DeliveryError::Lost("the connection was reset".into()));
+        }
+        Ok(outcomes)
+    }
+
+    fn apply(&self, world: &mut World, instance: &mut Instance, position: Position) -> Outcome {
+        let class = world.scenario.classes[self.class].clone();
+        tracing::info!(%position, "the application applies a command");
+        if Some(position) > instance.last_applied {
+            instance.last_applied = Some(position);
+            return outcome(200, response(&class, model::apply(&mut instance.state, position)));
+        }
+        let first = instance.state.iter().find(|(at, _)| *at == position);
+        if !class.idempotent || first.is_none() && !instance.is_excused {
+            world.fail(&format!(
+                "an instance in {} received position {position} again or out of order",
+                self.pod
+            ));
+        }
+        outcome(200, response(&class, first.map_or(0, |(_, hash)| *hash)))
+    }
+
+    fn unreachable() -> HealthError {
+        HealthError::Unreachable { port: 8000, detail: "connection refused".into() }
+    }
+
+    /// Runs `transfer` on the instance that is running now, unless that has exited by the time the request arrives.
+    async fn transfer<T>(&self, transfer: impl FnOnce(&mut World, &mut Instance) -> T) -> Result<T, String> {
+        let number = self.container.lock().number();
+        let transferring = self.process.perform("crashes at a state transfer", || {
+            let (mut world, mut container) = (self.process.world.lock(), self.container.lock());
+            Ok(transfer(&mut world, container.instance(number).ok_or("the connection was reset")?))
+        });
+        transferring.await
+    }
+}
+
+#[async_trait]
+impl App for Application {
+    async fn connect(&self) -> Result<Connected, HealthError> {
+        let mut container = self.container.lock();
+        let number = container.number();
+        match std::mem::replace(&mut container.connected, number) {
+            _ if number.is_none() => Err(Self::unreachable()),
+            before if before == number => Ok(Connected::Kept),
+            _ => Ok(Connected::Fresh),
+        }
+    }
+
+    async fn disconnect(&self) {
+        self.container.lock().connected = None;
+    }
+
+    async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
+        let outcomes = self.process.perform("crashes at a delivery", || self.handle(&[*delivery])).await;
+        Ok(outcomes?.remove(0))
+    }
+
+    async fn deliver_batch(&self, batch: &[Delivery<'_>]) -> Result<BatchResponse, DeliveryError> {
+        if batch.len() > 1 {
+            self.process.world.lock().count("batches delivered");
+        }
+        self.process
+            .perform("crashes at a delivery", || self.handle(batch))
+            .await
+            .map(BatchResponse::Outcomes)
+    }
+
+    async fn healthy(&self) -> Result<(), HealthError> {
+        self.container.lock().number().map(drop).ok_or_else(Self::unreachable)
+    }
+
+    fn overdue_after(&self) -> Duration {
+        Duration::from_secs(30)
+    }
+}
+
+impl InstanceDetector for Application {
+    fn current(&self) -> Result<Option<InstanceId>, instance::Error> {
+        Ok(self
+            .container
+            .lock()
+            .number()
+            .map(|number| InstanceId { boot: "boot".into(), listeners: [number].into() }))
+    }
+
+    fn boot(&self) -> Result<String, instance::Error> {
+        Ok("boot".into())
+    }
+}
+
+#[async_trait]
+impl simulation::Application for Application {
+    async fn export(&self, path: &str) -> Result<Vec<u8>, String> {
+        let exporting = self.transfer(|_, instance| {
+            // A state check must see nothing but the state.
+            serde_json::to_vec(&(&instance.state, path == SAVE_PATH && instance.is_excused))
+                .unwrap_or_default()
+        });
+        exporting.await
+    }
+
+    async fn import(&self, export: Vec<u8>) -> Result<(), String> {
+        let (state, is_wrong): (State, bool) =
+            serde_json::from_slice(&export).map_err(|error| error.to_string())?;
+        let importing = self.transfer(|world, instance| {
+            world.count("states imported");
+            instance.is_excused |= is_wrong && world.damage[self.class].has_undetectable_snapshot;
+            instance.last_applied = instance.last_applied.max(state.last().map(|(position, _)| *position));
+            instance.state = state;
+        });
+        importing.await
+    }
+}

@@ -1,0 +1,80 @@
+//! Clients that propose commands, retry some of them, and check the responses.
+
+use decree_sidecar::log::NewEntry;
+use decree_sidecar::replica::Resolution;
+use decree_wire::command::Command;
+use decree_wire::position::Position;
+
+use crate::application::{KILL, REJECT, response};
+use crate::cluster::Cluster;
+use crate::log;
+use crate::scenario::CLASSES;
+
+#[derive(Debug, Default)]
+pub(crate) struct Clients {
+    proposed: Vec<Command>,
+}
+
+impl Clients {
+    pub(crate) fn tick(&mut self, cluster: &mut Cluster) {
+        let burst = if cluster.once_in(8) { 6 } else { usize::from(!cluster.once_in(3)) };
+        for _ in 0..burst {
+            let position = self.propose(cluster);
+            await_response(cluster, position);
+        }
+    }
+
+    fn propose(&mut self, cluster: &Cluster) -> Position {
+        let mut world = cluster.world.lock();
+        // A retry may come so late that the window has forgotten its ID.
+        let age = world.rng.usize(1..80);
+        let retry = self
+            .proposed
+            .len()
+            .checked_sub(age)
+            .filter(|_| age <= 12)
+            .map(|index| self.proposed[index].clone());
+        let command = retry.unwrap_or_else(|| {
+            let (rate, mut payload) = (world.scenario.poison_rate, String::new());
+            if world.injects(rate) {
+                world.count("poison commands");
+                let classes = [&CLASSES[..], &CLASSES[..1], &CLASSES[1..]][world.rng.usize(..3)].join(" ");
+                payload = format!("{} {classes}", if world.rng.bool() { KILL } else { REJECT });
+            }
+            Command {
+                id: Some(self.proposed.len().to_string()),
+                payload: payload.into(),
+                ..Command::default()
+            }
+        });
+        self.proposed.push(command.clone());
+        world.count("commands proposed");
+        log::append(&mut world, &NewEntry::Command(command))
+    }
+}
+
+/// Waits at one pod for the result at `position`, as the proposer does.
+fn await_response(cluster: &mut Cluster, position: Position) {
+    let index = cluster.random_pod();
+    let (pod, world) = (&cluster.pods[index], cluster.world.clone());
+    let Some(sidecar) = pod.sidecar.clone() else { return };
+    let (name, class) = (pod.name().to_owned(), pod.class());
+    let client = async move {
+        let resolution = sidecar.replica().resolved(position).await.ok()?;
+        let world = world.lock();
+        let expected =
+            world.model.hash_at(position).map(|hash| response(&world.scenario.classes[class], hash));
+        let is_correct = match &resolution {
+            Resolution::Applied { outcome } => {
+                sidecar.acknowledge(position);
+                expected.is_some_and(|body| body == outcome.body || world.damage[class].has_lost_state)
+            }
+            Resolution::Duplicate { .. } | Resolution::Skipped { .. } => expected.is_none(),
+            // A restore moves the replica past its waiters.
+            Resolution::Passed | Resolution::Forgotten | Resolution::Halted(_) => true,
+            Resolution::Reused { .. } | Resolution::Void(_) | Resolution::TooManyWaiters => false,
+        };
+        (!is_correct).then(|| format!("a client of {name} got {resolution:?} for position {position}"))
+    };
+    cluster.scheduler.spawn(index, pod.span.clone(), Box::pin(client));
+}

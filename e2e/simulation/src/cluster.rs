@@ -1,0 +1,101 @@
+//! Kubernetes: starts containers, restarts and replaces what a sidecar asks for, and refreshes the mounted Secret.
+
+use decree_wire::document::skips::Skips;
+use decree_wire::heartbeat::CallsFor;
+
+use crate::pod::Pod;
+use crate::scheduler::Scheduler;
+use crate::world::Shared;
+
+pub(crate) struct Cluster {
+    pub(crate) world: Shared,
+    /// A pod owns the tasks under its index.
+    pub(crate) scheduler: Scheduler,
+    pub(crate) pods: Vec<Pod>,
+    /// The skips in the engine's Secret.
+    pub(crate) secret: Skips,
+    pods_created: usize,
+}
+
+impl Cluster {
+    pub(crate) fn new(world: Shared) -> Self {
+        let (classes, rng) = {
+            let mut world = world.lock();
+            (world.scenario.classes.clone(), world.rng.fork())
+        };
+        let classes =
+            classes.iter().enumerate().flat_map(|(id, class)| std::iter::repeat_n(id, class.agents));
+        let pods: Vec<_> =
+            classes.enumerate().map(|(number, class)| Pod::new(&world, class, number)).collect();
+        Self {
+            world,
+            scheduler: Scheduler::new(rng),
+            pods_created: pods.len(),
+            pods,
+            secret: Skips::default(),
+        }
+    }
+
+    /// Whether something that happens in about one of `ticks` ticks happens in this one.
+    pub(crate) fn once_in(&self, ticks: u32) -> bool {
+        self.world.lock().rng.u32(..ticks) == 0
+    }
+
+    pub(crate) fn random_pod(&self) -> usize {
+        self.world.lock().rng.usize(..self.pods.len())
+    }
+
+    pub(crate) fn kill_sidecar(&mut self, index: usize) {
+        self.scheduler.kill(index);
+        self.pods[index].sidecar = None;
+    }
+
+    pub(crate) fn kill_application(&mut self, index: usize) {
+        tracing::info!(parent: &self.pods[index].span, "the application is killed");
+        self.world.lock().count("application restarts");
+        self.pods[index].application.container.lock().running = None;
+    }
+
+    pub(crate) fn replace_pod(&mut self, index: usize) {
+        tracing::info!(parent: &self.pods[index].span, "the pod is replaced");
+        self.world.lock().count("pods replaced");
+        self.scheduler.kill(index);
+        self.pods[index] = Pod::new(&self.world, self.pods[index].class(), self.pods_created);
+        self.pods_created += 1;
+    }
+
+    pub(crate) fn tick(&mut self) {
+        for index in 0..self.pods.len() {
+            let remediation = self.pods[index].sidecar.as_ref().and_then(|sidecar| sidecar.calls_for());
+            match remediation.filter(|_| self.once_in(2)) {
+                Some(CallsFor::ContainerRestart) => self.kill_application(index),
+                Some(CallsFor::Eviction) => self.replace_pod(index),
+                None => self.run_pod(index),
+            }
+        }
+    }
+
+    fn run_pod(&mut self, index: usize) {
+        let [starts_sidecar, starts_application, refreshes, reports] =
+            [2, 3, 3, 2].map(|ticks| self.once_in(ticks));
+        let pod = &mut self.pods[index];
+        if refreshes && pod.skips.as_ref().is_some_and(|skips| *skips != self.secret) {
+            tracing::info!(parent: &pod.span, "the Secret is refreshed");
+            pod.skips = Some(self.secret.clone());
+            pod.sidecar.iter().for_each(|sidecar| sidecar.set_skips(&self.secret));
+        }
+        // A native sidecar starts before the application.
+        if starts_application && pod.skips.is_some() && pod.application.container.lock().running.is_none() {
+            tracing::info!(parent: &pod.span, "the application starts");
+            pod.application.container.lock().start();
+        }
+        if reports {
+            pod.send_heartbeat();
+        }
+        if starts_sidecar && pod.sidecar.is_none() {
+            for task in pod.start_sidecar(&self.secret) {
+                self.scheduler.spawn(index, pod.span.clone(), task);
+            }
+        }
+    }
+}

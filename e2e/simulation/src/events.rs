@@ -1,0 +1,56 @@
+//! The events topic of a class. Kafka's transactions and fencing are assumed: an emitter knows the latest cursor, and
+//! commits its events together with the next one.
+
+use std::time::Duration;
+
+use decree_sidecar::simulation::{self, Sidecar};
+use decree_wire::position::Position;
+
+use crate::application::response;
+use crate::cluster::Cluster;
+use crate::scenario::{CLASSES, ClassId};
+use crate::world::World;
+
+/// How long the cursor stands still before an agent rebuilds its application to regain the outcomes.
+const REBUILD_AFTER: Duration = Duration::from_secs(15);
+
+#[derive(Debug, Default)]
+pub(crate) struct Topic {
+    /// The first position that has not been emitted.
+    pub(crate) cursor: Position,
+    advanced: Duration,
+}
+
+impl Topic {
+    /// Lets some agents read the cursor, and one of them emit.
+    pub(crate) fn tick(&mut self, cluster: &Cluster, class: ClassId) {
+        let pods = cluster.pods.iter().filter(|pod| pod.class() == class && !cluster.once_in(3));
+        let sidecars: Vec<_> = pods.filter_map(|pod| pod.sidecar.as_deref()).collect();
+        sidecars.iter().for_each(|sidecar| sidecar.follow_cursor(self.cursor));
+        let mut world = cluster.world.lock();
+        let Some(emitter) = world.rng.choice(sidecars) else { return };
+        self.emit(&mut world, class, emitter);
+        if simulation::now() - self.advanced > REBUILD_AFTER && emitter.rebuild_for_events() {
+            world.count("rebuilds for events");
+            self.advanced = simulation::now();
+        }
+    }
+
+    /// Checks that a transaction has exactly the model's events between the two cursors, so each is emitted once.
+    fn emit(&mut self, world: &mut World, class: ClassId, emitter: &Sidecar) {
+        let Some((events, cursor)) = emitter.unemitted(world.rng.usize(4..40)) else { return };
+        let expected = world.model.before(cursor).iter().filter(|(position, _)| *position >= self.cursor);
+        let is_correct = cursor > self.cursor
+            && expected.clone().count() == events.len()
+            && expected.zip(&events).all(|((position, hash), (emitted, outcome))| {
+                let body = response(&world.scenario.classes[class], *hash);
+                position == emitted && (body == outcome.body || world.damage[class].has_lost_state)
+            });
+        if !is_correct {
+            let (name, from) = (CLASSES[class], self.cursor);
+            world.fail(&format!("class {name} emitted {events:?} for the positions from {from} to {cursor}"));
+        }
+        events.iter().for_each(|_| world.count("events emitted"));
+        (self.cursor, self.advanced) = (cursor, simulation::now());
+    }
+}

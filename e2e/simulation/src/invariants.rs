@@ -1,0 +1,52 @@
+//! The checks that run after every step. Those on deliveries, responses and events are made where these occur.
+
+use decree_sidecar::simulation::StoredSnapshot;
+
+use crate::pod::Pod;
+use crate::scenario::CLASSES;
+use crate::world::World;
+
+/// A Ready replica equals the model at its position. It may also hold the commands that are in delivery.
+pub(crate) fn check_replica(pod: &Pod) {
+    let Some(next) = pod.sidecar.as_ref().and_then(|sidecar| sidecar.serving_before()) else { return };
+    let (mut world, container) = (pod.application.process.world.lock(), pod.application.container.lock());
+    let Some(instance) = container.running.as_ref().filter(|instance| !instance.is_excused) else { return };
+    let (state, expected) = (&instance.state, world.model.before(next));
+    let is_prefix = state.last() == state.len().checked_sub(1).and_then(|last| world.model.state().get(last));
+    if state.len() < expected.len() || !is_prefix {
+        let positions = |state: &[(decree_wire::position::Position, u64)]| {
+            state.iter().map(|(position, _)| position.0).collect::<Vec<_>>()
+        };
+        let (state, expected) = (positions(state), positions(expected));
+        world.fail(&format!(
+            "{} is Ready before position {next} with {state:?} instead of {expected:?}",
+            pod.name()
+        ));
+    }
+}
+
+/// Every class has the whole log, or an intact snapshot that the log continues and that includes no skipped command.
+pub(crate) fn check_rebuilds(world: &mut World) {
+    if !std::mem::take(&mut world.has_lost_data) || world.log_start.0 == 0 {
+        return;
+    }
+    for (class, name) in CLASSES.iter().enumerate() {
+        let (skipped, damaged) = (world.model.skipped(), world.damage[class].file.as_ref());
+        let is_usable = |snapshot: &&StoredSnapshot| {
+            snapshot.class == *name
+                && snapshot.position.next() >= world.log_start
+                && skipped.iter().all(|at| *at > snapshot.position || snapshot.skipped.contains(at))
+                && snapshot.objects.iter().all(|object| world.objects.contains_key(object))
+        };
+        let mut usable = world.snapshots.iter().filter(is_usable).peekable();
+        let is_left_with_damage = usable.peek().is_some() && !skipped.is_empty();
+        if usable.any(|snapshot| damaged.is_none_or(|file| !snapshot.objects.contains(file))) {
+            continue;
+        }
+        // Nobody can know that a file is damaged before it is read.
+        world.damage[class].is_stranded |= is_left_with_damage;
+        if !world.damage[class].is_stranded {
+            world.fail(&format!("class {name} cannot rebuild from a log that starts at {}", world.log_start));
+        }
+    }
+}

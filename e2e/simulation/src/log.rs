@@ -1,0 +1,84 @@
+//! Appends to the in-memory log on simulated time, and keeps the model and the votes up to date.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use decree_sidecar::log::memory::MemoryLog;
+use decree_sidecar::log::{Error, Log, NewEntry, Reader};
+use decree_sidecar::simulation;
+use decree_wire::control::Control;
+use decree_wire::position::{Incarnation, Position};
+use decree_wire::snapshot::{SnapshotEntry, Step};
+
+use crate::process::Process;
+use crate::world::{Vote, World};
+
+pub(crate) fn append(world: &mut World, entry: &NewEntry) -> Position {
+    let record = entry.record().expect("the entry fits in a record");
+    world.fingerprint(record.value.as_deref().unwrap_or_default());
+    let position = world.log.append_record(record, simulation::now().as_millis() as i64);
+    match entry {
+        NewEntry::Command(command) => {
+            tracing::info!(%position, id = command.id, payload = ?command.payload, "appended a command");
+            world.model.append(
+                position,
+                command.id.as_deref().unwrap_or_default(),
+                world.scenario.dedup.window,
+            );
+        }
+        NewEntry::Control(Control::Snapshot(SnapshotEntry { agent, step, .. })) => {
+            tracing::info!(%position, "appended {step:.12?}");
+            if let Step::Digest { round, .. } = step {
+                let has_lost_state = world.damaged_pods.contains(agent);
+                world.votes.push(Vote { round: *round, agent: agent.clone(), has_lost_state });
+            }
+        }
+        NewEntry::Control(_) => {}
+    }
+    position
+}
+
+/// One sidecar's connection to the log.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    pub(crate) process: Arc<Process>,
+    pub(crate) log: MemoryLog,
+}
+
+#[async_trait]
+impl Log for Connection {
+    async fn append(&self, entry: &NewEntry) -> Result<Position, Error> {
+        self.log.head().await?;
+        let appending = self.process.perform("crashes at a log append", || {
+            let mut world = self.process.world.lock();
+            let (position, rate) = (append(&mut world, entry), world.scenario.delivery_failure_rate);
+            if world.injects(rate) {
+                Err(Error::Unknown("the acknowledgment was lost".into()))
+            } else {
+                Ok(position)
+            }
+        });
+        appending.await
+    }
+
+    async fn read(&self, from: Position) -> Result<Box<dyn Reader>, Error> {
+        self.log.read(from).await
+    }
+
+    async fn earliest(&self) -> Result<Position, Error> {
+        self.log.earliest().await
+    }
+
+    async fn head(&self) -> Result<Position, Error> {
+        self.process.delay().await;
+        self.log.head().await
+    }
+
+    async fn incarnation(&self) -> Result<Incarnation, Error> {
+        self.log.incarnation().await
+    }
+
+    async fn trim(&self, _: Position) -> Result<(), Error> {
+        Err(Error::Invalid("only the operator trims the log".into()))
+    }
+}

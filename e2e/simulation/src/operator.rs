@@ -1,0 +1,109 @@
+//! Runs the operator's planners, and plays an administrator who skips the commands that agents halt at.
+
+use std::time::Duration;
+
+use decree_operator::simulation::{Agent, LogState, Planner, Trim};
+use decree_sidecar::log::{Log, NewEntry};
+use decree_sidecar::simulation;
+use decree_wire::control::Control;
+use decree_wire::position::Position;
+
+use crate::cluster::Cluster;
+use crate::log;
+use crate::scenario::{CLASSES, Scenario};
+use crate::world::World;
+
+/// The age at which a heartbeat no longer shows that its agent is alive.
+const SUSPECT_AFTER: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(crate) struct Operator {
+    pub(crate) planner: Planner,
+    /// The position of the last settings entry.
+    settings: Position,
+    /// The value of the skip annotation.
+    annotation: Option<Position>,
+    is_skip_refused: bool,
+}
+
+fn append_settings(world: &mut World) -> Position {
+    log::append(world, &NewEntry::Control(Control::Settings(world.scenario.settings())))
+}
+
+impl Operator {
+    /// Creates the engine's log.
+    pub(crate) fn new(world: &mut World) -> Result<Self, String> {
+        let spec = serde_json::from_value(world.scenario.spec()).map_err(|error| error.to_string())?;
+        let (planner, settings) = (Planner::new(spec)?, append_settings(world));
+        Ok(Self { planner, settings, annotation: None, is_skip_refused: false })
+    }
+
+    pub(crate) async fn tick(&mut self, cluster: &mut Cluster) {
+        self.administer(cluster);
+        if cluster.once_in(2) {
+            self.reconcile(cluster).await;
+        }
+    }
+
+    async fn reconcile(&mut self, cluster: &mut Cluster) {
+        let now = simulation::now();
+        let agents = cluster.pods.iter().map(|pod| Agent {
+            name: pod.name().into(),
+            class: CLASSES[pod.class()].into(),
+            heartbeat: pod.heartbeat.as_ref().map(|(heartbeat, _)| heartbeat.clone()),
+            live: pod.heartbeat.as_ref().is_some_and(|(_, sent)| now - *sent < SUSPECT_AFTER),
+        });
+        let (start, log) = {
+            let world = cluster.world.lock();
+            (world.log_start.0, world.log.clone())
+        };
+        let state = LogState { incarnation: Scenario::incarnation(), start, settings: self.settings.0 };
+        let plan = self.planner.reconcile(now, &state, &agents.collect::<Vec<_>>(), self.annotation);
+        let trimmed = match plan.trim {
+            Some(Trim::Delete(before)) => log.trim(Position(before)).await.ok().map(|()| Position(before)),
+            _ => None,
+        };
+        let mut world = cluster.world.lock();
+        if plan.trim == Some(Trim::RenewSettings) {
+            self.settings = append_settings(&mut world);
+        }
+        if let Some(start) = trimmed {
+            tracing::info!(%start, "the operator trimmed the log");
+            world.count("trims");
+            (world.log_start, world.has_lost_data) = (start, true);
+        }
+        let is_refused = plan.alerts.iter().any(|reason| reason == "SkipRefused");
+        if !std::mem::replace(&mut self.is_skip_refused, is_refused) && is_refused {
+            world.count("skips refused");
+        }
+        if plan.skips != cluster.secret {
+            tracing::info!(alerts = ?plan.alerts, "the operator wrote {:?}", plan.skips);
+            for place in plan.skips.skipped.iter().filter(|place| !cluster.secret.skipped.contains(place)) {
+                world.count("commands skipped");
+                world.model.skip(place.position);
+                world.has_lost_data = true;
+            }
+            cluster.secret = plan.skips;
+        }
+    }
+
+    /// Asks for the skip of a command that halts an agent. If that is refused, sometimes deletes the pods that have
+    /// applied the command, as the condition's message offers. Once the faults end, replaces halted pods instead.
+    fn administer(&mut self, cluster: &mut Cluster) {
+        let heartbeats =
+            cluster.pods.iter().map(|pod| pod.heartbeat.as_ref().map(|(heartbeat, _)| heartbeat));
+        let poisoned = heartbeats.clone().flatten().filter_map(|heartbeat| heartbeat.poisoned).min();
+        let has_faults = cluster.world.lock().has_faults;
+        let deletes = self.is_skip_refused && cluster.once_in(6);
+        let doomed = heartbeats.enumerate().filter_map(|(index, heartbeat)| {
+            let has_applied = heartbeat?.withheld.is_some_and(|report| report.applied);
+            (if has_faults { deletes && has_applied } else { heartbeat?.poisoned.is_some() }).then_some(index)
+        });
+        doomed.collect::<Vec<_>>().into_iter().for_each(|index| cluster.replace_pod(index));
+        let wanted = poisoned.filter(|_| has_faults);
+        if wanted != self.annotation && (!has_faults || cluster.once_in(10)) {
+            tracing::info!(position = ?wanted, "the administrator sets the skip annotation");
+            self.annotation = wanted;
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! One run: a period of commands and faults, the recovery from them, and a rebuild of every agent.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use decree_sidecar::simulation;
+use decree_wire::position::Position;
+use parking_lot::Mutex;
+
+use crate::clients::Clients;
+use crate::cluster::Cluster;
+use crate::events::Topic;
+use crate::faults::Faults;
+use crate::invariants;
+use crate::operator::Operator;
+use crate::scheduler::Step;
+use crate::world::{Report, World};
+
+const FAULT_PERIOD: Duration = Duration::from_secs(40);
+/// How long the agents may take to converge without faults.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
+/// The range of the time between two ticks, in milliseconds. Everything but the sidecars acts at a tick.
+const TICK_MS: std::ops::Range<u64> = 100..700;
+
+struct Run {
+    cluster: Cluster,
+    operator: Operator,
+    faults: Faults,
+    /// Empty if events are off.
+    topics: Vec<Topic>,
+}
+
+pub(crate) async fn run(seed: u64) -> Result<Report, String> {
+    simulation::begin(seed);
+    let mut world = World::new(seed);
+    let operator = Operator::new(&mut world)?;
+    let topics =
+        if world.scenario.has_events { vec![Topic::default(), Topic::default()] } else { Vec::new() };
+    let mut run = Run {
+        cluster: Cluster::new(Arc::new(Mutex::new(world))),
+        operator,
+        faults: Faults::default(),
+        topics,
+    };
+
+    let mut clients = Clients::default();
+    while simulation::now() < FAULT_PERIOD {
+        clients.tick(&mut run.cluster);
+        run.tick().await?;
+    }
+    tracing::info!("the faults end");
+    run.cluster.world.lock().has_faults = false;
+    run.converge().await?;
+    (0..run.cluster.pods.len()).for_each(|index| run.cluster.replace_pod(index));
+    run.converge().await?;
+
+    let mut world = run.cluster.world.lock();
+    world.count("seeds passed");
+    Ok(world.report.clone())
+}
+
+impl Run {
+    /// Lets the surroundings act once, and then the sidecars until the next tick.
+    async fn tick(&mut self) -> Result<(), String> {
+        self.faults.tick(&mut self.cluster, &mut self.operator);
+        self.cluster.tick();
+        self.operator.tick(&mut self.cluster).await;
+        for (class, topic) in self.topics.iter_mut().enumerate().filter(|_| !self.faults.are_events_down) {
+            topic.tick(&self.cluster, class);
+        }
+        self.cluster.pods.iter().for_each(invariants::check_replica);
+        self.verdict()?;
+        let length = Duration::from_millis(self.cluster.world.lock().rng.u64(TICK_MS));
+        let mut next_tick = pin!(tokio::time::sleep(length));
+        while let Some(Step { task, owner, failure }) = self.cluster.scheduler.step(next_tick.as_mut()).await
+        {
+            self.cluster.world.lock().fingerprint(&task.to_be_bytes());
+            if self.cluster.pods[owner].application.process.take_crash() {
+                self.cluster.kill_sidecar(owner);
+            } else if let Some(failure) = failure {
+                self.cluster.world.lock().fail(&failure);
+            }
+            invariants::check_replica(&self.cluster.pods[owner]);
+            self.verdict()?;
+        }
+        Ok(())
+    }
+
+    fn verdict(&self) -> Result<(), String> {
+        let mut world = self.cluster.world.lock();
+        invariants::check_rebuilds(&mut world);
+        world.violation.take().map_or(Ok(()), Err)
+    }
+
+    /// Runs until every agent is Ready after the last command, and every event is emitted.
+    async fn converge(&mut self) -> Result<(), String> {
+        let deadline = simulation::now() + RECOVERY_TIMEOUT;
+        while let Some(laggard) = self.laggard() {
+            if simulation::now() > deadline {
+                return Err(format!("{RECOVERY_TIMEOUT:?} after the last fault, {laggard}"));
+            }
+            self.tick().await?;
+        }
+        Ok(())
+    }
+
+    /// Describes an agent or a topic that has not converged, unless a fault excuses that.
+    fn laggard(&self) -> Option<String> {
+        let world = self.cluster.world.lock();
+        let end = world.model.state().last().map_or(Position(0), |(last, _)| last.next());
+        self.cluster.pods.iter().find_map(|pod| {
+            let damage = &world.damage[pod.class()];
+            let cursor = self.topics.get(pod.class()).map(|topic| topic.cursor);
+            if damage.is_stranded || damage.has_undetectable_snapshot {
+                None
+            } else if pod.sidecar.as_ref().and_then(|sidecar| sidecar.serving_before()) < Some(end) {
+                let troubles = pod.heartbeat.as_ref().map(|(heartbeat, _)| &heartbeat.troubles);
+                Some(format!("{} is not Ready at position {end}: {troubles:?}", pod.name()))
+            } else {
+                cursor
+                    .filter(|cursor| *cursor < end)
+                    .map(|cursor| format!("the events of {} end at {cursor}", pod.name()))
+            }
+        })
+    }
+}

@@ -1,0 +1,155 @@
+//! The settings and the fault rates of one run.
+
+use decree_sidecar::simulation::Configuration;
+use decree_wire::document::StateCheck;
+use decree_wire::document::batch::BatchLimits;
+use decree_wire::document::skips::Skips;
+use decree_wire::document::snapshots::{S3, Snapshots, Source};
+use decree_wire::position::{EngineName, Incarnation};
+use decree_wire::probe::Restart;
+use decree_wire::settings::{ClassSettings, Dedup, EVENTS_LEVEL, EventSettings, Settings};
+use fastrand::Rng;
+use serde_json::{Value, json};
+
+pub(crate) const CLASSES: [&str; 2] = ["rules", "model"];
+/// The path of `snapshot.http.save`. The state check has another.
+pub(crate) const SAVE_PATH: &str = "/save";
+const CLUSTER: &str = "simulation";
+
+/// An index into [`CLASSES`].
+pub(crate) type ClassId = usize;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Class {
+    pub(crate) agents: usize,
+    pub(crate) restart: Restart,
+    pub(crate) idempotent: bool,
+    pub(crate) max_attempts: u32,
+    pub(crate) skips_automatically: bool,
+    pub(crate) batch: Option<usize>,
+    pub(crate) has_state_check: bool,
+    /// Its snapshots are exports of its state, and not its commands.
+    pub(crate) exports_state: bool,
+    /// Its responses do not depend on its state, so the digest does not show a loss of it.
+    pub(crate) is_opaque: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Scenario {
+    pub(crate) classes: [Class; 2],
+    pub(crate) dedup: Dedup,
+    pub(crate) has_events: bool,
+    snapshot_every: u64,
+    keep: u32,
+    /// The probability of a crash before an effect, and again after it.
+    pub(crate) crash_rate: f64,
+    /// The probability that a delivery fails or is in doubt.
+    pub(crate) delivery_failure_rate: f64,
+    /// The probability of any other fault in a tick.
+    pub(crate) fault_rate: f64,
+    /// The probability that a command is poison for at least one class.
+    pub(crate) poison_rate: f64,
+}
+
+fn pick<T: Copy, const N: usize>(rng: &mut Rng, options: [T; N]) -> T {
+    options[rng.usize(..N)]
+}
+
+impl Scenario {
+    /// Many rates are zero in a run, so that one kind of fault does not always mask another.
+    pub(crate) fn new(rng: &mut Rng) -> Self {
+        let mut class = |agents| Class {
+            agents: rng.usize(agents),
+            restart: pick(rng, [Restart::Container, Restart::Container, Restart::Container, Restart::Pod]),
+            idempotent: rng.u8(..4) == 0,
+            max_attempts: rng.u32(2..=4),
+            skips_automatically: rng.u8(..3) == 0,
+            batch: pick(rng, [None, None, Some(3), Some(20)]),
+            has_state_check: rng.u8(..3) > 0,
+            exports_state: rng.bool(),
+            is_opaque: rng.bool(),
+        };
+        Self {
+            classes: [class(2..=3), class(1..=2)],
+            dedup: Dedup {
+                window: pick(rng, [16, 64, 1000]),
+                outcomes: pick(rng, [8, 1000]),
+                outcome_bytes: 1 << 20,
+            },
+            has_events: rng.bool(),
+            snapshot_every: pick(rng, [8, 16, 40]),
+            keep: rng.u32(2..=3),
+            crash_rate: pick(rng, [0.0, 0.001, 0.005]),
+            delivery_failure_rate: pick(rng, [0.0, 0.003, 0.02]),
+            fault_rate: pick(rng, [0.01, 0.04, 0.1]),
+            poison_rate: pick(rng, [0.0, 0.02]),
+        }
+    }
+
+    pub(crate) fn incarnation() -> Incarnation {
+        Incarnation("memory-1".into())
+    }
+
+    fn engine() -> EngineName {
+        EngineName { namespace: "simulation".into(), name: "engine".into() }
+    }
+
+    /// The settings entry of the log.
+    pub(crate) fn settings(&self) -> Settings {
+        let classes =
+            CLASSES.iter().zip(&self.classes).map(|(name, &Class { idempotent, max_attempts, .. })| {
+                ((*name).to_owned(), ClassSettings { idempotent, max_attempts, ..ClassSettings::default() })
+            });
+        Settings {
+            engine: Self::engine(),
+            cluster: CLUSTER.into(),
+            version: None,
+            level: Some(EVENTS_LEVEL),
+            totals: None,
+            events: self.has_events.then(EventSettings::default),
+            dedup: self.dedup,
+            classes: classes.collect(),
+        }
+    }
+
+    /// The parts of the engine's spec that the planners read.
+    pub(crate) fn spec(&self) -> Value {
+        let agents = CLASSES.iter().zip(&self.classes).map(|(name, class)| {
+            let on_poison = if class.skips_automatically { "Skip" } else { "Halt" };
+            let app = json!({"port": 8000, "maxAttempts": class.max_attempts, "onPoison": on_poison});
+            json!({"class": name, "app": app, "apply": {"path": "/apply"}})
+        });
+        json!({
+            "kafka": {"bootstrapServers": ["kafka:9092"]},
+            "snapshots": {"trimLog": true, "keep": self.keep, "s3": {"bucket": "bucket"}},
+            "agents": agents.collect::<Vec<_>>(),
+        })
+    }
+
+    pub(crate) fn configuration(&self, pod: &str, id: ClassId, skips: &Skips) -> Configuration {
+        let class = &self.classes[id];
+        let source =
+            class.exports_state.then(|| Source::Http { save: SAVE_PATH.into(), load: "/load".into() });
+        Configuration {
+            engine: Self::engine(),
+            cluster: CLUSTER.into(),
+            incarnation: Self::incarnation(),
+            pod: pod.into(),
+            class: CLASSES[id].into(),
+            classes: CLASSES.map(String::from).into(),
+            restart: class.restart,
+            batch: class.batch.map(|max_commands| BatchLimits { max_commands, ..BatchLimits::default() }),
+            state_check: class
+                .has_state_check
+                .then(|| StateCheck { path: "/state".into(), every_ms: 10_000 }),
+            snapshots: Snapshots {
+                every_commands: self.snapshot_every,
+                keep: self.keep,
+                s3: Some(S3::default()),
+                sources: source.map(|source| (CLASSES[id].to_owned(), source)).into_iter().collect(),
+                ..Snapshots::default()
+            },
+            skips: skips.clone(),
+        }
+    }
+}

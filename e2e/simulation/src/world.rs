@@ -1,0 +1,121 @@
+//! The state that all simulated parts share: the random generator, the stored data, the model and the verdict.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use decree_sidecar::log::memory::MemoryLog;
+use decree_sidecar::simulation::{self, StoredSnapshot};
+use decree_wire::position::Position;
+use fastrand::Rng;
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::model::Model;
+use crate::scenario::Scenario;
+
+pub(crate) type Shared = Arc<Mutex<World>>;
+
+/// What happened in one run or in several.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    /// How often each fault and feature occurred.
+    pub counts: BTreeMap<&'static str, u64>,
+    /// A hash of every step and every log entry.
+    pub fingerprint: u64,
+}
+
+impl Report {
+    pub(crate) fn add(&mut self, other: &Self) {
+        other.counts.iter().for_each(|(what, count)| *self.counts.entry(what).or_default() += count);
+        self.fingerprint ^= other.fingerprint;
+    }
+}
+
+/// The faults that a class has suffered, and what they excuse.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Damage {
+    /// One of its applications has silently lost its state.
+    pub(crate) has_lost_state: bool,
+    /// Such an application has provided a snapshot that the class could not tell from a correct one.
+    pub(crate) has_undetectable_snapshot: bool,
+    /// The snapshot file that was damaged.
+    pub(crate) file: Option<String>,
+    /// A skip has left it only with the snapshot that the damaged file belongs to.
+    pub(crate) is_stranded: bool,
+}
+
+/// An agent's vote on a snapshot.
+#[derive(Debug)]
+pub(crate) struct Vote {
+    pub(crate) round: Position,
+    pub(crate) agent: String,
+    pub(crate) has_lost_state: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct World {
+    pub(crate) rng: Rng,
+    pub(crate) scenario: Scenario,
+    /// Whether faults are injected, and poison commands fail.
+    pub(crate) has_faults: bool,
+    pub(crate) log: MemoryLog,
+    pub(crate) log_start: Position,
+    /// The votes in the log, in order.
+    pub(crate) votes: Vec<Vote>,
+    /// The pods whose application has ever silently lost its state.
+    pub(crate) damaged_pods: BTreeSet<String>,
+    pub(crate) objects: BTreeMap<String, Bytes>,
+    /// Every snapshot that was ever stored.
+    pub(crate) snapshots: Vec<StoredSnapshot>,
+    pub(crate) is_bucket_down: bool,
+    /// Something that a rebuild needs may have gone since the last check.
+    pub(crate) has_lost_data: bool,
+    pub(crate) model: Model,
+    pub(crate) damage: [Damage; 2],
+    pub(crate) report: Report,
+    /// The first invariant that was broken.
+    pub(crate) violation: Option<String>,
+}
+
+impl World {
+    pub(crate) fn new(seed: u64) -> Self {
+        let mut rng = Rng::with_seed(seed);
+        let scenario = Scenario::new(&mut rng);
+        tracing::info!("{scenario:#?}");
+        Self {
+            rng,
+            scenario,
+            has_faults: true,
+            log: MemoryLog::new(),
+            log_start: Position(0),
+            votes: Vec::new(),
+            damaged_pods: BTreeSet::new(),
+            objects: BTreeMap::new(),
+            snapshots: Vec::new(),
+            is_bucket_down: false,
+            has_lost_data: false,
+            model: Model::default(),
+            damage: Default::default(),
+            report: Report::default(),
+            violation: None,
+        }
+    }
+
+    /// Whether to inject a fault that has this probability.
+    pub(crate) fn injects(&mut self, probability: f64) -> bool {
+        self.has_faults && self.rng.f64() < probability
+    }
+
+    pub(crate) fn count(&mut self, what: &'static str) {
+        *self.report.counts.entry(what).or_default() += 1;
+    }
+
+    pub(crate) fn fingerprint(&mut self, bytes: &[u8]) {
+        self.report.fingerprint = xxh3_64_with_seed(bytes, self.report.fingerprint);
+    }
+
+    pub(crate) fn fail(&mut self, message: &str) {
+        self.violation.get_or_insert_with(|| format!("at {:.3?}, {message}", simulation::now()));
+    }
+}

@@ -1,0 +1,41 @@
+//! Runs the simulation's first seeds.
+
+use decree_simulation::{run, run_all};
+
+#[test]
+fn a_thousand_seeds_keep_every_invariant_and_exercise_every_fault() {
+    let (report, failures) = run_all(0..1000, None);
+    let failures: Vec<_> = failures.iter().map(ToString::to_string).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    for what in [
+        "seeds passed",
+        "crashes at a journal write",
+        "crashes at a delivery",
+        "crashes at a state transfer",
+        "crashes at a log append",
+        "crashes at a bucket write",
+        "deliveries in doubt",
+        "batches delivered",
+        "application restarts",
+        "silent losses of state",
+        "snapshot files damaged",
+        "snapshots stored",
+        "states imported",
+        "poison commands",
+        "commands skipped",
+        "skips refused",
+        "trims",
+        "events emitted",
+        "rebuilds for events",
+    ] {
+        assert!(report.counts.get(what) >= Some(&10), "too few {what}: {report:?}");
+    }
+}
+
+#[test]
+fn a_seed_replays_exactly() {
+    for seed in 0..20 {
+        assert_eq!(run(seed), run(seed), "seed {seed}");
+    }
+    assert_ne!(run(0).map(|report| report.fingerprint), run(1).map(|report| report.fingerprint));
+}
