@@ -17,9 +17,9 @@ fn main() -> ExitCode {
 
 fn start() -> Result<std::convert::Infallible> {
     let mut arguments = std::env::args_os().skip(1);
-    let program = arguments
-        .next()
-        .ok_or_else(|| Error::other("expected a program name: artifacts, bed, demo, quickstart, simulate or verify"))?;
+    let program = arguments.next().ok_or_else(|| {
+        Error::other("expected a program name: artifacts, bed, demo, quickstart, simulate or verify")
+    })?;
     // Prefer the runtime value, because this binary may have been compiled in another clone.
     let here =
         std::env::var_os("CARGO_MANIFEST_DIR").map_or(env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);

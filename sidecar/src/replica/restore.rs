@@ -76,7 +76,9 @@ impl Restorer {
             // On a new Raft member, this waits until it knows where its log starts.
             let earliest = stop.run_until_cancelled(context.log.earliest()).await.ok_or(Halt::Stopped)?;
             earliest.map_err(|error| Halt::Wait(diagnosis::unreachable(&error)))?;
-            let failure = match self.restore_newest(context, &access, &lineage, stop).await? {
+            let restored = self.restore_newest(context, &access, &lineage, stop).await;
+            context.state.end_restore();
+            let failure = match restored? {
                 Ok(true) => return Ok(()),
                 Ok(false) => None,
                 Err(error) => Some(error),
@@ -130,6 +132,15 @@ impl Restorer {
                 break;
             }
             if !log_continues(&*context.log, position.next()).await? {
+                continue;
+            }
+            // The operator may skip a held command as soon as this agent has reported that it lacks it.
+            context.config.skips.mark_unchanged();
+            context
+                .state
+                .begin_restore(lineage, position)
+                .map_err(|held| Halt::Held(diagnosis::withheld(held)))?;
+            if !snapshot.manifest.respects(&context.config.skips.borrow(), lineage) {
                 continue;
             }
             context.state.set_waiting(Some(diagnosis::restoring(Some(position))));

@@ -75,6 +75,8 @@ struct Inner {
     refused: Option<Refused>,
     /// The commands that the application may have received but that are not all recorded yet.
     in_flight: Option<RangeInclusive<Position>>,
+    /// The position of the snapshot that is being restored.
+    restoring: Option<Position>,
     /// The position reached before the application was rebuilt.
     earlier_position: Option<Position>,
     /// The application is processing a delivery.

@@ -7,6 +7,7 @@ use super::{ReplicaState, set};
 use crate::app::Delivery;
 use crate::replica::journal::Error;
 use crate::replica::schema::ApplyResult;
+use crate::snapshot::manifest::Lineage;
 
 impl ReplicaState {
     /// Whether all these commands may be delivered now. If so, they count as in flight until they are recorded or
@@ -25,6 +26,20 @@ impl ReplicaState {
     /// rebuilt.
     pub(in super::super) fn clear_in_flight(&self) {
         self.inner().in_flight = None;
+    }
+
+    /// Starts the restore of a snapshot that ends at `last`, or returns the held command that it includes. Until
+    /// [`Self::end_restore`], its commands count as in flight.
+    pub(in super::super) fn begin_restore(&self, lineage: &Lineage, last: Position) -> Result<(), Position> {
+        let (mut inner, skips) = (self.inner(), self.skips.borrow());
+        let held = skips.withheld.as_ref().map(|held| held.place.position);
+        let held = held.filter(|held| *held <= last && skips.holds_back(lineage.epoch_of(*held), *held));
+        inner.restoring = held.is_none().then_some(last);
+        held.map_or(Ok(()), Err)
+    }
+
+    pub(in super::super) fn end_restore(&self) {
+        self.inner().restoring = None;
     }
 
     /// The number of skipped commands up to `position`.
@@ -60,6 +75,7 @@ impl ReplicaState {
         let next = self.next();
         let is_settled = |report: &Withheld| {
             !inner.in_flight.as_ref().is_some_and(|positions| positions.contains(&report.position))
+                && inner.restoring.is_none_or(|last| !(next..=last).contains(&report.position))
                 && (before > report.position) == (next > report.position)
         };
         let report = report.filter(is_settled);
