@@ -66,7 +66,7 @@ pub struct Config {
     #[arg(long, env = "DECREE_SIDECAR_IMAGE")]
     pub sidecar_image: String,
     /// Listen address for probes and metrics: IP:PORT, or PORT for all addresses.
-    #[arg(long, env = "DECREE_HEALTH_ADDRESS", default_value_t = port::anywhere(8080), value_parser = address)]
+    #[arg(long, env = "DECREE_HEALTH_ADDRESS", default_value_t = port::wildcard_address(8080), value_parser = address)]
     pub health_address: SocketAddr,
     /// Name of the operator's pod, used in Events and as the Lease holder.
     #[arg(long, env = "DECREE_POD")]
@@ -81,7 +81,7 @@ pub struct Config {
 
 /// Parses an address. A bare port means all addresses, in the IP families available at runtime.
 fn address(text: &str) -> Result<SocketAddr, AddrParseError> {
-    text.parse::<u16>().map(port::anywhere).or_else(|_| text.parse())
+    text.parse::<u16>().map(port::wildcard_address).or_else(|_| text.parse())
 }
 
 /// Maximum concurrent reconciles, so that an engine waiting for Kafka does not block the others.
@@ -117,7 +117,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
     let stopped = stop.clone().cancelled_owned();
     tasks.spawn(async move {
         ("memory", {
-            decree_kafka::give_back(stopped).await;
+            decree_kafka::trim_heap_periodically(stopped).await;
             Ok(())
         })
     });
@@ -228,8 +228,12 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
     let sidecar = webhook_config.sidecar(sidecar_image);
     let routes = webhook::admission_routes(sidecar, client, engines, metrics).merge(issuer.routes());
     let routes = webhook::close_on_shutdown(routes, stop);
-    let webhook =
-        webhook::run(port::anywhere(webhook_config.webhook_port), routes, serving, tokens.close.clone());
+    let webhook = webhook::run(
+        port::wildcard_address(webhook_config.webhook_port),
+        routes,
+        serving,
+        tokens.close.clone(),
+    );
     listeners.spawn(async move { ("webhook", webhook.await.map_err(Into::into)) });
 
     supervise(tasks, listeners, tokens).await
@@ -315,7 +319,7 @@ async fn run_group_controller(
         .for_each(async |result| {
             context.metrics.groups.set(i64::try_from(groups.len()).unwrap_or(i64::MAX));
             match result {
-                Err(ControllerError::ObjectNotFound(deleted)) => context.group_notes.forget(&GroupName {
+                Err(ControllerError::ObjectNotFound(deleted)) => context.group_cache().forget(&GroupName {
                     namespace: deleted.namespace.clone().unwrap_or_default(),
                     name: deleted.name.clone(),
                 }),
@@ -365,7 +369,7 @@ async fn manage_webhook_certs(
 /// Opens `gate` once the watch caches have synced, and closes it at shutdown.
 async fn ready_when_synced(stores: Stores, gate: Gate, stop: CancellationToken) -> TaskExit {
     let synced = async {
-        if stores.seen().await {
+        if stores.wait_until_synced().await {
             gate.open();
         }
         std::future::pending::<()>().await;
@@ -384,9 +388,9 @@ mod tests {
 
     #[test]
     fn a_listen_address_may_be_a_port_or_an_ip_and_port() {
-        assert_eq!(address("9080"), Ok(port::anywhere(9080)));
+        assert_eq!(address("9080"), Ok(port::wildcard_address(9080)));
         assert_eq!(address("127.0.0.1:9080"), Ok(SocketAddr::from(([127, 0, 0, 1], 9080))));
-        let default = port::anywhere(8080);
+        let default = port::wildcard_address(8080);
         assert_eq!(address(&default.to_string()), Ok(default));
         assert!(address("health").is_err() && address("70000").is_err());
     }

@@ -171,7 +171,7 @@ impl Planner {
         self.detector.expect(agents.iter().map(expected).collect(), now);
         for agent in agents {
             if let Some(heartbeat) = agent.heartbeat.clone() {
-                self.detector.hear(Heartbeat { uid: agent.name.clone(), ..heartbeat }, now);
+                self.detector.record_heartbeat(Heartbeat { uid: agent.name.clone(), ..heartbeat }, now);
             }
         }
         let mut view = self.detector.view(now);

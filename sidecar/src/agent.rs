@@ -216,7 +216,7 @@ impl Agent {
     /// Many applications close their port first and then finish in-flight requests, so a delivery in progress
     /// is awaited.
     pub fn cancel_waits_if_application_gone(&self) {
-        let is_delivering = || self.engine().is_some_and(|engine| engine.replica.delivers());
+        let is_delivering = || self.engine().is_some_and(|engine| engine.replica.is_delivering());
         let shutdown = self.0.shutdown.current();
         // The application keeps serving during its `preStop` sleep, and an unhealthy one may recover.
         let is_gone = || {
@@ -251,7 +251,7 @@ impl Agent {
         let mut troubles = self.with_readiness_inputs(|inputs, _| readiness::unready(inputs));
         // A new, empty instance passes its health check before the apply loop has noticed it.
         if let Some(engine) = self.engine().filter(|_| troubles.is_empty())
-            && let Err(unknown) = engine.replica.answerer_known()
+            && let Err(unknown) = engine.replica.responder_known()
         {
             troubles
                 .push(engine.replica.with_progress(|progress| progress.trouble.clone()).unwrap_or(unknown));
@@ -268,7 +268,7 @@ impl Agent {
     pub fn troubles(&self) -> Vec<Trouble> {
         let mut troubles = self.with_readiness_inputs(readiness::troubles);
         troubles.extend(self.0.blocked_operations.troubles());
-        troubles.extend(self.member().and_then(LocalMember::log).and_then(RaftLog::fills_up));
+        troubles.extend(self.member().and_then(LocalMember::log).and_then(RaftLog::disk_warning));
         troubles.extend(self.0.features.crdts.troubles());
         troubles.extend(self.0.features.snapshots.troubles());
         troubles.extend(self.0.features.events.trouble());
@@ -314,7 +314,7 @@ impl Agent {
         let config_updates = self.0.config_updates.borrow().clone();
         let class = class(&config_updates, self.0.pod.class.as_deref());
         let progress = self.progress();
-        let group = self.member().and_then(LocalMember::waits);
+        let group = self.member().and_then(LocalMember::wait_reason);
         let inputs = ReadinessInputs {
             phase: self.phase(),
             document: class.as_ref().map(drop).map_err(String::as_str),

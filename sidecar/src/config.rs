@@ -127,17 +127,17 @@ pub struct Locations {
     pub api: SocketAddr,
     /// Listen address for `/livez`, `/readyz`, `/metrics` and `/status`. Defaults to all of the pod's
     /// addresses.
-    #[arg(long, env = "DECREE_HEALTH", default_value_t = port::anywhere(port::HEALTH))]
+    #[arg(long, env = "DECREE_HEALTH", default_value_t = port::wildcard_address(port::HEALTH))]
     pub health: SocketAddr,
     /// Listen address of the HTTP replication proxy. Defaults to all of the pod's addresses.
-    #[arg(long, env = "DECREE_REPLICATE", default_value_t = port::anywhere(port::REPLICATE))]
+    #[arg(long, env = "DECREE_REPLICATE", default_value_t = port::wildcard_address(port::REPLICATE))]
     pub replicate: SocketAddr,
     /// Threads for the proxy alone. With 0, it shares the main thread. Defaults to the CPU limit minus two cores,
     /// and to at most 4.
     #[arg(long, env = "DECREE_PROXY_THREADS")]
     pub proxy_threads: Option<u8>,
     /// Listen address for peer traffic on the Raft backend. Defaults to all of the pod's addresses.
-    #[arg(long, env = "DECREE_PEERS", default_value_t = port::anywhere(port::PEERS))]
+    #[arg(long, env = "DECREE_PEERS", default_value_t = port::wildcard_address(port::PEERS))]
     pub peers: SocketAddr,
 }
 

@@ -167,7 +167,7 @@ impl NewEntry {
             Self::Command(command) => {
                 let record = record::encode_command(command);
                 // Every reader would treat an oversized record as void.
-                record::fits(&record).map_err(Error::TooLarge)?;
+                record::check_limits(&record).map_err(Error::TooLarge)?;
                 Ok(record)
             }
             Self::Control(control) => {

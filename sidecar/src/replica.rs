@@ -246,7 +246,7 @@ fn assumed_intent(checkpoint: Option<&Checkpoint>, detector: &dyn InstanceDetect
     DeliveryIntent {
         position: checkpoint.map_or(Position(0), Checkpoint::next),
         attempt: 1,
-        instance: listening.unwrap_or_else(InstanceId::unseen),
+        instance: listening.unwrap_or_else(InstanceId::unidentified),
         idempotent: false,
         batch_end: None,
     }

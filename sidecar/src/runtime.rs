@@ -120,7 +120,7 @@ pub async fn run(config: Config) -> Result<(), Error> {
     let probing = agent.clone();
     let probe_stop = stopped.clone();
     tasks.add("probe", async move { probing.probe().run(probe_stop).await });
-    tasks.add("memory", decree_kafka::give_back(stopped.clone().cancelled_owned()));
+    tasks.add("memory", decree_kafka::trim_heap_periodically(stopped.clone().cancelled_owned()));
     let (publisher, published) = watch::channel(None);
     tasks.add("heartbeats", heartbeat::run(agent.clone(), published, stopped.clone()));
     let engine = bootstrap::run(agent.clone(), locations.clone(), publisher, flushed.clone());
@@ -198,7 +198,7 @@ async fn supervise(tasks: &mut Tasks, agent: &Agent, flushed: &CancellationToken
             engine.proposer.outstanding() == 0 && !engine.replica.awaits_history_record()
         });
         agent.cancel_waits_if_application_gone();
-        let votes = agent.member().is_some_and(LocalMember::votes);
+        let votes = agent.member().is_some_and(LocalMember::needs_replacement);
         agent.shutdown().step(StepInputs {
             quiet: idle,
             ended: engine_stopped,

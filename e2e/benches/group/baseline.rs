@@ -46,7 +46,7 @@ impl Baseline {
         for n in 1..MEMBERS {
             let (listener, log) = (std::net::TcpListener::bind("127.0.0.1:0")?, file(n)?);
             followers.push(listener.local_addr()?);
-            member(move || follow(&listener, log));
+            member(move || run_follower(&listener, log));
         }
         let (log, (started_sender, leader)) = (file(0)?, oneshot::channel());
         member(move || {
@@ -178,7 +178,7 @@ async fn order(payload: Vec<u8>, queue: &Queue) -> Result<()> {
     Ok(responded.await?)
 }
 
-fn follow(listener: &std::net::TcpListener, mut log: File) -> Result<()> {
+fn run_follower(listener: &std::net::TcpListener, mut log: File) -> Result<()> {
     let (mut leader, _) = listener.accept()?;
     leader.set_nodelay(true)?;
     loop {

@@ -232,7 +232,7 @@ async fn write(
     pending.extend(events::action_events(&fetched.object, outcome.applied.told.clone()));
     pending.extend(outcome.remediation.notes.clone());
     pending.extend(events::pod_warnings(Some(&fetched.object), &fetched.pods, &fetched.view));
-    context.events.tell(pending).await;
+    context.events.publish(pending).await;
     Ok(())
 }
 

@@ -264,7 +264,7 @@ async fn write(
             context.trigger_reconcile(engine);
         }
     }
-    context.events.tell(pending).await;
+    context.events.publish(pending).await;
     Ok(())
 }
 

@@ -101,7 +101,7 @@ impl Evictor {
     /// If the patch fails.
     pub async fn mark_uninjected(&self, namespace: &str, pod: &str, uid: &str) -> Result<(), Error> {
         let api = Api::<Pod>::namespaced(self.client.clone(), namespace);
-        let patch = json!({"metadata": {"uid": uid, "labels": {labels::BARE: "true"}}});
+        let patch = json!({"metadata": {"uid": uid, "labels": {labels::UNINJECTED: "true"}}});
         patch_metadata(&api, pod, patch).await
     }
 
@@ -118,7 +118,8 @@ impl Evictor {
         now: Timestamp,
     ) -> Result<(), Error> {
         let api = Api::<Pod>::namespaced(self.client.clone(), namespace);
-        let patch = json!({"metadata": {"uid": uid, "annotations": {labels::TOLD: now.to_string()}}});
+        let patch =
+            json!({"metadata": {"uid": uid, "annotations": {labels::REFRESH_REQUESTED: now.to_string()}}});
         patch_metadata(&api, pod, patch).await
     }
 

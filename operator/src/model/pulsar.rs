@@ -33,18 +33,18 @@ pub(super) fn validate(
         ("events", engine.events.is_some()),
         ("snapshots.trimLog", engine.snapshots.as_ref().is_some_and(|snapshots| snapshots.trim_log)),
     ] {
-        errors.unless(!is_set, format!("spec.{field} must not be set with spec.pulsar"));
+        errors.require(!is_set, format!("spec.{field} must not be set with spec.pulsar"));
     }
-    errors.unless(
+    errors.require(
         max_body <= Some(MAX_BODY),
         "replicate.maxBodySize must be at most 4Mi with spec.pulsar, to fit Pulsar's message size limit",
     );
-    errors.unless(
+    errors.require(
         spec.tls.is_none() || spec.service_url.starts_with("pulsar+ssl://"),
         "spec.pulsar.tls requires a serviceUrl that begins with pulsar+ssl://",
     );
     let topic = topic(object, spec);
-    errors.unless(
+    errors.require(
         !topic.ends_with(".heartbeats") && !topic.ends_with(".index") && !topic.contains("-partition-"),
         "spec.pulsar.topic must not end in .heartbeats or .index, or contain -partition-, which are reserved",
     );

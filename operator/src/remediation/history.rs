@@ -65,7 +65,7 @@ impl EvictionHistory {
 
     /// Records an accepted eviction for lag. The owner's backoff always grows, because a replacement that is
     /// too slow becomes ready before it falls behind.
-    pub(crate) fn evicted_for_lag(&mut self, pod: &str, owner: &str, now: Instant) {
+    pub(crate) fn record_lag_eviction(&mut self, pod: &str, owner: &str, now: Instant) {
         self.ready.remove(pod);
         self.record_eviction(pod, owner, now);
     }
@@ -245,7 +245,7 @@ mod tests {
         let (mut history, now) = (EvictionHistory::default(), Instant::now());
         let delays = ["a", "b", "c"].map(|name| {
             history.observe(&[Arc::new(pods::example(name, true))], now);
-            history.evicted_for_lag(&format!("uid-{name}"), "owner", now);
+            history.record_lag_eviction(&format!("uid-{name}"), "owner", now);
             history.remaining_backoff("owner", now).unwrap().as_secs()
         });
         assert_eq!(delays, [10, 20, 40]);

@@ -131,7 +131,7 @@ pub fn budget_of_group(
     all_pods: &[Arc<Pod>],
 ) -> PodDisruptionBudget {
     // The budget's selector excludes pods labeled as uninjected.
-    let selected = |pod: &&Pod| !pod.labels().contains_key(labels::BARE);
+    let selected = |pod: &&Pod| !pod.labels().contains_key(labels::UNINJECTED);
     let selected_pods: Vec<&Pod> = all_pods.iter().map(AsRef::as_ref).filter(selected).collect();
     let existing =
         selected_pods.iter().filter(|pod| !pods::is_terminal(pod) && !pods::is_terminating(pod)).count();
@@ -358,7 +358,7 @@ mod tests {
         let budget = plan(&engine(), &[Arc::new(pod.clone())], &[], &[], Some(ONE)).budgets.remove(0);
         let selector = budget.spec.and_then(|spec| spec.selector);
         assert!(pods::selects(selector.as_ref(), &pod));
-        pod.labels_mut().insert(labels::BARE.into(), "true".into());
+        pod.labels_mut().insert(labels::UNINJECTED.into(), "true".into());
         assert!(!pods::selects(selector.as_ref(), &pod));
     }
 

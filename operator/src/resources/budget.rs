@@ -46,7 +46,7 @@ pub fn of_group(engine: &Engine, allowance: DisruptionAllowance, pods: Option<us
     let unready = if allowance.unready { ALWAYS } else { "IfHealthyBudget" };
     let label = (labels::ENGINE.to_owned(), engine.name.name.clone());
     let not_uninjected = LabelSelectorRequirement {
-        key: labels::BARE.to_owned(),
+        key: labels::UNINJECTED.to_owned(),
         operator: "DoesNotExist".to_owned(),
         values: None,
     };

@@ -30,7 +30,7 @@ pub(crate) fn secret_with_extensions(
     let document = (FILE.to_owned(), ByteString(extensions.encode_with(document)?));
     let files = files.iter().map(|(name, bytes)| (name.clone(), ByteString(bytes.clone())));
     Ok(Secret {
-        metadata: metadata(engine, &labels::document_secret(&engine.name.name)),
+        metadata: metadata(engine, &labels::config_secret(&engine.name.name)),
         data: Some(files.chain([document]).collect()),
         type_: Some("decree.dev/document".into()),
         ..Secret::default()

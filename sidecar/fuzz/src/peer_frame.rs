@@ -50,11 +50,11 @@ fn encode(message: &impl Serialize) -> Vec<u8> {
 fn payload(input: &[u8]) -> Option<(DecodedPayload, Vec<u8>)> {
     let bytes = Bytes::copy_from_slice(input);
     let kind = codec::kind(&bytes);
-    let payload = codec::open(bytes).ok()?;
+    let payload = codec::decode(bytes).ok()?;
     let (expected, encoded) = match &payload {
         DecodedPayload::Record(record) => (Kind::Record, codec::encode_record(record)),
         DecodedPayload::Ingested(origin, record) => {
-            (Kind::Ingested(origin.clone(), codec::sum(record)), codec::encode_ingested(origin, record))
+            (Kind::Ingested(origin.clone(), codec::checksum(record)), codec::encode_ingested(origin, record))
         }
         DecodedPayload::Published(index) => (Kind::Published(*index), codec::encode_published(*index)),
         DecodedPayload::Sealed(sealed) => (Kind::Sealed(*sealed), fuzz::encode_seal(*sealed)),

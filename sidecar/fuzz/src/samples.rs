@@ -101,7 +101,7 @@ pub(crate) fn entry_rows() -> Vec<Vec<u8>> {
 /// The effect of purged Raft entries.
 pub(crate) fn prefix() -> Value {
     let mut topics = TopicProgress::default();
-    topics.take(1, Kind::Ingested(ingested(), 1));
+    topics.apply(1, Kind::Ingested(ingested(), 1));
     json!({"topics": topics, "settings": [0, "{}"]})
 }
 

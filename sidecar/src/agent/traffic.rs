@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use decree_wire::document::Rule;
 use decree_wire::heartbeat::{Trouble, reason};
-use decree_wire::shown::shown;
+use decree_wire::shown::truncate;
 use http::Method;
 use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::Counter;
@@ -42,7 +42,7 @@ impl Traffic {
                 "{method} {} succeeded but matches no replication rule, so it changed only one pod. If such requests \
                  change state, add a rule to agents[].replicate.rules, restart the pods one at a time, and send \
                  the requests again.",
-                shown(path)
+                truncate(path)
             );
             tracing::warn!("{message}");
             let trouble = Trouble { reason: reason::UNREPLICATED_WRITES.into(), message };

@@ -100,10 +100,10 @@ impl Log for KafkaLog {
         let sent = self.producer.send(&self.settings.topic, &record).await;
         // Other failures say nothing about permissions, so they leave the recorded state unchanged.
         match &sent {
-            Ok(_) => self.settings.refusals.note(Operation::Append, None),
-            Err(error) => {
-                error::on_access_error(error, |why| self.settings.refusals.note(Operation::Append, Some(why)))
-            }
+            Ok(_) => self.settings.refusals.record(Operation::Append, None),
+            Err(error) => error::on_access_error(error, |why| {
+                self.settings.refusals.record(Operation::Append, Some(why))
+            }),
         }
         let sent = sent.map_err(error::error)?;
         // The record was delivered, but a broker that deduplicated a retry may not return the original
@@ -117,7 +117,7 @@ impl Log for KafkaLog {
             None => self.id().await?,
         };
         let Settings { connection, topic, group, refusals: blocked } = &self.settings;
-        let settings = ReaderSettings::new(topic, convert::offset(from)?, group).of_incarnation(id);
+        let settings = ReaderSettings::new(topic, convert::offset(from)?, group).with_topic_id(id);
         let reader = decree_kafka::Reader::open(connection, settings).map_err(error::error)?;
         Ok(Box::new(KafkaReader { reader, blocked: blocked.clone(), commit_failed: false }))
     }
@@ -155,9 +155,9 @@ struct KafkaReader {
 impl Reader for KafkaReader {
     async fn next(&mut self, wait: Duration) -> Result<Batch, Error> {
         let fetched = self.reader.next(BATCH_RECORDS, BATCH_BYTES, wait).await;
-        if let Some(error) = self.reader.uncommitted() {
+        if let Some(error) = self.reader.take_commit_error() {
             self.commit_failed = true;
-            error::on_access_error(&error, |why| self.blocked.note(Operation::Commit, Some(why)));
+            error::on_access_error(&error, |why| self.blocked.record(Operation::Commit, Some(why)));
         }
         let fetched = fetched.map_err(error::error)?;
         let entries = fetched.records.into_iter().map(stored).collect::<Result<_, _>>()?;
@@ -171,7 +171,7 @@ impl Reader for KafkaReader {
         // Only failures are reported. Commits are a second apart, so no failure since the last one means
         // success.
         if !std::mem::take(&mut self.commit_failed) {
-            self.blocked.note(Operation::Commit, None);
+            self.blocked.record(Operation::Commit, None);
         }
         self.reader.commit(convert::offset(next)?).map_err(error::error)
     }

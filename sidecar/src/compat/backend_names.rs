@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use decree_wire::group;
 use decree_wire::heartbeat::{Heartbeat, Trouble};
+use decree_wire::identity::Peer;
 use decree_wire::member::{Found, Surveyed};
 use decree_wire::position::{Incarnation, Position};
 use tokio::sync::watch;
@@ -25,6 +26,7 @@ use crate::backend::raft::mirror::kafka::decisions::KafkaDecisions;
 use crate::backend::raft::mirror::memory::MemoryDecisions;
 use crate::backend::raft::mirror::status::{MirrorStatus, State};
 use crate::backend::raft::node::RaftNode;
+use crate::backend::raft::peers::identity::Identity;
 use crate::backend::raft::peers::rejection::{Refusal, Refusals};
 use crate::backend::raft::recovery::freeze::{Freeze, FreezeGuard};
 use crate::backend::raft::recovery::isolation::IsolationTimer;
@@ -312,6 +314,19 @@ impl RaftNode {
         limit: Duration,
     ) -> Result<RpcResponse, rpc::Error> {
         self.call(to, request, limit).await
+    }
+}
+
+impl Identity {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn own(&self) -> &Peer {
+        self.subject()
+    }
+
+    #[doc(hidden)]
+    pub fn vouched(&self, now: SystemTime) -> Result<(), Refusal> {
+        self.verify(now)
     }
 }
 

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cursor_holds_for_its_class_in_its_own_and_later_epochs() {
+    fn a_cursor_applies_to_its_class_in_its_own_and_later_epochs() {
         let epoch = |name: &str, ancestors| Lineage { incarnation: Incarnation(name.into()), ancestors };
         let first = epoch("first", vec![]);
         let parent =

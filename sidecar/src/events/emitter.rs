@@ -102,13 +102,13 @@ impl Drop for Emitter<'_> {
 impl Emitter<'_> {
     async fn keep_following(&self) {
         loop {
-            let Err(error) = self.follow().await;
+            let Err(error) = self.read_cursors().await;
             self.record_error(&error.into());
             sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn follow(&self) -> decree_kafka::Result<Infallible> {
+    async fn read_cursors(&self) -> decree_kafka::Result<Infallible> {
         let Destination { connection, topics, origin } = self.destination;
         let settings = ReaderSettings::new(topics.cursors_topic(), 0, &connection.client_id);
         let (mut reader, source) = (Reader::open(connection, settings)?, origin.source());

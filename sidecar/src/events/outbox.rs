@@ -81,7 +81,7 @@ pub(crate) struct Outbox {
 
 /// The replica's side.
 impl Outbox {
-    pub(crate) fn follow(&mut self, lineage: Lineage) {
+    pub(crate) fn set_lineage(&mut self, lineage: Lineage) {
         self.lineage = Some(lineage);
     }
 
@@ -264,7 +264,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn commands_from_before_events_were_turned_on_have_none() {
+    fn commands_applied_before_events_were_enabled_emit_no_event() {
         let mut outbox = Outbox::default();
         fill(&mut outbox, 0..2, 1);
         outbox.record(Position(2), None, None);
@@ -277,7 +277,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn an_outage_stops_proposals_and_then_the_replica_and_loses_nothing() {
+    fn the_outbox_reports_a_backlog_before_it_is_full_and_drops_no_outcome() {
         let mut outbox = Outbox::default();
         outbox.set_cursor_known(true);
         fill(&mut outbox, 0..16, 1 << 20);
@@ -289,7 +289,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_replay_without_the_cursor_never_waits_and_knows_what_it_dropped() {
+    fn without_a_known_cursor_the_outbox_drops_old_outcomes_instead_of_blocking() {
         let mut outbox = Outbox::default();
         fill(&mut outbox, 0..40, 1 << 20);
         assert!(!outbox.is_full() && outbox.lacks_outcomes());

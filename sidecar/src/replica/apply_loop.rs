@@ -41,7 +41,7 @@ impl ApplyLoop {
         let mut backoff = Backoff::default();
         loop {
             let before = self.context.checkpointer.position();
-            let Err(halt) = self.follow(&stop).await;
+            let Err(halt) = self.apply_until_halt(&stop).await;
             let recovered = match self.recover(halt, &stop).await {
                 Ok(()) if self.context.checkpointer.position() != before => {
                     backoff = Backoff::default();
@@ -59,7 +59,7 @@ impl ApplyLoop {
     }
 
     /// Applies the log from the checkpoint until something halts the replica.
-    async fn follow(&mut self, stop: &CancellationToken) -> Result<Infallible, Halt> {
+    async fn apply_until_halt(&mut self, stop: &CancellationToken) -> Result<Infallible, Halt> {
         let VerifiedLog { lineage, mut reader, ahead } = Box::pin(self.prepare(stop)).await?;
         let role = self.context.config.role(lineage);
         let core = self.context.checkpointer.current().ok_or(Halt::StateUnknown)?.core(role);
@@ -93,9 +93,9 @@ impl ApplyLoop {
         }
         let mut log = open(context, stop).await?;
         restorer.end_trimmed_halt(&context.state);
-        context.follow(&log.lineage)?;
+        context.set_lineage(&log.lineage)?;
         context.check_past_skips()?;
-        context.observers.events.outbox().follow(log.lineage.clone());
+        context.observers.events.outbox().set_lineage(log.lineage.clone());
         if context.checkpointer.current().is_none() {
             find_settings(context, log, stop).await?;
             log = open(context, stop).await?;

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_size_halves_down_to_one_and_recovers() {
+    async fn the_batch_size_halves_down_to_one_and_recovers() {
         let mut size = BatchSize::new(BatchLimits { max_commands: 5, max_bytes: 1 });
         for expected in [3, 2, 1, 1] {
             size.halve();

@@ -39,7 +39,7 @@ pub(super) struct Context {
 
 impl Context {
     /// Continues on a verified log.
-    pub(super) fn follow(&mut self, lineage: &Lineage) -> Result<(), Halt> {
+    pub(super) fn set_lineage(&mut self, lineage: &Lineage) -> Result<(), Halt> {
         self.lineage = Some(lineage.clone());
         self.checkpointer.advance_epoch(lineage, &mut self.dispatcher)
     }

@@ -360,7 +360,7 @@ impl Dispatcher {
                 return Ok(None);
             }
             Observation::Life(instance) => instance,
-            Observation::Hidden => instance::InstanceId::unseen(),
+            Observation::Hidden => instance::InstanceId::unidentified(),
         };
         let has_received = recorded.life.is_some() || recorded.begun.is_some();
         Ok((has_received || self.settled(&instance)).then_some(instance))

@@ -11,7 +11,7 @@ use decree_wire::comparison::StateHash;
 use decree_wire::heartbeat::{CallsFor, Rebuild, Trouble, reason};
 use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::settings::Settings;
-use decree_wire::shown::shown;
+use decree_wire::shown::truncate;
 
 use crate::app::HealthError;
 use crate::{log, snapshot};
@@ -99,7 +99,7 @@ pub(super) fn differed_in_restore(position: Position, command: &Command, status:
 pub(super) fn state_differs_after_restore(StateHash { position, path, .. }: &StateHash) -> String {
     format!(
         "the response to GET {} differs from the one recorded in the snapshot at position {position}",
-        shown(path)
+        truncate(path)
     )
 }
 
@@ -146,14 +146,14 @@ pub(super) fn describe(command: &Command) -> String {
     let request = command.request.as_ref().map(|request| {
         format!("{} {}", request.method, request.target.split('?').next().unwrap_or_default())
     });
-    shown(request.as_deref().or(command.kind.as_deref()).unwrap_or("no type"))
+    truncate(request.as_deref().or(command.kind.as_deref()).unwrap_or("no type"))
 }
 
 pub(super) fn state_changed(path: &str, position: Position) -> Trouble {
     let message = format!(
         "The response to GET {} changed at position {position}, although the application received no command. \
          It lost state, runs several workers, or was modified outside the log. Restart the application to rebuild it.",
-        shown(path)
+        truncate(path)
     );
     trouble(reason::STATE_CHANGED, message)
 }
@@ -205,7 +205,7 @@ pub(super) fn unknown_control(position: Position, kind: &str, reason: &str) -> T
         "Cannot apply the control entry {:?} at position {position}: {reason}. If a newer Decree version \
          wrote it, upgrade the operator, then delete the halted pods one at a time. Otherwise, check who \
          else can write to the log.",
-        shown(kind)
+        truncate(kind)
     );
     trouble("UnknownControl", message)
 }
@@ -225,8 +225,8 @@ pub(super) fn foreign(settings: &Settings, engine: &EngineName) -> Trouble {
     let message = format!(
         "The log belongs to engine {} of cluster {}, not to {engine} of this cluster. Check that the \
          engine refers to the right Kafka topic or ConsensusGroup, and see the engine's conditions.",
-        shown(&settings.engine.to_string()),
-        shown(&settings.cluster)
+        truncate(&settings.engine.to_string()),
+        truncate(&settings.cluster)
     );
     trouble("LogForeign", message)
 }
@@ -371,7 +371,7 @@ pub(super) fn overdue(position: Position, after: Duration) -> Trouble {
 }
 
 /// Combines an overdue delivery with a failed health check, so that neither hides the other.
-pub(super) fn overdue_and_unwell(overdue: &Trouble, unhealthy: &Trouble) -> Trouble {
+pub(super) fn overdue_and_unhealthy(overdue: &Trouble, unhealthy: &Trouble) -> Trouble {
     trouble(&overdue.reason, format!("{} Also, {}.", overdue.message, unhealthy.message))
 }
 

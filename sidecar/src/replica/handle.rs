@@ -141,9 +141,9 @@ impl Handle {
         let is_intact = !self.state.has_warning(reason::STATE_CHANGED);
         let progress = self.state.progress();
         let progress = progress.borrow();
-        let is_well =
+        let is_healthy =
             is_intact && progress.application == ApplicationHealth::Healthy && progress.suspicion.is_none();
-        progress.position.filter(|_| supported && is_well && progress.state == State::Running)
+        progress.position.filter(|_| supported && is_healthy && progress.state == State::Running)
     }
 
     /// Whether the replica is at work, but would be late for a snapshot round that began now.
@@ -199,7 +199,7 @@ impl Handle {
         else {
             return None;
         };
-        instance.filter(|instance| !instance.is_unseen() && self.state.unknown_state().is_none())
+        instance.filter(|instance| !instance.is_unidentified() && self.state.unknown_state().is_none())
     }
 
     pub(crate) fn detector(&self) -> Arc<dyn InstanceDetector> {

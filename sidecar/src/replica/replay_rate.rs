@@ -44,14 +44,14 @@ mod tests {
 
     #[test]
     fn the_remaining_time_is_extrapolated_from_the_rate_so_far() {
-        let begun = Instant::now();
-        let replay = ReplayEstimator::new(Position(100), begun);
-        let at = |next, target| replay.at(Position(next), target, begun + Duration::from_secs(10));
+        let started = Instant::now();
+        let replay = ReplayEstimator::new(Position(100), started);
+        let at = |next, target| replay.at(Position(next), target, started + Duration::from_secs(10));
         let target = Some(Position(300));
         assert_eq!(at(200, target).remaining_ms, Some(10_000));
         assert_eq!(at(300, target).remaining_ms, Some(0));
         assert_eq!(at(101, target).remaining_ms, None, "too early to say");
-        let asked = at(150, None);
-        assert_eq!((asked.target, asked.remaining_ms), (Position(150), None));
+        let estimate = at(150, None);
+        assert_eq!((estimate.target, estimate.remaining_ms), (Position(150), None));
     }
 }

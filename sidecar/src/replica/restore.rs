@@ -72,7 +72,7 @@ impl Restorer {
             let expected = context.config.expected.borrow().clone();
             let verified = resume::verify(&*context.log, expected, context.checkpointer.resume_point());
             let lineage = stop.run_until_cancelled(verified).await.ok_or(Halt::Stopped)??;
-            context.follow(&lineage)?;
+            context.set_lineage(&lineage)?;
             // On a new Raft member, this waits until it knows where its log starts.
             let earliest = stop.run_until_cancelled(context.log.earliest()).await.ok_or(Halt::Stopped)?;
             earliest.map_err(|error| Halt::Wait(diagnosis::unreachable(&error)))?;

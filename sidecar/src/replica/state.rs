@@ -159,7 +159,7 @@ impl ReplicaState {
 
     /// Which instance is listening now.
     pub(super) fn observe(&self) -> Observation {
-        Observation::of(self.detector.current())
+        Observation::from_result(self.detector.current())
     }
 
     /// Whether the listening instance is the one that holds the applied commands.
@@ -596,7 +596,7 @@ fn trouble(inner: &Inner, progress: &Progress) -> Option<Trouble> {
 fn application(inner: &Inner) -> ApplicationHealth {
     match (&inner.delivery, &inner.health) {
         (Some(ApplicationHealth::Overdue(overdue)), Some(Err(unhealthy))) => {
-            ApplicationHealth::Unwell(diagnosis::overdue_and_unwell(overdue, unhealthy))
+            ApplicationHealth::Unwell(diagnosis::overdue_and_unhealthy(overdue, unhealthy))
         }
         (_, Some(Err(trouble))) => ApplicationHealth::Unwell(trouble.clone()),
         (Some(waiting), _) => waiting.clone(),

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_waiter_gets_its_result_or_passed_for_a_gap() {
+    fn a_waiter_gets_its_result_and_a_gap_resolves_as_passed() {
         let waiters = Waiters::default();
         let (mut gap, mut own) = (receiver(waiters.wait(Position(3))), receiver(waiters.wait(Position(4))));
         let mut later = receiver(waiters.wait(Position(5)));

@@ -155,7 +155,7 @@ impl Proxy {
         let tunnel = self.tunnels.reserve(&mut parts)?;
         let is_write = matches!(parts.method, Method::PUT | Method::PATCH | Method::DELETE);
         let write = is_write.then(|| (parts.method.clone(), parts.uri.clone()));
-        let pending_request = engine.replica.asks();
+        let pending_request = engine.replica.track_pass_through();
         let mut response = match self.forward.send(&to, parts, body).await {
             Ok(response) => response,
             // The replica knows better why a connection failed.
@@ -164,13 +164,13 @@ impl Proxy {
             }
             Err(problem) => return Err(problem),
         };
-        pending_request.answered();
+        pending_request.responded();
         if let Some((method, uri)) = write.filter(|_| response.status().is_success()) {
             self.agent.features().traffic.unreplicated_write(&method, uri.path(), rules);
         }
         // The connection was not verified, or the instance's state has come into doubt since.
         if to.instance.is_none() || engine.replica.recorded_instance() != to.instance {
-            engine.replica.answerer_known().map_err(|trouble| Problem::from_trouble(&trouble))?;
+            engine.replica.responder_known().map_err(|trouble| Problem::from_trouble(&trouble))?;
         }
         if rebuilds(&engine) != before {
             return Err(Problem::unavailable("the application was rebuilt during the request; try again"));

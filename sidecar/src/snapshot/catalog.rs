@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_doubtful_snapshot_never_displaces_a_trusted_one() {
+    fn a_rejected_or_invalidated_snapshot_never_displaces_a_trusted_one() {
         let snapshots = [10, 20, 30, 40].map(|position| manifest("a", position));
         let trusted =
             |catalog: &Catalog| catalog.trusted_of("a").map(|own| own.id.position.0).collect::<Vec<_>>();

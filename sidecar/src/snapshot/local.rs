@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn names_cannot_leave_the_store() {
+    async fn a_file_name_cannot_escape_the_store_directory() {
         let state = tempfile::tempdir().unwrap();
         let store = LocalStore::new(state.path(), StagingArea::new(state.path(), None));
         store.write("a/b", "content".into()).await.unwrap();

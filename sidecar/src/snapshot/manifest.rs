@@ -94,7 +94,7 @@ impl Manifest {
     }
 
     pub(super) fn shares_a_part_with(&self, other: &Self) -> bool {
-        self.parts().any(|part| other.parts().any(|theirs| theirs.name == part.name))
+        self.parts().any(|part| other.parts().any(|other| other.name == part.name))
     }
 
     /// Whether no command in this snapshot has been skipped since.
@@ -138,7 +138,7 @@ pub(crate) struct Lineage {
 
 impl Lineage {
     pub(crate) fn epoch_of(&self, position: Position) -> &Incarnation {
-        ancestor::life(&self.incarnation, &self.ancestors, position)
+        ancestor::epoch_at(&self.incarnation, &self.ancestors, position)
     }
 
     /// Whether the snapshot is of this log, and not of another one or of entries that were lost.

@@ -60,7 +60,7 @@ impl Snapshots {
         drop(rounds);
         // Dropping the request tells its owner that it has lost.
         let request =
-            matches!(duty, Duty::Capture | Duty::StandDown).then(|| self.0.request.lock().take()).flatten();
+            matches!(duty, Duty::Capture | Duty::Abandon).then(|| self.0.request.lock().take()).flatten();
         if !is_live || !matches!(duty, Duty::Vote | Duty::Capture) {
             return None;
         }

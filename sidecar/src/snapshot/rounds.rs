@@ -41,7 +41,7 @@ pub(super) enum Duty {
     /// Append its digest and capture its state.
     Capture,
     /// Abandon its request, because another agent asked first.
-    StandDown,
+    Abandon,
 }
 
 #[derive(Debug, Default)]
@@ -99,7 +99,7 @@ impl Rounds {
             Step::Start { after, token } => {
                 let is_own = self.token.take_if(|own| own == token).is_some();
                 if self.last_start.replace(position) > Some(*after) {
-                    return if is_own { Duty::StandDown } else { Duty::Nothing };
+                    return if is_own { Duty::Abandon } else { Duty::Nothing };
                 }
                 self.open = Some(Open { round: position, renewed: now, unsaved: self.unsaved });
                 return if is_own { Duty::Capture } else { Duty::Vote };
@@ -201,7 +201,7 @@ mod tests {
     fn the_first_of_concurrent_requests_wins_and_a_silent_round_expires() {
         let (now, mut rounds) = (Instant::now(), Rounds { token: Some("mine".into()), ..Rounds::default() });
         assert_eq!(rounds.observe(Position(10), "b", &start(9, "theirs"), now), Duty::Vote);
-        assert_eq!(rounds.observe(Position(11), "a", &start(8, "mine"), now), Duty::StandDown);
+        assert_eq!(rounds.observe(Position(11), "a", &start(8, "mine"), now), Duty::Abandon);
         rounds.token = Some("mine".into());
         rounds.observe(Position(12), "b", &Step::Working { round: Position(10) }, now + LEASE / 2);
         assert!(rounds.is_open(now + LEASE) && !rounds.is_open(now + LEASE * 2));

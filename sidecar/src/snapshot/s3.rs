@@ -8,7 +8,7 @@ use bytes::Bytes;
 use decree_kafka::Tls;
 use decree_wire::document::snapshots::{AccessKey, S3};
 use decree_wire::position::EngineName;
-use decree_wire::shown::shown;
+use decree_wire::shown::truncate;
 use futures::StreamExt;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::path::Path as Key;
@@ -148,7 +148,7 @@ impl S3Store {
 fn cause(error: &object_store::Error) -> String {
     let text = error.to_string();
     if let Some((code, _)) = text.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")) {
-        return shown(code).to_string();
+        return truncate(code).to_string();
     }
     let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
     causes.last().map(ToString::to_string).unwrap_or_default().chars().take(300).collect()

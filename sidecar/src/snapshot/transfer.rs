@@ -75,7 +75,7 @@ impl Snapshots {
     }
 
     /// Records whether the local store has caught up with the group. Once it has, that stays so.
-    pub(crate) fn note_synced(&self, synced: bool) {
+    pub(crate) fn set_synced(&self, synced: bool) {
         self.0.synced.fetch_or(synced, Ordering::Relaxed);
     }
 

@@ -26,10 +26,10 @@ fn an_existing_hash_is_adopted_and_other_clients_are_counted() {
     assert_eq!(value(&group.all[1]), Some(42));
     until_delivered(&mut group, &json!({"counters": {"n": 42}, "sets": {}}));
 
-    let records = group.all[0].application.taken().len();
+    let records = group.all[0].application.received().len();
     assert_eq!(group.all[2].call("GET", "/v1/counters/unused", "").json()["value"], 0);
     std::thread::sleep(std::time::Duration::from_secs(1));
-    assert_eq!(group.all[0].application.taken().len(), records, "nothing changed, so nothing is appended");
+    assert_eq!(group.all[0].application.received().len(), records, "nothing changed, so nothing is appended");
     until("one agent aggregates", || {
         group.all.iter().filter(|member| member.metrics().lines().any(is_aggregator)).count() == 1
     });
@@ -75,7 +75,7 @@ fn without_redis_updates_are_kept_on_disk_and_reads_report_their_age() {
     assert!(read["ageMs"].as_u64().unwrap() > 0, "{read}");
     until("the outage is reported", || member.status()["troubles"][0]["reason"] == "RedisUnavailable");
     assert_eq!(member.status()["conflictFree"]["shard"], shard);
-    member.orders("still", "{}");
+    member.commit("still", "{}");
 
     redis.restart();
     until_delivered(&mut group, &json!({"counters": {"n": 105}, "sets": {"s": ["x"]}}));

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use decree_kafka::{Admin, Connection, Everywhere, NewTopic, Reader, ReaderSettings, Record};
+use decree_kafka::{Admin, Connection, NewTopic, PropagationWaiter, Reader, ReaderSettings, Record};
 use decree_wire::document::features::Events;
 use decree_wire::document::{Document, Kafka};
 use decree_wire::group::Durability;
@@ -46,11 +46,11 @@ impl Fixture {
     fn create_topics(&self) {
         self.runtime.block_on(async {
             let admin = Admin::open(&self.connection, TIMEOUT).unwrap();
-            let everywhere = Everywhere::open(&self.connection, TIMEOUT).unwrap();
+            let propagation = PropagationWaiter::open(&self.connection, TIMEOUT).unwrap();
             for topic in [self.topics.topic.clone(), self.topics.cursors_topic()] {
                 let new = NewTopic { partitions: 1, replication: 3, config: BTreeMap::new() };
                 admin.create_topic(&topic, &new).await.unwrap();
-                everywhere.known(&topic).await.unwrap();
+                propagation.wait_created(&topic).await.unwrap();
             }
         });
     }
@@ -60,7 +60,7 @@ impl Fixture {
     }
 
     fn write(&self, through: usize, numbers: std::ops::Range<usize>) {
-        numbers.for_each(|n| drop(self.members.all[through].orders(&format!("id-{n}"), &n.to_string())));
+        numbers.for_each(|n| drop(self.members.all[through].commit(&format!("id-{n}"), &n.to_string())));
     }
 
     /// Waits until every member has applied `count` commands and seen their events committed. Returns how many
@@ -129,7 +129,7 @@ fn each_event_is_emitted_once_while_emitters_are_killed_and_rebuilt() {
         fixture.members.all[emitter].kill();
         fixture.write(other, round * 40..round * 40 + 20);
         until("another agent emits", || (0..3).any(|n| fixture.status(n)["emitter"] == true));
-        fixture.members.all[emitter].another_life();
+        fixture.members.all[emitter].restart_application();
         fixture.members.all[emitter].start();
     }
     fixture.until_emitted(100);

@@ -16,11 +16,11 @@ use crate::support::member::{self, Members};
 fn three_sidecars_form_a_group_and_all_apply_commands_proposed_to_any() {
     let mut members = Members::new(3).running();
     for n in 0..30 {
-        members.all[n % 3].orders(&format!("id-{n}"), &n.to_string());
+        members.all[n % 3].commit(&format!("id-{n}"), &n.to_string());
     }
     let expected: Vec<_> = (0..30).map(|n| n.to_string()).collect();
     for member in &members.all {
-        until("all commands are applied", || member.application.taken() == expected);
+        until("all commands are applied", || member.application.received() == expected);
         until("the leader has its heartbeat", || {
             member.status()["heartbeats"]["sequence"].as_u64().is_some_and(|sequence| sequence > 0)
         });
@@ -84,9 +84,9 @@ fn killing_the_leader_under_load_loses_and_duplicates_no_acknowledged_command() 
         all.iter().all(|n| applied.contains(n))
     };
     for member in &mut members.all {
-        until("all commands are applied", || !member.heal() && has_all(&member.application.taken()));
+        until("all commands are applied", || !member.heal() && has_all(&member.application.received()));
     }
-    let orders: Vec<_> = members.all.iter().map(|member| member.application.taken()).collect();
+    let orders: Vec<_> = members.all.iter().map(|member| member.application.received()).collect();
     let unique: BTreeSet<_> = orders[0].iter().collect();
     assert_eq!(unique.len(), orders[0].len(), "nothing is applied twice");
     for order in &orders[1..] {
@@ -104,7 +104,7 @@ impl Drop for StopOnDrop<'_> {
 }
 
 /// A 200 means that an earlier attempt's response was lost and the command is already applied.
-fn is_committed(response: &client::Answer) -> bool {
+fn is_committed(response: &client::TestResponse) -> bool {
     matches!(response.status, 200 | 202)
 }
 
@@ -132,12 +132,12 @@ fn propose(endpoints: &[std::net::SocketAddr], n: usize) {
 fn a_member_that_lost_its_disk_rejoins_with_a_new_id_and_does_not_bootstrap() {
     let mut members = Members::new(3).running();
     for n in 0..10 {
-        members.all[1].orders(&format!("id-{n}"), &n.to_string());
+        members.all[1].commit(&format!("id-{n}"), &n.to_string());
     }
     let lost = members.all[0].status()["group"]["member"].clone();
     members.all[0].kill();
     members.all[0].lose_disk();
-    members.all[0].another_life();
+    members.all[0].restart_application();
     members.all[0].start();
     until("the pod has a new member ID, and the old one is removed", || {
         let Some(leader) = members.leader() else { return false };
@@ -147,11 +147,11 @@ fn a_member_that_lost_its_disk_rejoins_with_a_new_id_and_does_not_bootstrap() {
         };
         listed.len() == 3 && votes("a-0") == 1 && listed.iter().all(|member| member["id"] != lost)
     });
-    members.all[2].orders("after", "after");
+    members.all[2].commit("after", "after");
     let mut expected: Vec<_> = (0..10).map(|n| n.to_string()).collect();
     expected.push("after".into());
     for member in &members.all {
-        until("all commands are applied", || member.application.taken() == expected);
+        until("all commands are applied", || member.application.received() == expected);
     }
 }
 
@@ -176,5 +176,5 @@ fn a_gigabyte_of_garbage_on_the_peer_port_uses_little_memory_and_is_counted() {
     let grown = member.peak_rss_kib().saturating_sub(before);
     assert!(grown < 16 << 10, "{grown} KiB");
     until("the rejection is counted", || member.metrics().contains("reason=\"handshake\""));
-    member.orders("still", "here");
+    member.commit("still", "here");
 }

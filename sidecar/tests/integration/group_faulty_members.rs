@@ -39,12 +39,12 @@ fn members_with_clocks_an_hour_off_agree_on_order_and_log_times() {
         transfer_leadership(&members, &operator, next);
         for n in 0..PER_LEADER {
             let id = format!("{}-{n}", expected.len());
-            members.all[n % 3].orders(&id, &id);
+            members.all[n % 3].commit(&id, &id);
             expected.push(id);
         }
     }
     for member in &members.all {
-        until("all commands are applied", || member.application.taken() == expected);
+        until("all commands are applied", || member.application.received() == expected);
     }
     let logs: Vec<_> = members.all.iter().map(|member| decisions(member, expected.len())).collect();
     assert_eq!(logs[0], logs[1]);
@@ -56,12 +56,12 @@ fn members_with_clocks_an_hour_off_agree_on_order_and_log_times() {
 
     // A killed member also rejoins with its skewed clock.
     members.all[0].kill();
-    members.all[1].orders("without", "without");
+    members.all[1].commit("without", "without");
     members.all[0].start();
     expected.push("without".into());
     let restarted = &mut members.all[0];
     until("the restarted member applies it", || {
-        !restarted.heal() && restarted.application.taken() == expected
+        !restarted.heal() && restarted.application.received() == expected
     });
 }
 
@@ -127,13 +127,13 @@ fn another_engines_certificate_is_rejected_from_a_caller_and_as_a_members_own() 
     members.all[2].kill();
     members.certify_as(2, &other, When::Now);
     members.all[2].start();
-    members.all[0].orders("first", "first");
+    members.all[0].commit("first", "first");
     let why = "the certificate identifies decree://c/shop/other/a-2";
-    until("the member logs the mismatch", || members.all[2].said().contains(why));
+    until("the member logs the mismatch", || members.all[2].output().contains(why));
     members.certify(2);
     for member in &mut members.all {
         until("the member catches up with its own certificate", || {
-            !member.heal() && member.application.taken() == ["first"]
+            !member.heal() && member.application.received() == ["first"]
         });
     }
 }
@@ -144,12 +144,12 @@ fn a_member_whose_writes_fail_exits_and_catches_up_after_a_restart() {
     let follower = (members.until_leader() + 1) % 3;
     let other = (follower + 1) % 3;
     members.all[follower].refuse_writes();
-    members.all[other].orders("without", "it");
+    members.all[other].commit("without", "it");
     until("the process exits with an error", || members.all[follower].has_failed());
     members.all[follower].kill();
     members.all[follower].start();
     for member in &mut members.all {
-        until("all commands are applied", || !member.heal() && member.application.taken() == ["it"]);
+        until("all commands are applied", || !member.heal() && member.application.received() == ["it"]);
     }
 }
 
@@ -162,13 +162,13 @@ fn a_deleted_pods_certificate_is_rejected_and_logged() {
     let status = |member: &Member| stolen.get(member.peers(), path::MEMBER).0;
     assert_eq!(status(&members.all[0]), 403, "an agent is authenticated but may not use the route");
     for member in &members.all {
-        member.amend(|group| group.gone = vec![peer("a-9").uid]);
+        member.reconfigure_group(|group| group.gone = vec![peer("a-9").uid]);
     }
     for member in &members.all {
         until("the peer is rejected", || status(member) == 0);
         until("the rejection is logged with the name", || was_rejected(member, "gone", "a-9"));
     }
-    members.all[0].orders("still", "here");
+    members.all[0].commit("still", "here");
 }
 
 /// Whether the member has both counted and logged a rejection for `reason`.
@@ -182,5 +182,5 @@ fn was_rejected(member: &Member, reason: &str, claimed: &str) -> bool {
             && line.contains(&format!("\"reason\":\"{reason}\""))
             && line.contains(claimed)
     };
-    counted && member.said().lines().any(is_logged)
+    counted && member.output().lines().any(is_logged)
 }

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 
 use decree_sidecar::backend::raft::transport::rpc::{RpcEnvelope, RpcRequest};
 use decree_wire::group::{Durability, Genesis, MemberId};
-use decree_wire::heartbeat::Told;
+use decree_wire::heartbeat::ReceivedHeartbeat;
 use decree_wire::member::{
     HandOver, Initialize, Join, Learner, LogId, Member, Membership, Ordered, Place, Promote, Remove, Role,
     Scan, Scanned, Settle, Timings, path,
@@ -191,12 +191,12 @@ fn a_group_is_initialized_once_grows_and_replaces_a_killed_leader() {
     let current_leader = || group.leader(&[0, 1, 2]);
     assert_eq!(current_leader().1.membership.unwrap().voters[0].len(), 3);
     for n in 0..30 {
-        group.members.all[n % 3].orders(&format!("id-{n}"), &n.to_string());
+        group.members.all[n % 3].commit(&format!("id-{n}"), &n.to_string());
     }
     let heartbeats = |n| group.operator.get(group.at(n), path::HEARTBEATS);
     until("the leader returns all members' heartbeats", || {
         let response = heartbeats(current_leader().0);
-        response.0 != 421 && response.read::<Vec<Told>>().len() == 3
+        response.0 != 421 && response.read::<Vec<ReceivedHeartbeat>>().len() == 3
     });
     until("a follower redirects the request", || heartbeats((current_leader().0 + 1) % 3).0 == 421);
 
@@ -212,11 +212,11 @@ fn a_group_is_initialized_once_grows_and_replaces_a_killed_leader() {
     assert!(!membership.members.contains_key(&dead), "{membership:?}");
     assert_eq!((membership.voters[0].len(), membership.members.len()), (3, 3));
 
-    group.members.all[3].orders("after", "after");
+    group.members.all[3].commit("after", "after");
     let mut expected: Vec<_> = (0..30).map(|n| n.to_string()).collect();
     expected.push("after".into());
     for n in [rest[0], rest[1], 3] {
-        until("all commands are applied", || group.members.all[n].application.taken() == expected);
+        until("all commands are applied", || group.members.all[n].application.received() == expected);
     }
 }
 
@@ -280,7 +280,7 @@ fn a_founding_member_killed_before_its_first_entry_can_still_be_initialized() {
     assert_eq!((again.id, again.genesis.as_ref(), again.role), (id, Some(&genesis), Role::Outside));
     assert_eq!(group.initialize(0, &genesis).0, 200);
     group.settings(&[0]);
-    group.members.all[0].orders("a", "a");
+    group.members.all[0].commit("a", "a");
     group.members.all[0].kill();
     group.members.all[0].start();
     assert_eq!(group.member(0).genesis.as_ref(), Some(&genesis));
@@ -320,12 +320,12 @@ fn a_terminating_voter_keeps_voting_until_it_is_removed() {
         handed_over && group.member(0).role == Role::Follower
     });
     // With two voters, a quorum needs both.
-    group.members.all[1].orders("a", "a");
+    group.members.all[1].commit("a", "a");
     assert_eq!(group.members.all[0].propose("b", "b").status, 503);
     assert!(!group.members.all[0].has_exited());
     group.change(&[0, 1], path::REMOVE, |expected| Remove { seen: expected, id: leaving, stays: false });
     until("the member exits", || group.members.all[0].has_exited());
-    group.members.all[1].orders("c", "c");
+    group.members.all[1].commit("c", "c");
 }
 
 #[test]
@@ -345,7 +345,7 @@ fn a_released_voter_exits_and_is_still_a_voter_after_a_restart() {
     group.members.all[0].start();
     let (_, leader) = group.leader(&[0, 1]);
     assert_eq!(leader.membership.unwrap().voters[0].len(), 2, "both are still voters");
-    group.members.all[1].orders("a", "a");
+    group.members.all[1].commit("a", "a");
 }
 
 #[test]

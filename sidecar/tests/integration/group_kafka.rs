@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use decree_kafka::{
-    Admin, Connection, Everywhere, NewRecord, NewTopic, Producer, ProducerSettings, Reader, ReaderSettings,
-    Record,
+    Admin, Connection, NewRecord, NewTopic, Producer, ProducerSettings, PropagationWaiter, Reader,
+    ReaderSettings, Record,
 };
 use decree_wire::attributes::header;
 use decree_wire::document::Kafka;
@@ -34,11 +34,11 @@ impl Topics {
         let [proposals, decisions] =
             ["proposals", "decisions"].map(|suffix| format!("mirrored-{run}.{suffix}"));
         let admin = Admin::open(&connection, KAFKA_TIMEOUT).unwrap();
-        let everywhere = Everywhere::open(&connection, KAFKA_TIMEOUT).unwrap();
+        let propagation = PropagationWaiter::open(&connection, KAFKA_TIMEOUT).unwrap();
         for topic in [&proposals, &decisions] {
             let config = BTreeMap::from([("min.insync.replicas".to_owned(), "2".to_owned())]);
             admin.create_topic(topic, &NewTopic { partitions: 1, replication: 3, config }).await.unwrap();
-            everywhere.known(topic).await.unwrap();
+            propagation.wait_created(topic).await.unwrap();
         }
         Self { connection, proposals, decisions }
     }
@@ -99,7 +99,7 @@ fn header_value(record: &Record, name: &str) -> Option<String> {
 async fn kafka_proposals_are_applied_and_published_once_despite_leader_kills() {
     let topics = Topics::create().await;
     let mut members = topics.members().running();
-    members.all[0].orders("direct", "direct");
+    members.all[0].commit("direct", "direct");
 
     let killing = tokio::task::spawn_blocking(move || {
         for _ in 0..2 {
@@ -121,9 +121,9 @@ async fn kafka_proposals_are_applied_and_published_once_despite_leader_kills() {
     let expected = [vec!["direct".to_owned()], proposed.clone()].concat();
     for member in &mut members.all {
         until("all commands are applied", || {
-            !member.heal() && member.application.taken().len() >= expected.len()
+            !member.heal() && member.application.received().len() >= expected.len()
         });
-        assert_eq!(member.application.taken(), expected, "{}", member.pod);
+        assert_eq!(member.application.received(), expected, "{}", member.pod);
     }
 
     let published = topics.published().await;

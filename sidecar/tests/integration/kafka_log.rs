@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use decree_kafka::{Admin, Connection, Everywhere, Header, NewRecord, NewTopic, Producer, ProducerSettings};
+use decree_kafka::{
+    Admin, Connection, Header, NewRecord, NewTopic, Producer, ProducerSettings, PropagationWaiter,
+};
 use decree_sidecar::backend::kafka::{KafkaLog, Settings};
 use decree_sidecar::log::conformance::{self, Factory};
 use decree_sidecar::log::failures::BlockedOperations;
@@ -23,7 +25,7 @@ const KAFKA_TIMEOUT: Duration = Duration::from_secs(30);
 struct Topics {
     connection: Connection,
     admin: Admin,
-    everywhere: Everywhere,
+    propagation: PropagationWaiter,
     producer: Producer,
     created: Mutex<Vec<String>>,
 }
@@ -34,7 +36,7 @@ impl Topics {
         let connection = Connection::plain(servers.split(','), "decree-kafka-log-test");
         Self {
             admin: Admin::open(&connection, KAFKA_TIMEOUT).unwrap(),
-            everywhere: Everywhere::open(&connection, KAFKA_TIMEOUT).unwrap(),
+            propagation: PropagationWaiter::open(&connection, KAFKA_TIMEOUT).unwrap(),
             producer: Producer::open(&connection, &ProducerSettings::default()).unwrap(),
             created: Mutex::default(),
             connection,
@@ -45,7 +47,7 @@ impl Topics {
         let config = [("retention.ms", "-1"), ("message.timestamp.type", "LogAppendTime")];
         let config = BTreeMap::from(config.map(|(key, value)| (key.to_owned(), value.to_owned())));
         self.admin.create_topic(topic, &NewTopic { partitions: 1, replication: 1, config }).await.unwrap();
-        self.everywhere.known(topic).await.unwrap();
+        self.propagation.wait_created(topic).await.unwrap();
     }
 
     fn log(&self, topic: &str) -> KafkaLog {
@@ -74,7 +76,7 @@ impl Factory for Topics {
         drop(log);
         let topic = self.created.lock().await.last().unwrap().clone();
         self.admin.delete_topic(&topic).await.unwrap();
-        self.everywhere.gone(&topic).await.unwrap();
+        self.propagation.wait_deleted(&topic).await.unwrap();
         self.create_topic(&topic).await;
         Arc::new(self.log(&topic))
     }

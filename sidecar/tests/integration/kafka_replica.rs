@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::routing::post;
 use bytes::Bytes;
-use decree_kafka::{Admin, Connection, Everywhere, NewTopic};
+use decree_kafka::{Admin, Connection, NewTopic, PropagationWaiter};
 use decree_sidecar::app::http::HttpApp;
 use decree_sidecar::app::instance::system::KernelDetector;
 use decree_sidecar::backend::kafka::{KafkaLog, Settings as LogSettings};
@@ -46,11 +46,11 @@ fn application(port: u16, applied: Applied) -> (u16, AbortHandle) {
     (port, tokio::spawn(async move { server.await.unwrap() }).abort_handle())
 }
 
-async fn create_topic(admin: &Admin, everywhere: &Everywhere, topic: &str) -> Incarnation {
+async fn create_topic(admin: &Admin, propagation: &PropagationWaiter, topic: &str) -> Incarnation {
     let config = [("retention.ms", "-1"), ("message.timestamp.type", "LogAppendTime")];
     let config = BTreeMap::from(config.map(|(key, value)| (key.to_owned(), value.to_owned())));
     admin.create_topic(topic, &NewTopic { partitions: 1, replication: 1, config }).await.unwrap();
-    Incarnation(everywhere.known(topic).await.unwrap())
+    Incarnation(propagation.wait_created(topic).await.unwrap())
 }
 
 struct Agent {
@@ -102,9 +102,9 @@ async fn the_replica_follows_kafka_through_restarts_and_halts_on_a_recreated_top
     let servers = std::env::var("DECREE_KAFKA").expect("DECREE_KAFKA names the bootstrap servers");
     let connection = Connection::plain(servers.split(','), "decree-kafka-replica-test");
     let admin = Admin::open(&connection, LIMIT).unwrap();
-    let everywhere = Everywhere::open(&connection, LIMIT).unwrap();
+    let propagation = PropagationWaiter::open(&connection, LIMIT).unwrap();
     let topic = format!("sidecar-replica-{}", Uuid::new_v4());
-    let expected = watch::Sender::new(Some(create_topic(&admin, &everywhere, &topic).await));
+    let expected = watch::Sender::new(Some(create_topic(&admin, &propagation, &topic).await));
     let blocked = BlockedOperations::default();
     let log = LogSettings { connection, topic: topic.clone(), group: topic.clone(), refusals: blocked };
     let log = Arc::new(KafkaLog::new(log).unwrap());
@@ -137,13 +137,13 @@ async fn the_replica_follows_kafka_through_restarts_and_halts_on_a_recreated_top
     agent.until(|p| p.tally.rebuilds == 1 && p.state == State::Running && p.position == Some(last)).await;
     assert_eq!(*applied.lock(), all, "rebuilt from the log");
     admin.delete_topic(&topic).await.unwrap();
-    everywhere.gone(&topic).await.unwrap();
+    propagation.wait_deleted(&topic).await.unwrap();
     let trouble = |p: &Progress, reason: &str| p.trouble.as_ref().is_some_and(|t| t.reason == reason);
     let missing = agent.until(|p| trouble(p, "LogMissing")).await;
     assert_eq!((missing.state, missing.reached), (State::Running, true), "the failure affects all agents");
     let refused = log.append(&NewEntry::Command(Command::default())).await.unwrap_err();
     assert_eq!(refused.reason(), "LogMissing");
-    let recreated = create_topic(&admin, &everywhere, &topic).await;
+    let recreated = create_topic(&admin, &propagation, &topic).await;
     let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
     // The producer reports the topic as missing until it refreshes its metadata.
     while let Err(error) = log.append(&NewEntry::Command(Command::default())).await {

@@ -35,7 +35,7 @@ fn a_killed_sidecar_resumes_at_its_position_and_delivers_nothing_twice() {
     assert_eq!(pod.propose("id-7", "other").status, 409);
     assert_eq!(pod.propose("id-20", "20").body, "20 taken");
     let expected: Vec<_> = (0..=20).map(|n| n.to_string()).collect();
-    assert_eq!(application.taken(), expected, "each once and in order");
+    assert_eq!(application.received(), expected, "each once and in order");
     let status = request(pod.health(), "GET", "/status", &[], "").json();
     assert_eq!((&status["replica"]["state"], &status["ready"]), (&"Running".into(), &true.into()));
     assert!(status["replica"]["lag"].is_number(), "{status}");
@@ -70,7 +70,7 @@ fn sigterm_stops_a_drained_sidecar_at_once_and_an_undrained_one_within_seconds()
         assert_eq!(pod.propose("c", "c").body, "c taken");
         pod.terminate()
     });
-    assert_eq!(application.taken(), ["a", "c"]);
+    assert_eq!(application.received(), ["a", "c"]);
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn stop_application_first() -> Duration {
     let started = Instant::now();
     std::thread::scope(|scope| {
         let waiting = scope.spawn(|| pod.propose("a", "a"));
-        until("the command is delivered", || application.taken() == ["a"]);
+        until("the command is delivered", || application.received() == ["a"]);
         scope.spawn(|| pod.pre_stop());
         until("the sidecar drains", || {
             request(pod.health(), "GET", "/status", &[], "").json()["shutdown"] == "draining"

@@ -12,7 +12,7 @@ fn a_flooding_agent_is_limited_and_the_others_are_not() {
     let group = Members::with_features(3, &json!({"quota": {"commandsPerSecond": 5}})).running();
     let (flooding, other) = (&group.all[0], &group.all[1]);
     let started = Instant::now();
-    flooding.orders("first", "first");
+    flooding.commit("first", "first");
     let api = flooding.api();
     let flood = || request(api, "POST", "/v1/commands", &[], "flood");
     let replies: Vec<_> = std::thread::scope(|scope| {
@@ -26,11 +26,11 @@ fn a_flooding_agent_is_limited_and_the_others_are_not() {
     assert!(refused[0].body.contains("5 commands per second"), "{:?}", refused[0]);
     assert_ne!(flooding.propose("first", "first").status, 429, "a retry is free");
 
-    other.orders("other", "other");
+    other.commit("other", "other");
     until("the other command is applied", || {
-        flooding.application.taken().last().is_some_and(|last| last == "other")
+        flooding.application.received().last().is_some_and(|last| last == "other")
     });
-    let applied = flooding.application.taken().iter().filter(|body| *body == "flood").count();
+    let applied = flooding.application.received().iter().filter(|body| *body == "flood").count();
     assert!(applied <= admitted.len(), "a refused command is not in the log");
 
     flooding.reconfigure(|document| document.features.quota = None);

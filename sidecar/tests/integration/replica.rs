@@ -255,18 +255,18 @@ async fn a_health_check_timeout_is_ignored_while_reads_get_responses() {
     let world = World::new().await;
     let agent = world.start();
     agent.until(|p| p.application == ApplicationHealth::Healthy).await;
-    let first = agent.handle.asks();
+    let first = agent.handle.track_pass_through();
     world.app.set_health_error(Some(HealthError::Silent { detail: "no response".into() }));
     let is_healthy = async || {
         tokio::time::sleep(Duration::from_secs(20)).await;
         agent.handle.progress().borrow().application == ApplicationHealth::Healthy
     };
     assert!(is_healthy().await);
-    let _second = agent.handle.asks();
-    first.answered();
+    let _second = agent.handle.track_pass_through();
+    first.responded();
     assert!(is_healthy().await, "the application keeps responding to reads");
     for _ in 0..3 {
-        drop(agent.handle.asks()); // an abandoned request does not count as a response
+        drop(agent.handle.track_pass_through()); // an abandoned request does not count as a response
     }
     agent.until(|p| matches!(p.application, ApplicationHealth::Unwell(_))).await;
 }

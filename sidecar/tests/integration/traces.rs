@@ -102,10 +102,10 @@ fn one_trace_spans_the_client_and_every_application_and_a_replay_adds_no_span() 
         assert_eq!([&trace, &parent], [TRACE, &appended.id]);
         assert_eq!(member.application.traceparents(), [format!("00-{TRACE}-{id}-01")]);
     }
-    assert!(group.all[1].said().contains(&format!(r#""trace_id":"{TRACE}""#)));
+    assert!(group.all[1].output().contains(&format!(r#""trace_id":"{TRACE}""#)));
 
-    group.all[0].another_life();
-    until("the log is replayed", || group.all[0].application.taken().len() == 1);
+    group.all[0].restart_application();
+    until("the log is replayed", || group.all[0].application.received().len() == 1);
     assert!(group.all[0].application.traceparents()[0].ends_with("-00"));
     group.until_ready();
     propose(&group.all[0], None);

@@ -16,7 +16,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
 use crate::support::authority::Authority;
-use crate::support::client::{Answer, request, until};
+use crate::support::client::{TestResponse, request, until};
 use crate::support::member::{Member, Members};
 use crate::support::ports::free_port;
 use crate::support::web;
@@ -29,7 +29,7 @@ fn breaker(member: &Member) -> Value {
     member.status()["upstreams"][0].clone()
 }
 
-fn concurrently(api: SocketAddr, calls: usize, meanwhile: impl FnOnce()) -> Vec<Answer> {
+fn concurrently(api: SocketAddr, calls: usize, meanwhile: impl FnOnce()) -> Vec<TestResponse> {
     std::thread::scope(|scope| {
         let call = move || request(api, "GET", "/v1/upstreams/ml/predict", &[], "");
         let calls: Vec<_> = (0..calls).map(|_| scope.spawn(call)).collect();
@@ -38,7 +38,7 @@ fn concurrently(api: SocketAddr, calls: usize, meanwhile: impl FnOnce()) -> Vec<
     })
 }
 
-fn count(replies: &[Answer], status: u16) -> usize {
+fn count(replies: &[TestResponse], status: u16) -> usize {
     replies.iter().filter(|reply| reply.status == status).count()
 }
 

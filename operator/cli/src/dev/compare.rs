@@ -68,7 +68,7 @@ pub(super) async fn run(agents: &[Agent], class: &ClassSettings, mut statuses: w
     let mut comparison = Comparison { agents, connections, statuses, class, next: None, period: None };
     loop {
         // The stream ends with its sidecar, or when a snapshot has replaced the entries.
-        let Err(error) = comparison.follow().await;
+        let Err(error) = comparison.compare_entries().await;
         comparison.next.take_if(|_| status_code(&error) == Some(410));
         sleep(RETRY_DELAY).await;
     }
@@ -82,7 +82,7 @@ fn digests(statuses: &Statuses) -> Vec<(usize, Digest)> {
 }
 
 impl Comparison<'_> {
-    async fn follow(&mut self) -> Result<std::convert::Infallible> {
+    async fn compare_entries(&mut self) -> Result<std::convert::Infallible> {
         let (source, _) = digests(&self.statuses.borrow()).pop().context("no agent is ready")?;
         let mut entries = Connection::to(self.agents[source].api).await?.entries(self.next).await?;
         loop {

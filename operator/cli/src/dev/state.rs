@@ -112,7 +112,11 @@ impl Saved {
         ensure!(!is_new || options.accept_replay.is_none(), "it has no log, so there is no replay to accept");
         self.accepted_replay = options.accept_replay.or(self.accepted_replay);
         self.skipped.extend(&options.skip);
-        ensure!(self.skipped.len() <= skips::MOST, "a log can have at most {} skipped commands", skips::MOST);
+        ensure!(
+            self.skipped.len() <= skips::MAX_SKIPPED,
+            "a log can have at most {} skipped commands",
+            skips::MAX_SKIPPED
+        );
         Ok(())
     }
 }

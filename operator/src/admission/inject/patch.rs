@@ -26,10 +26,10 @@ pub fn patch(pod: &Pod, injection: &Injection) -> Patch {
     let mut edit = Edit::default();
 
     edit.insert_all(["metadata", "labels"], pod.metadata.labels.is_some(), metadata::labels(pod, injection));
-    if pod.labels().contains_key(labels::BARE) {
+    if pod.labels().contains_key(labels::UNINJECTED) {
         // The template was copied from an uninjected pod. Remove the label so that the disruption budget
         // covers this one.
-        let path = PointerBuf::from_tokens(["metadata", "labels", labels::BARE]);
+        let path = PointerBuf::from_tokens(["metadata", "labels", labels::UNINJECTED]);
         edit.0.push(PatchOperation::Remove(RemoveOperation { path }));
     }
     let annotations = metadata::annotations(pod, injection);

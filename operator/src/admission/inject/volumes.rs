@@ -50,7 +50,7 @@ pub fn state_limit(spec: &PodSpec, user_volume: Option<&str>) -> Option<u64> {
 #[must_use]
 pub fn of_pod(engine: &str, member: bool, user_volume: Option<&str>) -> Vec<Volume> {
     let secret = SecretVolumeSource {
-        secret_name: Some(labels::document_secret(engine)),
+        secret_name: Some(labels::config_secret(engine)),
         ..SecretVolumeSource::default()
     };
     let document = Volume { name: CONFIG.to_owned(), secret: Some(secret), ..Volume::default() };

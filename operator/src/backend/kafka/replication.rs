@@ -9,7 +9,7 @@ use crate::model::spec::Kafka;
 pub fn insufficient_brokers(kafka: &Kafka, brokers: usize) -> Option<Problem> {
     let replication = usize::try_from(kafka.replication).unwrap_or(usize::MAX);
     (brokers < replication).then(|| {
-        Problem::time(
+        Problem::transient(
             "InsufficientBrokers",
             format!(
                 "spec.kafka.replicationFactor is {replication}, but the Kafka cluster has {brokers} \

@@ -86,7 +86,7 @@ impl Facts {
     #[must_use]
     pub fn durability_after(&self, genesis: &Genesis) -> Durability {
         match genesis.durability {
-            Durability::Quorum if genesis.first == MemberId::NOBODY => self.durability,
+            Durability::Quorum if genesis.first == MemberId::UNKNOWN => self.durability,
             inherited => inherited,
         }
     }

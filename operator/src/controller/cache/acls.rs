@@ -175,7 +175,7 @@ impl CheckState {
         // recover show that the outage is over.
         let has_recovered = self.unhealthy && !unhealthy;
         let is_backing_off =
-            !has_recovered && self.backoff.is_some_and(|backoff| backoff.left(now).is_some());
+            !has_recovered && self.backoff.is_some_and(|backoff| backoff.remaining(now).is_some());
         let waited = self.since.is_some_and(|since| now.saturating_duration_since(since) >= wait);
         self.hash != hash || (waited && !is_backing_off)
     }

@@ -51,7 +51,7 @@ impl SidecarConfigCache {
             return Ok(Some(secret));
         }
         let api = Api::<Secret>::namespaced(client.clone(), &name.namespace);
-        let mut secret = api.get_opt(&labels::document_secret(&name.name)).await?;
+        let mut secret = api.get_opt(&labels::config_secret(&name.name)).await?;
         // Do not cache a foreign Secret: it blocks the engine, and may be deleted at any time.
         if let Some(secret) =
             secret.as_mut().filter(|secret| resources::belongs_to(&secret.metadata, &name.name))

@@ -95,7 +95,7 @@ async fn write_objects<'a>(engine: &Engine, round: Round<'a>, applied: &mut Appl
             }
             action => remaining.push(action),
         }
-        applied.problems.extend(result.err().map(|message| Problem::time("ApplyFailed", message)));
+        applied.problems.extend(result.err().map(|message| Problem::transient("ApplyFailed", message)));
     }
     remaining
 }
@@ -105,7 +105,7 @@ async fn write_objects<'a>(engine: &Engine, round: Round<'a>, applied: &mut Appl
 async fn refresh_mounts(engine: &Engine, fetched: &Fetched, context: &Context) {
     let request = agents(&fetched.pods).map(|pod| async move {
         let (name, uid) = (pod.name_any(), pod.uid().unwrap_or_default());
-        let request = context.evictor.hurry(&engine.name.namespace, &name, &uid, fetched.now).await;
+        let request = context.evictor.refresh_volumes(&engine.name.namespace, &name, &uid, fetched.now).await;
         if let Err(error) = request {
             tracing::debug!(pod = name, %error, "failed to trigger an early configuration refresh");
         }
@@ -129,13 +129,13 @@ async fn mark_settings_in_doubt(
     let topic_settings = marked.topic.as_mut().map(|topic| &mut topic.settings);
     let log_settings = marked.log.as_mut().map(|log| &mut log.settings);
     for settings in [topic_settings, log_settings].into_iter().flatten() {
-        *settings = settings.take().map(SettingsStatus::doubted);
+        *settings = settings.take().map(SettingsStatus::invalidated);
     }
     if marked == *stored {
         return Ok(());
     }
     let written = status(&engine.name, &fetched.object, &marked, context).await;
-    written.map_err(|error| Problem::time("ApplyFailed", format!("Failed to write the status: {error}")))
+    written.map_err(|error| Problem::transient("ApplyFailed", format!("Failed to write the status: {error}")))
 }
 
 fn expected(engine: &Engine, pod: &Pod) -> ExpectedPod {

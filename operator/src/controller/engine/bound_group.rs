@@ -57,7 +57,7 @@ pub fn group_view(engine: &EngineName, group: &str, pods: &[Arc<Pod>], context: 
     let object = context.stores.groups.get(&ObjectRef::new(group).within(&engine.namespace));
     let empty = ConsensusGroupStatus::default();
     let status = object.as_ref().and_then(|object| object.status.as_ref()).unwrap_or(&empty);
-    let genesis = status.genesis.as_ref().and_then(|genesis| genesis::read(genesis).ok());
+    let genesis = status.genesis.as_ref().and_then(|genesis| genesis::from_status(genesis).ok());
     let has_current_members =
         |started: &Genesis| status.members_of.as_ref().is_none_or(|epoch| *epoch == started.incarnation.0);
     let started =
@@ -98,7 +98,7 @@ pub async fn ca_bundles(context: &Context) -> Result<CaBundles, kube::Error> {
     let trusted = |name: &String| {
         let data = secrets.get(name).cloned().flatten().unwrap_or_default();
         let data = data.into_iter().map(|(key, bytes)| (key, k8s_openapi::ByteString(bytes))).collect();
-        secret::read(&Secret { data: Some(data), ..Secret::default() }).map(|material| material.trusted())
+        secret::read(&Secret { data: Some(data), ..Secret::default() }).map(|material| material.ca_bundle())
     };
     Ok(CaBundles { issuer: trusted(webhook_secret), peers: trusted(peers_secret) })
 }

@@ -36,7 +36,7 @@ pub async fn renew(
     let secret = context.documents.get(&context.client, name, false, Instant::now()).await?;
     if let Some(patch) = secret.zip(issuer).and_then(|(secret, issuer)| patch(name, &secret, &issuer)) {
         let api = Api::<Secret>::namespaced(context.client.clone(), &name.namespace);
-        let secret = labels::document_secret(&name.name);
+        let secret = labels::config_secret(&name.name);
         let written = api.patch(&secret, &PatchParams::default(), &Patch::Merge(patch)).await;
         context.documents.forget(name);
         written?;

@@ -49,7 +49,7 @@ pub(super) async fn evict_pod(
     if !pods::is_injected(pod) {
         // The budget protects group members, and this pod is not one. With few members at first, the budget
         // would block it forever.
-        context.evictor.mark_bare(&engine.name.namespace, &name, &uid).await?;
+        context.evictor.mark_uninjected(&engine.name.namespace, &name, &uid).await?;
         return evict().await.map(|()| None);
     }
     let member = member(engine, group.pods, pod, context).await;

@@ -125,7 +125,8 @@ async fn credentials(
 fn needs_complete_pod_list(object: &DecisionEngine, secret: Option<&Secret>, pods: &[Arc<Pod>]) -> bool {
     let withheld = resources::secret::skips(&object.name_any(), secret).withheld;
     withheld.is_some_and(|withheld| !withheld.released)
-        || object.spec.consensus_group.is_some() && revoked::CertifiedPods::remembered(secret).misses(pods)
+        || object.spec.consensus_group.is_some()
+            && revoked::CertifiedPods::from_secret(secret).has_missing(pods)
 }
 
 /// Reads the engine from the watch cache, or from the API server if the cache is behind our last write.

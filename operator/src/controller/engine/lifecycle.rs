@@ -197,7 +197,7 @@ pub async fn finalize(
         }
     };
     writes::finalizer(name, object, false, context).await?;
-    context.events.tell(event.into_iter().collect()).await;
+    context.events.publish(event.into_iter().collect()).await;
     Ok(None)
 }
 
@@ -309,7 +309,7 @@ async fn set_condition(
         return Ok(());
     }
     writes::status(name, object, &status, context).await?;
-    context.events.tell(events::changes(object, Some(&previous), &status)).await;
+    context.events.publish(events::changes(object, Some(&previous), &status)).await;
     Ok(())
 }
 

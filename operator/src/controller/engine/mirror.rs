@@ -39,8 +39,9 @@ pub fn wanted(engine: &EngineName, group: &GroupView) -> GroupTopics {
         .as_ref()
         .map(|ingest| ingest.topic.clone().unwrap_or_else(|| labels::proposals_topic(namespace, name)));
     // An epoch that survives only in the decisions topic must still be restored from there.
-    let fixes_durability =
-        |genesis: &&Genesis| genesis.first != MemberId::NOBODY || genesis.durability == Durability::Published;
+    let fixes_durability = |genesis: &&Genesis| {
+        genesis.first != MemberId::UNKNOWN || genesis.durability == Durability::Published
+    };
     let durability = group.decided.as_ref().filter(fixes_durability).map(|genesis| genesis.durability);
     let decisions = topics::decisions(engine, spec, durability);
     GroupTopics { proposals, decisions, decided: group.decided.is_some() }

@@ -31,7 +31,7 @@ use crate::kubernetes::pods;
 use crate::model::conditions::{Alert, ENGINE_CONDITIONS, Problem};
 use crate::model::spec::Engine;
 use crate::remediation::evict::{
-    Cause, Decision, Eviction, PendingEviction, decide, eviction_requests, on_replaced_log, present,
+    Cause, Decision, Eviction, PendingEviction, decide, eviction_requests, on_replaced_log, without_replaced,
 };
 use crate::remediation::history::AwaitedReplacement;
 use crate::remediation::{bypass, divergence, lag, outdated, protection, uninjected};
@@ -72,7 +72,7 @@ pub async fn remediate(engine: &Engine, fetched: &Fetched, context: &Context) ->
     result.alerts.extend(outdated::pods(&fetched.object, &fetched.pods, &context.installed));
     replace(engine, fetched, &budgets, context, &mut result).await;
     result.attempts = Some(
-        context.engine_cache().with_eviction_history(&engine.name, |history| history.attempts.counted()),
+        context.engine_cache().with_eviction_history(&engine.name, |history| history.attempts.to_status()),
     );
     clean_consumer_groups(engine, fetched, context, &mut result).await;
     result
@@ -102,7 +102,7 @@ async fn protect(
     result: &mut RemediationResult,
 ) {
     let policies = of_namespace(&context.stores.policies, engine);
-    let guards = protection::guards(engine, &fetched.pods, budgets, &policies, disruption_allowance(fetched));
+    let guards = protection::plan(engine, &fetched.pods, budgets, &policies, disruption_allowance(fetched));
     let mut results = vec![];
     for budget in &guards.budgets {
         results.push(api::put(&engine.name, budget, context).await);
@@ -117,7 +117,7 @@ async fn protect(
         results.push(api::delete::<NetworkPolicy>(&engine.name, name, uid, context).await);
     }
     let failed = results.into_iter().filter_map(Result::err);
-    result.problems.extend(failed.map(|message| Problem::time("ApplyFailed", message)));
+    result.problems.extend(failed.map(|message| Problem::transient("ApplyFailed", message)));
     result.alerts.extend(guards.alerts);
 }
 
@@ -168,7 +168,7 @@ async fn replace(
                 let affected = decision.outstanding.iter_mut().filter(|pending| pending.uid == uid);
                 affected.for_each(|pending| pending.hindrance = Some(error.clone()));
                 context.engine_cache().with_eviction_history(&engine.name, |history| {
-                    history.refused(&uid, error.clone(), Instant::now())
+                    history.record_refusal(&uid, error.clone(), Instant::now())
                 });
                 result.again = Some(Duration::from_secs(10));
             }
@@ -201,11 +201,11 @@ fn decide_eviction(
 ) -> Decision {
     let now = Instant::now();
     context.engine_cache().with_eviction_history(&engine.name, |history| {
-        history.look(all, now);
-        history.settle(engine, all);
-        let complete = protection::complete(engine, all, budgets);
-        let present = present(engine, all, &complete);
-        complete.iter().for_each(|class| history.complete(class, &present));
+        history.observe(all, now);
+        history.match_replacements(engine, all);
+        let complete = protection::complete_classes(engine, all, budgets);
+        let present = without_replaced(engine, all, &complete);
+        complete.iter().for_each(|class| history.mark_complete(class, &present));
         let status = fetched.object.status.as_ref();
         let recorded = status.map(|status| status.attempts.as_slice()).unwrap_or_default();
         history.attempts.resume(recorded, all.iter().filter_map(|pod| pod.uid()), now);
@@ -257,7 +257,7 @@ async fn evict(
     let Some(pod) = all.iter().find(|pod| pod.uid().as_deref() == Some(&next.uid)) else { return Ok(None) };
     uninjected::would_be_injected(pod, &fetched.object, &context.installed)?;
     if next.cause.bare {
-        let injects = context.evictor.injects().await;
+        let injects = context.evictor.check_injection().await;
         injects.map_err(|error| format!("eviction is deferred until sidecar injection works: {error}"))?;
     }
     let group = group(engine, fetched, &all, &budgets);
@@ -270,17 +270,17 @@ async fn evict(
     let existing: BTreeSet<String> = all.iter().filter_map(|pod| pod.uid()).collect();
     context.engine_cache().with_eviction_history(&engine.name, |history| {
         match next.cause.lag {
-            Some(_) => history.evicted_for_lag(&next.uid, &next.owner, Instant::now()),
-            None => history.evicted(&next.uid, &next.owner, Instant::now()),
+            Some(_) => history.record_lag_eviction(&next.uid, &next.owner, Instant::now()),
+            None => history.record_eviction(&next.uid, &next.owner, Instant::now()),
         }
         if let Some(delivery) = &next.cause.doubt {
-            history.attempts.evicted(delivery, &next.uid, &existing, Instant::now());
+            history.attempts.record_eviction(delivery, &next.uid, &existing, Instant::now());
         }
         if next.cause.bare {
-            history.tried(&next.owner, existing);
+            history.record_uninjected_eviction(&next.owner, existing);
         } else {
             let (pod, owner, class) = (next.pod.clone(), next.owned_by.clone(), next.class.clone());
-            history.awaits(&next.uid, AwaitedReplacement { pod, owner, class, there: existing });
+            history.await_replacement(&next.uid, AwaitedReplacement { pod, owner, class, there: existing });
         }
     });
     let first =
@@ -337,7 +337,7 @@ fn without_sidecar(all: &[Arc<Pod>], outstanding: &[PendingEviction]) -> Option<
             "These pods have the engine label but no sidecar, so they receive no commands and do not count \
              as ready: {}. Make sure the label is in the pod template, then delete them so that they are \
              recreated.{obstacles}",
-            pods::named(names.iter().map(String::as_str))
+            pods::format_names(names.iter().map(String::as_str))
         ),
     })
 }
@@ -357,13 +357,13 @@ async fn clean_consumer_groups(
     }
     let name = &engine.name;
     let (gone, list) = context.engine_cache().with_eviction_history(name, |history| {
-        (history.gone(&fetched.pods), history.groups_due(Instant::now()))
+        (history.deleted_pods(&fetched.pods), history.groups_due(Instant::now()))
     });
     let existing = list.then(|| fetched.pods.iter().map(|pod| pod.name_any()).collect());
     let deleted = groups_of_gone_pods(name, &log.name, &gone, existing, cluster.as_ref()).await;
     // Retry a failure on each reconcile until the next listing, which finds any leftovers.
     if deleted.is_ok() || list {
-        context.engine_cache().with_eviction_history(name, |history| history.cleaned(&gone));
+        context.engine_cache().with_eviction_history(name, |history| history.mark_cleaned(&gone));
     }
     match deleted {
         Ok(groups) if groups.is_empty() => {}

@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn joined_messages_keep_sentences_and_commands_apart() {
         let problems =
-            ["First.", "Run: kubectl get pods", "Last."].map(|text| Problem::time("X", text.into()));
+            ["First.", "Run: kubectl get pods", "Last."].map(|text| Problem::transient("X", text.into()));
         let status = status(&StatusInputs { problems: &problems, ..inputs(None, &View::default()) });
         assert_eq!(status.conditions.len(), 3);
         for condition in &status.conditions {
@@ -201,7 +201,7 @@ mod tests {
         assert_eq!(summary(&ready.conditions), [("Ready", "True", "Provisioned")]);
         assert_eq!(ready.agents.as_ref().unwrap().summary, "0/0");
 
-        let outage = [Problem::time("KafkaUnreachable", "timed out".into())];
+        let outage = [Problem::transient("KafkaUnreachable", "timed out".into())];
         let unreachable = status(&StatusInputs { problems: &outage, ..inputs(Some(&ready), &view) });
         assert_eq!(
             summary(&unreachable.conditions),
@@ -211,7 +211,7 @@ mod tests {
                 ("Reconciling", "True", "KafkaUnreachable")
             ]
         );
-        let conflict = [outage[0].clone(), Problem::person("TopicConflict", "two".into())];
+        let conflict = [outage[0].clone(), Problem::needs_action("TopicConflict", "two".into())];
         let stalled = status(&StatusInputs { problems: &conflict, ..inputs(Some(&ready), &view) });
         assert_eq!(
             summary(&stalled.conditions),
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn passed_is_written_at_once_and_then_only_periodically() {
+    fn the_highest_passed_position_is_written_at_once_and_then_periodically() {
         let (view, mut earlier) = (View::default(), status(&inputs(None, &View::default())));
         for (at, progress_due, expected) in [(5, false, 5), (6, false, 5), (7, true, 7)] {
             let passed = PlaceStatus { log: "one".into(), position: at };
@@ -290,7 +290,7 @@ mod tests {
         let first = status(&inputs(None, &view));
         let later = Timestamp::from_second(2000).unwrap();
         assert_eq!(status(&StatusInputs { now: later, ..inputs(Some(&first), &view) }), first);
-        let outage = [Problem::time("KafkaUnreachable", "timed out".into())];
+        let outage = [Problem::transient("KafkaUnreachable", "timed out".into())];
         let changed = status(&StatusInputs { now: later, problems: &outage, ..inputs(Some(&first), &view) });
         assert!(changed.conditions.iter().all(|c| c.last_transition_time.0 == later));
     }

@@ -133,7 +133,7 @@ async fn step(name: &GroupName, step: Option<&Step>, fetched: &Fetched, context:
     match step {
         None => {}
         Some(Step::Remember { genesis, lost }) => {
-            let patch = json!({"genesis": genesis_patch(genesis::written(genesis, *lost))});
+            let patch = json!({"genesis": genesis_patch(genesis::to_status(genesis, *lost))});
             let is_successor = stored_genesis(&fetched.object).and(genesis.parent()).is_some();
             let message = || recover::genesis_message(genesis, *lost, is_successor);
             record_genesis(name, patch, message, fetched, context, &mut applied).await;
@@ -144,7 +144,7 @@ async fn step(name: &GroupName, step: Option<&Step>, fetched: &Fetched, context:
             applied.look_again = recover::find(name, agent, (uid, topic.as_str()), context).await;
         }
         Some(Step::Resume { genesis, last }) => {
-            let started = GenesisStatus { asked: 1, ..genesis::written(genesis, None) };
+            let started = GenesisStatus { asked: 1, ..genesis::to_status(genesis, None) };
             let mut patch = json!({"genesis": genesis_patch(started)});
             if let Some(last) = last {
                 // Later epochs must not reuse a position that is on the topic.
@@ -201,7 +201,7 @@ fn record_api_result(result: Result<(), Error>, what: &str, applied: &mut Applie
     match result {
         // Ignore a deleted pod or a write conflict. The next round sees the new state.
         Err(error) if !error.is_gone() => {
-            applied.problems.push(Problem::time("ApplyFailed", format!("Failed to {what}: {error}.")));
+            applied.problems.push(Problem::transient("ApplyFailed", format!("Failed to {what}: {error}.")));
         }
         Ok(()) | Err(_) => {}
     }
@@ -252,7 +252,7 @@ fn record_results(results: Vec<recover::RequestResult>, applied: &mut Applied) {
 
 async fn join(plan: &Plan, fetched: &Fetched, context: &Context, applied: &mut Applied) {
     let status = fetched.object.status.as_ref().and_then(|status| status.genesis.as_ref());
-    let Some(Ok(genesis)) = status.map(genesis::read) else { return };
+    let Some(Ok(genesis)) = status.map(genesis::from_status) else { return };
     let agents = plan.joins.iter().filter_map(|pod| fetched.agent(pod));
     let body = Join { genesis };
     let requests = agents.map(|agent| context.calls.post::<_, IgnoredAny>(agent, path::JOIN, &body));

@@ -22,7 +22,7 @@ use crate::admission::inject::metadata::Status;
 use crate::backend::raft::client::{Agent, PeerClient};
 use crate::backend::raft::facts::{Archive, DecisionsTopic};
 use crate::backend::raft::name::GroupName;
-use crate::backend::raft::pod::{QueriedPod, agent, has_begun};
+use crate::backend::raft::pod::{QueriedPod, agent, has_started};
 use crate::backend::raft::topics;
 use crate::controller::api::{self, REQUEST_TIMEOUT};
 use crate::controller::cache::groups::Survey;
@@ -176,7 +176,7 @@ async fn claims(
     pods: &[QueriedPod],
     context: &Context,
 ) -> Result<BTreeSet<String>, Error> {
-    let runs = |pod: &Pod| has_begun(pod) && !pods::is_terminating(pod);
+    let runs = |pod: &Pod| has_started(pod) && !pods::is_terminating(pod);
     let runs = |pod: &str| pods.iter().any(|queried| queried.pod.name_any() == pod && runs(&queried.pod));
     let members = object.status.iter().flat_map(|status| &status.members);
     let absent = members.filter(|member| !runs(&member.pod)).filter_map(|member| member.claim.clone());
@@ -334,7 +334,7 @@ async fn engine_pods(
 /// Member pods, named by the status or by any sidecar, that neither respond nor are known to be running.
 /// Empty in the steady state.
 fn unresponsive(object: &ConsensusGroup, queried: &[QueriedPod]) -> BTreeSet<String> {
-    let runs = |pod: &Pod| has_begun(pod) && !pods::is_terminating(pod);
+    let runs = |pod: &Pod| has_started(pod) && !pods::is_terminating(pod);
     let responsive = queried.iter().filter(|queried| queried.answer.is_some() || runs(&queried.pod));
     let responsive: BTreeSet<String> = responsive.map(|queried| queried.pod.name_any()).collect();
     let recorded = object.status.iter().flat_map(|status| &status.members).map(|member| &member.pod);
@@ -345,7 +345,7 @@ fn unresponsive(object: &ConsensusGroup, queried: &[QueriedPod]) -> BTreeSet<Str
 
 /// Whether this same pod was already queried in this round.
 fn was_queried(earlier: &QueriedPod, pod: &Pod) -> bool {
-    earlier.pod.uid() == pod.uid() && has_begun(&earlier.pod)
+    earlier.pod.uid() == pod.uid() && has_started(&earlier.pod)
 }
 
 /// Reads the named pods from the API server, omitting those that do not exist.
@@ -372,7 +372,7 @@ async fn query_pods(pods: Vec<Arc<Pod>>, engine: &EngineStatus, context: &Contex
     let requests = pods.into_iter().map(|pod| async move {
         let agent = agent(&pod, &engine.name);
         let response = match &agent {
-            Some(agent) if has_begun(&pod) => query_member(agent, &context.calls).await,
+            Some(agent) if has_started(&pod) => query_member(agent, &context.calls).await,
             Some(_) | None => None,
         };
         QueriedPod { pod, agent, answer: response }

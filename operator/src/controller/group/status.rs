@@ -61,7 +61,7 @@ pub fn status(facts: &Facts<'_>) -> ConsensusGroupStatus {
     let Some((view, genesis)) = facts.led else { return status };
     status.leader = Some(view.pod.name.clone());
     status.term = Some(number(view.leader.term));
-    let serving = view.voters().iter().filter(|id| view.serves(**id)).count();
+    let serving = view.voters().iter().filter(|id| view.counts_toward_quorum(**id)).count();
     status.voters = Some(format!("{serving}/{}", facts.voters));
     let committed = view.leader.committed.map(|index| number(genesis.position(index).0));
     // A recovered epoch starts a fixed margin beyond this position, so it must not lag too far behind.
@@ -114,7 +114,7 @@ fn returning_members<'a>(
     let is_same_epoch = previous.members_of.as_ref() == Some(&genesis.incarnation.0);
     let will_return = |recorded: &MemberStatus, id: MemberId| match view.facts.health(id, &recorded.pod) {
         Health::Lost => false,
-        Health::Away => view.facts.returns(id, &recorded.pod),
+        Health::Away => view.facts.will_return(id, &recorded.pod),
         Health::Well | Health::Silent | Health::Leaving => recorded.claim.is_some(),
     };
     let gone = previous.members.iter().filter(move |recorded| {
@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn a_group_is_ready_when_referenced_and_has_a_quorum_when_it_has_a_leader() {
         let (empty_status, engine) = (ConsensusGroupStatus::default(), EngineStatus::default());
-        let unreferenced = [Problem::time("NotNamed", "no engine references it".into())];
+        let unreferenced = [Problem::transient("NotNamed", "no engine references it".into())];
         let alone = Facts { problems: &unreferenced, engine: None, ..facts(&empty_status, &engine) };
         assert_eq!(
             summary(

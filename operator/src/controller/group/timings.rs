@@ -22,7 +22,7 @@ pub fn outdated(spec: &ConsensusGroupSpec, all: &[QueriedPod]) -> Option<Alert> 
         message: format!(
             "Some pods still use the previous electionTimeout or heartbeatInterval: {}. Restart these pods \
              to apply the change.",
-            pods::named(outdated.iter().map(String::as_str))
+            pods::format_names(outdated.iter().map(String::as_str))
         ),
     })
 }

@@ -58,8 +58,8 @@ pub fn validate(fetched: &Fetched) -> Result<Valid, Problem> {
     let status = object.status.as_ref().unwrap_or(&empty);
     let engine = engine.clone().ok_or_else(|| not_referenced(&object.name_any(), status.engine.as_ref()))?;
     let recorded = status.genesis.as_ref();
-    let parsed = recorded.map(genesis::read).transpose().map_err(|error| {
-        Problem::person(
+    let parsed = recorded.map(genesis::from_status).transpose().map_err(|error| {
+        Problem::needs_action(
             "GenesisUnreadable",
             format!(
                 "status.genesis is invalid ({error}), so the group cannot be reconciled. Restore its previous \
@@ -70,11 +70,11 @@ pub fn validate(fetched: &Fetched) -> Result<Valid, Problem> {
     let errors = spec_errors(&object.spec);
     // A started group is reconciled despite an invalid spec. Otherwise its membership would go unmanaged.
     if let (None, Some(errors)) = (&parsed, &errors) {
-        return Err(Problem::person("InvalidSpec", errors.clone()));
+        return Err(Problem::needs_action("InvalidSpec", errors.clone()));
     }
     let start_requested = recorded.is_some_and(|genesis| genesis.asked > 0);
     // An epoch known only from its topic does not fix the durability of the next one.
-    let had_members = |genesis: &&Genesis| genesis.first != MemberId::NOBODY;
+    let had_members = |genesis: &&Genesis| genesis.first != MemberId::UNKNOWN;
     let facts = Facts {
         name: GroupName::of(object),
         voters: usize::try_from(object.spec.voters).unwrap_or(1).max(1),
@@ -82,7 +82,7 @@ pub fn validate(fetched: &Fetched) -> Result<Valid, Problem> {
         durability: match parsed.as_ref().filter(had_members) {
             // Durability is fixed once the group has started, regardless of the current spec.
             Some(genesis) if start_requested || genesis.parent().is_some() => genesis.durability,
-            Some(_) | None => durability::wanted(&object.spec, *kafka, pods)?,
+            Some(_) | None => durability::resolve(&object.spec, *kafka, pods)?,
         },
         genesis: parsed,
         asked: start_requested,
@@ -97,7 +97,7 @@ pub fn validate(fetched: &Fetched) -> Result<Valid, Problem> {
         dealt: *processed,
         recover: object.annotations().get(labels::RECOVER).map(|named| Incarnation(named.trim().to_owned())),
         lost: recorded.and_then(genesis::lost),
-        published_once: durability::once(&object.spec, *kafka),
+        published_once: durability::is_exactly_once(&object.spec, *kafka),
         surveyed: survey.surveyed,
         unread: survey.unread,
         decisions: decisions.clone(),
@@ -115,13 +115,13 @@ pub fn validate(fetched: &Fetched) -> Result<Valid, Problem> {
 /// the operator.
 fn spec_errors(spec: &ConsensusGroupSpec) -> Option<String> {
     let mut errors = ValidationErrors::default();
-    errors.unless(matches!(spec.voters, 1 | 3 | 5 | 7), "spec.voters must be odd: 1, 3, 5 or 7");
+    errors.require(matches!(spec.voters, 1 | 3 | 5 | 7), "spec.voters must be odd: 1, 3, 5 or 7");
     let heartbeat = Duration::from(spec.heartbeat_interval);
-    errors.unless(
+    errors.require(
         heartbeat.saturating_mul(3) <= Duration::from(spec.election_timeout),
         "spec.heartbeatInterval must be at most a third of spec.electionTimeout",
     );
-    errors.all()
+    errors.into_message()
 }
 
 fn not_referenced(group: &str, bound: Option<&EngineStatus>) -> Problem {
@@ -135,13 +135,13 @@ fn not_referenced(group: &str, bound: Option<&EngineStatus>) -> Problem {
              {group} on the engine that should use it."
         ),
     };
-    Problem::time("NotNamed", message)
+    Problem::transient("NotNamed", message)
 }
 
 fn recorded_members(status: &ConsensusGroupStatus) -> Result<Vec<RecordedMember>, Problem> {
     let members = status.members.iter().map(|member| {
         let id = member.id.parse::<MemberId>().map_err(|error| {
-            Problem::person("MembersUnreadable", format!("status.members is invalid: {error}."))
+            Problem::needs_action("MembersUnreadable", format!("status.members is invalid: {error}."))
         })?;
         let (pod, claim) = (member.pod.clone(), member.claim.clone());
         Ok(RecordedMember { id, pod, votes: member.role == Role::Voter, claim })
@@ -153,7 +153,7 @@ fn recorded_members(status: &ConsensusGroupStatus) -> Result<Vec<RecordedMember>
 fn pod(queried: &QueriedPod, group: &ConsensusGroup, older_claims: &BTreeSet<String>) -> Pod {
     let QueriedPod { pod, agent: _, answer: response } = queried;
     let created = |meta: &kube::api::ObjectMeta| meta.creation_timestamp.as_ref().map(|time| time.0);
-    let started = pod::has_begun(pod);
+    let started = pod::has_started(pod);
     let claim = Status::of(pod).and_then(|status| status.claim);
     // Creation timestamps have one-second resolution.
     let ran = started && created(&pod.metadata) <= created(&group.metadata);

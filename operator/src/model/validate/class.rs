@@ -68,7 +68,7 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
         format!("spec.agents[{name}].app.stateCheck must have a valid path and an interval of at least 1s"),
     );
     let proxy = agent.replicate.as_ref().map_or_else(Proxy::default, |replicate| proxy(name, replicate));
-    for error in proxy.faults() {
+    for error in proxy.validation_errors() {
         errors.require(false, format!("spec.agents[{name}].replicate.{error}"));
     }
     let batch = batch::limits(agent);

@@ -31,7 +31,7 @@ pub(super) fn features(object: &DecisionEngine, errors: &mut ValidationErrors) -
         snapshots: spec.snapshots.as_ref().map(|settings| snapshots(settings, &spec.agents)),
         events: events(object),
     };
-    for error in features.faults() {
+    for error in features.validation_errors() {
         errors.require(false, format!("spec.{error}"));
     }
     features

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use decree_kafka::{Connection, Heard, MultiReader, Start};
+use decree_kafka::{Connection, MultiReader, Start, TopicEvent};
 use decree_wire::heartbeat::Heartbeat;
 use decree_wire::position::EngineName;
 use parking_lot::Mutex;
@@ -276,12 +276,12 @@ impl Heartbeats {
         }
     }
 
-    pub(super) fn hear(&self, names: &[EngineName], heartbeat: &Heartbeat, now: Instant) {
+    pub(super) fn record_heartbeat(&self, names: &[EngineName], heartbeat: &Heartbeat, now: Instant) {
         let mut engines = self.engines.lock();
         for name in names {
             if let Some(engine) = engines.get_mut(name) {
                 engine.read_error = None;
-                engine.detector.hear(heartbeat.clone(), now);
+                engine.detector.record_heartbeat(heartbeat.clone(), now);
             }
         }
     }
@@ -332,7 +332,7 @@ async fn read_cluster(heartbeats: Heartbeats, connection: Connection, stop: Canc
         match batch {
             Ok(events) => {
                 for event in events {
-                    if let Heard::Record { topic, .. } = &event {
+                    if let TopicEvent::Record { topic, .. } = &event {
                         last_seen.insert(topic.clone(), (Instant::now(), SILENCE_TIMEOUT));
                     }
                     refused.extend(handle_event(&heartbeats, &topics, event));
@@ -368,17 +368,17 @@ async fn sync_topics(
 fn handle_event(
     heartbeats: &Heartbeats,
     topics: &BTreeMap<String, Vec<EngineName>>,
-    event: Heard,
+    event: TopicEvent,
 ) -> Option<String> {
     match event {
-        Heard::Record { topic, record } => {
+        TopicEvent::Record { topic, record } => {
             let names = topics.get(&topic).map(Vec::as_slice).unwrap_or_default();
             match Heartbeat::read(&record.value.unwrap_or_default()) {
-                Ok(heartbeat) => heartbeats.hear(names, &heartbeat, Instant::now()),
+                Ok(heartbeat) => heartbeats.record_heartbeat(names, &heartbeat, Instant::now()),
                 Err(error) => tracing::debug!(topic, %error, "ignoring an invalid heartbeat"),
             }
         }
-        Heard::Failed { topic, error } => {
+        TopicEvent::Failed { topic, error } => {
             tracing::debug!(topic, %error, "cannot read a heartbeats topic");
             if matches!(error, decree_kafka::Error::Unauthorized { .. }) {
                 let names = topics.get(&topic).map(Vec::as_slice).unwrap_or_default();

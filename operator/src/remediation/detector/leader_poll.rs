@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use decree_wire::heartbeat::{Heartbeat, Told};
+use decree_wire::heartbeat::{Heartbeat, ReceivedHeartbeat};
 use decree_wire::member::path::HEARTBEATS;
 use decree_wire::position::EngineName;
 use tokio::task::JoinSet;
@@ -48,14 +48,14 @@ async fn poll_leader(
     heartbeats: Heartbeats,
     client: PeerClient,
 ) -> EngineName {
-    match client.get::<Vec<Told>>(&leader, HEARTBEATS).await {
+    match client.get::<Vec<ReceivedHeartbeat>>(&leader, HEARTBEATS).await {
         Ok(relayed) => {
             let now = Instant::now();
             let names = [name.clone()];
-            for Told { heartbeat, age_ms } in relayed {
+            for ReceivedHeartbeat { heartbeat, age_ms } in relayed {
                 let at = now.checked_sub(Duration::from_millis(age_ms));
                 if let Some((at, heartbeat)) = at.zip(sanitized(&heartbeat)) {
-                    heartbeats.hear(&names, &heartbeat, at);
+                    heartbeats.record_heartbeat(&names, &heartbeat, at);
                 }
             }
         }

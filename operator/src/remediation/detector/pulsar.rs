@@ -53,7 +53,7 @@ async fn read(
     heartbeats.interrupt_engine(name, Instant::now());
     loop {
         match Heartbeat::read(&subscription.next_record().await?.value.unwrap_or_default()) {
-            Ok(heartbeat) => heartbeats.hear(slice::from_ref(name), &heartbeat, Instant::now()),
+            Ok(heartbeat) => heartbeats.record_heartbeat(slice::from_ref(name), &heartbeat, Instant::now()),
             Err(error) => tracing::debug!(topic, %error, "ignoring an invalid heartbeat"),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use decree_wire::probe::{Liveness, TOLD};
+use decree_wire::probe::{Liveness, REPORTED_FAILURES};
 use tokio::time::Instant;
 
 /// Consecutive failed checks.
@@ -38,13 +38,13 @@ impl FailureCounter {
         }
     }
 
-    /// The result for the kubelet. Resets after [`TOLD`] reported failures, so that the next instance starts
+    /// The result for the kubelet. Resets after [`REPORTED_FAILURES`] reported failures, so that the next instance starts
     /// from zero.
     pub(super) fn report(&mut self, liveness: &Liveness) -> Result<(), String> {
         if self.failed < liveness.failure_threshold.max(1) {
             return Ok(());
         }
-        if self.reported == TOLD {
+        if self.reported == REPORTED_FAILURES {
             (self.failed, self.reported) = (0, 0);
             return Ok(());
         }

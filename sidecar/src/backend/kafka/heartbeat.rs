@@ -50,7 +50,7 @@ impl Publish for TopicPublisher {
         let sent = self.producer.send(&self.name, &record).await;
         let refused = matches!(sent, Err(decree_kafka::Error::Unauthorized { .. }));
         if refused || sent.is_ok() {
-            self.blocked.note(Operation::Heartbeat, sent.as_ref().err().map(ToString::to_string));
+            self.blocked.record(Operation::Heartbeat, sent.as_ref().err().map(ToString::to_string));
         }
         sent.map(drop).map_err(|error| error.to_string())
     }

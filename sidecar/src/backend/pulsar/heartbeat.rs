@@ -27,10 +27,10 @@ impl Publish for HeartbeatPublisher {
     async fn publish(&self, heartbeat: &Heartbeat) -> Result<(), String> {
         let sent = self.producer.send(to_record(heartbeat)?).await;
         match &sent {
-            Ok(_) => self.blocked.note(Operation::Pulsar, None),
+            Ok(_) => self.blocked.record(Operation::Pulsar, None),
             Err(Error::Refused(why)) => {
                 let message = format!("The agent cannot use Pulsar: {why}. Check spec.pulsar.token and tls.");
-                self.blocked.note(Operation::Pulsar, Some(message));
+                self.blocked.record(Operation::Pulsar, Some(message));
             }
             Err(_) => {}
         }

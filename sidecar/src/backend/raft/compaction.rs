@@ -171,7 +171,7 @@ impl Compaction {
                     }
                     None if catalog.is_trusted(manifest) => {
                         *copies += 1;
-                        self.snapshots.note_synced(includes_leader);
+                        self.snapshots.set_synced(includes_leader);
                     }
                     _ => {}
                 }
@@ -179,7 +179,7 @@ impl Compaction {
                 complete = false;
             }
         }
-        self.snapshots.note_synced(includes_leader && complete);
+        self.snapshots.set_synced(includes_leader && complete);
         complete
     }
 

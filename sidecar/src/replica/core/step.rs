@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_class_that_replicates_gets_requests_only() {
+    fn a_replicating_class_receives_only_http_requests() {
         assert!(matches!(decide(Body::Command(command()), None, true), Action::Void(_)));
         let request = |method: &str| {
             let request = Request { method: method.into(), target: "/".into(), headers: vec![] };

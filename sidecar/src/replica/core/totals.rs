@@ -8,7 +8,7 @@ use std::sync::Arc;
 use decree_wire::command::{Command, Request};
 use decree_wire::crdt::{Shards, TotalsRecord};
 use decree_wire::settings::{Deliver, TotalsSettings};
-use decree_wire::shown::shown;
+use decree_wire::shown::truncate;
 use serde::{Deserialize, Serialize};
 
 /// The merge of every totals record up to the replica's position. Stored in the journal.
@@ -39,7 +39,7 @@ pub(super) fn merge(
 ) -> Result<AppliedTotals, String> {
     let settings = settings.ok_or("the log's settings do not enable totals")?;
     let record: TotalsRecord = serde_json::from_slice(&record.payload)
-        .map_err(|error| format!("the totals record is invalid: {}", shown(&error.to_string())))?;
+        .map_err(|error| format!("the totals record is invalid: {}", truncate(&error.to_string())))?;
     let mut shards = before.shards.clone();
     shards.merge(&record.shards);
     Ok(AppliedTotals { shards, settings: Some(settings.clone()), log_time })

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_one_that_is_noted_later_takes_no_newer_one_along() {
+    fn inserting_an_older_identity_late_does_not_expire_a_newer_one() {
         let filter = IdentityFilter::default();
         filter.insert(&name(1000), Position(1000));
         filter.insert(&name(5), Position(5));

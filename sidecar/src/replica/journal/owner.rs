@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_next_pod_begins_with_nothing_and_the_same_one_goes_on() {
+    fn the_journal_is_kept_for_the_same_pod_and_deleted_for_another() {
         let folder = tempfile::tempdir().unwrap();
         let journal = folder.path().join("journal-boot");
         let raft = folder.path().join("raft");

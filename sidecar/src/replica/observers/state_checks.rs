@@ -125,7 +125,7 @@ impl StateChecks {
     fn settled_instance(&self) -> Option<InstanceId> {
         let instance = match self.state.observe() {
             Observation::Life(instance) => instance,
-            Observation::Hidden => InstanceId::unseen(),
+            Observation::Hidden => InstanceId::unidentified(),
             Observation::Nobody => return None,
         };
         (!self.state.in_doubt() && self.state.is_instance_known(self.restart)).then_some(instance)

@@ -163,7 +163,7 @@ impl Installation<'_> {
         let instance = dispatcher.wait_for_instance(self.stop).await?;
         dispatcher.disconnect().await;
         let transfer = self.access.app.open_transfer().await.map_err(|_| Halt::StateUnknown)?;
-        if !instance.is_unseen() && state.observe() != Observation::Life(instance.clone()) {
+        if !instance.is_unidentified() && state.observe() != Observation::Life(instance.clone()) {
             return Err(Halt::StateUnknown.into());
         }
         mark_partly_restored(state, &instance)?;

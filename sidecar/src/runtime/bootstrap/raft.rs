@@ -74,7 +74,7 @@ pub(super) async fn open(
     let limit =
         locations.effective_state_limit().map(|bytes| VolumeLimit { folder: locations.state.clone(), bytes });
     let member = LocalMember::new(agent.pod().name.clone(), disk.with_limit(limit));
-    agent.set_seat(member.clone());
+    agent.set_member(member.clone());
     let address = locations.peers;
     let listener = TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })?;
     tracing::info!(member = %member.id(), %address, "opened the local Raft member");
@@ -141,7 +141,7 @@ pub(super) async fn open(
         member,
         log: log.clone(),
         peers,
-        blocked: agent.refusals().clone(),
+        blocked: agent.blocked_operations().clone(),
     });
     let keep = Box::pin(async move {
         let running = async {
@@ -188,7 +188,9 @@ async fn run_member(
             agent.shutdown().hand_over();
         }
         tracing::info!(handed = transferred, "the local member is stepping down for shutdown");
-        if let Some(deadline) = agent.shutdown().now().votes_until().filter(|_| member.needs_replacement()) {
+        if let Some(deadline) =
+            agent.shutdown().current().votes_until().filter(|_| member.needs_replacement())
+        {
             // Wait for a replacement voter, unless the next pod inherits this disk.
             let released = async {
                 tokio::select! { () = log.wait_until_removed() => {} () = member.released() => {} }

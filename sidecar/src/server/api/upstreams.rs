@@ -4,7 +4,7 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use decree_wire::attributes::TRACEPARENT;
 use decree_wire::proposal::trace_context;
-use decree_wire::shown::shown;
+use decree_wire::shown::truncate;
 use http::{HeaderValue, StatusCode};
 use opentelemetry::trace::SpanKind;
 
@@ -44,7 +44,7 @@ pub(super) async fn call(State(state): State<ApiState>, mut request: Request) ->
 }
 
 fn problem(name: &str, error: &Error) -> Problem {
-    let detail = format!("upstream {} {error}", shown(name));
+    let detail = format!("upstream {} {error}", truncate(name));
     match error {
         Error::Unknown => Problem::not_found(detail),
         Error::BadRequest(_) => Problem::bad_request(detail),

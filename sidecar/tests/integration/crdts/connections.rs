@@ -32,7 +32,7 @@ fn an_acl_user_connects_over_mutual_tls_and_a_corrected_password_needs_no_restar
     let member = &group.all[0];
     until("the login fails", || member.status()["troubles"].to_string().contains("WRONGPASS"));
     assert_eq!(add(member, 1).status, 202);
-    assert!(!format!("{}{}", member.status(), member.said()).contains("hunter2"));
+    assert!(!format!("{}{}", member.status(), member.output()).contains("hunter2"));
 
     member.put("login.json", r#"{"username": "decree", "password": "p@ss/word"}"#);
     until_connected(&group);

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::client::{Answer, until};
+use crate::support::client::{TestResponse, until};
 use crate::support::member::{Member, Members};
 use crate::support::redis::Redis;
 
@@ -28,7 +28,7 @@ pub(super) fn until_connected(group: &Members) {
     });
 }
 
-pub(super) fn add(member: &Member, amount: u64) -> Answer {
+pub(super) fn add(member: &Member, amount: u64) -> TestResponse {
     member.call("POST", "/v1/counters/n", &json!({"add": amount}).to_string())
 }
 
@@ -42,7 +42,7 @@ pub(super) fn until_delivered(group: &mut Members, totals: &Value) {
     for member in &mut group.all {
         until(&format!("{} has received {totals}", member.pod), || {
             member.heal();
-            let last = member.application.taken().pop();
+            let last = member.application.received().pop();
             last.is_some_and(|body| serde_json::from_str::<Value>(&body).unwrap() == *totals)
         });
     }

@@ -67,12 +67,12 @@ fn load(group: &mut Members, faults: impl FnOnce(&mut Members, &dyn Fn(u64))) ->
 /// Checks that every application ends at `total`, and saw the same totals in an order that never decreases.
 fn check_deliveries(group: &mut Members, total: u64) {
     until_delivered(group, &json!({"counters": {"n": total}, "sets": {}}));
-    let first = group.all[0].application.taken();
+    let first = group.all[0].application.received();
     let count =
         |body: &String| serde_json::from_str::<Value>(body).unwrap()["counters"]["n"].as_u64().unwrap();
     assert!(first.iter().map(count).is_sorted(), "{first:?}");
     until("all applications have the same totals", || {
-        group.all.iter().all(|member| member.application.taken() == group.all[0].application.taken())
+        group.all.iter().all(|member| member.application.received() == group.all[0].application.received())
     });
 }
 

@@ -19,7 +19,7 @@ fn start(server: &S3Server) -> Formation {
     let settings = Settings { level: Some(4), ..member::settings() };
     group.operator.post(group.at(0), path::SETTINGS, &settings).read::<Ordered>();
     group.members.until_ready();
-    group.members.all[0].orders("first", "first");
+    group.members.all[0].commit("first", "first");
     group
 }
 

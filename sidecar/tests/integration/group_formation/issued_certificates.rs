@@ -44,7 +44,7 @@ fn a_certificate_survives_a_restart_without_the_issuer_and_is_renewed_when_the_c
             (group.identity, group.issuer, group.authorities) = (None, Some(issuer), authorities);
         }
     };
-    member.amend(use_issuer(&server, &authority));
+    member.reconfigure_group(use_issuer(&server, &authority));
     let operator = Operator::new(&authority.sign_name("decree://c", When::Now));
 
     member.start();
@@ -56,7 +56,7 @@ fn a_certificate_survives_a_restart_without_the_issuer_and_is_renewed_when_the_c
 
     let other = Arc::new(Authority::new("other peers"));
     let server = IssuerServer::start(&other, &serving);
-    member.amend(use_issuer(&server, &other));
+    member.reconfigure_group(use_issuer(&server, &other));
     let operator = Operator::new(&other.sign_name("decree://c", When::Now));
     until("it renews the certificate early", || operator.member(member.peers()).is_some());
 }

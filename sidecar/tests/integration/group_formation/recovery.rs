@@ -41,7 +41,7 @@ impl Formation {
             });
         }
         for n in 0..commands {
-            group.members.all[n % voters].orders(&format!("id-{n}"), &n.to_string());
+            group.members.all[n % voters].commit(&format!("id-{n}"), &n.to_string());
         }
         (group, genesis)
     }
@@ -63,7 +63,7 @@ fn members_that_all_moved_reconnect_once_the_operator_sends_their_addresses() {
     let (mut group, genesis) = Formation::formed(3, 0, 5);
     group.members.all.iter_mut().for_each(|member| {
         member.kill();
-        member.another_life(); // the last delivery may be in doubt
+        member.restart_application(); // the last delivery may be in doubt
         member.change_peer_port();
         member.start();
     });
@@ -91,9 +91,9 @@ fn members_that_all_moved_reconnect_once_the_operator_sends_their_addresses() {
             place: place.clone(),
         });
     }
-    group.members.all[0].orders("after", "5");
+    group.members.all[0].commit("after", "5");
     for n in 0..3 {
-        until("all commands are applied", || group.members.all[n].application.taken() == tokens(6));
+        until("all commands are applied", || group.members.all[n].application.received() == tokens(6));
         until("the configuration has the new addresses", || group.member(n).places.is_empty());
     }
     assert_eq!(group.leader(&[0, 1, 2]).1.genesis, Some(genesis));
@@ -105,18 +105,18 @@ fn the_first_member_to_restart_becomes_ready_from_its_own_log_without_a_quorum()
     for member in &mut group.members.all {
         // All pods are replaced at once, and the new ones reuse the volumes.
         member.kill();
-        member.another_life();
+        member.restart_application();
         member.environment.push(("DECREE_POD_UID", format!("next-{}", member.pod)));
     }
     let first = &mut group.members.all[0];
     first.start();
     until("it is ready", || request(first.health(), "GET", "/readyz", &[], "").status == 200);
-    let applied = first.application.taken();
+    let applied = first.application.received();
     assert!(!applied.is_empty() && tokens(20).starts_with(&applied), "{applied:?}");
     group.members.all[1..].iter_mut().for_each(member::Member::start);
-    group.members.all[0].orders("after", "20");
+    group.members.all[0].commit("after", "20");
     for n in 0..3 {
-        until("all commands are applied once", || group.members.all[n].application.taken() == tokens(21));
+        until("all commands are applied once", || group.members.all[n].application.received() == tokens(21));
     }
 }
 
@@ -125,14 +125,14 @@ fn a_survivor_founds_a_new_epoch_from_its_log_and_the_others_rejoin_empty() {
     let (mut group, genesis) = Formation::formed(3, 1, 20);
     for n in [2, 3] {
         until("the member has applied all commands", || {
-            group.members.all[n].application.taken() == tokens(20)
+            group.members.all[n].application.received() == tokens(20)
         });
     }
     for n in [0, 1] {
         // The pod is gone, including its application.
         group.members.all[n].kill();
         group.members.all[n].lose_disk();
-        group.members.all[n].another_life();
+        group.members.all[n].restart_application();
     }
     let child = group.child(&genesis, "two", 2);
     assert_eq!(group.recover(2, &child).0, 409, "it is not frozen yet");
@@ -176,7 +176,7 @@ fn a_survivor_founds_a_new_epoch_from_its_log_and_the_others_rejoin_empty() {
         group.member(n);
     }
     group.grow(&[2, 3], 0, &child, None);
-    let response = group.members.all[0].orders("after", "20");
+    let response = group.members.all[0].commit("after", "20");
     let position: u64 = response.header("decree-position").unwrap().parse().unwrap();
     let fork = child.parent().unwrap().fork.unwrap();
     assert!(
@@ -186,7 +186,7 @@ fn a_survivor_founds_a_new_epoch_from_its_log_and_the_others_rejoin_empty() {
     let again = group.members.all[3].propose("id-7", "7");
     assert_eq!((again.status, again.header("decree-duplicate")), (200, Some("true")), "{again:?}");
     for n in [0, 2, 3] {
-        until("all commands are applied once", || group.members.all[n].application.taken() == tokens(21));
+        until("all commands are applied once", || group.members.all[n].application.received() == tokens(21));
     }
     let digest = |n: usize| group.members.all[n].status()["replica"]["digest"].clone();
     until("all members have the same digest", || {
@@ -208,14 +208,14 @@ fn a_recovery_interrupted_by_kills_completes_at_the_next_start() {
             std::thread::sleep(Duration::from_millis(pause));
             group.members.all[n].kill();
         }
-        group.members.all[n].another_life();
+        group.members.all[n].restart_application();
         group.members.all[n].start();
     }
     assert_eq!(group.leader(&[0]).1.genesis, Some(child.clone()));
     assert_eq!(group.member(1).genesis, Some(child.clone()));
     group.grow(&[0], 1, &child, None);
-    group.members.all[1].orders("after", "3");
+    group.members.all[1].commit("after", "3");
     for n in [0, 1] {
-        until("all commands are applied", || group.members.all[n].application.taken() == tokens(4));
+        until("all commands are applied", || group.members.all[n].application.received() == tokens(4));
     }
 }

@@ -28,5 +28,5 @@ async fn a_certificate_is_issued_only_with_a_valid_token_and_a_trusted_issuer() 
     let (material, after) = issue(&issuer(&serving), &token).await.unwrap();
     assert_eq!(after.as_secs(), 3600);
     let identity = Identity::read(&material, scope(&peer("a-1")), "a-1").unwrap();
-    assert_eq!(*identity.own(), peer("a-1"));
+    assert_eq!(*identity.subject(), peer("a-1"));
 }

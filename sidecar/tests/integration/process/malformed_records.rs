@@ -90,10 +90,10 @@ fn all_agents_treat_malformed_records_alike_and_lose_no_later_entry() {
     assert_eq!((&one["digest"], &one["counts"]), (&other["digest"], &other["counts"]));
     assert!(one["digest"]["hash"].is_string() && one["counts"]["void"].as_u64() > Some(20), "{one}");
     assert!(
-        applications[0].taken() == applications[1].taken(),
+        applications[0].received() == applications[1].received(),
         "both applications received the same commands"
     );
-    let received = applications[0].taken();
+    let received = applications[0].received();
     for size in [10 << 20, 16 << 20] {
         assert_eq!(
             received.iter().filter(|body| body.len() == size).count(),

@@ -78,7 +78,7 @@ fn the_sidecar_recovers_from_a_long_broker_outage_without_a_restart() {
     forward(address, broker);
     pod.until_ready();
     assert_eq!(pod.propose("after", "after").body, "after taken");
-    assert_eq!(application.taken(), ["after"], "rejected proposals are never committed");
+    assert_eq!(application.received(), ["after"], "rejected proposals are never committed");
     println!("resident afterwards: {} KiB", pod.resident_kib());
 }
 

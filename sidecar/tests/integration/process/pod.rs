@@ -7,14 +7,16 @@ use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use decree_kafka::{Admin, Connection, Everywhere, Header, NewRecord, NewTopic, Producer, ProducerSettings};
+use decree_kafka::{
+    Admin, Connection, Header, NewRecord, NewTopic, Producer, ProducerSettings, PropagationWaiter,
+};
 use decree_wire::control::Control;
 use decree_wire::document::{Document, Mode};
 use decree_wire::record::encode_control;
 
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
-use crate::support::client::{Answer, request, until};
+use crate::support::client::{TestResponse, request, until};
 use crate::support::ports::free_port;
 use crate::support::settings::{document, kafka, log_settings};
 
@@ -195,7 +197,7 @@ impl Pod {
         until("the agent is ready", || request(self.health(), "GET", "/readyz", &[], "").status == 200);
     }
 
-    pub(crate) fn propose(&self, id: &str, body: &str) -> Answer {
+    pub(crate) fn propose(&self, id: &str, body: &str) -> TestResponse {
         request(self.address(0), "POST", "/v1/commands", &[("ce-id", id)], body)
     }
 
@@ -229,7 +231,7 @@ fn provision(brokers: &str, topic: &str) -> String {
     runtime.block_on(async {
         let connection = Connection::plain(brokers.split(','), "process-test");
         let admin = Admin::open(&connection, Duration::from_secs(10)).unwrap();
-        let everywhere = Everywhere::open(&connection, Duration::from_secs(30)).unwrap();
+        let propagation = PropagationWaiter::open(&connection, Duration::from_secs(30)).unwrap();
         for name in [topic.to_owned(), format!("{topic}.heartbeats")] {
             let config = [
                 ("message.timestamp.type", "LogAppendTime"),
@@ -238,10 +240,10 @@ fn provision(brokers: &str, topic: &str) -> String {
             ];
             let config = config.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
             admin.create_topic(&name, &NewTopic { partitions: 1, replication: 1, config }).await.unwrap();
-            everywhere.known(&name).await.unwrap();
+            propagation.wait_created(&name).await.unwrap();
         }
         let producer = Producer::open(&connection, &ProducerSettings::default()).unwrap();
         producer.send(topic, &record).await.unwrap();
-        everywhere.known(topic).await.unwrap()
+        propagation.wait_created(topic).await.unwrap()
     })
 }

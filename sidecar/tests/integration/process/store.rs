@@ -21,12 +21,12 @@ fn a_journal_write_failure_exits_the_process_and_the_next_one_resumes() {
     let (status, log) = pod.wait_for_exit();
     assert!(!status.success(), "the process must exit with an error");
     assert!(log.contains("write the journal") && log.contains("File too large"), "{log}");
-    assert_eq!(application.taken(), ["a"], "a command that cannot be journaled is not delivered");
+    assert_eq!(application.received(), ["a"], "a command that cannot be journaled is not delivered");
 
     pod.start();
     pod.until_ready();
     assert_eq!(pod.propose("b", "b").body, "b taken");
     let again = pod.propose("a", "a");
     assert_eq!((again.body.as_str(), again.header("decree-duplicate")), ("a taken", Some("true")));
-    assert_eq!(application.taken(), ["a", "b"]);
+    assert_eq!(application.received(), ["a", "b"]);
 }

@@ -51,12 +51,12 @@ async fn a_barrier_appends_no_entry_and_waits_for_appends_on_any_member() {
 
     for n in 0..20 {
         let position = append(group.at(n % 2), n).await;
-        barrier.pass(WAIT_TIMEOUT).await.unwrap();
+        barrier.wait(WAIT_TIMEOUT).await.unwrap();
         assert!(app.positions().contains(&position.0), "{position} was not applied");
     }
     let head = log.head().await.unwrap();
     for _ in 0..20 {
-        barrier.pass(WAIT_TIMEOUT).await.unwrap();
+        barrier.wait(WAIT_TIMEOUT).await.unwrap();
     }
     assert_eq!(log.head().await.unwrap(), head, "a barrier appends no entry");
 
@@ -67,9 +67,9 @@ async fn a_barrier_appends_no_entry_and_waits_for_appends_on_any_member() {
         leader.transfer_leadership(Duration::from_secs(10)).await
     })
     .await;
-    barrier.pass(WAIT_TIMEOUT).await.unwrap();
+    barrier.wait(WAIT_TIMEOUT).await.unwrap();
     let position = log.append(&command("last")).await.unwrap();
-    barrier.pass(WAIT_TIMEOUT).await.unwrap();
+    barrier.wait(WAIT_TIMEOUT).await.unwrap();
     assert!(app.positions().contains(&position.0));
 
     stop.cancel();

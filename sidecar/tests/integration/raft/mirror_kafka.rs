@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use decree_kafka::{
-    Admin, Connection, Everywhere, Guarantee, NewRecord, NewTopic, Producer, ProducerSettings, Reader,
+    Admin, Connection, Guarantee, NewRecord, NewTopic, Producer, ProducerSettings, PropagationWaiter, Reader,
     ReaderSettings,
 };
 use decree_sidecar::backend::raft::leader::CommittedEntry;
@@ -55,11 +55,11 @@ impl OnKafka {
         let (producer, guarantee) = (Producer::open(&connection, &settings).unwrap(), guarantee(run.clone()));
         let this = Self { connection, producer, run, guarantee };
         let admin = Admin::open(&this.connection, KAFKA_TIMEOUT).unwrap();
-        let everywhere = Everywhere::open(&this.connection, KAFKA_TIMEOUT).unwrap();
+        let propagation = PropagationWaiter::open(&this.connection, KAFKA_TIMEOUT).unwrap();
         for topic in [this.proposals(), this.decisions()] {
             let config = BTreeMap::from([("min.insync.replicas".to_owned(), "2".to_owned())]);
             admin.create_topic(&topic, &NewTopic { partitions: 1, replication: 3, config }).await.unwrap();
-            everywhere.known(&topic).await.unwrap();
+            propagation.wait_created(&topic).await.unwrap();
         }
         this
     }
@@ -265,11 +265,11 @@ async fn on_kafka_a_recreated_topic_is_published_from_the_start() {
     let mut writer = decisions.take_over().await.unwrap();
     writer.write(&[entry(0), entry(1)]).await.unwrap();
     let admin = Admin::open(&topics.connection, KAFKA_TIMEOUT).unwrap();
-    let everywhere = Everywhere::open(&topics.connection, KAFKA_TIMEOUT).unwrap();
+    let propagation = PropagationWaiter::open(&topics.connection, KAFKA_TIMEOUT).unwrap();
     admin.delete_topic(&name).await.unwrap();
-    everywhere.gone(&name).await.unwrap();
+    propagation.wait_deleted(&name).await.unwrap();
     admin.create_topic(&name, &NewTopic { partitions: 1, replication: 3, config: [].into() }).await.unwrap();
-    everywhere.known(&name).await.unwrap();
+    propagation.wait_created(&name).await.unwrap();
     assert!(writer.write(&[entry(2)]).await.is_err(), "the earlier entries are gone");
     let mut last = None;
     eventually("a new writer takes over", async || match decisions.take_over().await {

@@ -376,7 +376,7 @@ async fn after_a_recovery_only_a_replica_ahead_of_the_recovered_log_is_rebuilt()
     let resent = append(&log, 12).await;
     let progress = first.at(resent).await;
     assert_eq!((progress.incarnation, progress.tally.rebuilds), (Some(name("two")), 0));
-    assert_eq!(short.1.alive().len(), 12, "ten, the last, and the resent one");
+    assert_eq!(short.1.current_positions().len(), 12, "ten, the last, and the resent one");
     assert_ne!(progress.digest, digest);
     let second = start(&long, &log, "two");
     let progress_after = second.until("requested a restart", |p| p.calls_for.is_some()).await;
@@ -394,7 +394,11 @@ async fn after_a_recovery_only_a_replica_ahead_of_the_recovered_log_is_rebuilt()
         digest(&first).is_some() && digest(&first) == digest(&second)
     })
     .await;
-    assert_eq!(long.1.alive(), short.1.alive(), "a resent command is not a duplicate of a lost one");
+    assert_eq!(
+        long.1.current_positions(),
+        short.1.current_positions(),
+        "a resent command is not a duplicate of a lost one"
+    );
     first.stop().await;
     second.stop().await;
     log.close().await;
@@ -424,7 +428,7 @@ async fn a_replica_is_rebuilt_when_the_new_epoch_inherits_no_entries() {
     app.restart();
     detector.restart(2);
     agent.at(again).await;
-    assert_eq!(app.alive(), [again.0], "the same command is new");
+    assert_eq!(app.current_positions(), [again.0], "the same command is new");
     agent.stop().await;
     log.close().await;
 }

@@ -14,7 +14,7 @@ fn a_sidecar_killed_during_a_save_or_an_import_loses_nothing() {
     stores.app(0).state.hangs.store(true, SeqCst);
     // These count toward the snapshot, but never reach a class that replicates HTTP.
     for n in 0..4 {
-        stores.members.all[0].orders(&format!("void-{n}"), "");
+        stores.members.all[0].commit(&format!("void-{n}"), "");
     }
     until("the export begins", || stores.app(0).state.transfers.load(SeqCst) == 1);
     stores.members.all[0].kill();
@@ -112,7 +112,7 @@ fn a_member_that_falls_behind_the_purged_log_is_rebuilt_from_a_peer() {
     stores.until_equal();
     assert!(stores.snapshots(2)["restored"].is_number());
     assert!(
-        !stores.members.all[2].said().contains("LogTrimmed"),
+        !stores.members.all[2].output().contains("LogTrimmed"),
         "the member recovered without manual intervention"
     );
 }

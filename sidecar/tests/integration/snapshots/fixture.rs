@@ -5,7 +5,7 @@ use decree_wire::group::Durability;
 use serde_json::{Value, json};
 
 use super::store_app::{Data, StoreApp};
-use crate::support::client::{Answer, request, until};
+use crate::support::client::{TestResponse, request, until};
 use crate::support::member::Members;
 use crate::support::ports::free_port;
 
@@ -79,7 +79,7 @@ impl Stores {
     }
 
     /// Sends a command through member `n` until it has an outcome.
-    pub(super) fn send(&self, n: usize, method: &str, (id, key): (&str, &str), body: &str) -> Answer {
+    pub(super) fn send(&self, n: usize, method: &str, (id, key): (&str, &str), body: &str) -> TestResponse {
         let mut last = None;
         until("the command has an outcome", || {
             let response =

@@ -55,7 +55,7 @@ impl Application {
     }
 
     /// Every payload received so far, in order and including duplicates.
-    pub(crate) fn taken(&self) -> Vec<String> {
+    pub(crate) fn received(&self) -> Vec<String> {
         self.shared.received.lock().clone()
     }
 

@@ -5,13 +5,13 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct TestResponse {
     pub(crate) status: u16,
     head: String,
     pub(crate) body: String,
 }
 
-impl Answer {
+impl TestResponse {
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.head.lines().find_map(|line| {
             let (candidate, value) = line.split_once(':')?;
@@ -31,8 +31,8 @@ pub(crate) fn request(
     path: &str,
     headers: &[(&str, &str)],
     body: &str,
-) -> Answer {
-    try_request(to, method, path, headers, body).unwrap_or_else(|error| Answer {
+) -> TestResponse {
+    try_request(to, method, path, headers, body).unwrap_or_else(|error| TestResponse {
         status: 0,
         head: String::new(),
         body: error.to_string(),
@@ -45,7 +45,7 @@ fn try_request(
     path: &str,
     headers: &[(&str, &str)],
     body: &str,
-) -> std::io::Result<Answer> {
+) -> std::io::Result<TestResponse> {
     let mut stream = TcpStream::connect_timeout(&to, Duration::from_secs(2))?;
     stream.set_read_timeout(Some(Duration::from_secs(40)))?;
     let mut text = format!("{method} {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n");
@@ -59,7 +59,7 @@ fn try_request(
     let broken = || std::io::Error::other(format!("no response: {response:?}"));
     let (head, body) = response.split_once("\r\n\r\n").ok_or_else(broken)?;
     let status = head.get(9..12).and_then(|status| status.parse().ok()).ok_or_else(broken)?;
-    Ok(Answer { status, head: head.to_owned(), body: body.to_owned() })
+    Ok(TestResponse { status, head: head.to_owned(), body: body.to_owned() })
 }
 
 /// Polls until `condition` returns true, and panics on timeout.

@@ -16,7 +16,7 @@ use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
 use super::application::Application;
 use super::authority::{Authority, When, peer};
-use super::client::{Answer, request, until};
+use super::client::{TestResponse, request, until};
 use super::ports::free_port;
 
 /// The members of one group and their CA.
@@ -39,7 +39,7 @@ impl Drop for Member {
     fn drop(&mut self) {
         self.kill();
         if std::thread::panicking() {
-            println!("output of {}:\n{}", self.pod, self.said());
+            println!("output of {}:\n{}", self.pod, self.output());
         }
     }
 }
@@ -194,7 +194,7 @@ impl Member {
     }
 
     /// Edits the group section of the current sidecar configuration.
-    pub(crate) fn amend(&self, group: impl FnOnce(&mut Group)) {
+    pub(crate) fn reconfigure_group(&self, group: impl FnOnce(&mut Group)) {
         self.reconfigure(|document| group(document.group.as_mut().unwrap()));
     }
 
@@ -222,7 +222,7 @@ impl Member {
     }
 
     /// The output of all of this member's processes so far.
-    pub(crate) fn said(&self) -> String {
+    pub(crate) fn output(&self) -> String {
         std::fs::read_to_string(self.path("output")).unwrap_or_default()
     }
 
@@ -365,7 +365,7 @@ impl Member {
 
     /// Proposes a command and retries with the same id until it is committed, since leaders change on a busy
     /// machine.
-    pub(crate) fn orders(&self, id: &str, body: &str) -> Answer {
+    pub(crate) fn commit(&self, id: &str, body: &str) -> TestResponse {
         let mut committed = None;
         until("the command is committed", || {
             let response = self.propose(id, body);
@@ -377,18 +377,18 @@ impl Member {
     }
 
     /// Sends a request to the local API.
-    pub(crate) fn call(&self, method: &str, path: &str, body: &str) -> Answer {
+    pub(crate) fn call(&self, method: &str, path: &str, body: &str) -> TestResponse {
         request(self.api(), method, path, &[], body)
     }
 
     /// Proposes a command once and waits for it to be committed, not applied.
-    pub(crate) fn propose(&self, id: &str, body: &str) -> Answer {
+    pub(crate) fn propose(&self, id: &str, body: &str) -> TestResponse {
         let headers = [("ce-id", id), ("prefer", "respond-async")];
         request(self.address(0), "POST", "/v1/commands", &headers, body)
     }
 
     /// Replaces the application with a new, empty instance on the same port.
-    pub(crate) fn another_life(&mut self) {
+    pub(crate) fn restart_application(&mut self) {
         self.application.stop();
         self.application = Application::at(self.application.port());
     }
@@ -397,7 +397,7 @@ impl Member {
     pub(crate) fn heal(&mut self) -> bool {
         let requested = self.status()["replica"]["callsFor"] == "ContainerRestart";
         if requested {
-            self.another_life();
+            self.restart_application();
         }
         requested
     }

@@ -7,8 +7,8 @@ use decree_e2e::TestCluster;
 use decree_e2e::cluster::kafka::{OAUTH_SCOPE, SASL};
 use decree_e2e::fixtures::oauth::{CLIENT_ID, CLIENT_SECRET, LIFETIME, TokenEndpoint};
 use decree_kafka::{
-    Admin, Connection, Everywhere, Mechanism, NewRecord, NewTopic, OAuth, Producer, ProducerQuotas,
-    ProducerSettings, Reader, ReaderSettings, Sasl,
+    Admin, Connection, Mechanism, NewRecord, NewTopic, OAuth, Producer, ProducerQuotas, ProducerSettings,
+    PropagationWaiter, Reader, ReaderSettings, Sasl,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -31,7 +31,7 @@ async fn clients_keep_working_after_their_first_token_expires() -> Result<()> {
     let topic = format!("oauth-{}", uuid::Uuid::new_v4());
     let admin = Admin::open(&connection, TIMEOUT)?;
     admin.create_topic(&topic, &NewTopic { partitions: 1, replication: 3, config: [].into() }).await?;
-    Everywhere::open(&connection, TIMEOUT)?.known(&topic).await?;
+    PropagationWaiter::open(&connection, TIMEOUT)?.wait_created(&topic).await?;
     let settings = ProducerSettings { delivery_limit: TIMEOUT, ..ProducerSettings::default() };
     let producer = Producer::open(&connection, &settings)?;
     let mut reader = Reader::open(&connection, ReaderSettings::new(&topic, 0, &topic))?;

@@ -135,7 +135,7 @@ impl KafkaTopics {
 
     async fn read(&self, name: &str, id: &str, from: u64, end: u64) -> Result<Scan, Error> {
         let from_offset = i64::try_from(from).unwrap_or(i64::MAX);
-        let mut settings = ReaderSettings::new(name, from_offset, KAFKA_CLIENT_ID).of_incarnation(id);
+        let mut settings = ReaderSettings::new(name, from_offset, KAFKA_CLIENT_ID).with_topic_id(id);
         settings.queue_kbytes = SCAN_KBYTES;
         let mut reader = Reader::open(&self.connection, settings)?;
         let deadline = Instant::now() + SCAN_TIMEOUT;
@@ -190,7 +190,7 @@ impl Topics for KafkaTopics {
     }
 
     async fn may(&self, name: &str, rights: &[Right]) -> Result<(), Error> {
-        self.request(self.admin.may(name, rights)).await
+        self.request(self.admin.check_acls(name, rights)).await
     }
 
     async fn start(&self, name: &str) -> Result<u64, Error> {

@@ -42,7 +42,7 @@ pub(super) fn client(
     let provider = decree_tls::provider();
     let chain = decree_tls::certificates(&material.certificate)?;
     let Operator { cluster } = chain.first().and_then(operator).ok_or(Error::Nameless)?;
-    let roots = decree_tls::roots(Some(&material.trusted()))?;
+    let roots = decree_tls::roots(Some(&material.ca_bundle()))?;
     let key = PrivateKeyDer::from_pem_slice(material.key.as_bytes())?;
     let key = CertifiedKey::from_der(chain, key, &provider)?;
     let verifier = Verifier { roots, expected: peer_in(cluster), provider };

@@ -31,7 +31,7 @@ pub(super) fn before_new_log(facts: &Facts) -> Option<Plan> {
 
 /// Records the archive's epoch in the status, as one that has lost all its members.
 fn resume(archived: &Archived) -> Plan {
-    let genesis = Genesis { first: MemberId::NOBODY, ..archived.genesis.clone() };
+    let genesis = Genesis { first: MemberId::UNKNOWN, ..archived.genesis.clone() };
     let message = format!("Resuming the log in S3, which ends at position {}.", end(archived));
     let step = Some(Step::Resume { genesis, last: Some(end(archived)) });
     Plan { step, waiting: Some("Resuming the group."), ..no_quorum("Beginning", message) }

@@ -135,7 +135,7 @@ pub(super) fn initialize(facts: &Facts, genesis: &Genesis) -> Plan {
         // No member was asked to start this genesis, so nothing was ordered and it can be replaced.
         return start_or_resume(facts);
     }
-    if genesis.first == MemberId::NOBODY {
+    if genesis.first == MemberId::UNKNOWN {
         return recreate::resume_from_topic(facts, genesis);
     }
     if facts.pods.iter().any(|pod| pod.answer.is_none() && pod.begun) {

@@ -107,7 +107,7 @@ impl LogBackend for RaftLog<'_> {
             Err(error) => {
                 let message =
                     format!("A request to the group's leader failed: {error}. The operator will retry.");
-                applied.problems.push(Problem::time("LeaderUnreachable", message));
+                applied.problems.push(Problem::transient("LeaderUnreachable", message));
             }
             Ok(()) => {}
         }
@@ -158,9 +158,9 @@ impl RaftLog<'_> {
     /// The values of [`LogPlan::config`] and [`LogPlan::certified`].
     fn sidecar_config(&self, topics: &GroupTopics, fetched: &Fetched) -> (Log, Option<String>) {
         let Some(view) = &fetched.group else { return (Log::Topic(None), None) };
-        let pods = CertifiedPods::remembered(fetched.secret.as_ref()).after(&fetched.pods, fetched.now);
+        let pods = CertifiedPods::from_secret(fetched.secret.as_ref()).updated(&fetched.pods, fetched.now);
         let (ingest, publish) = mirror::sidecar_topics(topics, fetched);
-        let group = Group { gone: pods.gone(), ingest, publish, ..view.document(self.group) };
+        let group = Group { gone: pods.revoked(), ingest, publish, ..view.document(self.group) };
         (Log::Group(Box::new(group)), pods.text())
     }
 }

@@ -21,7 +21,7 @@ pub(crate) fn steps(engine: &Engine, group: &GroupTopics, fetched: &Fetched) -> 
         let message = format!(
             "Topic {taken} is needed for events, but the engine has another use for it. Change {FIELD}."
         );
-        steps.problems.push(Problem::person("TopicConflict", message));
+        steps.problems.push(Problem::needs_action("TopicConflict", message));
         return steps;
     }
     if let Some(topics) = steps.observed(kafka, fetched) {

@@ -29,7 +29,7 @@ pub enum Verdict {
 #[must_use]
 pub fn classify(engine: &Engine, cluster: &str, name: &str, view: &GroupView) -> Verdict {
     let Some(object) = &view.object else {
-        return Verdict::Refused(Problem::time(
+        return Verdict::Refused(Problem::transient(
             "GroupMissing",
             format!(
                 "ConsensusGroup {name}, named in spec.consensusGroup, does not exist. Create it in namespace \
@@ -50,7 +50,7 @@ pub fn classify(engine: &Engine, cluster: &str, name: &str, view: &GroupView) ->
         None => Verdict::Reading(None),
         Some(Scan::Unfinished { next, .. }) => Verdict::Reading(Some(*next)),
         Some(Scan::None { .. }) => Verdict::Unsettled,
-        Some(Scan::Unreadable(error)) => Verdict::Refused(Problem::person(
+        Some(Scan::Unreadable(error)) => Verdict::Refused(Problem::needs_action(
             "SettingsUnreadable",
             format!(
                 "Cannot parse the settings entry in the log of group {name}: {error}. Upgrade the operator."
@@ -61,7 +61,7 @@ pub fn classify(engine: &Engine, cluster: &str, name: &str, view: &GroupView) ->
         {
             Verdict::Settled(*position, settings.clone())
         }
-        Some(Scan::Settings { settings, .. }) => Verdict::Refused(Problem::person(
+        Some(Scan::Settings { settings, .. }) => Verdict::Refused(Problem::needs_action(
             "GroupInUse",
             format!(
                 "The log of group {name} belongs to engine {} on the cluster with kube-system UID {}. Create \
@@ -77,7 +77,7 @@ fn unbound(engine: &Engine, name: &str, group: &ConsensusGroup) -> Option<Proble
     let bound = group.status.as_ref().and_then(|status| status.engine.as_ref());
     match bound {
         Some(bound) if bound.uid == engine.uid => None,
-        Some(bound) if bound.name != engine.name.name => Some(Problem::person(
+        Some(bound) if bound.name != engine.name.name => Some(Problem::needs_action(
             "GroupInUse",
             format!(
                 "ConsensusGroup {name} is bound to engine {}, and a group serves only one engine. Create \
@@ -86,7 +86,7 @@ fn unbound(engine: &Engine, name: &str, group: &ConsensusGroup) -> Option<Proble
             ),
         )),
         // The group is unbound, or still bound to an earlier engine with the same name.
-        Some(_) | None => Some(Problem::time(
+        Some(_) | None => Some(Problem::transient(
             "GroupNotBound",
             format!(
                 "ConsensusGroup {name} is not bound to this engine yet. If this persists, check its \
@@ -100,7 +100,7 @@ fn unbound(engine: &Engine, name: &str, group: &ConsensusGroup) -> Option<Proble
 fn not_ready(group: &ConsensusGroup) -> Option<Problem> {
     let ready = group.status.iter().flat_map(|status| &status.conditions).find(|c| c.type_ == "Ready")?;
     (ready.status != "True").then(|| {
-        Problem::time(
+        Problem::transient(
             "GroupNotReady",
             format!("ConsensusGroup {} is not ready ({}): {}", group.name_any(), ready.reason, ready.message),
         )
@@ -147,7 +147,7 @@ mod tests {
             Arc::new(serde_json::from_value::<ConsensusGroup>(group).unwrap())
         });
         let status = group.as_ref().and_then(|group| group.status.clone()).unwrap_or_default();
-        let genesis = status.genesis.as_ref().map(|genesis| genesis::read(genesis).unwrap());
+        let genesis = status.genesis.as_ref().map(|genesis| genesis::from_status(genesis).unwrap());
         let started = genesis.clone().filter(|_| !status.members.is_empty());
         let leader = started.as_ref().map(|_| Agent {
             namespace: "shop".into(),

@@ -73,7 +73,7 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
         }
         let behind = outdated::below_level(&fetched.view, &fetched.pods, needed);
         if !behind.is_empty() {
-            let behind = pods::named(behind);
+            let behind = pods::format_names(behind);
             messages.push(format!(
                 "{blocked} until every sidecar reports protocol level {needed}. Waiting for {behind}."
             ));

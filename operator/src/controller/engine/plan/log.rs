@@ -175,7 +175,7 @@ pub(crate) fn classify_topic(
              engine with a different {name_field}.",
             settings.engine, settings.cluster
         )),
-        Scan::Unreadable(reason) => Verdict::Refused(Problem::person(
+        Scan::Unreadable(reason) => Verdict::Refused(Problem::needs_action(
             "SettingsUnreadable",
             format!("Cannot parse the settings entry in topic {name}: {reason}. Upgrade the operator."),
         )),
@@ -221,7 +221,7 @@ fn check_start(
 }
 
 fn conflict(message: String) -> Verdict {
-    Verdict::Refused(Problem::person("TopicConflict", message))
+    Verdict::Refused(Problem::needs_action("TopicConflict", message))
 }
 
 /// The warning for a running engine whose log has no ID.
@@ -230,7 +230,7 @@ pub(crate) fn missing_id_warning(name: &str, topic: &Topic) -> Option<Alert> {
 }
 
 fn without_id(name: &str) -> Problem {
-    Problem::person(
+    Problem::needs_action(
         "TopicIdMissing",
         format!(
             "The brokers report no ID for topic {name}, so agents could not tell it from a recreated topic. Use \
@@ -241,7 +241,7 @@ fn without_id(name: &str) -> Problem {
 
 fn lost(engine: &EngineName, recorded: &TopicStatus) -> Problem {
     let TopicStatus { name, id, .. } = recorded;
-    Problem::person(
+    Problem::needs_action(
         "LogLost",
         format!(
             "Topic {name} (ID {id}) and its commands no longer exist, and the operator does not recreate it \
@@ -253,7 +253,7 @@ fn lost(engine: &EngineName, recorded: &TopicStatus) -> Problem {
 
 fn replaced(engine: &EngineName, recorded: &TopicStatus, topic: &Topic, how: &str) -> Problem {
     let TopicStatus { name, id, .. } = recorded;
-    Problem::person(
+    Problem::needs_action(
         "LogReplaced",
         format!(
             "Topic {name} was {how} (ID {id}, now {new}), and agents do not switch logs \
@@ -273,7 +273,7 @@ fn accept_command(EngineName { namespace, name }: &EngineName, id: &str) -> Stri
 }
 
 fn trimmed(name: &str, start: u64) -> Problem {
-    Problem::person(
+    Problem::needs_action(
         "LogTrimmed",
         format!(
             "Topic {name} was trimmed and now starts at position {start}. Agents past that position keep \
@@ -285,7 +285,7 @@ fn trimmed(name: &str, start: u64) -> Problem {
 
 /// The problem for a topic that was trimmed behind snapshots, which the spec no longer configures.
 fn trimmed_without_snapshots(name: &str, start: u64) -> Problem {
-    Problem::person(
+    Problem::needs_action(
         "LogTrimmed",
         format!(
             "Topic {name} starts at position {start}, so new agents need a snapshot of the earlier commands. \
@@ -296,7 +296,7 @@ fn trimmed_without_snapshots(name: &str, start: u64) -> Problem {
 
 /// The problem for a trimmed topic that is not the engine's log yet.
 fn trimmed_before_adoption(name: &str, start: u64) -> Problem {
-    Problem::person(
+    Problem::needs_action(
         "LogTrimmed",
         format!(
             "Topic {name} cannot become the log because it was trimmed and starts at position {start}. Copy \

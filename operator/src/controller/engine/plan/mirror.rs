@@ -49,7 +49,7 @@ pub fn steps(kafka: &Kafka, group_topics: &GroupTopics, fetched: &Fetched) -> St
     if let Some((decisions, _)) =
         group_topics.decisions.as_ref().filter(|(name, _)| group_topics.proposals.as_ref() == Some(name))
     {
-        steps.problems.push(Problem::person(
+        steps.problems.push(Problem::needs_action(
             "TopicConflict",
             format!(
                 "The ConsensusGroup uses topic {decisions} for both proposals and decisions, so every \
@@ -112,7 +112,7 @@ impl Steps {
                 "Topic {name} has {partitions} partitions, but a total order requires exactly one. Delete it, or \
                  name a different topic in {field}."
             );
-            self.problems.push(Problem::person(reason, message));
+            self.problems.push(Problem::needs_action(reason, message));
             return;
         }
         let drift = topic_config::config_drift(kafka, enforced, topic);

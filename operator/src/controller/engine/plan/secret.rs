@@ -7,7 +7,7 @@ use decree_crds::labels;
 use decree_wire::document::extensions::Extensions;
 use decree_wire::document::{Document, FILE};
 use decree_wire::position::Position;
-use decree_wire::shown::shown;
+use decree_wire::shown::truncate;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource, ResourceExt};
@@ -46,7 +46,7 @@ pub(super) fn plan(
             Ok(desired) => desired,
             Err(error) => {
                 let message = format!("Failed to render the sidecar configuration: {error}");
-                plan.problems.push(Problem::person("InvalidSpec", message));
+                plan.problems.push(Problem::needs_action("InvalidSpec", message));
                 return;
             }
         };
@@ -64,7 +64,7 @@ pub(super) fn plan(
     });
     match &fetched.secret {
         Some(existing) if !resources::belongs_to(&existing.metadata, &engine.name.name) => {
-            plan.problems.push(Problem::person("SecretConflict", conflict(&existing.name_any())));
+            plan.problems.push(Problem::needs_action("SecretConflict", conflict(&existing.name_any())));
         }
         Some(existing) if resources::is_up_to_date(&desired, existing) => {}
         Some(_) | None => {
@@ -88,7 +88,7 @@ fn invalid_acceptance(fetched: &Fetched) -> Option<Alert> {
         "The annotation {} has the value {:?}, which is not a log position. Use the position shown in the \
          AgentHalted condition.",
         labels::ACCEPT_REPLAY,
-        shown(value)
+        truncate(value)
     );
     Some(Alert { reason: "AcceptRefused", message })
 }

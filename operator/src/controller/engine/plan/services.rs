@@ -14,7 +14,7 @@ pub(super) fn plan(engine: &Engine, fetched: &Fetched, plan: &mut Plan) {
         let name = desired.name_any();
         match fetched.services.iter().find(|service| service.name_any() == name) {
             Some(existing) if !resources::belongs_to(&existing.metadata, &engine.name.name) => {
-                plan.problems.push(Problem::person("ServiceConflict", conflict(&name)));
+                plan.problems.push(Problem::needs_action("ServiceConflict", conflict(&name)));
             }
             Some(existing) if resources::is_up_to_date(&desired, existing) => {}
             Some(_) | None => plan.actions.push(Action::ApplyService(Box::new(desired))),

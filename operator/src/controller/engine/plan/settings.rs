@@ -82,7 +82,7 @@ pub(crate) fn plan(
         Step::Read(from) => plan.actions.push(Action::ReadSettings { id: id.to_owned(), from }),
         Step::Append => {
             plan.actions.push(Action::AppendSettings(Box::new(wanted)));
-            *recorded = recorded.take().map(SettingsStatus::doubted);
+            *recorded = recorded.take().map(SettingsStatus::invalidated);
         }
         Step::Refused(problem) => plan.problems.push(problem),
     }
@@ -110,7 +110,7 @@ pub fn step(
     let from = recorded.map_or(first.0 + 1, |recorded| u64::try_from(recorded.position).unwrap_or(0));
     let Some(scan) = scan else { return Step::Read(from) };
     if let Some(reason) = &scan.unreadable {
-        return Step::Refused(Problem::person(
+        return Step::Refused(Problem::needs_action(
             "SettingsUnreadable",
             format!("Cannot parse a settings entry in the log: {reason}. Upgrade the operator."),
         ));
@@ -138,7 +138,7 @@ pub fn step(
 }
 
 fn foreign(position: u64, settings: &Settings) -> Problem {
-    Problem::person(
+    Problem::needs_action(
         "TopicConflict",
         format!(
             "Engine {} on the cluster with kube-system UID {} wrote a settings entry at position {position} \
@@ -195,7 +195,7 @@ mod tests {
         assert_eq!(step(&wanted, (0, &first), Some(&before), None), Step::Read(0));
         assert_eq!(step(&wanted, (0, &first), Some(&before), Some(&scan(None, 9, true))), Step::Append);
         // The spec is reverted before the appended entry has been read back.
-        let in_doubt = before.clone().doubted();
+        let in_doubt = before.clone().invalidated();
         assert_eq!(step(&first, (0, &first), Some(&in_doubt), None), Step::Read(0));
         assert_eq!(
             step(&first, (0, &first), Some(&in_doubt), Some(&scan(Some((9, 3)), 10, true))),

@@ -12,10 +12,10 @@ mod log;
 use decree_crds::engine::status::PlaceStatus;
 use decree_crds::labels;
 use decree_wire::ancestor;
-use decree_wire::document::skips::{MOST, Place, Skips, Withheld};
+use decree_wire::document::skips::{MAX_SKIPPED, Place, Skips, Withheld};
 use decree_wire::heartbeat::reason;
 use decree_wire::position::{Incarnation, Position};
-use decree_wire::shown::shown;
+use decree_wire::shown::truncate;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 
@@ -99,7 +99,8 @@ pub fn in_doubt_is_skipped(fetched: &Fetched, uid: &str) -> bool {
     let ancestors = genesis.map_or(&[][..], |genesis| &genesis.ancestors);
     let mut skips = Skips::default();
     merge_from_status(&mut skips, fetched);
-    in_doubt.is_some_and(|(own, position)| skips.skips(ancestor::life(own, ancestors, position), position))
+    in_doubt
+        .is_some_and(|(own, position)| skips.skips(ancestor::epoch_at(own, ancestors, position), position))
 }
 
 /// Computes the next skip state from `stored`, the state in the current sidecar configuration. `log` is `None`
@@ -141,9 +142,9 @@ pub fn next(engine: &Engine, fetched: &Fetched, stored: &Skips, log: Option<Log<
     alerts.extend(overdue.map(|position| Alert { reason: "AgentOverdue", ..remedy(position) }));
 
     let before = skips.withheld.take();
-    if wanted.is_some() && skips.skipped.len() >= MOST {
+    if wanted.is_some() && skips.skipped.len() >= MAX_SKIPPED {
         alerts.push(refused(format!(
-            "This log has reached the limit of {MOST} skipped commands. Fix the application, or create a new \
+            "This log has reached the limit of {MAX_SKIPPED} skipped commands. Fix the application, or create a new \
              engine."
         )));
     } else if let Some(place) = wanted.map(|position| log.place(position)) {
@@ -280,7 +281,7 @@ fn invalid_annotation(value: &str, annotated: Option<Position>) -> Option<Alert>
             "The annotation {} has the value {:?}, which is not a log position. Use the position shown in \
              the AgentHalted or AgentOverdue condition.",
             labels::SKIP,
-            shown(value)
+            truncate(value)
         ))
     })
 }
@@ -319,7 +320,7 @@ fn has_applied(engine: &Engine, position: Position, responses: &HoldResponses) -
         "The command at position {position} was not skipped because {names} already applied it, and other \
          agents may now apply it too. Fix the application and remove the annotation {}{remedy}",
         labels::SKIP,
-        names = pods::named(applied.iter().map(String::as_str)),
+        names = pods::format_names(applied.iter().map(String::as_str)),
     ))
 }
 
@@ -336,7 +337,7 @@ fn in_snapshots(position: Position, classes: &[&str]) -> Alert {
 fn pending(position: Position, missing: &[String]) -> Alert {
     let awaited = match missing {
         [] => "all agents".to_owned(),
-        missing => pods::named(missing.iter().map(String::as_str)),
+        missing => pods::format_names(missing.iter().map(String::as_str)),
     };
     Alert {
         reason: "SkipPending",

@@ -69,7 +69,7 @@ pub(crate) fn plan(
         None => {}
         Some(Step::RenewSettings) => {
             plan.actions.push(Action::AppendSettings(Box::new(effective)));
-            topic.settings = topic.settings.take().map(SettingsStatus::doubted);
+            topic.settings = topic.settings.take().map(SettingsStatus::invalidated);
             plan.renews_settings = true;
         }
         Some(Step::Record(before)) => topic.trimmed = topic.trimmed.max(i64::try_from(before).ok()),

@@ -110,7 +110,7 @@ fn suspects(suspect: &[&AgentView]) -> Option<Alert> {
         reason: "AgentSuspect",
         message: format!(
             "No heartbeats from {}, although other agents are reporting. Check these pods and their nodes.",
-            pods::named(suspect.iter().map(|agent| agent.pod.as_str()))
+            pods::format_names(suspect.iter().map(|agent| agent.pod.as_str()))
         ),
     })
 }
@@ -124,7 +124,7 @@ fn halts(halted: &[(&str, Option<Trouble>)]) -> Option<Alert> {
         reason: "AgentHalted",
         message: format!(
             "Halted agents: {}.",
-            pods::named(halted.iter().map(describe).collect::<Vec<_>>().iter().map(String::as_str))
+            pods::format_names(halted.iter().map(describe).collect::<Vec<_>>().iter().map(String::as_str))
         ),
     })
 }
@@ -139,7 +139,7 @@ fn overdue(views: &[&AgentView]) -> Option<Alert> {
     let overdue: Vec<String> = views.iter().filter_map(describe).collect();
     (!overdue.is_empty()).then(|| Alert {
         reason: "AgentOverdue",
-        message: format!("Overdue agents: {}.", pods::named(overdue.iter().map(String::as_str))),
+        message: format!("Overdue agents: {}.", pods::format_names(overdue.iter().map(String::as_str))),
     })
 }
 
@@ -159,7 +159,7 @@ fn trimmed(views: &[&AgentView], on_kafka: bool) -> Option<Alert> {
         message: format!(
             "The log no longer has the entries that these agents need: {}. Agents that are caught up keep \
              running. New pods need a snapshot that covers the missing entries, or else a new engine.{}",
-            pods::named(trimmed.iter().map(String::as_str)),
+            pods::format_names(trimmed.iter().map(String::as_str)),
             if on_kafka { kafka_advice } else { "" }
         ),
     })
@@ -177,7 +177,7 @@ fn not_deterministic(views: &[&AgentView]) -> Option<Alert> {
         reason: "Diverged",
         message: format!(
             "These agents produced different outcomes after a rebuild: {}.",
-            pods::named(matching.iter().map(String::as_str))
+            pods::format_names(matching.iter().map(String::as_str))
         ),
     })
 }
@@ -202,7 +202,7 @@ fn refused(views: &[&AgentView]) -> Option<Alert> {
         message: format!(
             "Kafka is rejecting requests from running agents: {}. Check their ACLs and the Secrets in \
              spec.kafka (see docs/how-to/kafka.md).",
-            pods::named(matching.iter().map(String::as_str))
+            pods::format_names(matching.iter().map(String::as_str))
         ),
     })
 }
@@ -214,14 +214,18 @@ fn feature_warning(views: &[&AgentView], reason: &'static str) -> Option<Alert> 
         .filter_map(|agent| Some((agent.pod.as_str(), agent.lasting.iter().find(|t| t.reason == reason)?)))
         .collect();
     let (_, first) = reports.first()?;
-    let pods = pods::named(reports.iter().map(|(pod, _)| *pod));
+    let pods = pods::format_names(reports.iter().map(|(pod, _)| *pod));
     Some(Alert { reason, message: format!("{} Reported by {pods}.", first.message) })
 }
 
 fn diverged(class: &str, agreement: &Agreement) -> Option<Alert> {
     let Agreement::Diverged { position, groups, difference } = agreement else { return None };
     let group = |(hash, pods): &(String, Vec<String>)| {
-        format!("{} has {}", pods::named(pods.iter().map(String::as_str)), hash.get(..8).unwrap_or(hash))
+        format!(
+            "{} has {}",
+            pods::format_names(pods.iter().map(String::as_str)),
+            hash.get(..8).unwrap_or(hash)
+        )
     };
     let groups: Vec<String> = groups.iter().map(group).collect();
     let command = |request: &Option<String>| {

@@ -155,7 +155,7 @@ pub(super) async fn renew(pods: &[String], fetched: &Fetched, peers: &PeerClient
 }
 
 fn stored_genesis(fetched: &Fetched) -> Option<Genesis> {
-    genesis::read(fetched.object.status.as_ref()?.genesis.as_ref()?).ok()
+    genesis::from_status(fetched.object.status.as_ref()?.genesis.as_ref()?).ok()
 }
 
 #[cfg(test)]

@@ -79,7 +79,7 @@ impl Head {
     pub(super) fn agrees_with(&self, genesis: &Genesis, index: u64) -> bool {
         let origin = |genesis: &Genesis| {
             let position = genesis.position(index);
-            (ancestor::life(&genesis.incarnation, &genesis.ancestors, position).clone(), position)
+            (ancestor::epoch_at(&genesis.incarnation, &genesis.ancestors, position).clone(), position)
         };
         index < self.next() && origin(&self.genesis) == origin(genesis)
     }

@@ -168,7 +168,8 @@ impl Uploader<'_> {
         let last = last.ok_or_else(|| Error::failed("there is no entry to upload"))?;
         let mut part = blocking(move || Ok(out.finish()?)).await?;
         let (staged, position) = (staging.path(&part.name), self.genesis.position(last.index));
-        let epoch = decree_wire::ancestor::life(&self.genesis.incarnation, &self.genesis.ancestors, position);
+        let epoch =
+            decree_wire::ancestor::epoch_at(&self.genesis.incarnation, &self.genesis.ancestors, position);
         part.name = archive_part_name(epoch, position);
         self.s3.upload(&part.name, &staged).await?;
         Ok(LogSegment { part, first: range.start, last })

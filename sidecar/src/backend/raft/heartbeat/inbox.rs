@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::routing::post;
 use axum::{Extension, Router};
 use bytes::Bytes;
-use decree_wire::heartbeat::{Heartbeat, Told};
+use decree_wire::heartbeat::{Heartbeat, ReceivedHeartbeat};
 use decree_wire::identity::Peer;
 use http::StatusCode;
 use parking_lot::Mutex;
@@ -38,9 +38,9 @@ impl HeartbeatStore {
 
     /// Returns all stored heartbeats with their ages.
     #[must_use]
-    pub fn all(&self) -> Vec<Told> {
+    pub fn all(&self) -> Vec<ReceivedHeartbeat> {
         let heartbeats = self.0.lock();
-        let with_age = |(heartbeat, at): &(Heartbeat, Instant)| Told {
+        let with_age = |(heartbeat, at): &(Heartbeat, Instant)| ReceivedHeartbeat {
             heartbeat: heartbeat.clone(),
             age_ms: u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX),
         };

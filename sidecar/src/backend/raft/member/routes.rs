@@ -8,7 +8,7 @@ use axum::{Json, Router};
 use bytes::Bytes;
 use decree_wire::control::Control;
 use decree_wire::group::MemberId;
-use decree_wire::heartbeat::Told;
+use decree_wire::heartbeat::ReceivedHeartbeat;
 use decree_wire::member::{
     Find, Found, HandOver, Hold, Initialize, Join, Learner, LogId, Member, Ordered, Place, Places, Promote,
     Recover, Remove, Role, Scan, Scanned, Settle, Survey, Surveyed, path,
@@ -211,7 +211,7 @@ async fn settings(State(api): State<MemberApi>, body: Bytes) -> ApiResult<Json<O
     Ok(Json(Ordered { position }))
 }
 
-async fn list_heartbeats(State(api): State<MemberApi>) -> ApiResult<Json<Vec<Told>>> {
+async fn list_heartbeats(State(api): State<MemberApi>) -> ApiResult<Json<Vec<ReceivedHeartbeat>>> {
     api.leader_log()?;
     Ok(Json(api.heartbeats.all()))
 }

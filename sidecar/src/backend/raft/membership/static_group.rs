@@ -61,7 +61,7 @@ impl GroupFormation {
         let facts = self.facts().await;
         let next = step(&self.pod, &self.fixed.members, &facts);
         let why = if let Step::Wait(why) = &next { Some(why.clone()) } else { None };
-        self.blocked.note(Operation::Group, why);
+        self.blocked.record(Operation::Group, why);
         if facts.is_leader && !*has_settings {
             match ensure_settings(&self.log, &self.fixed).await {
                 Ok(()) => *has_settings = true,

@@ -29,7 +29,7 @@ pub async fn run(log: RaftLog, source: Arc<dyn ProposalSource>, blocked: Blocked
             () = ingest(&leadership, source.as_ref(), &blocked) => {}
         }
         leadership.mirror_status().set_ingested(None);
-        blocked.note(Operation::Ingest, None);
+        blocked.record(Operation::Ingest, None);
     }
 }
 
@@ -45,7 +45,7 @@ async fn ingest(leadership: &Leadership, source: &dyn ProposalSource, blocked: &
     while leadership.confirm().await {
         match ingest_from_topic(leadership, source, blocked, &mut backoff).await {
             Ok(()) => return,
-            Err(error) => blocked.note(Operation::Ingest, Some(error.to_string())),
+            Err(error) => blocked.record(Operation::Ingest, Some(error.to_string())),
         }
         backoff.wait().await;
     }
@@ -64,7 +64,7 @@ async fn ingest_from_topic(
     loop {
         leadership.mirror_status().set_ingested(Some(number));
         let batch = proposals.next(POLL_TIMEOUT).await?;
-        blocked.note(Operation::Ingest, None);
+        blocked.record(Operation::Ingest, None);
         if batch.is_empty() {
             continue;
         }
@@ -92,7 +92,7 @@ async fn append_all(leadership: &Leadership, mut payloads: Vec<Bytes>, blocked: 
         payloads.drain(..done);
         match results.get(done) {
             None => return payloads.is_empty(),
-            Some(ProposeResult::NoRoom(why)) => blocked.note(Operation::Ingest, Some(why.clone())),
+            Some(ProposeResult::NoRoom(why)) => blocked.record(Operation::Ingest, Some(why.clone())),
             Some(ProposeResult::Full) => {}
             Some(ProposeResult::NotLeader | ProposeResult::Unknown(_) | ProposeResult::Ordered(_)) => {
                 return false;

@@ -33,7 +33,7 @@ pub async fn run(log: RaftLog, decisions: Arc<dyn Decisions>, blocked: BlockedOp
             () = publish(&leadership, decisions.as_ref(), &blocked) => {}
         }
         leadership.mirror_status().set_published(None);
-        blocked.note(Operation::Publish, None);
+        blocked.record(Operation::Publish, None);
     }
 }
 
@@ -48,7 +48,7 @@ async fn publish(leadership: &Leadership, decisions: &dyn Decisions, blocked: &B
             Error::Fenced(why) => tracing::info!(why, "another member has taken over publishing"),
             Error::Away(why) | Error::Missing(why) | Error::Odd(why) => {
                 leadership.mirror_status().set_stalled(why.clone());
-                blocked.note(Operation::Publish, Some(why.clone()));
+                blocked.record(Operation::Publish, Some(why.clone()));
             }
         }
         backoff.wait().await;
@@ -73,7 +73,7 @@ async fn publish_from_end(
     let mut committed = leadership.committed();
     loop {
         leadership.mirror_status().set_published(Some(next));
-        blocked.note(Operation::Publish, None);
+        blocked.record(Operation::Publish, None);
         if unannounced && leadership.requires_publishing() {
             announce(leadership, next).await?;
         }

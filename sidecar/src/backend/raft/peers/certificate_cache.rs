@@ -99,10 +99,10 @@ pub async fn load(folder: &Path, own: &Peer, now: SystemTime) -> Result<Option<C
     let Peer { cluster, namespace, engine, pod, uid: _ } = own.clone();
     let scope = Scope { cluster, namespace, engine, ..Scope::default() };
     let identity = Identity::read(&cached.material, scope, &pod)?;
-    if identity.own() != own {
-        return Err(Error::OtherPod(Box::new(identity.own().clone())));
+    if identity.subject() != own {
+        return Err(Error::OtherPod(Box::new(identity.subject().clone())));
     }
-    identity.vouched(now).map_err(Error::Refused)?;
+    identity.verify(now).map_err(Error::Refused)?;
     Ok(Some(cached))
 }
 

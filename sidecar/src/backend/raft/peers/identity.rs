@@ -113,7 +113,7 @@ impl Identity {
 
     /// The subject of this agent's certificate.
     #[must_use]
-    pub fn own(&self) -> &Peer {
+    pub fn subject(&self) -> &Peer {
         &self.subject
     }
 
@@ -121,7 +121,7 @@ impl Identity {
     ///
     /// # Errors
     /// Returns the reason they would reject it.
-    pub fn vouched(&self, now: SystemTime) -> Result<(), Refusal> {
+    pub fn verify(&self, now: SystemTime) -> Result<(), Refusal> {
         let now = UnixTime::since_unix_epoch(now.duration_since(UNIX_EPOCH).unwrap_or_default());
         let Some((leaf, intermediates)) = self.chain.split_first() else {
             let message = "the certificate chain is empty".to_owned();

@@ -75,7 +75,7 @@ impl Certificates {
             () = stop.cancelled() => return,
             () = self.resume() => {}
         }
-        let mut configs = self.agent.documents();
+        let mut configs = self.agent.config_updates();
         loop {
             let State { current, credentials, .. } = configs.borrow_and_update().clone();
             if let Some(config) = &current {
@@ -138,7 +138,7 @@ impl Certificates {
         let (Some(ca_bundle), Some(issued)) = (ca_bundle, &self.issued) else { return };
         let material = Material { authorities: ca_bundle.clone(), ..issued.material.clone() };
         let read = Identity::read(&material, scope(config), &self.agent.pod().name);
-        if read.map_or(true, |identity| identity.vouched(SystemTime::now()).is_err()) {
+        if read.map_or(true, |identity| identity.verify(SystemTime::now()).is_err()) {
             tracing::warn!("the peer CA bundle changed; requesting a new certificate");
             (self.due, self.backoff) = (Instant::now(), None);
         }
@@ -164,7 +164,7 @@ impl Certificates {
                 self.issued = Some(issued);
             }
             Err(error) => {
-                self.agent.refusals().note(Operation::Identity, Some(error.to_string()));
+                self.agent.blocked_operations().record(Operation::Identity, Some(error.to_string()));
                 let backoff = self.backoff.get_or_insert_with(|| BACKOFF.build());
                 self.due = Instant::now() + backoff.next().unwrap_or(MAX_BACKOFF);
             }
@@ -177,9 +177,11 @@ impl Certificates {
             return;
         }
         let read = Identity::read(&source.0, source.1.clone(), &self.agent.pod().name);
-        self.agent.refusals().note(Operation::Identity, read.as_ref().err().map(ToString::to_string));
+        self.agent
+            .blocked_operations()
+            .record(Operation::Identity, read.as_ref().err().map(ToString::to_string));
         if let Ok(read) = read {
-            tracing::info!(own = %read.own(), "loaded a new peer certificate");
+            tracing::info!(own = %read.subject(), "loaded a new peer certificate");
             self.identity.send_replace(Some(Arc::new(read)));
         }
         self.parsed = Some(source);
@@ -250,7 +252,7 @@ mod tests {
         };
         let running = tokio::spawn(certificates.run(stop.clone()));
         tokio::time::sleep(2 * AGE_CHECK_INTERVAL).await;
-        let troubles = agent.refusals().troubles();
+        let troubles = agent.blocked_operations().troubles();
         assert!(troubles.iter().any(|trouble| trouble.message.contains("token at /nowhere")), "{troubles:?}");
         stop.cancel();
         running.await.unwrap();

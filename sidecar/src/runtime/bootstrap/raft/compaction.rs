@@ -26,7 +26,7 @@ pub(super) async fn run(
     };
     let archive = async {
         // Only the operator can start a group from the archive, so a static group has none.
-        let Some(genesis) = agent.seat().and_then(|member| member.genesis()?.to_wire()) else { return };
+        let Some(genesis) = agent.member().and_then(|member| member.genesis()?.to_wire()) else { return };
         let cluster = agent.document().map(|config| config.cluster.clone()).unwrap_or_default();
         let may_seal = || agent.engine().is_some_and(|engine| engine.replica.supports_snapshots());
         Archiver { log, snapshots, genesis, cluster, heartbeats, stopping }.run(may_seal).await;

@@ -31,7 +31,7 @@ pub(super) struct Topics {
 
 /// Ingests and publishes whenever this member is the leader. Runs until dropped.
 pub(super) async fn run_mirror(agent: &Agent, log: &RaftLog, genesis: &Genesis) {
-    let mut configs = agent.documents();
+    let mut configs = agent.config_updates();
     loop {
         let current = configured_topics(agent, &configs.borrow_and_update().clone(), genesis);
         let changed = async {
@@ -44,7 +44,7 @@ pub(super) async fn run_mirror(agent: &Agent, log: &RaftLog, genesis: &Genesis) 
         };
         tokio::select! {
             () = changed => {}
-            () = ingest_and_publish((agent.refusals(), &agent.metrics().raft().lost), log, genesis, current.clone()) => {}
+            () = ingest_and_publish((agent.blocked_operations(), &agent.metrics().raft().lost), log, genesis, current.clone()) => {}
         }
     }
 }
@@ -60,7 +60,7 @@ async fn ingest_and_publish(
     // Clear errors from the previous configuration. They no longer apply, and the tasks that would clear them
     // have stopped.
     for operation in [Operation::Ingest, Operation::Publish] {
-        blocked.note(operation, None);
+        blocked.record(operation, None);
     }
     let ingesting: BoxFuture<'_, ()> = Box::pin(async {
         match proposals {
@@ -153,9 +153,9 @@ mod tests {
         let log = RaftLog::open(&disk, settings, Arc::new(PeerTransport::new(peers))).await.unwrap();
 
         let blocked = BlockedOperations::default();
-        blocked.note(Operation::Connect, Some("refused".into()));
-        blocked.note(Operation::Ingest, Some("topic p is not there".into()));
-        blocked.note(Operation::Publish, Some("topic d is not there".into()));
+        blocked.record(Operation::Connect, Some("refused".into()));
+        blocked.record(Operation::Ingest, Some("topic p is not there".into()));
+        blocked.record(Operation::Publish, Some("topic d is not there".into()));
         let lost = Counter::default();
         let running = ingest_and_publish((&blocked, &lost), &log, &genesis, Topics::default());
         assert!(timeout(Duration::from_millis(10), running).await.is_err(), "runs until dropped");

@@ -67,7 +67,7 @@ async fn serve_request(agent: &Agent, member: &LocalMember, request: Option<Rest
 
 /// Inspects the topic named in the request, which the configuration may not list yet.
 async fn find(agent: &Agent, topic: &str) -> Result<Found, String> {
-    let state = agent.documents().borrow().clone();
+    let state = agent.config_updates().borrow().clone();
     let config = state.current.clone().ok_or("this agent has no sidecar configuration yet")?;
     let connection = mirror::connection(agent, &state);
     let connection = connection.ok_or("this agent's configuration has no Kafka cluster yet")?;
@@ -81,7 +81,7 @@ async fn survey(agent: &Agent, genesis: &Genesis) -> Result<Surveyed, String> {
 
 /// The decisions topic, provided that it is published exactly once.
 fn decisions_topic(agent: &Agent, genesis: &Genesis) -> Result<KafkaDecisions, String> {
-    let wanted = mirror::configured_topics(agent, &agent.documents().borrow(), genesis);
+    let wanted = mirror::configured_topics(agent, &agent.config_updates().borrow(), genesis);
     match wanted.decisions {
         Some((topic, guarantee @ Guarantee::ExactlyOnce(_))) => {
             Ok(KafkaDecisions::new(topic, guarantee, genesis.clone()))

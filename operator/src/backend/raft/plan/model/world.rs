@@ -285,7 +285,7 @@ impl World {
 
     fn decisions(&self) -> DecisionsTopic {
         let found = self.topic.as_ref().map_or(Found::Nothing, |(epoch, last)| Found::Log {
-            genesis: Genesis { first: MemberId::NOBODY, ..epoch.clone() },
+            genesis: Genesis { first: MemberId::UNKNOWN, ..epoch.clone() },
             last: epoch.position(*last),
         });
         DecisionsTopic { topic: "d".into(), found: Some(found), due: false, why: None }
@@ -384,7 +384,8 @@ impl World {
             }
             Some(Step::Resume { genesis, last }) => {
                 if *version == self.version {
-                    let unknown = self.status.as_ref().is_some_and(|status| status.first == MemberId::NOBODY);
+                    let unknown =
+                        self.status.as_ref().is_some_and(|status| status.first == MemberId::UNKNOWN);
                     assert!(
                         self.start_requests == 0 || unknown,
                         "an epoch that may have started must not be replaced"

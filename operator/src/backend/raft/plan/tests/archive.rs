@@ -76,7 +76,7 @@ fn no_empty_log_starts_while_s3_cannot_be_read() {
     assert_eq!([plan(&accepted(replaced(unknown.clone()))).step, plan(&new(unknown)).step], [None, None]);
     assert_eq!(next_epoch(&new(Archive::Empty)), Some((None, None)));
     assert_eq!(next_epoch(&accepted(replaced(Archive::Empty))).unwrap().0, None);
-    let resumed = Genesis { first: MemberId::NOBODY, ..genesis("one") };
+    let resumed = Genesis { first: MemberId::UNKNOWN, ..genesis("one") };
     let expected = Step::Resume { genesis: resumed, last: Some(Position(6000)) };
     assert_eq!(plan(&new(Archive::Found(archived(false)))).step, Some(expected));
 }

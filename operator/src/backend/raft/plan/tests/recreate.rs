@@ -14,7 +14,7 @@ fn recreated(found: Option<Found>) -> Facts {
 }
 
 fn log(durability: Durability) -> Option<Found> {
-    let genesis = Genesis { first: MemberId::NOBODY, durability, ..genesis("one") };
+    let genesis = Genesis { first: MemberId::UNKNOWN, durability, ..genesis("one") };
     Some(Found::Log { genesis, last: Position(5000) })
 }
 

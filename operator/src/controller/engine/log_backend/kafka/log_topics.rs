@@ -72,7 +72,7 @@ fn plan_heartbeats(
     let drift = topic_config::drift(&wanted.config, &topic.config);
     if topic.partitions != 1 || (!has_log && drift.keys().any(|key| !topic_config::is_preferred(kafka, key)))
     {
-        return Err(Problem::person(
+        return Err(Problem::needs_action(
             "TopicConflict",
             format!(
                 "Topic {} is needed for heartbeats, but it exists and does not belong to this engine. Using it \

@@ -19,7 +19,7 @@ pub(crate) fn plan_events_and_access(
     add_steps(events::steps(engine, group, fetched), plan);
     plan.connection = fetched.credentials.operator.clone().and_then(Result::ok);
     plan.rights = acls::acl_check(engine, group, fetched);
-    if engine.kafka().is_some_and(|kafka| kafka.admin.is_none() && kafka.access.has_name()) {
+    if engine.kafka().is_some_and(|kafka| kafka.admin.is_none() && kafka.access.authenticates()) {
         plan.alerts.push(Alert {
             reason: "AdminCredentialsShared",
             message: "The operator manages topics with the agents' credentials, so any of the engine's \

@@ -18,7 +18,7 @@ pub struct Log<'a> {
 
 impl Log<'_> {
     pub(super) fn place(self, position: Position) -> Place {
-        Place { log: ancestor::life(self.own, self.ancestors, position).clone(), position }
+        Place { log: ancestor::epoch_at(self.own, self.ancestors, position).clone(), position }
     }
 
     /// Whether `epoch` is one of this log's epochs. An epoch never reuses a predecessor's positions.

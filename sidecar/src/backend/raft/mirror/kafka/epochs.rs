@@ -170,10 +170,10 @@ impl EpochHistory {
         let base = match own.fork {
             Some(_) => own.base,
             // This incarnation may have assigned positions that never reached the topic.
-            None => Position(ancestor::beyond(self.highest, &ancestors).0.saturating_sub(next)),
+            None => Position(ancestor::add_margin(self.highest, &ancestors).0.saturating_sub(next)),
         };
         let Ancestor { incarnation, .. } = own;
-        Some(Genesis { incarnation, base, first: MemberId::NOBODY, durability: self.durability, ancestors })
+        Some(Genesis { incarnation, base, first: MemberId::UNKNOWN, durability: self.durability, ancestors })
     }
 }
 
@@ -259,9 +259,9 @@ mod tests {
         fn log(self, of: &Genesis) -> Genesis {
             let found = self.0.classify(&name(), "c");
             let Found::Log { genesis, last } = found else { panic!("{found:?}") };
-            assert_eq!((&genesis.incarnation, genesis.first), (&of.incarnation, MemberId::NOBODY));
+            assert_eq!((&genesis.incarnation, genesis.first), (&of.incarnation, MemberId::UNKNOWN));
             assert_eq!(Some(last), self.1.last().copied());
-            let epoch_of = |of: &Genesis, at| ancestor::life(&of.incarnation, &of.ancestors, at).clone();
+            let epoch_of = |of: &Genesis, at| ancestor::epoch_at(&of.incarnation, &of.ancestors, at).clone();
             let index = |of: &Genesis, at| ancestor::index(of.base, &of.ancestors, at);
             let mut before = 0;
             for at in self.1.into_iter().filter(|at| of.position(index(of, *at)) == *at) {

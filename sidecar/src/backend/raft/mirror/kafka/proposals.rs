@@ -93,7 +93,7 @@ impl ProposalSource for KafkaProposalSource {
         let id = self.topic.verified_id(&admin).await?;
         let watermarks = admin.watermarks(name).await.map_err(from_kafka_error)?;
         let from = self.resume_offset(topics, &id, watermarks).await?;
-        let settings = ReaderSettings::new(name, from, &connection.client_id).of_incarnation(&id);
+        let settings = ReaderSettings::new(name, from, &connection.client_id).with_topic_id(&id);
         let reader = Reader::open(connection, settings).map_err(from_kafka_error)?;
         let (lost, measured) = (self.lost.clone(), self.measured.clone());
         Ok(Box::new(KafkaProposals { reader, id, lost, measured }))

@@ -12,7 +12,7 @@
 //! ```
 
 use decree_kafka::{Header, NewRecord, Record};
-use decree_wire::ancestor::life;
+use decree_wire::ancestor::epoch_at;
 use decree_wire::attributes::{RECORD_PREFIX, TYPE_CONTROL_PREFIX, header, name};
 use decree_wire::control::Control;
 use decree_wire::delivery::{format_time, parse_time};
@@ -103,7 +103,7 @@ pub(super) fn durability(settings: &Record) -> Durability {
 
 /// Encodes an entry, labeled with the incarnation that assigned its position. That may be an earlier one.
 pub(super) fn record(genesis: &Genesis, entry: &CommittedEntry) -> NewRecord {
-    let incarnation = life(&genesis.incarnation, &genesis.ancestors, entry.position);
+    let incarnation = epoch_at(&genesis.incarnation, &genesis.ancestors, entry.position);
     let mut written = with_headers(incarnation, entry);
     if control_kind(&written.headers).is_some() {
         // These follow the position, so they are dropped when the entry is restored.
@@ -137,7 +137,7 @@ pub(super) fn location(genesis: &Genesis, record: &Record) -> Option<EntryLocati
         return None;
     }
     let position = text(record, header::POSITION)?.parse().ok().map(Position)?;
-    let incarnation = life(&genesis.incarnation, &genesis.ancestors, position);
+    let incarnation = epoch_at(&genesis.incarnation, &genesis.ancestors, position);
     let is_own = text(record, header::INCARNATION)? == incarnation.0;
     let term = text(record, header::TERM)?.parse().ok()?;
     is_own.then_some(EntryLocation { position, term })
