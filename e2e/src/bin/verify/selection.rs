@@ -10,11 +10,11 @@ const DEFAULT_TIER: &[&str] = &[
     // Admission webhook
     "guarantees::admission::",
     // Kafka backend: the log's conformance suite, the apply endpoint, HTTP replication
-    "kafka_log::it_is_a_log",
+    "kafka_log::the_kafka_log_passes_the_conformance_suite",
     "guarantees::apply::",
     "guarantees::replicate::",
     // Pulsar backend: the log's conformance suite
-    "pulsar_log::it_is_a_log",
+    "pulsar_log::the_pulsar_log_conforms",
     // Downstream events
     "events::each_event_is_emitted_once",
     // Exactly-once delivery across a crash
@@ -197,7 +197,7 @@ mod tests {
             ("integration", "raft::log::appends", false, Stage::Local),
             ("integration", "sigkill::child_sidecar", true, Stage::Local),
             ("e2e", "shipping::alerts::fire", true, Stage::Local),
-            ("integration", "kafka_log::it_is_a_log", true, Stage::Kafka),
+            ("integration", "kafka_log::the_kafka_log_passes_the_conformance_suite", true, Stage::Kafka),
             ("e2e", "cluster::kafka::replicates", true, Stage::Kafka),
             ("e2e", "cluster::pods_run", true, Stage::Parallel),
             ("e2e", "guarantees::apply::once", true, Stage::Parallel),
