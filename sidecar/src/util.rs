@@ -6,7 +6,6 @@ pub(crate) mod https;
 pub(crate) mod memtable;
 pub(crate) mod observed_stream;
 pub(crate) mod space;
-pub(crate) mod unverified_tls;
 
 pub(crate) use ambient::now_ms;
 

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use decree_tls::unverified;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::connection;
-use crate::util::unverified_tls::unverified;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use decree_tls::unverified;
 use decree_wire::probe::{Check, HttpGet, Scheme};
 use http::header::{ACCEPT, CONNECTION, HOST, HeaderName, HeaderValue, LOCATION, USER_AGENT};
 use http::{Request, Response, StatusCode, Uri};
@@ -14,8 +15,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_util::task::AbortOnDropHandle;
-
-use crate::util::unverified_tls::unverified;
 
 /// How much of a response body is read. Matches the kubelet.
 const MAX_BODY_BYTES: usize = 10 << 10;

@@ -11,13 +11,14 @@ use decree_wire::document::{Class, Document, Mode};
 use decree_wire::group::Durability;
 use decree_wire::identity::Peer;
 use decree_wire::position::{EngineName, Incarnation};
-use decree_wire::settings::{ClassSettings, Dedup, Settings};
+use decree_wire::settings::Settings;
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
 use super::application::Application;
 use super::authority::{Authority, When, peer};
 use super::client::{TestResponse, request, until};
 use super::ports::free_port;
+use super::settings::log_settings;
 
 /// The members of one group and their CA.
 pub(crate) struct Members {
@@ -414,16 +415,7 @@ impl Member {
 /// The settings of the engine that all members belong to.
 pub(crate) fn settings() -> Settings {
     let Peer { cluster, namespace, engine, .. } = peer("any");
-    Settings {
-        engine: EngineName { namespace, name: engine },
-        cluster,
-        version: None,
-        level: None,
-        totals: None,
-        events: None,
-        dedup: Dedup::default(),
-        classes: [("a".to_owned(), ClassSettings::default())].into(),
-    }
+    Settings { engine: EngineName { namespace, name: engine }, cluster, ..log_settings() }
 }
 
 fn document(port: u16) -> Document {

@@ -1,3 +1,0 @@
-//! TLS without certificate verification.
-
-pub(crate) use decree_tls::unverified;
