@@ -122,6 +122,21 @@ fn unsafe_code_is_in_one_module() {
 }
 
 #[test]
+fn the_core_of_the_replica_has_no_async_code_io_or_clock() {
+    let replica = root().join("sidecar/src/replica");
+    let effects =
+        ["async", "await", "tokio", "tracing", "Instant", "SystemTime", "now_ms", "fs", "io", "Mutex"];
+    let driver = ["Journal", "ReplicaState", "Dispatcher", "Log", "App", "Snapshots", "Events"];
+    for file in tree::files(&replica.join("core")).into_iter().chain([replica.join("core.rs")]) {
+        let text = std::fs::read_to_string(&file).unwrap();
+        let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
+        let mut words = code.flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && c != '_'));
+        let found = words.find(|word| effects.contains(word) || driver.contains(word));
+        assert_eq!(found, None, "{}", file.display());
+    }
+}
+
+#[test]
 fn the_lock_file_has_no_second_tls_provider() {
     let lock = std::fs::read_to_string(root().join("Cargo.lock")).unwrap();
     assert!(
