@@ -1,8 +1,6 @@
 //! Builds a rustls configuration from the connection's PEM settings.
 
 use rustls::ClientConfig;
-use rustls::pki_types::PrivateKeyDer;
-use rustls::pki_types::pem::PemObject;
 
 use crate::connection::Tls;
 
@@ -14,9 +12,8 @@ pub(crate) fn config(tls: &Tls) -> Result<ClientConfig, String> {
     }
     let builder = decree_tls::builder(roots);
     let Some(client) = &tls.client else { return Ok(builder.with_no_client_auth()) };
-    // The parse error is dropped because it can quote the key.
-    let key = PrivateKeyDer::from_pem_slice(client.key.as_bytes())
-        .map_err(|_| "the client key is not an unencrypted PEM key")?;
+    let key =
+        decree_tls::private_key(&client.key).map_err(|_| "the client key is not an unencrypted PEM key")?;
     let invalid = |error: &dyn std::error::Error| format!("client certificate: {error}");
     let chain = decree_tls::certificates(&client.certificate).map_err(|error| invalid(&error))?;
     builder.with_client_auth_cert(chain, key).map_err(|error| invalid(&error))

@@ -9,8 +9,6 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
-use rustls::pki_types::PrivateKeyDer;
-use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 
 /// Idle timeout for pooled connections. It is below that of common servers (2 s in gunicorn), which could
@@ -48,7 +46,7 @@ fn tls_config(url: &Uri, tls: &Tls) -> Result<ClientConfig, String> {
     }
     let builder = decree_tls::builder(roots);
     let Some(client) = &tls.client else { return Ok(builder.with_no_client_auth()) };
-    let key = PrivateKeyDer::from_pem_slice(client.key.as_bytes())
+    let key = decree_tls::private_key(&client.key)
         .map_err(|error| format!("the client key is invalid: {error}"))?;
     let chain = decree_tls::certificates(&client.certificate).map_err(invalid_pem)?;
     let config = builder.with_client_auth_cert(chain, key);

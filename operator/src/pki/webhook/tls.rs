@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use rustls::ServerConfig;
 use rustls::crypto::ring;
-use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::pem;
 
 use crate::pki::ca::Material;
 
@@ -25,9 +24,8 @@ pub enum Error {
 /// # Errors
 /// Fails if the certificate or key cannot be parsed, or they do not match.
 pub fn server(material: &Material) -> Result<Arc<ServerConfig>, Error> {
-    let chain =
-        CertificateDer::pem_slice_iter(material.certificate.as_bytes()).collect::<Result<Vec<_>, _>>()?;
-    let key = PrivateKeyDer::from_pem_slice(material.key.as_bytes())?;
+    let chain = decree_tls::certificates(&material.certificate)?;
+    let key = decree_tls::private_key(&material.key)?;
     let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()

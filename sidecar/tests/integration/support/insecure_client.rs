@@ -4,8 +4,6 @@ use std::sync::Arc;
 
 use decree_sidecar::backend::raft::peers::identity::Material;
 use rustls::ClientConfig;
-use rustls::pki_types::PrivateKeyDer;
-use rustls::pki_types::pem::PemObject;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 /// An HTTP/2 configuration that presents the certificate in `material`, if any.
@@ -13,7 +11,7 @@ pub(crate) fn config(material: Option<&Material>) -> ClientConfig {
     let mut config = decree_tls::unverified().unwrap();
     if let Some(material) = material {
         let chain = decree_tls::certificates(&material.certificate).unwrap();
-        let key = PrivateKeyDer::from_pem_slice(material.key.as_bytes()).unwrap();
+        let key = decree_tls::private_key(&material.key).unwrap();
         let key = CertifiedKey::from_der(chain, key, &decree_tls::provider()).unwrap();
         config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(key));
     }

@@ -7,8 +7,7 @@ use decree_wire::identity::{Operator, Peer};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime, pem};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use rustls::{
@@ -43,7 +42,7 @@ pub(super) fn client(
     let chain = decree_tls::certificates(&material.certificate)?;
     let Operator { cluster } = chain.first().and_then(operator).ok_or(Error::Nameless)?;
     let roots = decree_tls::roots(Some(&material.ca_bundle()))?;
-    let key = PrivateKeyDer::from_pem_slice(material.key.as_bytes())?;
+    let key = decree_tls::private_key(&material.key)?;
     let key = CertifiedKey::from_der(chain, key, &provider)?;
     let verifier = Verifier { roots, expected: peer_in(cluster), provider };
     Ok(decree_tls::peer_client(Arc::new(verifier), Arc::new(key.into())))

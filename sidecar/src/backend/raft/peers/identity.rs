@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use decree_wire::identity::Peer;
-use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::pki_types::{CertificateDer, UnixTime, pem};
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
@@ -90,7 +89,7 @@ impl Identity {
         let invalid = |part| move |error| Error::Pem(part, error);
         let roots = decree_tls::roots(Some(&material.authorities)).map_err(invalid("CA bundle"))?;
         let chain = decree_tls::certificates(&material.certificate).map_err(invalid("certificate"))?;
-        let key = PrivateKeyDer::from_pem_slice(material.key.as_bytes()).map_err(invalid("private key"))?;
+        let key = decree_tls::private_key(&material.key).map_err(invalid("private key"))?;
         let found = chain.first().and_then(name);
         let is_expected = |peer: &Peer| {
             peer.pod == pod
