@@ -17,7 +17,7 @@ use crate::operator::Operator;
 use crate::scheduler::Step;
 use crate::world::{Report, World};
 
-const FAULT_PERIOD: Duration = Duration::from_secs(40);
+const FAULT_PERIOD: Duration = Duration::from_secs(30);
 /// How long the agents may take to converge without faults.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
 /// The range of the time between two ticks, in milliseconds. Everything but the sidecars acts at a tick.
