@@ -494,7 +494,7 @@ impl Dispatcher {
             self.attempts.reject_late(intent.position);
         }
         let (position, attempt, response) = (intent.position, intent.attempt, describe_result(response));
-        tracing::warn!(%position, attempt, response, ?took, "a delivery is in doubt");
+        tracing::warn!(%position, attempt, end = response, ?took, "a delivery is in doubt");
         self.connected = None;
         self.state.set_delivery_problem(None);
         self.state.clear_in_flight();

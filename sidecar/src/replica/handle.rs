@@ -50,7 +50,7 @@ impl Handle {
     /// Looks up a processed command by identity. Returns `None` if it is not in the deduplication window.
     ///
     /// # Errors
-    /// If the store cannot be read.
+    /// If the journal cannot be read.
     pub async fn known(&self, identity: &Identity) -> Result<Option<KnownCommand>, Error> {
         let key = IdentityKey::of(identity);
         // The in-memory filter rules out most commands, which is cheaper than waking another thread.
@@ -94,7 +94,7 @@ impl Handle {
     /// The caller applies the timeout. Dropping the future cancels the wait.
     ///
     /// # Errors
-    /// If the store cannot be read.
+    /// If the journal cannot be read.
     pub async fn resolved(&self, position: Position) -> Result<Resolution, Error> {
         match self.state.waiters.wait(position) {
             Wait::Processed(watermarks) => {

@@ -1,4 +1,4 @@
-//! The records in the replica's store and their encodings.
+//! The records in the replica's journal and their encodings.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

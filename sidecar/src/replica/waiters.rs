@@ -45,7 +45,7 @@ pub(super) struct Watermarks {
 /// The result of registering a waiter.
 #[derive(Debug)]
 pub(super) enum Wait {
-    /// The position has been processed. Read the result from the store.
+    /// The position has been processed. Read the result from the journal.
     Processed(Watermarks),
     /// The result will arrive on this channel.
     Pending(oneshot::Receiver<Resolution>),

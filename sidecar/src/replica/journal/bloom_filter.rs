@@ -36,7 +36,7 @@ struct Part {
 }
 
 impl IdentityFilter {
-    /// Adds an identity. Call this before writing it to the store, since a lookup can follow immediately.
+    /// Adds an identity. Call this before writing it to the journal, since a lookup can follow immediately.
     pub(super) fn insert(&self, hash: &[u8; 32], position: Position) {
         let parts = &mut self.filters().parts;
         if parts.len() < MAX_FILTERS && parts.last().is_none_or(|part| part.count >= FILTER_CAPACITY) {

@@ -1,6 +1,6 @@
-//! The error type of the replica's store.
+//! The error type of the replica's journal.
 
-/// The store failed, so the replica's guarantees no longer hold.
+/// The journal failed, so the replica's guarantees no longer hold.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {attempt} the journal: {detail}")]
 pub struct Error {

@@ -1,6 +1,6 @@
 //! The latest delivery intent, kept in its own file so that writing it before every delivery is cheap.
 //!
-//! Each delivery has a sequence number, and the store records the highest finished one. A delivery therefore
+//! Each delivery has a sequence number, and the journal records the highest finished one. A delivery therefore
 //! finishes in the commit that records its result, with no write to this file. Writes alternate between two
 //! checksummed slots. A torn write is ignored, since its delivery never started.
 
@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::error::Error;
 use crate::replica::schema::DeliveryIntent;
 
-/// The file name within the store's directory.
+/// The file name within the journal's directory.
 pub(super) const NAME: &str = "begun";
 /// The size of one slot. Fits an instance with a few thousand listeners.
 const SLOT_BYTES: usize = 16 << 10;
