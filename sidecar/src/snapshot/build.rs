@@ -33,12 +33,15 @@ pub(super) struct Base {
 }
 
 impl Base {
-    /// Chooses among the `usable` snapshots of a class whose newest snapshot is `newest`.
+    /// Chooses the base for a snapshot at `position`, among the `usable` ones of a class whose newest is `newest`.
     fn choose<'a>(
         usable: impl Iterator<Item = &'a Manifest> + Clone,
+        position: Position,
         newest: &Manifest,
         keep: u32,
     ) -> Option<Self> {
+        // Rounds can overlap, so a later snapshot may already be stored. Its commands must not end up in this one.
+        let usable = usable.filter(|manifest| manifest.id.position < position);
         let last = |manifest: &&Manifest| manifest.id.position;
         let independent = usable.clone().filter(|manifest| keep == 1 || !manifest.shares_a_part_with(newest));
         let shared =
@@ -56,8 +59,9 @@ impl Base {
         });
         let newest = catalog.of(&capture.id.class).next_back()?;
         let needs_base = !(is_copied || has_whole_log && capture.export.history_start() == Position(0));
-        Self::choose(usable.clone().filter(|manifest| !catalog.is_rejected(manifest)), newest, keep)
-            .or_else(|| Self::choose(usable.filter(|_| needs_base), newest, keep))
+        let position = capture.id.position;
+        Self::choose(usable.clone().filter(|manifest| !catalog.is_rejected(manifest)), position, newest, keep)
+            .or_else(|| Self::choose(usable.filter(|_| needs_base), position, newest, keep))
     }
 }
 
@@ -247,7 +251,7 @@ mod tests {
         let (first, second) = (manifest("a", 10), manifest("a", 20));
         let third = Manifest { values: first.values.clone(), ..manifest("a", 30) };
         let base = |kept: &[&Manifest], keep| {
-            let base = Base::choose(kept.iter().copied(), kept.last().unwrap(), keep).unwrap();
+            let base = Base::choose(kept.iter().copied(), Position(40), kept.last().unwrap(), keep).unwrap();
             (base.manifest.id.position.0, base.shared)
         };
         assert_eq!(base(&[&first], 3), (10, false));
@@ -255,5 +259,15 @@ mod tests {
         assert_eq!(base(&[&first, &second, &third], 3), (20, true));
         assert_eq!(base(&[&first, &third], 3), (30, false), "the second was damaged");
         assert_eq!(base(&[&first], 1), (10, true), "there is no fallback to protect");
+    }
+
+    #[test]
+    fn a_snapshot_never_builds_on_a_later_one() {
+        let stored = [manifest("a", 10), manifest("a", 48)];
+        let base = |position, keep| {
+            Base::choose(stored.iter(), Position(position), &stored[1], keep)
+                .map(|base| base.manifest.id.position.0)
+        };
+        assert_eq!([base(44, 1), base(44, 3), base(5, 3)], [Some(10), Some(10), None]);
     }
 }

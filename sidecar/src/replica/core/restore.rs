@@ -1,5 +1,7 @@
 //! Decides how a snapshot's stored commands are delivered again, and compares the responses with the original ones.
 
+use std::ops::RangeInclusive;
+
 use decree_wire::delivery::Place;
 use decree_wire::position::Position;
 use decree_wire::settings::{ClassSettings, DigestOf};
@@ -27,6 +29,28 @@ pub(crate) fn delivery<'a>(
     // A command that succeeded before must not be dropped because of a rejection now.
     let final_statuses = if *succeeded == Some(true) { &[] } else { live.final_statuses };
     (Delivery { command, identity, place }, RetryPolicy { idempotent: false, final_statuses, ..live })
+}
+
+/// The positions that a restore may still deliver.
+///
+/// An older sidecar could build a snapshot on a later one. It then has commands beyond its own position, and snapshots
+/// that build on it have those commands twice.
+#[derive(Debug)]
+pub(crate) struct Remaining(RangeInclusive<Position>);
+
+impl Remaining {
+    pub(crate) fn up_to(last: Position) -> Self {
+        Self(Position(0)..=last)
+    }
+
+    /// Whether to deliver the next stored command, which is at `position`.
+    pub(crate) fn take(&mut self, position: Position) -> bool {
+        let is_remaining = self.0.contains(&position);
+        if is_remaining {
+            self.0 = position.next()..=*self.0.end();
+        }
+        is_remaining
+    }
 }
 
 /// How the responses to a snapshot's commands differed from the original ones.
@@ -60,5 +84,18 @@ impl CommandCheck {
             }
             Some(false) | None => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_command_and_one_beyond_the_snapshot_are_not_delivered() {
+        let mut remaining = Remaining::up_to(Position(30));
+        let stored = [0, 21, 22, 21, 22, 30, 31].into_iter();
+        let delivered: Vec<_> = stored.filter(|position| remaining.take(Position(*position))).collect();
+        assert_eq!(delivered, [0, 21, 22, 30]);
     }
 }

@@ -11,7 +11,7 @@ use crate::app::http::state::StateHeaders;
 use crate::app::instance::InstanceId;
 use crate::app::instance::verdict::Observation;
 use crate::replica::context::Context;
-use crate::replica::core::restore::{self, CommandCheck};
+use crate::replica::core::restore::{self, CommandCheck, Remaining};
 use crate::replica::halt::{Halt, sleep_or_stop};
 use crate::replica::observer::{Observer, Reset};
 use crate::replica::schema::Contradiction;
@@ -175,12 +175,15 @@ impl Installation<'_> {
 
     async fn replay(&mut self, segments: &[Segment], values: &Values) -> Result<CommandCheck, Interrupted> {
         let class = values.settings.classes.get(&self.context.config.class).cloned().unwrap_or_default();
-        let mut check = CommandCheck::default();
+        let (mut check, mut remaining) = (CommandCheck::default(), Remaining::up_to(values.last.position));
         for segment in segments {
             let mut reader = self.open(&segment.part)?;
             let Context { state, dispatcher, observers, .. } = &mut *self.context;
             while let Some(record) = reader.record().map_err(Error::from)? {
                 let stored = StoredCommand::decode(&record).map_err(Error::from)?;
+                if !remaining.take(stored.position) {
+                    continue;
+                }
                 observers
                     .streams
                     .streams
