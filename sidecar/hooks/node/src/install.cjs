@@ -1,0 +1,28 @@
+// Installs the parts of the hook.
+'use strict';
+
+const { syncBuiltinESMExports } = require('node:module');
+const { hookClock } = require('./clock.cjs');
+const { hookCrypto } = require('./crypto.cjs');
+const { hookLoaders } = require('./loaders.cjs');
+const { hookMathRandom } = require('./math.cjs');
+const { exposeRuntime } = require('./runtime.cjs');
+const { hookServers } = require('./server.cjs');
+const { hookSockets } = require('./sockets.cjs');
+const { hookTimers } = require('./timers.cjs');
+
+/** @param {string} token */
+function install(token) {
+  if (!exposeRuntime()) return;
+  hookClock();
+  hookTimers();
+  hookMathRandom();
+  hookCrypto();
+  hookSockets();
+  hookLoaders();
+  syncBuiltinESMExports();
+  // Last, so that the probe is answered only if everything else is in place.
+  hookServers(token);
+}
+
+module.exports = { install };

@@ -1,0 +1,26 @@
+// Replaces `Math.random`: a fixed sequence during start-up, the command's during a command, and the real one otherwise.
+'use strict';
+
+const { isMainThread } = require('node:worker_threads');
+const { ENTROPY_BYTES, Generator } = require('./generator.cjs');
+const { patch } = require('./patch.cjs');
+const { currentContext } = require('./tracking.cjs');
+
+/** Tells child processes that start-up is over. Most never get a request, and would all repeat the fixed sequence. */
+const STARTED_VARIABLE = 'DECREE_HOOK_STARTED';
+
+/** @type {Generator | undefined} */
+let startupGenerator;
+
+function hookMathRandom() {
+  if (isMainThread && process.env[STARTED_VARIABLE] === undefined) startupGenerator = new Generator(Buffer.alloc(ENTROPY_BYTES));
+  patch(Math, 'random', (realRandom) => () => (startupGenerator ?? currentContext()?.generator)?.float() ?? realRandom());
+}
+
+function endStartup() {
+  if (startupGenerator === undefined) return;
+  startupGenerator = undefined;
+  process.env[STARTED_VARIABLE] = '1';
+}
+
+module.exports = { endStartup, hookMathRandom };

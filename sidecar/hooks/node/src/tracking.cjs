@@ -1,0 +1,116 @@
+// Tracks which command, if any, the running code belongs to.
+'use strict';
+
+const { AsyncLocalStorage } = require('node:async_hooks');
+const { setTimeout } = require('node:timers');
+const { Command } = require('./command.cjs');
+const { stackIncludes } = require('./stack.cjs');
+
+/** @typedef {import('./command.cjs').Context} Context */
+
+/** Real time after its response for which a command's remaining work still gets its values. */
+const GRACE_PERIOD_MS = 10_000;
+/** Commands expire in batches, which is cheaper than a timer for each. */
+const EXPIRY_BATCH_MS = 250;
+
+/** @type {AsyncLocalStorage<Context | undefined>} */
+const storage = new AsyncLocalStorage();
+let liveCommands = 0;
+/** @type {Command | undefined} */
+let latestCommand;
+/** @type {Command[]} */
+let expiryBatch = [];
+
+/** Returns the context of the running code, or `undefined` if the code gets the real clock and randomness. */
+function currentContext() {
+  if (liveCommands === 0) return undefined;
+  const context = storage.getStore();
+  if (context === undefined || context.command.expired) return undefined;
+  // Node.js evaluates an ES module in the context of the first `import()`, and has no hook around the evaluation.
+  if (context.command.mayImport && stackIncludes('node:internal/modules/esm/module_job')) return undefined;
+  return context;
+}
+
+/** Returns whether asynchronous work that starts now would inherit a context. */
+function inheritsContext() {
+  return liveCommands > 0 && storage.getStore() !== undefined;
+}
+
+/**
+ * Calls a function in a context, or outside any command if the context is `undefined`.
+ *
+ * @param {Context | undefined} context
+ * @param {Function} callback
+ * @param {unknown} receiver
+ * @param {ArrayLike<unknown>} args
+ * @returns {any}
+ */
+function runIn(context, callback, receiver, args) {
+  if (liveCommands === 0 || storage.getStore() === context) return Reflect.apply(callback, receiver, args);
+  return storage.run(context, Reflect.apply, callback, receiver, args);
+}
+
+/**
+ * Binds a function to the current context, which may be "no command".
+ *
+ * @param {Function} callback
+ */
+function bind(callback) {
+  const context = currentContext();
+  /** @type {(this: unknown, ...args: unknown[]) => any} */
+  const bound = function (...args) {
+    return runIn(context, callback, this, args);
+  };
+  // Callback libraries choose a calling convention by a function's arity and by whether it is async.
+  Object.defineProperty(bound, 'length', { value: callback.length });
+  return Object.setPrototypeOf(bound, Object.getPrototypeOf(callback));
+}
+
+/**
+ * @param {number} time
+ * @param {Buffer} entropy
+ */
+function beginCommand(time, entropy) {
+  liveCommands += 1;
+  latestCommand = new Command(time, entropy);
+  return latestCommand;
+}
+
+/**
+ * Starts the grace period of a command whose response has ended.
+ *
+ * @param {Command} command
+ */
+function endCommand(command) {
+  if (command.respondedAt !== undefined) return;
+  command.respondedAt = command.context.time;
+  if (expiryBatch.push(command) === 1) runIn(undefined, startTimer, undefined, [closeBatch, EXPIRY_BATCH_MS]);
+}
+
+function closeBatch() {
+  const batch = expiryBatch;
+  expiryBatch = [];
+  startTimer(() => {
+    for (const command of batch) command.expired = true;
+    liveCommands -= batch.length;
+    // Before Node.js 24, an enabled storage slows down every promise, including those of reads.
+    if (liveCommands === 0) storage.disable();
+  }, GRACE_PERIOD_MS);
+}
+
+/**
+ * @param {() => void} callback
+ * @param {number} delay
+ */
+function startTimer(callback, delay) {
+  setTimeout(callback, delay).unref();
+}
+
+/** Records that an ES module was loaded. A read may load the module that a concurrent command then evaluates. */
+function noteImport() {
+  for (const command of [latestCommand, storage.getStore()?.command]) {
+    if (command !== undefined) command.mayImport = true;
+  }
+}
+
+module.exports = { beginCommand, bind, currentContext, endCommand, inheritsContext, noteImport, runIn };
