@@ -1,0 +1,72 @@
+"""Makes the clock and randomness equal in all replicas while the application handles a command.
+
+The hook imports no library itself. It patches each module when the application imports it, and loads
+its own code for that module only then, because every Python process in the container pays for start-up.
+"""
+
+from __future__ import annotations
+
+import os
+
+TYPE_CHECKING = False  # Importing `typing` would double the time that the hook takes to load.
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+# The module to patch, and the function in this package that patches it.
+PATCHES = {
+    "time": "clock:patch_time",
+    "datetime": "clock:patch_datetime",
+    "os": "entropy:patch_os",
+    "random": "stdlib_random:patch_random",
+    "tempfile": "stdlib_random:patch_tempfile",
+    "uuid": "uuids:patch_uuid",
+    "_sqlite3": "sqlite:patch_sqlite",
+    "numpy.random.bit_generator": "numpy_random:patch_seeding",
+    "numpy.random": "numpy_random:patch_generators",
+    "threading": "threads:patch_threading",
+    "concurrent.futures.thread": "threads:patch_executor",
+    "queue": "queues:patch_queue",
+    "asyncio.queues": "queues:patch_asyncio_queues",
+    "anyio.streams.memory": "queues:patch_memory_streams",
+    "select": "waits:patch_select",
+    "subprocess": "waits:patch_subprocess",
+    "gevent.hub": "waits:patch_gevent",
+    "asyncio.tasks": "async_waits:patch_tasks",
+    "asyncio.timeouts": "async_waits:patch_timeouts",
+    "asyncio.base_events": "async_waits:patch_event_loop",
+    "uvloop": "async_waits:patch_uvloop",
+    "http.server": "servers.http_server:patch_http_server",
+    "wsgiref.handlers": "servers.http_server:patch_wsgiref",
+    "gunicorn.util": "servers.wsgi:patch_gunicorn_seed",
+    "gunicorn.http.wsgi": "servers.wsgi:patch_gunicorn_environ",
+    "gunicorn.workers.sync": "servers.wsgi:patch_gunicorn_worker",
+    "gunicorn.workers.gthread": "servers.wsgi:patch_gunicorn_worker",
+    "gunicorn.workers.base_async": "servers.wsgi:patch_gunicorn_worker",
+    "waitress.server": "servers.wsgi:patch_waitress",
+    "waitress.channel": "clock:keep_real_time",
+    "uvicorn.config": "servers.asgi:patch_uvicorn",
+    "hypercorn.app_wrappers": "servers.asgi:patch_hypercorn",
+    "daphne.server": "servers.asgi:patch_daphne",
+    "gunicorn.asgi.protocol": "servers.asgi:patch_gunicorn",
+    "aiohttp.web_protocol": "servers.aiohttp_server:patch_aiohttp",
+}
+
+
+def install(directory: str, report: Callable[[str], None]) -> None:
+    """Installs the hook once. `directory` holds the token, and `report` receives the status for the sidecar."""
+    from . import context, imports
+
+    if context.process.token:
+        return
+    with open(os.path.join(directory, "token"), "rb") as file:
+        token = file.read()
+    if len(token) != 64:
+        raise ValueError("its token file does not hold 64 digits")
+
+    def fail(module: str, error: Exception) -> None:
+        context.process.healthy = False
+        report(f"The Python hook could not patch {module}: {error!r}.")
+
+    context.process.token = token
+    report("")
+    imports.watch(PATCHES, fail)

@@ -1,0 +1,133 @@
+"""The wall clock of a command, and the functions of `time` and `datetime` that read it.
+
+The clock stands at the log time, so an extra read changes nothing. It advances only so that a loop which waits
+on it ends, by rules that never depend on real time. These rules are part of the generator's version.
+"""
+
+from __future__ import annotations
+
+import time as _time
+
+from .context import Scope, command_scope, current
+from .patching import extend_type, named_like, replace_builtins
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any
+
+SECOND = 1_000_000_000
+
+# After this many reads the code is taken for a busy loop, and every further read advances the clock by one step.
+BUSY_READS = 10_000
+BUSY_STEP = 1_000_000
+
+# A loop can also leave its waiting to other tasks or threads. After this many reads between which one of those
+# has advanced, the reader's clock follows the furthest one.
+LAGGING_READS = 20
+
+real_time: Any = type(_time)("time")
+vars(real_time).update(vars(_time))
+
+
+def now(scope: Scope) -> int:
+    """Reads the command's clock, in nanoseconds since the epoch."""
+    request = scope.request
+    if request.furthest > request.time + scope.waited and request.furthest != scope.last_furthest:
+        scope.last_furthest = request.furthest
+        scope.lagging_reads += 1
+        if scope.lagging_reads > LAGGING_READS:
+            scope.waited = request.furthest - request.time
+    scope.reads += 1
+    if scope.reads > BUSY_READS:
+        return request.time + scope.waited + (scope.reads - BUSY_READS) * BUSY_STEP
+    return request.time + scope.waited
+
+
+def advance(scope: Scope | None, seconds: float | None) -> None:
+    """Continues `seconds` later than `scope`, which was the command's scope when an expired wait began."""
+    if scope is None or seconds is None or seconds <= 0:
+        return
+    duration = max(1, round(seconds * 1_000_000)) * 1000
+    later, request = scope.copy(), scope.request
+    later.waited += duration
+    request.furthest = max(request.furthest, request.time + later.waited)
+    current.set(later)
+
+
+def keep_real_time(module: Any) -> None:
+    """Exempts a module that uses `time` for its own bookkeeping, also while it works for a command."""
+    if getattr(module, "time", None) is _time:
+        module.time = real_time
+
+
+def patch_time(module: Any) -> None:
+    real_seconds: Callable[[], float] = real_time.time
+    real_nanoseconds: Callable[[], int] = real_time.time_ns
+    # Linux also has CLOCK_REALTIME_COARSE, for which Python has no constant.
+    wall_clocks = (module.CLOCK_REALTIME, 5) if hasattr(module, "CLOCK_BOOTTIME") else (module.CLOCK_REALTIME,)
+
+    def time(_: object) -> float:
+        scope = command_scope()
+        return real_seconds() if scope is None else now(scope) / SECOND
+
+    def time_ns(_: object) -> int:
+        scope = command_scope()
+        return real_nanoseconds() if scope is None else now(scope)
+
+    def clock_gettime(_: object, clock: int, /) -> Any:
+        return time(None) if clock in wall_clocks else real_time.clock_gettime(clock)
+
+    def clock_gettime_ns(_: object, clock: int, /) -> Any:
+        return time_ns(None) if clock in wall_clocks else real_time.clock_gettime_ns(clock)
+
+    def gmtime(_: object, seconds: float | None = None, /) -> Any:
+        return real_time.gmtime(time(None) if seconds is None else seconds)
+
+    def localtime(_: object, seconds: float | None = None, /) -> Any:
+        return real_time.localtime(time(None) if seconds is None else seconds)
+
+    def ctime(_: object, seconds: float | None = None, /) -> Any:
+        return real_time.ctime(time(None) if seconds is None else seconds)
+
+    def asctime(_: object, /, *moment: object) -> Any:
+        return real_time.asctime(*moment or (localtime(None),))
+
+    def strftime(_: object, pattern: str, /, *moment: object) -> Any:
+        return real_time.strftime(pattern, *moment or (localtime(None),))
+
+    def sleep(_: object, seconds: float, /) -> None:
+        real_time.sleep(seconds)
+        advance(command_scope(), seconds)
+
+    replace_builtins(
+        module, time, time_ns, clock_gettime, clock_gettime_ns, gmtime, localtime, ctime, asctime, strftime, sleep
+    )
+
+
+def patch_datetime(module: Any) -> None:
+    # These are the unbound descriptors, which take the class first and ignore what a subclass overrides.
+    real_now, real_utcnow = vars(module.datetime)["now"], vars(module.datetime)["utcnow"]
+    real_today, from_timestamp = vars(module.date)["today"], vars(module.datetime)["fromtimestamp"]
+
+    def datetime_now(cls: Any, tz: object = None) -> Any:
+        scope = command_scope()
+        return real_now(cls, tz) if scope is None else from_timestamp(cls, now(scope) / SECOND, tz)
+
+    def utcnow(cls: Any) -> Any:
+        if command_scope() is None:
+            return real_utcnow(cls)
+        return datetime_now(cls, module.timezone.utc).replace(tzinfo=None)
+
+    def today(cls: Any) -> Any:
+        scope = command_scope()
+        return real_today(cls) if scope is None else cls.fromtimestamp(now(scope) / SECOND)
+
+    def like(original: Any, replacement: Callable[..., Any]) -> object:
+        replacement.__module__ = "datetime"
+        return classmethod(named_like(original, replacement))
+
+    # The pure-Python implementation of these types calls `time.time`, and needs no patch.
+    if not isinstance(real_now, classmethod):
+        extend_type(module.datetime, {"now": like(real_now, datetime_now), "utcnow": like(real_utcnow, utcnow)})
+        extend_type(module.date, {"today": like(real_today, today)})

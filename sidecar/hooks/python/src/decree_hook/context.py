@@ -1,0 +1,144 @@
+"""Tracks which request the running code works for, and until when."""
+
+from __future__ import annotations
+
+import os
+from contextvars import ContextVar
+from time import monotonic
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any
+
+    from .entropy import Entropy
+
+# Seconds for which work keeps a command's values after the application has handled the request. Background
+# work that a command starts usually ends by then. A long-lived thread or task then returns to real values.
+GRACE_PERIOD = 10.0
+
+_NEVER = float("inf")
+
+
+class Process:
+    """The state of the hook in this process."""
+
+    token = b""
+    # False once a patch has failed. The hook then no longer answers the probe.
+    healthy = True
+    # False during start-up, which ends with the first request.
+    serving = False
+    latest_command: Request | None = None
+
+
+process = Process()
+
+
+class Request:
+    """A request of any kind. Only a command has the attributes that `command` sets."""
+
+    __slots__ = ("borrowed_from", "entropy", "expires", "furthest", "in_flight", "is_command", "time")
+
+    entropy: Entropy
+    # The log time, in nanoseconds since the epoch.
+    time: int
+    # The latest time that any thread or task of the command has reached by waiting.
+    furthest: int
+    # The monotonic time at which the grace period ends.
+    expires: float
+
+    def __init__(self) -> None:
+        process.serving = True
+        self.is_command = False
+        self.in_flight = True
+        # The IDs of the queues from which this request has taken something other than work.
+        self.borrowed_from: tuple[int, ...] = ()
+
+    @classmethod
+    def command(cls, time: int, entropy: Entropy) -> Request:
+        request = cls()
+        request.is_command, request.entropy, request.expires = True, entropy, _NEVER
+        request.time = request.furthest = time
+        # Commands arrive one at a time, so the previous one has its response even if its handler still runs.
+        previous, process.latest_command = process.latest_command, request
+        if previous is not None:
+            previous.in_flight = False
+        return request
+
+    def finish(self) -> None:
+        """Records that the application has handled the request."""
+        self.in_flight = False
+        if self.is_command and self.expires == _NEVER:
+            self.expires = monotonic() + GRACE_PERIOD
+
+
+class Scope:
+    """One thread's or task's view of a request.
+
+    Each view has its own clock. Otherwise a background task that sleeps would change the time that the handler
+    sees, by an amount that depends on the speed of the replica.
+    """
+
+    __slots__ = ("expires", "lagging_reads", "last_furthest", "reads", "request", "source", "waited")
+
+    def __init__(self, request: Request) -> None:
+        self.request = request
+        # Nanoseconds by which waits have advanced the clock.
+        self.waited = 0
+        # What `clock.now` needs in order to recognize a loop that waits on the clock.
+        self.reads = self.lagging_reads = self.last_furthest = 0
+        # The queue through which the work arrived, if any.
+        self.source: object = None
+        # The end of the extended grace period of work that waited in a queue.
+        self.expires = 0.0
+
+    def copy(self) -> Scope:
+        scope = Scope(self.request)
+        scope.waited, scope.reads, scope.source, scope.expires = self.waited, self.reads, self.source, self.expires
+        scope.lagging_reads, scope.last_furthest = self.lagging_reads, self.last_furthest
+        return scope
+
+    def resumed(self, source: object) -> Scope:
+        """Returns the scope for a worker that starts on work which this scope handed over.
+
+        A replay can fill a queue much faster than its worker empties it, so the grace period starts again.
+        It does so only once, or a job that queues itself would never leave the command.
+        """
+        scope = self.copy()
+        scope.source = source
+        if not scope.expires and self.request.is_command and self.request.expires != _NEVER:
+            scope.expires = monotonic() + GRACE_PERIOD
+        return scope
+
+
+current: ContextVar[Scope | None] = ContextVar("decree_scope", default=None)
+
+# Forked workers would all repeat the command's next values, and would never see it finish.
+os.register_at_fork(after_in_child=lambda: current.set(None))
+
+
+def command_scope() -> Scope | None:
+    """Returns the current scope if it belongs to a command whose values still apply."""
+    scope = current.get()
+    if scope is None or not scope.request.is_command:
+        return None
+    expires = scope.request.expires
+    if expires is _NEVER or monotonic() < max(expires, scope.expires):
+        return scope
+    return None
+
+
+def capture() -> Scope | None:
+    """Returns the current scope as it is now, to be handed over with a piece of work."""
+    scope = current.get()
+    if scope is None or not scope.request.is_command:
+        return scope
+    return scope.copy() if command_scope() else None
+
+
+def run_in(scope: Scope | None, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    token = current.set(scope)
+    try:
+        return function(*args, **kwargs)
+    finally:
+        current.reset(token)

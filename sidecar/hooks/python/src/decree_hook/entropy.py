@@ -1,0 +1,105 @@
+"""Generator version 1, and the operating system's random bytes.
+
+The generator is a stored format. A replay must give the same values years later, so neither `draw`, nor a
+stream name, nor the way in which a function uses its draws may change within a version.
+"""
+
+from __future__ import annotations
+
+import os
+
+from . import context
+from .patching import replace_builtins
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from typing import Any, TypeVar
+
+    T = TypeVar("T")
+
+VERSION = 1
+
+real_urandom = os.urandom
+
+
+class Entropy:
+    """Independent streams of bytes from one seed. Without a seed, the bytes are the operating system's."""
+
+    __slots__ = ("_counters", "_seed", "_shared")
+
+    def __init__(self, seed: bytes | None) -> None:
+        self._seed = seed
+        self._counters: dict[str, Iterator[int]] = {}
+        self._shared: dict[object, Any] = {}
+
+    def draw(self, stream: str, size: int) -> bytes:
+        """Returns SHAKE256(seed || stream || 0x00 || counter), and increments the stream's counter."""
+        if self._seed is None:
+            return real_urandom(size)
+        # Both `setdefault` and `next` are atomic, so two threads never get the same bytes.
+        index = next(self._counters.setdefault(stream, iter(range(1 << 62))))
+        return _shake(b"%b%b\0%b" % (self._seed, stream.encode(), index.to_bytes(8, "big")), size)
+
+    def integer(self, stream: str, size: int) -> int:
+        """Returns a draw of `size` bytes as a big-endian number."""
+        return int.from_bytes(self.draw(stream, size), "big")
+
+    def shared(self, create: Callable[[Entropy], T]) -> T:
+        """Returns the one object that `create` derives from this entropy, such as a fast generator."""
+        value: T | None = self._shared.get(create)
+        if value is None:
+            value = self._shared.setdefault(create, create(self))
+        return value
+
+
+_shake_256: Any = None
+
+
+def _shake(data: bytes, size: int) -> bytes:
+    global _shake_256
+    if _shake_256 is None:
+        try:
+            _shake_256 = __import__("_sha3").shake_256  # It is faster than OpenSSL's for short inputs.
+        except ImportError:
+            _shake_256 = __import__("hashlib").shake_256
+    digest: bytes = _shake_256(data).digest(size)
+    return digest
+
+
+_STARTUP = Entropy(bytes(32))
+_REAL = Entropy(None)
+
+# A child process must not repeat its parent's values.
+os.register_at_fork(after_in_child=_REAL._shared.clear)
+
+
+def for_simulation() -> Entropy:
+    """Returns the source of non-cryptographic values: the command, the start-up sequence, or real entropy."""
+    scope = context.command_scope()
+    if scope is not None:
+        return scope.request.entropy
+    return _REAL if context.process.serving else _STARTUP
+
+
+def for_secrets() -> Entropy:
+    """Returns the source of cryptographic values: the command, or real entropy."""
+    scope = context.command_scope()
+    return _REAL if scope is None else scope.request.entropy
+
+
+def patch_os(module: Any) -> None:
+    real_getrandom: Any = getattr(module, "getrandom", None)
+
+    def urandom(_: object, size: int, /) -> bytes:
+        real = real_urandom(size)  # This also raises the usual errors for a bad size.
+        scope = context.command_scope()
+        return real if scope is None else scope.request.entropy.draw("bytes", len(real))
+
+    def getrandom(_: object, size: int, flags: int = 0) -> bytes:
+        if context.command_scope() is not None:
+            return urandom(None, size)
+        real: bytes = real_getrandom(size, flags)
+        return real
+
+    replace_builtins(module, urandom, getrandom)

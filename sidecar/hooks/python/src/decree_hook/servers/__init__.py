@@ -1,0 +1,35 @@
+"""The protocol between the sidecar and the hook. The modules of this package connect it to HTTP servers."""
+
+from __future__ import annotations
+
+import re
+from hmac import compare_digest
+
+from ..context import Request, process
+from ..entropy import VERSION, Entropy
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+HEADER = "decree-hook"
+PROBE_PATH = "/.decree/hook"
+SUPPORTED_VERSIONS = str(VERSION)
+
+_COMMAND = re.compile(rf"{VERSION} [0-9]{{1,20}} ([0-9]{{1,20}}) ([0-9a-fA-F]{{64}})")
+
+
+def begin(values: Iterable[str], method: str, path: str) -> Request | None:
+    """Starts a request whose `decree-hook` headers had `values`. Returns None for the probe."""
+    for value in values:
+        # Servers join repeated headers with commas, and a client may have sent one of its own.
+        for part in value.split(","):
+            token, _, fields = part.strip().partition(" ")
+            if not compare_digest(token.encode("ascii", "replace"), process.token):
+                continue
+            if fields == "probe" and method == "GET" and path.endswith(PROBE_PATH) and process.healthy:
+                process.serving = True
+                return None
+            if command := _COMMAND.fullmatch(fields):
+                return Request.command(int(command[1]) * 1_000_000, Entropy(bytes.fromhex(command[2])))
+    return Request()

@@ -1,0 +1,94 @@
+"""Hooks the ASGI servers: uvicorn, Hypercorn, Daphne and gunicorn's own worker."""
+
+from __future__ import annotations
+
+from ..clock import keep_real_time
+from ..context import Request, Scope, current
+from ..patching import replaces
+from . import HEADER, SUPPORTED_VERSIONS, begin
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+    from typing import Any
+
+    Application = Callable[..., Awaitable[Any]]
+
+_HEADER = HEADER.encode()
+
+
+def _begin(connection: dict[str, Any]) -> Request | None:
+    headers = connection["headers"]
+    for name, _ in headers:
+        if name == _HEADER:
+            break
+    else:
+        return Request()
+    values = [value.decode("latin-1") for name, value in headers if name == _HEADER]
+    others = [header for header in headers if header[0] != _HEADER]
+    if isinstance(headers, list):
+        headers[:] = others  # The server keeps its own reference to the list.
+    else:
+        connection["headers"] = others
+    return begin(values, connection.get("method", ""), connection["path"])
+
+
+async def _serve(application: Application, connection: dict[str, Any], receive: Any, send: Any, *extra: Any) -> Any:
+    if connection["type"] not in ("http", "websocket"):
+        return await application(connection, receive, send, *extra)
+    request = _begin(connection)
+    if request is None:
+        headers = [(_HEADER, SUPPORTED_VERSIONS.encode()), (b"content-length", b"0")]
+        await send({"type": "http.response.start", "status": 200, "headers": headers})
+        return await send({"type": "http.response.body", "body": b""})
+    # A read needs a scope too: its task can inherit the context of the previous request on the connection.
+    previous = current.get()
+    current.set(Scope(request))
+    try:
+        return await application(connection, receive, send, *extra)
+    finally:
+        request.finish()
+        current.set(previous)  # `reset` would fail if the garbage collector closes this coroutine.
+
+
+def _wrap(application: Application) -> Application:
+    async def hooked(scope: dict[str, Any], receive: Any, send: Any) -> Any:
+        return await _serve(application, scope, receive, send)
+
+    return hooked
+
+
+def _wrap_after(cls: Any, method: str, attribute: str) -> None:
+    """Wraps the application that `method` stores in `attribute`."""
+    original = getattr(cls, method)
+
+    @replaces(cls, method)
+    def load(self: Any, *args: Any, **kwargs: Any) -> None:
+        original(self, *args, **kwargs)
+        setattr(self, attribute, _wrap(getattr(self, attribute)))
+
+
+def patch_uvicorn(module: Any) -> None:
+    _wrap_after(module.Config, "load", "loaded_app")
+
+
+def patch_daphne(module: Any) -> None:
+    keep_real_time(module)
+    _wrap_after(module.Server, "__init__", "application")
+
+
+def patch_gunicorn(module: Any) -> None:
+    keep_real_time(module)
+    _wrap_after(module.ASGIProtocol, "__init__", "app")
+
+
+def patch_hypercorn(module: Any) -> None:
+    def patch(cls: Any) -> None:
+        original = cls.__call__
+
+        @replaces(cls, "__call__")
+        async def call(self: Any, *args: Any) -> Any:
+            return await _serve(original.__get__(self), *args)
+
+    patch(module.ASGIWrapper)
+    patch(module.WSGIWrapper)

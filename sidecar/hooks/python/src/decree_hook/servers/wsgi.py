@@ -1,0 +1,137 @@
+"""Hooks gunicorn's WSGI workers and waitress. Only the application runs in the request's scope, not the server."""
+
+from __future__ import annotations
+
+from ..context import Request, Scope, current
+from ..patching import replaces
+from . import HEADER, SUPPORTED_VERSIONS, begin
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from typing import Any
+
+# The key in the WSGI environment under which gunicorn's patch passes the header's values.
+_VALUES = "decree.hook"
+
+
+class _Body:
+    """A response body that is produced and closed in the request's scope."""
+
+    __slots__ = ("_body", "_chunks", "_request", "_scope")
+
+    def __init__(self, body: Any, request: Request, scope: Scope | None) -> None:
+        self._body, self._request, self._scope = body, request, scope
+        self._chunks: Iterator[bytes] | None = None
+
+    def __iter__(self) -> _Body:
+        return self
+
+    def __next__(self) -> bytes:
+        token = current.set(self._scope)
+        try:
+            if self._chunks is None:
+                self._chunks = iter(self._body)
+            return next(self._chunks)
+        finally:
+            self._scope = current.get()
+            current.reset(token)
+
+    def close(self) -> None:
+        token = current.set(self._scope)
+        try:
+            if hasattr(self._body, "close"):
+                self._body.close()
+        finally:
+            current.reset(token)
+            self._request.finish()
+
+
+class _SizedBody(_Body):
+    """Servers compute `Content-Length` for a body that consists of one chunk."""
+
+    __slots__ = ()
+
+    def __len__(self) -> int:
+        return len(self._body)
+
+
+class _Application:
+    def __init__(self, application: Callable[..., Any], key: str) -> None:
+        self._application, self._key = application, key
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._application, name)
+
+    def __call__(self, environ: dict[str, Any], start_response: Callable[..., Any]) -> Any:
+        value = environ.pop(self._key, None)
+        request = begin((value,), environ["REQUEST_METHOD"], environ["PATH_INFO"]) if value else Request()
+        if request is None:
+            start_response("200 OK", [(HEADER, SUPPORTED_VERSIONS), ("Content-Length", "0")])
+            return []
+        file_wrapper = environ.get("wsgi.file_wrapper")
+        token = current.set(Scope(request))
+        try:
+            body = self._application(environ, start_response)
+            scope = current.get()
+        except BaseException:
+            request.finish()
+            raise
+        finally:
+            current.reset(token)
+        # The server recognizes its own file wrapper, and sends the file directly.
+        if type(body) is list or (isinstance(file_wrapper, type) and isinstance(body, file_wrapper)):
+            request.finish()
+            return body
+        return (_SizedBody if hasattr(body, "__len__") else _Body)(body, request, scope)
+
+
+def patch_waitress(module: Any) -> None:
+    """Waitress drops headers with underscores, so the environment's key can only come from the real spelling."""
+    real_init = module.BaseWSGIServer.__init__
+
+    @replaces(module.BaseWSGIServer, "__init__")
+    def init(self: Any, *args: Any, **kwargs: Any) -> None:
+        real_init(self, *args, **kwargs)
+        self.application = _Application(self.application, "HTTP_DECREE_HOOK")
+
+
+def _take_header(request: Any) -> None:
+    """Moves the header from gunicorn's request, which its hooks and access log see, to an attribute."""
+    values = [value for name, value in request.headers if name == "DECREE-HOOK"]
+    if values:
+        request.headers = [header for header in request.headers if header[0] != "DECREE-HOOK"]
+        request._decree_value = ",".join(values)
+
+
+def patch_gunicorn_environ(module: Any) -> None:
+    real_create = module.create
+
+    @replaces(module, "create")
+    def create(req: Any, *args: Any, **kwargs: Any) -> Any:
+        response, environ = real_create(req, *args, **kwargs)
+        if hasattr(req, "_decree_value"):
+            environ[_VALUES] = vars(req).pop("_decree_value")
+        return response, environ
+
+
+def patch_gunicorn_worker(module: Any) -> None:
+    (worker,) = (getattr(module, name) for name in ("SyncWorker", "ThreadWorker", "AsyncWorker") if name in vars(module))
+    real_handle = worker.handle_request
+    # The threaded worker has no listener before the request in its arguments.
+    position = 0 if worker.__name__ == "ThreadWorker" else 1
+
+    @replaces(worker, "handle_request")
+    def handle_request(self: Any, *args: Any, **kwargs: Any) -> Any:
+        _take_header(args[position])
+        if type(self.wsgi) is not _Application:
+            self.wsgi = _Application(self.wsgi, _VALUES)
+        return real_handle(self, *args, **kwargs)
+
+
+def patch_gunicorn_seed(module: Any) -> None:
+    """Gunicorn seeds `random` with system entropy in each worker, which would count as an explicit seed."""
+
+    @replaces(module, "seed")
+    def seed() -> None:
+        module.random.seed()
