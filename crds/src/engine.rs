@@ -4,6 +4,7 @@ pub mod agents;
 pub mod authorize;
 pub mod conflict_free;
 pub mod consensus_group;
+pub mod deterministic;
 pub mod events;
 pub mod failure_detection;
 pub mod kafka;

@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::authorize::Authorize;
+use super::deterministic::Deterministic;
 use super::kafka::SecretName;
 use super::snapshots::SnapshotSource;
 
@@ -105,9 +106,15 @@ pub struct App {
     /// differs from a majority of its class, so that it is rebuilt from the log. Default: Report.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_divergence: Option<OnDivergence>,
-    /// Headers added to every delivery, such as an API token. Clients' `Authorization` and `Cookie` headers
-    /// are never stored in the log. Unless `replicate.authorize` is set, anyone who can reach sidecar port 7072
-    /// can write with these credentials. Use `replicate.isolate` to block direct access to the application's port.
+    /// Injects a hook into a Python or Node application. While the application handles a command, its clock is then
+    /// the command's log time, and its random numbers are the same in every replica. It applies from a position in the
+    /// log, once every pod of the class has been recreated with the hook. Default: no hook.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deterministic: Option<Deterministic>,
+    /// Headers added to every delivery, such as an API token. Clients' `Authorization` and `Cookie` headers are not
+    /// stored in the log, unless `replicate.storeHeaders` names them. Unless `replicate.authorize` is set, anyone who
+    /// can reach sidecar port 7072 can write with these credentials. Use `replicate.isolate` to block direct access to
+    /// the application's port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deliver_headers: Option<DeliverHeaders>,
     /// Names of up to 32 pod volumes that hold only disposable data, such as caches or `/tmp`. A restarted
@@ -137,6 +144,7 @@ impl Default for App {
             on_poison: OnPoison::default(),
             state_check: None,
             on_divergence: None,
+            deterministic: None,
             deliver_headers: None,
             scratch: Vec::new(),
         }
@@ -207,7 +215,7 @@ pub struct Health {
 }
 
 /// HTTP replication settings.
-#[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Replicate {
     /// Rules that select the requests that change application state, 1 to 32. Matching requests become
@@ -240,13 +248,19 @@ pub struct Replicate {
     /// application does not. Default: true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub order_forms: Option<bool>,
+    /// Up to 16 request headers with credentials, such as `Cookie` or `Authorization`, that are stored with each
+    /// command and delivered to the application. The log and its snapshots then hold these credentials. Default:
+    /// `Authorization` and `Cookie` are dropped.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(length(min = 1, max = 256)))]
+    pub store_headers: Vec<String>,
 }
 
 // `Quantity` wraps a string, but does not implement `Eq`.
 impl Eq for Replicate {}
 
 /// Selects requests that become commands, by method and path.
-#[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("!has(self.compact) || !self.compact || self.methods.exists(m, m.matches('^(?i)put$'))")
     .message("compact applies only to PUT requests. Add PUT to the rule's methods, or remove compact."))]
@@ -285,6 +299,34 @@ pub struct Rule {
     /// position.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub digest: Option<Digest>,
+    /// Up to 32 JSON pointers to fields of the response that the digest leaves out, such as `/elapsed`. A segment `*`
+    /// matches every member or element. Changes are recorded in the log and apply from that position.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32), inner(length(min = 1, max = 256), pattern(r"^/")))]
+    pub digest_ignore: Vec<String>,
+    /// Up to 16 kinds of matching requests that only read, and are proxied instead of ordered. A request that cannot
+    /// be parsed or is ambiguous is ordered.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    pub except: Vec<Exception>,
+}
+
+/// Exempts requests from a rule, by the value of a header or of a field in a JSON body.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Exception {
+    /// Name of a request header. Set exactly one of `header` and `json`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 256))]
+    pub header: Option<String>,
+    /// JSON pointer to a string in the request's body, such as `/method`. Set exactly one of `header` and `json`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 256), pattern(r"^/"))]
+    pub json: Option<String>,
+    /// The values that exempt a request, 1 to 64.
+    #[serde(rename = "in")]
+    #[schemars(length(min = 1, max = 64), inner(length(max = 256)))]
+    pub values: Vec<String>,
 }
 
 /// Read consistency level.

@@ -34,6 +34,8 @@ pub mod name {
     pub const METHOD: &str = "decreemethod";
     /// A replicated request's path and query (extension).
     pub const TARGET: &str = "decreetarget";
+    /// A command's entropy (extension). Replicas add it when they decide to deliver. It is never in the log.
+    pub const ENTROPY: &str = "decreeentropy";
     /// Prefix reserved for Decree's extensions.
     pub const RESERVED: &str = "decree";
 }
@@ -80,6 +82,8 @@ pub mod header {
     pub const TIME: &str = "decree-time";
     /// A random seed of 16 hexadecimal digits, identical in every agent.
     pub const SEED: &str = "decree-seed";
+    /// Between the sidecar and the hook in the application. See [`crate::hook`].
+    pub const HOOK: &str = "decree-hook";
     /// The command's version.
     pub const VERSION: &str = "decree-version";
     /// Read consistency for a proxied request: `barrier` or `local`.

@@ -89,6 +89,10 @@ impl Control {
                 kind,
                 format!("it needs protocol level {}, and this build has {PROTOCOL_LEVEL}", settings.level()),
             ),
+            Ok(Self::Settings(settings)) => match settings.entropy_error() {
+                Some(reason) => Self::unknown(kind, reason),
+                None => Self::Settings(settings),
+            },
             Ok(control) => control,
             Err(error) => {
                 Self::unknown(kind, format!("the value cannot be parsed: {}", truncate(&error.to_string())))

@@ -51,7 +51,7 @@ pub fn apply_headers(command: &Command, identity: &Identity, place: Place<'_>) -
     insert_encoded(&mut out, &CE_ID, &identity.id);
     insert_encoded(&mut out, &CE_SOURCE, &identity.source);
     insert_encoded(&mut out, &CE_TYPE, command.kind.as_deref().unwrap_or(default_type));
-    for (attribute, value) in &command.extensions {
+    for (attribute, value) in command.extensions.iter().filter(|(attribute, _)| *attribute != name::ENTROPY) {
         extension(&mut out, attribute, value);
     }
     if let Some(time) = &command.time {

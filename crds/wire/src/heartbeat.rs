@@ -244,6 +244,8 @@ pub mod reason {
     pub const PRE_FORK_SERVER: &str = "PreForkServer";
     /// The application's port expects TLS.
     pub const APPLICATION_USES_TLS: &str = "ApplicationUsesTls";
+    /// The application needs the hook of `app.deterministic`, and has not loaded it.
+    pub const HOOK_NOT_LOADED: &str = "HookNotLoaded";
     /// A successful write matched no replication rule.
     pub const UNREPLICATED_WRITES: &str = "UnreplicatedWrites";
     /// The log volume is low on space.

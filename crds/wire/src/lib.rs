@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | Client to sidecar (HTTP) | [`proposal`], [`command`], [`attributes`], [`path`], [`pattern`] |
 //! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`position`], [`crdt`], [`snapshot`] |
-//! | Sidecar to application (HTTP) | [`delivery`] |
+//! | Sidecar to application (HTTP) | [`delivery`], [`hook`], [`entropy`], [`digest_ignore`] |
 //! | Operator to sidecar (Secret, pod spec) | [`document`], [`pod`], [`probe`] |
 //! | Sidecar to operator | [`heartbeat`], [`comparison`], [`issuance`] |
 //! | Raft group management (mutual TLS) | [`member`], [`group`], [`ancestor`], [`identity`] |
@@ -18,10 +18,13 @@ mod compat;
 pub mod control;
 pub mod crdt;
 pub mod delivery;
+pub mod digest_ignore;
 pub mod document;
+pub mod entropy;
 pub mod entry;
 pub mod group;
 pub mod heartbeat;
+pub mod hook;
 pub mod identity;
 pub mod issuance;
 pub mod member;
@@ -40,4 +43,4 @@ pub mod treatment;
 /// The newest format of configurations, records and heartbeats that this build reads and writes.
 ///
 /// Sidecars report their level in heartbeats. Nothing is written above the lowest level of any live agent.
-pub const PROTOCOL_LEVEL: u32 = 7;
+pub const PROTOCOL_LEVEL: u32 = 8;

@@ -110,6 +110,8 @@ pub mod env {
     pub const DISK_LIMIT: &str = "DECREE_DISK_LIMIT";
     /// The directory with the application's files, if its class takes snapshots of a volume.
     pub const VOLUME: &str = "DECREE_VOLUME";
+    /// The runtime whose hook the sidecar installs. See [`crate::hook::Runtime`].
+    pub const DETERMINISTIC: &str = "DECREE_DETERMINISTIC";
     /// How the application's state is reset. See [`crate::probe::Restart`].
     pub const RESTART: &str = "DECREE_RESTART";
     /// The application's original liveness probe, as a JSON [`crate::probe::Liveness`]. Unset if there is

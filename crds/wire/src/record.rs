@@ -74,8 +74,13 @@ pub fn encode_command(command: &Command) -> Record {
 /// Encodes a control entry as a record.
 ///
 /// # Errors
-/// Fails if [`Control::encode`] fails.
+/// Fails if [`Control::encode`] fails, or if every replica would halt at the entry for lack of an entropy key.
 pub fn encode_control(control: &Control) -> Result<Record, serde_json::Error> {
+    if let Control::Settings(settings) = control
+        && let Some(reason) = settings.entropy_error()
+    {
+        return Err(serde::ser::Error::custom(reason));
+    }
     let mut out = Writer(Vec::with_capacity(3));
     out.attribute(name::SPECVERSION, Some(SPEC_VERSION));
     out.attribute(name::TYPE, Some(format!("{TYPE_CONTROL_PREFIX}{}", control.kind())));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::entropy::EntropyKey;
 use crate::position::{EngineName, Position};
 
 /// Minimum [`crate::PROTOCOL_LEVEL`] that a sidecar needs to read [`Settings::version`].
@@ -20,6 +21,8 @@ pub const SNAPSHOT_LEVEL: u32 = 4;
 pub const RULES_LEVEL: u32 = 5;
 /// The protocol level that adds [`Settings::events`].
 pub const EVENTS_LEVEL: u32 = 6;
+/// The protocol level that adds [`ClassSettings::extensions`].
+pub const DETERMINISTIC_LEVEL: u32 = 8;
 
 /// The value of a `settings` control entry.
 ///
@@ -64,6 +67,35 @@ impl Settings {
     #[must_use]
     pub fn enabled_totals(&self) -> Option<&TotalsSettings> {
         self.totals.as_ref().filter(|_| self.level() >= TOTALS_LEVEL)
+    }
+
+    /// These settings as they are appended: with a new entropy key, which all deterministic classes share.
+    #[must_use]
+    pub fn with_new_key(mut self) -> Self {
+        let mut key = None;
+        for hook in self.classes.values_mut().filter_map(|class| class.extensions.deterministic.as_mut()) {
+            hook.key = Some(key.get_or_insert_with(EntropyKey::random).clone());
+        }
+        self
+    }
+
+    /// These settings as they are shown, and compared with a spec: without the entropy key.
+    #[must_use]
+    pub fn without_key(mut self) -> Self {
+        for hook in self.classes.values_mut().filter_map(|class| class.extensions.deterministic.as_mut()) {
+            hook.key = None;
+        }
+        self
+    }
+
+    /// Why a replica of this build could not give commands their entropy under these settings, if it could not.
+    pub(crate) fn entropy_error(&self) -> Option<String> {
+        let mut hooks = self.classes.values().filter_map(|class| class.extensions.deterministic.as_ref());
+        hooks.find_map(|hook| match (hook.generator, &hook.key) {
+            (crate::hook::GENERATOR, Some(_)) => None,
+            (crate::hook::GENERATOR, None) => Some("a deterministic class has no entropy key".to_owned()),
+            (generator, _) => Some(format!("this build does not have generator {generator}")),
+        })
     }
 }
 
@@ -146,12 +178,57 @@ pub struct ClassSettings {
     /// The digest starts over wherever this increases. It never decreases.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub digest_generation: u64,
+    /// Further settings. Needs [`DETERMINISTIC_LEVEL`].
+    #[serde(default, skip_serializing_if = "ClassExtensions::is_empty")]
+    pub extensions: ClassExtensions,
+}
+
+/// The settings of a class that can grow without changing [`ClassSettings`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ClassExtensions {
+    /// Set if commands carry their time and entropy to a [hook](crate::hook).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deterministic: Option<HookSettings>,
+    /// For each of [`ClassSettings::rules`], the JSON pointers that the digest leaves out. Empty if no rule has any.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub digest_ignore: Vec<Vec<String>>,
+}
+
+impl ClassExtensions {
+    /// Returns whether every setting has its default.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// How the commands of a deterministic class get their entropy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct HookSettings {
+    /// See [`crate::hook::GENERATOR`].
+    pub generator: u32,
+    /// Always set in the log. See [`Settings::with_new_key`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<EntropyKey>,
+}
+
+impl Default for HookSettings {
+    fn default() -> Self {
+        Self { generator: crate::hook::GENERATOR, key: None }
+    }
 }
 
 impl ClassSettings {
     /// These settings without the fields that the protocol `level` does not have.
     #[must_use]
-    pub fn at_level(self, level: u32) -> Self {
+    pub fn at_level(mut self, level: u32) -> Self {
+        if level < DETERMINISTIC_LEVEL {
+            self.extensions = ClassExtensions::default();
+        }
         if level >= RULES_LEVEL {
             return self;
         }
@@ -205,6 +282,7 @@ impl Default for ClassSettings {
             rules: Vec::new(),
             final_statuses: Vec::new(),
             digest_generation: 0,
+            extensions: ClassExtensions::default(),
         }
     }
 }

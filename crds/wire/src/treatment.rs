@@ -1,7 +1,7 @@
 //! Decides per command which statuses are final and what the digest covers. Every replica must decide alike, so
 //! changing this needs a new protocol level.
 
-use crate::command::Command;
+use crate::command::{Command, Request};
 use crate::pattern::may_match;
 use crate::settings::{ClassSettings, DigestOf, OutcomeRule};
 
@@ -31,20 +31,14 @@ impl ClassSettings {
         let Some(request) = command.request.as_ref().filter(|_| !self.rules.is_empty()) else {
             return treatment;
         };
-        let path = request.target.split('?').next().unwrap_or_default();
-        let mut by_path = self.rules.iter().filter(|rule| may_match(&rule.path_prefix, path));
-        let has_method = |rule: &&OutcomeRule| {
-            rule.methods.iter().any(|method| method.eq_ignore_ascii_case(&request.method))
-        };
-        let exact = by_path.clone().find(has_method);
-        // Without an exact match, the request was ordered because it may override its method.
-        if let Some(rule) = exact.or_else(|| by_path.next()) {
+        let matched = self.matching_rule(request);
+        if let Some(rule) = matched.map(|(index, _)| &self.rules[index]) {
             treatment.digest = rule.digest.unwrap_or(self.digest);
             if !rule.final_statuses.is_empty() {
                 treatment.final_statuses = &rule.final_statuses;
             }
         }
-        let is_precaution = exact.is_none()
+        let is_precaution = !matched.is_some_and(|(_, is_exact)| is_exact)
             && request.method == "POST"
             && command.content_type.as_ref().is_some_and(|media| is_form(media.as_bytes()));
         // Such a form is usually a query, whose response may contain anything.
@@ -52,6 +46,27 @@ impl ClassSettings {
             treatment.digest = DigestOf::Status;
         }
         treatment
+    }
+
+    /// The JSON pointers that the digest leaves out of the response to `command`.
+    #[must_use]
+    pub fn ignored_fields(&self, command: &Command) -> &[String] {
+        let by_rule = &self.extensions.digest_ignore;
+        let request = command.request.as_ref().filter(|_| !by_rule.is_empty());
+        request.and_then(|request| by_rule.get(self.matching_rule(request)?.0)).map_or(&[], Vec::as_slice)
+    }
+
+    /// The index of the rule for `request`, and whether its method matches too.
+    fn matching_rule(&self, request: &Request) -> Option<(usize, bool)> {
+        let path = request.target.split('?').next().unwrap_or_default();
+        let mut by_path =
+            self.rules.iter().enumerate().filter(|(_, rule)| may_match(&rule.path_prefix, path));
+        let has_method = |(_, rule): &(usize, &OutcomeRule)| {
+            rule.methods.iter().any(|method| method.eq_ignore_ascii_case(&request.method))
+        };
+        let exact = by_path.clone().find(has_method).map(|(index, _)| (index, true));
+        // Without an exact match, the request was ordered because it may override its method.
+        exact.or_else(|| by_path.next().map(|(index, _)| (index, false)))
     }
 
     /// Returns whether any command contributes to the digest.

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::group::{Durability, Genesis};
 use crate::position::Incarnation;
-use crate::settings::Settings;
+use crate::settings::{DETERMINISTIC_LEVEL, Settings};
 
 /// Configuration of the Raft group formed by the engine's sidecars.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -144,8 +144,17 @@ impl Group {
                 settings.totals.as_ref() == settings.enabled_totals(),
                 "group.fixed.settings.totals requires group.fixed.settings.level 3",
             );
+            let has_extensions = settings.classes.values().any(|class| !class.extensions.is_empty());
             check(
-                settings.classes.values().all(|class| class.clone().at_level(settings.level()) == *class),
+                !has_extensions || settings.level() >= DETERMINISTIC_LEVEL,
+                "a class's extensions require group.fixed.settings.level 8",
+            );
+            check(
+                has_extensions
+                    || settings
+                        .classes
+                        .values()
+                        .all(|class| class.clone().at_level(settings.level()) == *class),
                 "rules, finalStatuses and digestGeneration require group.fixed.settings.level 5",
             );
         }

@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use decree_crds::engine::agents::{self, Agent, Digest, OnDivergence, OnPoison, Reads, Replicate};
+use decree_wire::digest_ignore::is_pointer;
 use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::proxy::{Authorize, Proxy};
 use decree_wire::document::{Mode, Reads as WireReads, Rule, StateCheck};
 use decree_wire::pattern::{literal_head, plain_prefix};
 use decree_wire::pod::port;
-use decree_wire::settings::{ClassSettings, DigestOf, IdempotentRule, OutcomeRule};
+use decree_wire::settings::{
+    ClassExtensions, ClassSettings, DigestOf, HookSettings, IdempotentRule, OutcomeRule,
+};
 
 use crate::model::conditions::ValidationErrors;
 use crate::model::feature_files::Server;
@@ -75,6 +78,21 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
     if let Some(Err(error)) = batch.map(BatchLimits::validate) {
         errors.require(false, format!("spec.agents[{name}].apply.batch.{error}"));
     }
+    // Replicas form different batches, and a hook sees only whole requests.
+    errors.require(
+        batch.is_none() || app.deterministic.is_none(),
+        format!("spec.agents[{name}].app.deterministic cannot be combined with apply.batch"),
+    );
+    let settings = settings(agent, digest_generation);
+    for pointer in settings.extensions.digest_ignore.iter().flatten() {
+        errors.require(
+            is_pointer(pointer),
+            format!(
+                "spec.agents[{name}].replicate.rules[].digestIgnore must have JSON pointers such as /elapsed, not \
+                 {pointer:?}"
+            ),
+        );
+    }
     Some(Class {
         name: name.clone(),
         port: number,
@@ -89,7 +107,7 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
         rebuilds_diverged: app.on_divergence == Some(OnDivergence::Rebuild),
         state_check,
         proxy,
-        settings: settings(agent, digest_generation),
+        settings,
     })
 }
 
@@ -139,6 +157,11 @@ fn settings(agent: &Agent, digest_generation: u64) -> ClassSettings {
         digest: rule.digest.map(digest),
         final_statuses: statuses(&rule.final_statuses),
     };
+    let mut extensions = ClassExtensions::default();
+    extensions.deterministic = agent.app.deterministic.as_ref().map(|_| HookSettings::default());
+    if rules.iter().any(|rule| !rule.digest_ignore.is_empty()) {
+        extensions.digest_ignore = rules.iter().map(|rule| rule.digest_ignore.clone()).collect();
+    }
     ClassSettings {
         digest: digest(agent.digest),
         max_attempts: u32::try_from(agent.app.max_attempts).unwrap_or(1),
@@ -151,6 +174,7 @@ fn settings(agent: &Agent, digest_generation: u64) -> ClassSettings {
         rules: rules.iter().map(outcome_rule).collect(),
         final_statuses: agent.apply.as_ref().map_or_else(Vec::new, |apply| statuses(&apply.final_statuses)),
         digest_generation,
+        extensions,
     }
 }
 

@@ -1,0 +1,51 @@
+//! `app.deterministic`: the hook that gives commands the same clock and random numbers in every replica.
+
+use decree_wire::hook;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Settings of the hook in the application's runtime.
+#[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Deterministic {
+    /// The application's runtime: Python (3.9 or later) or Node (20 or later).
+    pub runtime: Runtime,
+    /// The `PYTHONPATH` that the image sets, if any. Injection cannot see it, and would otherwise replace it. A value
+    /// in the container's `env` takes precedence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 4096))]
+    pub python_path: Option<String>,
+    /// The `NODE_OPTIONS` that the image sets, if any. Injection cannot see them, and would otherwise replace them. A
+    /// value in the container's `env` takes precedence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 4096))]
+    pub node_options: Option<String>,
+}
+
+impl Deterministic {
+    /// Settings for an image that sets neither variable.
+    #[must_use]
+    pub fn new(runtime: Runtime) -> Self {
+        Self { runtime, python_path: None, node_options: None }
+    }
+}
+
+/// A runtime for which Decree has a hook.
+#[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Runtime {
+    /// Python.
+    Python,
+    /// Node.js.
+    Node,
+}
+
+impl From<Runtime> for hook::Runtime {
+    fn from(runtime: Runtime) -> Self {
+        match runtime {
+            Runtime::Python => Self::Python,
+            Runtime::Node => Self::Node,
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The contract with the hooks that make a Python or Node application deterministic.
+//!
+//! The sidecar writes a hook and a random token to [`DIRECTORY`], and the application's runtime loads the hook because
+//! of [`Runtime::variable`]. The hook removes the header `decree-hook` from every request, and trusts it only with that
+//! token:
+//!
+//! | Value | Meaning |
+//! | --- | --- |
+//! | `TOKEN probe` | Respond to [`PROBE_PATH`] with a `decree-hook` header that lists the supported generators |
+//! | `TOKEN GENERATOR POSITION MILLISECONDS ENTROPY` | Handle the request with this clock and entropy |
+
+use std::fmt;
+use std::str::FromStr;
+
+/// The version of the rules by which hooks turn log time and entropy into values.
+pub const GENERATOR: u32 = 1;
+/// The hook's directory, within the directory of the sidecar's Unix socket.
+pub const DIRECTORY: &str = "hook";
+/// The path of the request that checks whether the hook handles the application's requests.
+pub const PROBE_PATH: &str = "/.decree/hook";
+
+/// A runtime for which Decree has a hook.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Runtime {
+    /// Python 3.9 or later.
+    Python,
+    /// Node.js 20 or later.
+    Node,
+}
+
+impl Runtime {
+    /// The environment variable that loads the hook.
+    #[must_use]
+    pub fn variable(self) -> &'static str {
+        match self {
+            Self::Python => "PYTHONPATH",
+            Self::Node => "NODE_OPTIONS",
+        }
+    }
+
+    /// The value of [`Self::variable`] that loads the hook in `directory` and keeps the `existing` value.
+    #[must_use]
+    pub fn value(self, directory: &str, existing: &str) -> String {
+        let (own, separator) = match self {
+            Self::Python => (format!("{directory}/python"), ':'),
+            Self::Node => {
+                let escaped = directory.replace('\\', "\\\\").replace('"', "\\\"");
+                (format!("--require \"{escaped}/node/register.cjs\""), ' ')
+            }
+        };
+        // An empty entry in `PYTHONPATH` would add the working directory.
+        if existing.is_empty() { own } else { format!("{own}{separator}{existing}") }
+    }
+
+    /// Further variables, with the values that they get unless they are already set.
+    #[must_use]
+    pub fn defaults(self) -> &'static [(&'static str, &'static str)] {
+        match self {
+            // The order of a set of strings depends on it.
+            Self::Python => &[("PYTHONHASHSEED", "0")],
+            Self::Node => &[],
+        }
+    }
+}
+
+impl fmt::Display for Runtime {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Python => "Python",
+            Self::Node => "Node",
+        })
+    }
+}
+
+impl FromStr for Runtime {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let is_named = |runtime: &Self| runtime.to_string().eq_ignore_ascii_case(text);
+        [Self::Python, Self::Node].into_iter().find(is_named).ok_or("expected python or node")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hook_comes_before_an_existing_value() {
+        assert_eq!(Runtime::Python.value("/run/hook", ""), "/run/hook/python");
+        assert_eq!(Runtime::Python.value("/run/hook", "/app:/lib"), "/run/hook/python:/app:/lib");
+        assert_eq!(
+            Runtime::Node.value(r#"/a "b""#, "--max-old-space-size=64"),
+            r#"--require "/a \"b\"/node/register.cjs" --max-old-space-size=64"#
+        );
+    }
+
+    #[test]
+    fn a_runtime_is_parsed_in_any_case() {
+        assert_eq!(("python".parse(), "Node".parse()), (Ok(Runtime::Python), Ok(Runtime::Node)));
+        assert!("go".parse::<Runtime>().is_err());
+    }
+}
