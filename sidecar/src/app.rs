@@ -183,12 +183,31 @@ pub enum HealthError {
     },
 }
 
+/// Begins the detail of a [`HealthError::Unhealthy`] that is about the hook, because that enum cannot gain a variant.
+const HOOK_PREFIX: &str = "the application is not deterministic: ";
+
 impl HealthError {
+    /// The application's hook is needed, but does not work.
+    pub(crate) fn hook(why: &str) -> Self {
+        Self::Unhealthy { detail: format!("{HOOK_PREFIX}{why}") }
+    }
+
+    /// The message for the agent's status.
+    pub(crate) fn message(&self) -> String {
+        match self {
+            Self::Unhealthy { detail } if detail.starts_with(HOOK_PREFIX) => detail.clone(),
+            _ => self.to_string(),
+        }
+    }
+
     /// The reason used in Events and metrics.
     #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Unreachable { .. } => "ApplicationUnreachable",
+            Self::Unhealthy { detail } if detail.starts_with(HOOK_PREFIX) => {
+                decree_wire::heartbeat::reason::HOOK_NOT_LOADED
+            }
             Self::Unhealthy { .. } | Self::Silent { .. } => "ApplicationUnhealthy",
             Self::Tls { .. } => decree_wire::heartbeat::reason::APPLICATION_USES_TLS,
         }

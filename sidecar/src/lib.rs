@@ -11,6 +11,7 @@
 //! | Module | Role |
 //! | --- | --- |
 //! | [`log`] | The log trait and its conformance suite |
+//! | [`hook`] | Installs the hooks for Python and Node applications |
 //! | [`app`] | The application's HTTP client, instance detection and probes |
 //! | `snapshot` | The snapshot format and stores, and when snapshots are taken |
 //! | `events` | Downstream events: the outbox and the emitter |
@@ -38,6 +39,7 @@ pub mod backend;
 pub mod config;
 mod crdt;
 mod events;
+pub mod hook;
 pub mod log;
 pub mod proposal;
 pub mod replica;

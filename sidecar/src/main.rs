@@ -7,8 +7,10 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::{Parser, Subcommand};
 use decree_sidecar::config::Config;
+use decree_sidecar::hook;
 use decree_sidecar::runtime::{self, process};
 use decree_sidecar::server::{admin, api};
+use decree_wire::hook::Runtime;
 use decree_wire::pod::{self, env, path, port};
 
 /// The Decree sidecar. Appends commands to the engine's log and applies the log to the application.
@@ -22,7 +24,14 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run the sidecar until SIGTERM (default).
-    Run(#[command(flatten)] Box<Config>),
+    Run {
+        #[command(flatten)]
+        config: Box<Config>,
+        /// Write the hook for this runtime, python or node, to the directory `hook` in --run. The sidecar is then ready
+        /// only while the application has loaded it.
+        #[arg(long, env = env::DETERMINISTIC, value_name = "RUNTIME")]
+        deterministic: Option<Runtime>,
+    },
     /// Ask the running sidecar to drain and wait for it. Used by the preStop hook.
     PreStop {
         /// Directory that contains the running sidecar's Unix socket.
@@ -70,7 +79,16 @@ fn arguments() -> Command {
 
 fn start(command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Run(config) => runtime::run_blocking(*config),
+        Command::Run { config, deterministic } => {
+            // Before the startup probe can pass, because the application starts after that.
+            let run = &config.places.run;
+            match deterministic {
+                Some(runtime) => hook::install(run, runtime).map(drop),
+                None => hook::uninstall(run),
+            }
+            .with_context(|| format!("cannot update the hook in {}", run.display()))?;
+            runtime::run_blocking(*config)
+        }
         Command::PreStop { run, linger_seconds } => {
             let socket = run.join(std::path::Path::new(path::SOCKET).file_name().unwrap_or_default());
             process::block_on(

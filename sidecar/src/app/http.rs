@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use decree_wire::attributes::header::STREAM_STOPPED;
+use decree_wire::attributes::header::{HOOK, STREAM_STOPPED};
 use decree_wire::position::Position;
-use http::{HeaderMap, Request, Response};
+use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::Full;
 use hyper::body::{Body, Incoming};
 use parking_lot::RwLock;
@@ -17,10 +17,12 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome};
+use crate::hook::Installed;
 
 mod connection;
 mod events;
 mod health;
+mod hook;
 mod outcomes;
 mod request;
 mod response;
@@ -32,6 +34,7 @@ mod tls;
 use connection::{Connection, Failure, IDLE_TIMEOUT};
 #[cfg(feature = "kafka")]
 pub(crate) use events::is_json;
+use hook::HookClient;
 pub use settings::{Settings, Target};
 use state::StateConnection;
 use stream::StreamArbiter;
@@ -56,6 +59,7 @@ pub struct HttpApp {
     /// Deliveries currently carry the previous credentials.
     swapped: AtomicBool,
     tls: TlsDetector,
+    hook: HookClient,
     /// Without one, a response is read for as long as it lasts.
     arbiter: OnceLock<Arc<dyn StreamArbiter>>,
 }
@@ -70,6 +74,7 @@ impl HttpApp {
             closes_after_response: AtomicBool::new(false),
             swapped: AtomicBool::new(false),
             tls: TlsDetector::default(),
+            hook: HookClient::default(),
             arbiter: OnceLock::new(),
         }
     }
@@ -88,6 +93,11 @@ impl HttpApp {
     /// Limits responses of unknown length. Only the first call has an effect.
     pub(crate) fn limit_streams(&self, arbiter: Arc<dyn StreamArbiter>) {
         self.arbiter.get_or_init(|| arbiter);
+    }
+
+    /// Treats the application as unhealthy while `hook` does not handle its requests.
+    pub(crate) fn require_hook(&self, hook: Installed) {
+        self.hook.require(hook);
     }
 
     /// Opens a connection for exporting or importing the application's state.
@@ -183,6 +193,15 @@ impl HttpApp {
         Ok(Outcome { status: head.status.as_u16(), headers, body, omitted })
     }
 
+    /// Disconnects if the command needs a hook that this pod lacks, so that the next connection attempt reports it.
+    async fn hook_header(&self, delivery: &Delivery<'_>) -> Result<Option<HeaderValue>, DeliveryError> {
+        let header = self.hook.header(delivery);
+        if header.is_err() {
+            self.disconnect().await;
+        }
+        header.map_err(|hook::Missing| DeliveryError::NotConnected("the command needs a hook".into()))
+    }
+
     /// Closes the keep-alive connection if it has been idle for `idle_for`. Does not wait for a delivery in
     /// flight.
     fn close_if_idle(&self, idle_for: Duration) {
@@ -210,14 +229,15 @@ impl App for HttpApp {
             true => health::check(&settings, &self.tls).await,
             false => Ok(()),
         };
-        let connected = match health {
+        let connected = match health.inspect_err(|error| self.hook.observe(error)) {
             Ok(()) => Connected::Fresh,
             Err(silent @ HealthError::Silent { .. }) => Connected::Silent(silent),
             Err(unhealthy) => return Err(unhealthy),
         };
         let port = settings.port;
-        let connection = Connection::open(port).await.map_err(|error| health::connect_error(port, &error))?;
-        *slot = Some(connection);
+        self.hook.check(port).await?;
+        let connection = Connection::open(port).await.map_err(|error| health::connect_error(port, &error));
+        *slot = Some(connection.inspect_err(|error| self.hook.observe(error))?);
         Ok(connected)
     }
 
@@ -226,10 +246,21 @@ impl App for HttpApp {
     }
 
     async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
-        self.exchange(Some(delivery.place.position), |settings| request::build(delivery, settings)).await
+        let hook_header = self.hook_header(delivery).await?;
+        let build = |settings: &Settings| {
+            let mut request = request::build(delivery, settings)?;
+            hook_header.map(|value| request.headers_mut().insert(HOOK, value));
+            Some(request)
+        };
+        self.exchange(Some(delivery.place.position), build).await
     }
 
     async fn deliver_batch(&self, batch: &[Delivery<'_>]) -> Result<BatchResponse, DeliveryError> {
+        for delivery in batch {
+            if self.hook_header(delivery).await?.is_some() {
+                return Err(DeliveryError::NotConnected("a hook cannot handle a batch".into()));
+            }
+        }
         let response = self.exchange(None, |settings| request::build_batch(batch, settings)).await?;
         match response.status {
             200..300 => {
@@ -244,7 +275,10 @@ impl App for HttpApp {
         // a time.
         self.close_if_idle(IDLE_TIMEOUT);
         let settings = self.settings();
-        let mut check = pin!(health::check(&settings, &self.tls));
+        let mut check = pin!(async {
+            health::check(&settings, &self.tls).await.inspect_err(|error| self.hook.observe(error))?;
+            self.hook.check(settings.port).await
+        });
         if let Ok(healthy) = timeout(HEALTH_CHECK_STALL, &mut check).await {
             return healthy;
         }

@@ -341,7 +341,7 @@ pub(super) fn waiting_for_settings() -> Trouble {
 }
 
 pub(super) fn unhealthy(unhealthy: &HealthError) -> Trouble {
-    trouble(unhealthy.reason(), unhealthy.to_string())
+    trouble(unhealthy.reason(), unhealthy.message())
 }
 
 pub(super) fn not_processed(position: Position, why: &str) -> Trouble {

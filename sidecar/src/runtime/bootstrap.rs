@@ -98,6 +98,9 @@ pub async fn run(
     // delivered.
     let document = agent.document().unwrap_or(document);
     let app = Arc::new(HttpApp::new(app_settings(&agent, &class)));
+    if let Some(hook) = crate::hook::Installed::find(&locations.run) {
+        app.require_hook(hook);
+    }
     let snapshots = agent.features().snapshots.clone();
     snapshots.attach(log.clone());
     let dependencies = Dependencies { log: log.clone(), app: app.clone(), life: detector };

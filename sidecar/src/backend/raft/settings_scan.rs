@@ -84,7 +84,9 @@ pub async fn scan(node: &RaftNode, from: Option<Position>) -> Result<Scanned, Er
 /// The scan's result, if `control` is a settings entry.
 fn found(control: Control, position: Position) -> Option<Scanned> {
     match control {
-        Control::Settings(settings) => Some(Scanned::Settings { position, settings: Box::new(settings) }),
+        Control::Settings(settings) => {
+            Some(Scanned::Settings { position, settings: Box::new(settings.without_key()) })
+        }
         Control::Unknown { kind, reason } if kind == SETTINGS => {
             Some(Scanned::Unreadable { why: format!("at position {position}: {reason}") })
         }

@@ -42,7 +42,7 @@ impl Applied {
                 chain.skip_response(position, coverage);
                 is_redelivery = is_retry;
             } else {
-                response = chain.add_outcome(position, outcome, coverage);
+                response = chain.add_outcome(position, outcome, coverage, class.ignored_fields(command));
             }
         }
         if entry.resets_digest() {

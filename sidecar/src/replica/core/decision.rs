@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use decree_wire::attributes::name;
 use decree_wire::command::{Command, Fingerprint, Identity};
 use decree_wire::delivery::Place;
 use decree_wire::entry::{Body, Entry};
@@ -80,7 +81,7 @@ impl Input {
 /// An entry, and what every replica of the class does with it.
 #[derive(Debug)]
 pub(crate) struct Decided {
-    /// A totals record has been replaced with the command that this class receives.
+    /// A command is as this class receives it: a totals record is replaced, and entropy is added.
     input: Input,
     role: Arc<Role>,
     pub(super) action: Action,
@@ -197,6 +198,14 @@ impl Decider {
         self.state.floor =
             self.state.floor.max(Position(position.0.saturating_sub(settings.log.dedup.window)));
         let (action, totals) = self.merge_totals(action, &mut input.entry.body);
+        if let (Action::Deliver, Body::Command(command)) = (&action, &mut input.entry.body)
+            && let Some(key) =
+                settings.class.extensions.deterministic.as_ref().and_then(|hook| hook.key.as_ref())
+        {
+            // As part of the command it reaches a snapshot's stored commands, whose restore then needs no key.
+            let entropy = key.entropy(self.role.lineage.epoch_of(position), position);
+            command.extensions.insert(name::ENTROPY.to_owned(), entropy);
+        }
         let (action, new_settings) = match action {
             Action::Settings(adopted) => {
                 self.state.settings = ActiveSettings::new(adopted, &self.role.class);

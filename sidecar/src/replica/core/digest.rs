@@ -6,9 +6,9 @@
 //! duplicates.
 
 use decree_wire::comparison::ResponseFingerprint;
-use decree_wire::heartbeat;
 use decree_wire::position::Position;
 use decree_wire::settings::DigestOf;
+use decree_wire::{digest_ignore, heartbeat};
 use sha2::{Digest, Sha256};
 
 use crate::app::Outcome;
@@ -35,14 +35,19 @@ impl Chain {
         position: Position,
         outcome: &Outcome,
         coverage: DigestOf,
+        ignored_fields: &[String],
     ) -> Option<ResponseFingerprint> {
         let body: Option<[u8; 32]> = match (coverage, &outcome.omitted) {
             (DigestOf::None, _) => return None,
             (DigestOf::Status, _) => None,
             // How many comments were read before the end depends on timing.
             (DigestOf::Outcome, _) if outcome.is_stopped_stream() => None,
+            // The hash of such a body includes the fields that differ.
+            (DigestOf::Outcome, Some(_)) if !ignored_fields.is_empty() => None,
             (DigestOf::Outcome, Some(omitted)) => Some(omitted.sha256),
-            (DigestOf::Outcome, None) => Some(Sha256::digest(&outcome.body).into()),
+            (DigestOf::Outcome, None) => {
+                Some(Sha256::digest(digest_ignore::remove(&outcome.body, ignored_fields)).into())
+            }
         };
         let mut hash = Sha256::new();
         hash.update(self.hash);
@@ -89,7 +94,7 @@ mod tests {
     fn chain(coverage: DigestOf, entries: &[(u64, u16, &'static str)]) -> [u8; 32] {
         let mut chain = Chain::default();
         for (position, status, body) in entries {
-            chain.add_outcome(Position(*position), &outcome(*status, body), coverage);
+            chain.add_outcome(Position(*position), &outcome(*status, body), coverage, &[]);
         }
         chain.hash
     }
@@ -109,7 +114,7 @@ mod tests {
         let large = Omitted { bytes: 1, sha256: Sha256::digest(b"a").into() };
         let mut hashed = Chain::default();
         let omitted = Outcome { body: Bytes::new(), omitted: Some(large), ..outcome(200, "") };
-        hashed.add_outcome(Position(0), &omitted, DigestOf::Outcome);
+        hashed.add_outcome(Position(0), &omitted, DigestOf::Outcome, &[]);
         assert_eq!(hashed.hash, chain(DigestOf::Outcome, &[(0, 200, "a")]));
     }
 

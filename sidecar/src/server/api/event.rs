@@ -4,6 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use decree_wire::attributes::{TYPE_COMMAND, TYPE_CONTROL_PREFIX, TYPE_HTTP};
 use decree_wire::command::Command;
+use decree_wire::control::Control;
 use decree_wire::delivery::format_time;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::position::{EngineName, Incarnation};
@@ -32,7 +33,11 @@ pub(super) fn line(entry: &Entry, engine: &EngineName, incarnation: &Incarnation
         }
         Body::Control(control) => {
             out.insert("type".into(), json!(format!("{TYPE_CONTROL_PREFIX}{}", control.kind())));
-            let value = control.encode().unwrap_or_default();
+            let value = match control {
+                Control::Settings(settings) => Control::Settings(settings.clone().without_key()).encode(),
+                control => control.encode(),
+            };
+            let value = value.unwrap_or_default();
             if value.is_empty() {
                 return Value::Object(out).to_string();
             }

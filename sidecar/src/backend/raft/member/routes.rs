@@ -206,7 +206,7 @@ async fn scan(State(api): State<MemberApi>, body: Bytes) -> ApiResult<Json<Scann
 }
 
 async fn settings(State(api): State<MemberApi>, body: Bytes) -> ApiResult<Json<Ordered>> {
-    let settings: Settings = read(&body)?;
+    let settings = read::<Settings>(&body)?.with_new_key();
     let position = api.leader_log()?.append(&NewEntry::Control(Control::Settings(settings))).await?;
     Ok(Json(Ordered { position }))
 }

@@ -152,7 +152,7 @@ async fn ensure_settings(
                 if found.level() < settings.level()
                     || (*update_settings && found.level() == settings.level()) =>
             {
-                is_current = *found == *settings;
+                is_current = *found == settings.clone().without_key();
                 Some(position.next())
             }
             Scanned::Settings { .. } | Scanned::Unreadable { .. } => return Ok(()),
@@ -161,7 +161,7 @@ async fn ensure_settings(
             Scanned::Nothing { .. } => break,
         };
     }
-    let position = log.append(&NewEntry::Control(Control::Settings(settings.clone()))).await?;
+    let position = log.append(&NewEntry::Control(Control::Settings(settings.clone().with_new_key()))).await?;
     tracing::info!(%position, "appended the settings to the log");
     Ok(())
 }

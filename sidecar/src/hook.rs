@@ -1,0 +1,149 @@
+//! Installs the hooks that make Python and Node applications deterministic. See [`decree_wire::hook`].
+
+use std::fs::{self, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use decree_wire::hook::{DIRECTORY, Runtime};
+
+/// The path and content of each file of both hooks.
+const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/hook_files.rs"));
+const TOKEN: &str = "token";
+/// The hook reports here that it was loaded, whichever user the application runs as.
+const STATUS: &str = "status";
+
+/// Writes the hook for `runtime` into `run`, the directory of the sidecar's Unix socket, and returns the hook's
+/// directory. A sidecar that then starts with this directory is ready only while its application has loaded the hook.
+///
+/// An existing token is kept, because the application may be running.
+///
+/// # Errors
+/// Fails if a file cannot be written.
+pub fn install(run: &Path, runtime: Runtime) -> io::Result<PathBuf> {
+    let (directory, language) = (run.join(DIRECTORY), runtime.to_string().to_ascii_lowercase());
+    create_directory(&directory, 0o755)?;
+    create_directory(&directory.join(STATUS), 0o777)?;
+    for (path, content) in FILES.iter().filter(|(path, _)| Path::new(path).starts_with(&language)) {
+        let mut parent = directory.clone();
+        for component in Path::new(path).parent().into_iter().flatten() {
+            parent.push(component);
+            create_directory(&parent, 0o755)?;
+        }
+        replace_file(&directory.join(path), content)?;
+    }
+    if !directory.join(TOKEN).try_exists()? {
+        let mut token = [0; 32];
+        getrandom::getrandom(&mut token).map_err(|error| io::Error::other(error.to_string()))?;
+        replace_file(&directory.join(TOKEN), &hex::encode(token))?;
+    }
+    Ok(directory)
+}
+
+/// Removes a hook that an earlier run installed in `run`.
+///
+/// # Errors
+/// Fails if there is one and it cannot be removed.
+pub fn uninstall(run: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(run.join(DIRECTORY)) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(()),
+        result => result,
+    }
+}
+
+/// Sets the mode explicitly, because the umask could hide the hook from the application's user.
+fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
+    fs::create_dir_all(path)?;
+    fs::set_permissions(path, Permissions::from_mode(mode))
+}
+
+/// A process that starts meanwhile never reads half a file.
+fn replace_file(path: &Path, content: &str) -> io::Result<()> {
+    let temporary = path.with_added_extension("new");
+    fs::write(&temporary, content)?;
+    fs::set_permissions(&temporary, Permissions::from_mode(0o644))?;
+    fs::rename(temporary, path)
+}
+
+/// An installed hook.
+pub(crate) struct Installed {
+    directory: PathBuf,
+    token: String,
+}
+
+impl std::fmt::Debug for Installed {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Installed").field("directory", &self.directory).finish_non_exhaustive()
+    }
+}
+
+impl Installed {
+    /// The hook in `run`, if there is one.
+    pub(crate) fn find(run: &Path) -> Option<Self> {
+        let directory = run.join(DIRECTORY);
+        Some(Self { token: fs::read_to_string(directory.join(TOKEN)).ok()?, directory })
+    }
+
+    pub(crate) fn token(&self) -> &str {
+        &self.token
+    }
+
+    /// Explains why the hook does not respond, from what it reported when it was loaded.
+    pub(crate) fn diagnosis(&self) -> String {
+        let is_python = self.directory.join("python").exists();
+        let runtime = if is_python { Runtime::Python } else { Runtime::Node };
+        match fs::read_to_string(self.directory.join(STATUS).join("loaded")).as_deref().map(str::trim) {
+            Err(_) => format!(
+                "no {runtime} process has loaded the hook; check app.deterministic.runtime, and that the \
+                 application's command neither replaces nor ignores {}",
+                runtime.variable()
+            ),
+            Ok("") => format!(
+                "a {runtime} process loaded the hook, but the hook does not handle the requests on the \
+                 application's port; use a supported server, and check that it gets {}",
+                runtime.variable()
+            ),
+            Ok(reason) => format!("the hook cannot run: {}", reason.chars().take(300).collect::<String>()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_installation_keeps_the_token_and_everyone_can_read_the_files() {
+        let (run, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        assert!(Installed::find(run.path()).is_none());
+        let token = |run: &Path| {
+            install(run, Runtime::Python).unwrap();
+            Installed::find(run).unwrap().token
+        };
+        let first = token(run.path());
+        assert_eq!((first.len(), &first), (64, &token(run.path())));
+        assert_ne!(first, token(other.path()));
+        let mode =
+            |path| fs::metadata(run.path().join(DIRECTORY).join(path)).unwrap().permissions().mode() & 0o777;
+        assert_eq!(
+            [TOKEN, "python/sitecustomize.py", "python", STATUS].map(mode),
+            [0o644, 0o644, 0o755, 0o777]
+        );
+        assert!(!run.path().join("hook/node").exists());
+        uninstall(run.path()).unwrap();
+        uninstall(run.path()).unwrap();
+        assert!(Installed::find(run.path()).is_none());
+    }
+
+    #[test]
+    fn the_diagnosis_depends_on_what_the_hook_reported() {
+        let run = tempfile::tempdir().unwrap();
+        let status = install(run.path(), Runtime::Node).unwrap().join("status/loaded");
+        let hook = Installed::find(run.path()).unwrap();
+        assert!(hook.diagnosis().starts_with("no Node process has loaded the hook"));
+        fs::write(&status, "").unwrap();
+        assert!(hook.diagnosis().contains("use a supported server"));
+        fs::write(&status, "Node 18 is too old.\n").unwrap();
+        assert_eq!(hook.diagnosis(), "the hook cannot run: Node 18 is too old.");
+    }
+}
