@@ -8,6 +8,7 @@
 //! No I/O. The webhook supplies the inputs and returns the result to the API server.
 
 pub mod container;
+mod hook;
 pub mod injection;
 pub mod liveness;
 pub mod metadata;
@@ -28,6 +29,7 @@ use std::borrow::Borrow;
 use decree_crds::DecisionEngine;
 use json_patch::Patch;
 use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
 
 use injection::Injection;
 use rejection::Refusal;
@@ -81,7 +83,14 @@ pub fn admit<E: Borrow<DecisionEngine>>(
         Decision::Skip(skip) => Admission::Unchanged(skip),
         Decision::Refuse(refusal) => Admission::Refused(refusal),
         Decision::Inject(injection) => {
-            let patch = patch::patch(pod, &injection);
+            let mut patch = patch::patch(pod, &injection);
+            let engine =
+                engines.iter().map(Borrow::borrow).find(|engine| engine.name_any() == injection.engine);
+            let agent = engine
+                .and_then(|engine| engine.spec.agents.iter().find(|agent| agent.class == injection.class));
+            if let Some(hook) = agent.and_then(|agent| agent.app.deterministic.as_ref()) {
+                patch.0.extend(patch::load_hook(pod, &injection, hook).0);
+            }
             Admission::Injected { injection, patch }
         }
         Decision::Amend(status) => Admission::Amended { patch: patch::amend(pod, &status) },

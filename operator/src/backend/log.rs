@@ -54,7 +54,7 @@ pub enum Scan {
 pub(crate) fn settings_entry(position: u64, record: &Record) -> Option<Scan> {
     match record::decode(record) {
         Body::Control(Control::Settings(settings)) => {
-            Some(Scan::Settings { position, settings: Box::new(settings) })
+            Some(Scan::Settings { position, settings: Box::new(settings.without_key()) })
         }
         Body::Control(Control::Unknown { kind, reason }) if kind == "settings" => {
             Some(Scan::Unreadable(reason))

@@ -110,7 +110,7 @@ impl Cluster {
     /// # Errors
     /// Fails if no receipt arrives. The entry may still be in the log.
     pub async fn append_settings(&self, name: &str, settings: &Settings) -> Result<(), Error> {
-        let record = record::encode_control(&Control::Settings(settings.clone()));
+        let record = record::encode_control(&Control::Settings(settings.clone().with_new_key()));
         let mut record = record.map_err(|error| Error::Invalid(error.to_string()))?;
         record.headers.extend(record::event_identity(CONTROL_SOURCE, &uuid::Uuid::now_v7().to_string()));
         Producer::new(self.connection.clone(), name.to_owned()).send(record).await?;

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use decree_crds::DecisionEngine;
 use decree_crds::engine::agents::Agent;
 use decree_wire::PROTOCOL_LEVEL;
+use decree_wire::hook::Runtime;
+use decree_wire::pod::env;
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::admission::inject::metadata::Status;
@@ -90,7 +92,10 @@ pub fn pods(object: &DecisionEngine, all_pods: &[Arc<Pod>], defaults: &Sidecar) 
         let Some(status) = Status::of(pod) else { continue };
         let agent = object.spec.agents.iter().find(|agent| agent.class == status.class);
         let (Some(agent), Some(pinned)) = (agent, &status.pinned) else { continue };
-        let fields = pinned.differing_fields(&current_pinned(agent, &status.application, &sidecar));
+        let mut fields = pinned.differing_fields(&current_pinned(agent, &status.application, &sidecar));
+        if hook(pod) != agent.app.deterministic.as_ref().map(|settings| settings.runtime.into()) {
+            fields.push("app.deterministic");
+        }
         if !fields.is_empty() {
             let name = pod.metadata.name.as_deref().unwrap_or_default();
             outdated.entry(fields.join(", ")).or_default().push(name);
@@ -107,6 +112,18 @@ pub fn pods(object: &DecisionEngine, all_pods: &[Arc<Pod>], defaults: &Sidecar) 
             outdated.iter().map(describe).collect::<Vec<_>>().join("; ")
         ),
     })
+}
+
+/// Whether a running pod of `class` was injected without the hook of `app.deterministic`.
+pub(crate) fn lacks_hook(all_pods: &[Arc<Pod>], class: &str) -> bool {
+    let mut running = all_pods.iter().filter(|pod| !pods::is_terminating(pod) && !pods::is_terminal(pod));
+    running.any(|pod| Status::of(pod).is_some_and(|status| status.class == class) && hook(pod).is_none())
+}
+
+/// The runtime whose hook the pod was injected with.
+fn hook(pod: &Pod) -> Option<Runtime> {
+    let mut variables = pods::sidecar(pod)?.env.iter().flatten();
+    variables.rfind(|variable| variable.name == env::DETERMINISTIC)?.value.as_ref()?.parse().ok()
 }
 
 fn current_pinned(agent: &Agent, application: &str, sidecar: &Sidecar) -> Pinned {

@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use decree_crds::engine::deterministic::Deterministic;
 use decree_crds::labels;
+use decree_wire::hook::Runtime;
 use decree_wire::pod::{CONTAINER, env, port};
 use json_patch::jsonptr::PointerBuf;
 use json_patch::{AddOperation, Patch, PatchOperation, RemoveOperation};
@@ -17,7 +19,7 @@ use super::injection::Injection;
 use super::liveness::LivenessMode;
 use super::metadata::Status;
 use super::sidecar::USER;
-use super::{metadata, ports, volumes};
+use super::{hook, metadata, ports, volumes};
 
 /// The patch that applies `injection` to `pod`.
 #[must_use]
@@ -64,6 +66,21 @@ pub fn patch(pod: &Pod, injection: &Injection) -> Patch {
     let application = containers.iter().enumerate().find(|(_, c)| c.name == injection.application);
     if let Some((index, application)) = application {
         edit.application(&["spec", "containers", &index.to_string()], application, injection);
+    }
+    Patch(edit.0)
+}
+
+/// The patch, to follow [`patch`], that makes the sidecar write the hook and the application load it.
+pub(super) fn load_hook(pod: &Pod, injection: &Injection, settings: &Deterministic) -> Patch {
+    let mut edit = Edit::default();
+    let runtime = json!({"name": env::DETERMINISTIC, "value": Runtime::from(settings.runtime).to_string()});
+    edit.add(&["spec", "initContainers", &sidecar_index(pod).to_string(), "env", "-"], runtime);
+    let containers = pod.spec.iter().flat_map(|spec| &spec.containers).enumerate();
+    for (index, application) in containers.filter(|(_, container)| container.name == injection.application) {
+        edit.add(
+            &["spec", "containers", &index.to_string(), "env"],
+            hook::environment(application, settings),
+        );
     }
     Patch(edit.0)
 }

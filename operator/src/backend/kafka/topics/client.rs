@@ -244,8 +244,9 @@ impl Topics for KafkaTopics {
     async fn append_settings(&self, name: &str, settings: &Settings) -> Result<(), Error> {
         let failed =
             |detail: String| Error::Failed(format!("cannot append a settings entry to {name}: {detail}"));
-        let Record { value, mut headers } = record::encode_control(&Control::Settings(settings.clone()))
-            .map_err(|error| failed(error.to_string()))?;
+        let Record { value, mut headers } =
+            record::encode_control(&Control::Settings(settings.clone().with_new_key()))
+                .map_err(|error| failed(error.to_string()))?;
         headers.extend(record::event_identity(record::CONTROL_SOURCE, &uuid::Uuid::now_v7().to_string()));
         let headers = headers.into_iter().map(|(name, value)| Header { name, value }).collect();
         // Use a temporary producer: this happens once per log epoch, and a producer costs threads.

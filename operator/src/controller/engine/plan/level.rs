@@ -3,7 +3,8 @@
 use decree_crds::engine::status::SettingsStatus;
 use decree_wire::heartbeat::Heartbeat;
 use decree_wire::settings::{
-    BASE_LEVEL, ClassSettings, EVENTS_LEVEL, RULES_LEVEL, SNAPSHOT_LEVEL, Settings, TOTALS_LEVEL,
+    BASE_LEVEL, ClassSettings, DETERMINISTIC_LEVEL, EVENTS_LEVEL, RULES_LEVEL, SNAPSHOT_LEVEL, Settings,
+    TOTALS_LEVEL,
 };
 
 use crate::controller::cache::engines::SettingsScan;
@@ -25,11 +26,27 @@ pub(super) fn known(recorded: Option<&SettingsStatus>, scan: Option<&SettingsSca
 pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings> {
     let is_supported = |level: &u32| heartbeats(fetched).all(|heartbeat| heartbeat.level >= *level);
     let needed = [
+        uses_deterministic_level(engine).then_some(DETERMINISTIC_LEVEL),
         engine.features.events.as_ref().map(|_| EVENTS_LEVEL),
         uses_rules_level(engine).then_some(RULES_LEVEL),
     ];
     let level = needed.into_iter().flatten().find(is_supported);
-    Box::new(engine.settings_at(&fetched.cluster, level))
+    Box::new(await_hooks(engine.settings_at(&fetched.cluster, level), fetched, None))
+}
+
+/// Postpones `deterministic` for each class that still has a pod without the hook, because that pod would stop at the
+/// next command. It stays on wherever the `effective` settings have it.
+pub(super) fn await_hooks(mut wanted: Settings, fetched: &Fetched, effective: Option<&Settings>) -> Settings {
+    for (name, class) in &mut wanted.classes {
+        let before = effective.and_then(|settings| settings.classes.get(name));
+        let is_on = before.is_some_and(|class| class.extensions.deterministic.is_some());
+        class.extensions.deterministic.take_if(|_| !is_on && outdated::lacks_hook(&fetched.pods, name));
+    }
+    wanted
+}
+
+fn uses_deterministic_level(engine: &Engine) -> bool {
+    engine.classes.iter().any(|class| !class.settings.extensions.is_empty())
 }
 
 /// Whether the spec or an annotation asks for something that needs [`RULES_LEVEL`].
@@ -60,6 +77,11 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
             "finalStatuses, digest resets and the digests of rules and forms do not take effect",
         ),
         (engine.features.events.is_some(), EVENTS_LEVEL, "Commands have no events from spec.events"),
+        (
+            uses_deterministic_level(engine),
+            DETERMINISTIC_LEVEL,
+            "app.deterministic and digestIgnore do not take effect",
+        ),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
     let (mut level, mut messages) = (known, Vec::new());
@@ -94,7 +116,8 @@ mod tests {
     use std::sync::Arc;
 
     use decree_wire::document::snapshots::Snapshots;
-    use decree_wire::settings::TotalsSettings;
+    use decree_wire::pod::env::DETERMINISTIC;
+    use decree_wire::settings::{HookSettings, TotalsSettings};
 
     use super::super::tests::fetched;
     use super::*;
@@ -149,6 +172,40 @@ mod tests {
         let first = |levels| first_settings(&engine, &agents(levels));
         assert_eq!((first(&[]).level, &first(&[]).classes["opa"].final_statuses), (Some(5), &vec![429]));
         assert_eq!((first(&[2]).level, &first(&[2]).classes["opa"].final_statuses), (None, &vec![]));
+    }
+
+    #[test]
+    fn a_class_becomes_deterministic_once_all_its_pods_have_the_hook_and_then_stays_so() {
+        let mut engine = example();
+        engine.classes[0].settings.extensions.deterministic = Some(HookSettings::default());
+        assert_eq!(next(&engine, &agents(&[8, 8]), None), (Some(8), None));
+        assert_eq!(next(&engine, &agents(&[8, 7]), None).1.unwrap().reason, "ProtocolLevelPending");
+
+        let with_pods = |variables: &[&str]| {
+            let status = serde_json::json!({
+                "operator": "", "engine": "policy", "class": "opa", "application": "opa", "container": "decree",
+                "image": "", "volumes": [],
+            });
+            let pod = |variable| {
+                let sidecar =
+                    serde_json::json!({"name": "decree", "env": [{"name": variable, "value": "Node"}]});
+                Arc::new(
+                    serde_json::from_value(serde_json::json!({
+                        "metadata": {"annotations": {"decree.dev/status": status.to_string()}},
+                        "spec": {"containers": [], "initContainers": [sidecar]},
+                    }))
+                    .unwrap(),
+                )
+            };
+            Fetched { pods: variables.iter().map(pod).collect(), ..fetched(None) }
+        };
+        let (all, some) = (with_pods(&[DETERMINISTIC; 2]), with_pods(&[DETERMINISTIC, "OTHER"]));
+        let is_on = |settings: &Settings| settings.classes["opa"].extensions.deterministic.is_some();
+        let (on, off) = (first_settings(&engine, &all), first_settings(&engine, &some));
+        assert!(is_on(&on) && !is_on(&off) && is_on(&first_settings(&engine, &with_pods(&[]))));
+        assert!(!is_on(&await_hooks(*on.clone(), &some, Some(&off))));
+        assert!(is_on(&await_hooks(*on.clone(), &all, Some(&off))));
+        assert!(is_on(&await_hooks(*on.clone(), &some, Some(&on))));
     }
 
     #[test]

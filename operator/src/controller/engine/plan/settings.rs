@@ -68,6 +68,8 @@ pub(crate) fn plan(
     let (level, level_alert) = level::next(engine, fetched, known_level);
     let totals = engine.totals.clone().filter(|_| level >= Some(TOTALS_LEVEL));
     let wanted = Settings { version, totals, ..engine.settings_at(&first.1.cluster, level) };
+    let scanned = scan.and_then(|scan| scan.last.as_ref()).map(|(_, settings)| &**settings);
+    let wanted = level::await_hooks(wanted, fetched, scanned.or(recorded.is_none().then_some(first.1)));
     let step = step(&wanted, first, recorded.as_ref(), scan);
     // The log's version and level are unknown until the scan finishes.
     if !matches!(step, Step::Read(_)) {

@@ -16,8 +16,9 @@ use crate::remediation::detector::suspect::{AgentView, Liveness, View};
 use crate::remediation::volumes;
 
 /// Problems that agents report, each of which becomes a warning of the same name.
-const FEATURE_TROUBLES: [&str; 15] = [
+const FEATURE_TROUBLES: [&str; 16] = [
     reason::APPLICATION_USES_TLS,
+    reason::HOOK_NOT_LOADED,
     reason::PRE_FORK_SERVER,
     reason::STATE_CHECK_FAILED,
     reason::UNREPLICATED_WRITES,
