@@ -5,11 +5,12 @@ from __future__ import annotations
 import sys
 
 from .clock import advance
-from .context import command_scope, current
+from .context import Scope, command_scope, current
 from .patching import rebind, replaces
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from typing import Any
 
 
@@ -107,3 +108,42 @@ def patch_event_loop(module: Any) -> None:
 
 def patch_uvloop(module: Any) -> None:
     _patch_timers(module.Loop)
+
+
+class _AnyioTimeout:
+    """A proxy for one of AnyIO's timeouts that advances the clock if it expires."""
+
+    def __init__(self, manager: Any, scope: Scope, delay: float, clock: Callable[[], float]) -> None:
+        vars(self).update(_manager=manager, _scope=scope, _delay=delay, _clock=clock)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._manager, name)
+
+    def __setattr__(self, name: str, value: object) -> None:
+        setattr(self._manager, name, value)
+
+    def __enter__(self) -> Any:
+        vars(self)["_entered"] = self._manager.__enter__()
+        return self._entered
+
+    def __exit__(self, *error: object) -> Any:
+        try:
+            return self._manager.__exit__(*error)
+        finally:
+            if error[0] is not None and self._entered.cancel_called and self._clock() >= self._entered.deadline:
+                advance(self._scope, self._delay)
+
+
+def patch_anyio(module: Any) -> None:
+    def patch(name: str) -> None:
+        original = getattr(module, name)
+
+        @replaces(module, name)
+        def timeout(delay: float | None, *args: Any, **kwargs: Any) -> Any:
+            manager, scope = original(delay, *args, **kwargs), command_scope()
+            if scope is None or delay is None:
+                return manager
+            return _AnyioTimeout(manager, scope, delay, module.current_time)
+
+    patch("move_on_after")
+    patch("fail_after")

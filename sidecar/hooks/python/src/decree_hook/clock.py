@@ -22,9 +22,9 @@ SECOND = 1_000_000_000
 BUSY_READS = 10_000
 BUSY_STEP = 1_000_000
 
-# A loop can also leave its waiting to other tasks or threads. After this many reads between which one of those
-# has advanced, the reader's clock follows the furthest one.
-LAGGING_READS = 20
+# A loop can also leave its waiting to other tasks or threads, which have their own clocks. A read lags if another
+# wait that began at the reader's time has expired since the previous read. After this many, the reader catches up.
+LAGGING_READS = 10
 
 real_time: Any = type(_time)("time")
 vars(real_time).update(vars(_time))
@@ -33,11 +33,12 @@ vars(real_time).update(vars(_time))
 def now(scope: Scope) -> int:
     """Reads the command's clock, in nanoseconds since the epoch."""
     request = scope.request
-    if request.furthest > request.time + scope.waited and request.furthest != scope.last_furthest:
-        scope.last_furthest = request.furthest
+    waits = request.waits.get(scope.waited)
+    if waits is not None and waits is not scope.seen_waits:
+        scope.seen_waits = waits
         scope.lagging_reads += 1
         if scope.lagging_reads > LAGGING_READS:
-            scope.waited = request.furthest - request.time
+            scope.waited = waits[1]
     scope.reads += 1
     if scope.reads > BUSY_READS:
         return request.time + scope.waited + (scope.reads - BUSY_READS) * BUSY_STEP
@@ -49,9 +50,10 @@ def advance(scope: Scope | None, seconds: float | None) -> None:
     if scope is None or seconds is None or seconds <= 0:
         return
     duration = max(1, round(seconds * 1_000_000)) * 1000
-    later, request = scope.copy(), scope.request
+    later, waits = scope.copy(), scope.request.waits
     later.waited += duration
-    request.furthest = max(request.furthest, request.time + later.waited)
+    count, end = waits.get(scope.waited, (0, 0))
+    waits[scope.waited] = count + 1, max(end, later.waited)
     current.set(later)
 
 

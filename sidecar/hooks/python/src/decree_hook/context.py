@@ -37,13 +37,13 @@ process = Process()
 class Request:
     """A request of any kind. Only a command has the attributes that `command` sets."""
 
-    __slots__ = ("borrowed_from", "entropy", "expires", "furthest", "in_flight", "is_command", "time")
+    __slots__ = ("borrowed_from", "entropy", "expires", "in_flight", "is_command", "time", "waits")
 
     entropy: Entropy
     # The log time, in nanoseconds since the epoch.
     time: int
-    # The latest time that any thread or task of the command has reached by waiting.
-    furthest: int
+    # For each clock offset at which expired waits began: their number, and the latest offset at which one ended.
+    waits: dict[int, tuple[int, int]]
     # The monotonic time at which the grace period ends.
     expires: float
 
@@ -58,7 +58,7 @@ class Request:
     def command(cls, time: int, entropy: Entropy) -> Request:
         request = cls()
         request.is_command, request.entropy, request.expires = True, entropy, _NEVER
-        request.time = request.furthest = time
+        request.time, request.waits = time, {}
         # Commands arrive one at a time, so the previous one has its response even if its handler still runs.
         previous, process.latest_command = process.latest_command, request
         if previous is not None:
@@ -79,14 +79,15 @@ class Scope:
     sees, by an amount that depends on the speed of the replica.
     """
 
-    __slots__ = ("expires", "lagging_reads", "last_furthest", "reads", "request", "source", "waited")
+    __slots__ = ("expires", "lagging_reads", "reads", "request", "seen_waits", "source", "waited")
 
     def __init__(self, request: Request) -> None:
         self.request = request
         # Nanoseconds by which waits have advanced the clock.
         self.waited = 0
         # What `clock.now` needs in order to recognize a loop that waits on the clock.
-        self.reads = self.lagging_reads = self.last_furthest = 0
+        self.reads = self.lagging_reads = 0
+        self.seen_waits: tuple[int, int] | None = None
         # The queue through which the work arrived, if any.
         self.source: object = None
         # The end of the extended grace period of work that waited in a queue.
@@ -95,7 +96,6 @@ class Scope:
     def copy(self) -> Scope:
         scope = Scope(self.request)
         scope.waited, scope.reads, scope.source, scope.expires = self.waited, self.reads, self.source, self.expires
-        scope.lagging_reads, scope.last_furthest = self.lagging_reads, self.last_furthest
         return scope
 
     def resumed(self, source: object) -> Scope:

@@ -66,7 +66,7 @@ def _redirect_draws(cls: type, interface: str) -> None:
     extend_type(cls, {name: redirect(method) for name, method in methods.items() if name not in _NOT_DRAWS})
 
 
-def _patch_state(random: Any, cls: Any) -> None:
+def _patch_state(cls: Any) -> None:
     """Makes an unseeded bit generator report a constant state, and become unseeded when given that state."""
     real = vars(cls)["state"]
     reference = cls(_MARK)
@@ -83,24 +83,24 @@ def _patch_state(random: Any, cls: Any) -> None:
             and all(equal(state["state"][key], value) for key, value in constant["state"].items())
         ):
             if not _is_unseeded(self):
-                self._seed_seq = random.SeedSequence()
+                cls.__init__(self)  # Nothing else can replace the seed sequence.
             rewind(state)
             return
         real.__set__(self, state)
         if _is_unseeded(self):
-            self._seed_seq = random.SeedSequence(self._seed_seq.entropy & (1 << 128) - 1)
+            cls.__init__(self, self._seed_seq.entropy & (1 << 128) - 1)
+            real.__set__(self, state)
 
     extend_type(cls, {"state": property(get_state, set_state, doc=real.__doc__)})
 
 
-def _patch_legacy_state(random: Any) -> None:
-    cls = random.RandomState
+def _patch_legacy_state(cls: Any) -> None:
     real_seed, real_get_state, real_set_state = cls.seed, cls.get_state, cls.set_state
 
     def seed(self: Any, seed: object = None) -> None:
         real_seed(self, seed)
         if seed is None:
-            self._bit_generator._seed_seq = random.SeedSequence()
+            self._bit_generator.__init__()
 
     def get_state(self: Any, legacy: bool = True) -> Any:
         state = real_get_state(self, legacy=legacy)
@@ -128,9 +128,9 @@ def patch_generators(random: Any) -> None:
     stale = [value for value in vars(random.mtrand).values() if getattr(value, "__self__", None) is hidden]
     for name in _BIT_GENERATORS:
         if hasattr(random, name):
-            _patch_state(random, getattr(random, name))
+            _patch_state(getattr(random, name))
     _patch_raw_draws(random.BitGenerator)
-    _patch_legacy_state(random)
+    _patch_legacy_state(random.RandomState)
     _redirect_draws(random.Generator, "modern")
     _redirect_draws(random.RandomState, "legacy")
     # The legacy functions are methods that were bound to the global generator before the patch.

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from .context import capture, command_scope, run_in
+from contextvars import Context
+
+from .context import Scope, capture, command_scope, current, run_in
 from .patching import replaces
 from .waits import patch_wait
 
@@ -14,15 +16,22 @@ if TYPE_CHECKING:
 NEW_THREAD = object()
 
 
+def _inherited_scope() -> Scope | None:
+    scope = command_scope()
+    if scope is not None:
+        scope = scope.copy()
+        scope.source = NEW_THREAD
+    return scope
+
+
 def patch_threading(module: Any) -> None:
     real_start = module.Thread.start
 
     @replaces(module.Thread, "start")
     def start(self: Any) -> None:
-        scope = command_scope()
-        if scope is not None and self.ident is None:
-            inherited, real_run = scope.resumed(NEW_THREAD), self.run
-            inherited.expires = scope.expires  # The thread starts at once, so its grace period is not extended.
+        inherited = _inherited_scope()
+        if inherited is not None and self.ident is None:
+            real_run = self.run
 
             def run() -> None:
                 del self.run
@@ -49,3 +58,15 @@ def patch_executor(module: Any) -> None:
     def run(self: Any, *args: Any) -> None:
         scope = self._decree_scope
         run_in(scope and scope.resumed(None), real_run, self, *args)
+
+
+def patch_greenlets(module: Any) -> None:
+    """Unlike a task, a greenlet starts with an empty context."""
+
+    def inherit(greenlet: Any) -> None:
+        scope = _inherited_scope()
+        if scope is not None and greenlet.gr_context is None:
+            greenlet.gr_context = Context()
+            greenlet.gr_context.run(current.set, scope)
+
+    module.Greenlet.add_spawn_callback(inherit)

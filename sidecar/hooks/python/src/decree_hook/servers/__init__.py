@@ -5,12 +5,13 @@ from __future__ import annotations
 import re
 from hmac import compare_digest
 
-from ..context import Request, process
+from ..context import Request, Scope, current, process
 from ..entropy import VERSION, Entropy
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterable
+    from contextvars import Token
 
 HEADER = "decree-hook"
 PROBE_PATH = "/.decree/hook"
@@ -33,3 +34,12 @@ def begin(values: Iterable[str], method: str, path: str) -> Request | None:
             if command := _COMMAND.fullmatch(fields):
                 return Request.command(int(command[1]) * 1_000_000, Entropy(bytes.fromhex(command[2])))
     return Request()
+
+
+def end(request: Request, token: Token[Scope | None]) -> None:
+    """Ends a request that a coroutine handled, and leaves its scope."""
+    request.finish()
+    try:
+        current.reset(token)
+    except ValueError:
+        return  # The garbage collector closed the coroutine, in the context of unrelated code.

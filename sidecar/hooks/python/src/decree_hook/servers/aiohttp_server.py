@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ..context import Scope, current, run_in
 from ..patching import replaces
-from . import HEADER, SUPPORTED_VERSIONS, begin
+from . import HEADER, SUPPORTED_VERSIONS, begin, end
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -39,13 +39,11 @@ def patch_aiohttp(module: Any) -> None:
         request = begin(_take_header(incoming), incoming.method, incoming._message.path)
         if request is None:
             return await real_handle(self, incoming, start_time, answer_probe)
-        previous = current.get()
-        current.set(Scope(request))
+        token = current.set(Scope(request))
         try:
             return await real_handle(self, incoming, start_time, handler)
         finally:
-            request.finish()
-            current.set(previous)
+            end(request, token)
 
     @replaces(cls, "log_access")
     def log_access(*args: Any, **kwargs: Any) -> Any:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from ..clock import keep_real_time
 from ..context import Request, Scope, current
 from ..patching import replaces
-from . import HEADER, SUPPORTED_VERSIONS, begin
+from . import HEADER, SUPPORTED_VERSIONS, begin, end
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -42,13 +42,11 @@ async def _serve(application: Application, connection: dict[str, Any], receive: 
         await send({"type": "http.response.start", "status": 200, "headers": headers})
         return await send({"type": "http.response.body", "body": b""})
     # A read needs a scope too: its task can inherit the context of the previous request on the connection.
-    previous = current.get()
-    current.set(Scope(request))
+    token = current.set(Scope(request))
     try:
         return await application(connection, receive, send, *extra)
     finally:
-        request.finish()
-        current.set(previous)  # `reset` would fail if the garbage collector closes this coroutine.
+        end(request, token)
 
 
 def _wrap(application: Application) -> Application:

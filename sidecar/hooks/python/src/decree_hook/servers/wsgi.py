@@ -116,7 +116,9 @@ def patch_gunicorn_environ(module: Any) -> None:
 
 
 def patch_gunicorn_worker(module: Any) -> None:
-    (worker,) = (getattr(module, name) for name in ("SyncWorker", "ThreadWorker", "AsyncWorker") if name in vars(module))
+    (worker,) = (
+        getattr(module, name) for name in ("SyncWorker", "ThreadWorker", "AsyncWorker") if name in vars(module)
+    )
     real_handle = worker.handle_request
     # The threaded worker has no listener before the request in its arguments.
     position = 0 if worker.__name__ == "ThreadWorker" else 1

@@ -1,0 +1,29 @@
+"""Installs the hook in the test process, where many of the modules that it patches are already loaded."""
+
+import tempfile
+from pathlib import Path
+
+import pytest
+
+import decree_hook
+from decree_hook import context
+
+_problems = []
+with tempfile.TemporaryDirectory() as _directory:
+    Path(_directory, "token").write_text("5a" * 32)
+    decree_hook.install(_directory, _problems.append)
+context.process.serving = True
+
+
+@pytest.fixture(autouse=True)
+def _no_patch_fails():
+    yield
+    assert _problems == [""]
+
+
+@pytest.fixture
+def pass_time(monkeypatch):
+    """Stops the clock that ends grace periods, and returns a function that moves it forward."""
+    seconds = [0.0]
+    monkeypatch.setattr(context, "monotonic", lambda: seconds[0])
+    return lambda duration: seconds.__setitem__(0, seconds[0] + duration)
