@@ -7,6 +7,7 @@ const { currentContext } = require('./tracking.cjs');
 function hookClock() {
   hookDate();
   hookDateTimeFormat();
+  if ('Temporal' in globalThis) hookTemporal(Reflect.get(globalThis, 'Temporal'));
 }
 
 function hookDate() {
@@ -38,6 +39,26 @@ function hookDateTimeFormat() {
       return wrappers.get(format);
     },
   });
+}
+
+/** @param {any} Temporal */
+function hookTemporal({ Instant, Now }) {
+  /** @type {(instant: any, zone: unknown) => any} */
+  const zoned = (instant, zone = Now.timeZoneId()) => instant.toZonedDateTimeISO(zone);
+  /** @type {Record<string, typeof zoned>} */
+  const conversions = {
+    instant: (instant) => instant,
+    zonedDateTimeISO: zoned,
+    plainDateTimeISO: (instant, zone) => zoned(instant, zone).toPlainDateTime(),
+    plainDateISO: (instant, zone) => zoned(instant, zone).toPlainDate(),
+    plainTimeISO: (instant, zone) => zoned(instant, zone).toPlainTime(),
+  };
+  for (const [name, convert] of Object.entries(conversions)) {
+    patch(Now, name, (real) => (zone) => {
+      const context = currentContext();
+      return context === undefined ? real(zone) : convert(Instant.fromEpochMilliseconds(context.now()), zone);
+    });
+  }
 }
 
 /** @param {unknown} date */

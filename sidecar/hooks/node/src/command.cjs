@@ -1,7 +1,7 @@
-// The lifetime of a command, and the clock and generator that its work uses. The constants are part of the stored format.
+// The lifetime of a command, and the clocks of its work. The constants are part of the stored format.
 'use strict';
 
-const { ENTROPY_BYTES, Generator } = require('./generator.cjs');
+const { Generator } = require('./generator.cjs');
 
 /** Clock reads before a command is assumed to wait in a busy loop. */
 const BUSY_READ_THRESHOLD = 10_000;
@@ -12,6 +12,8 @@ const TIMER_HORIZON_MS = 5_000;
 
 /** One delivery of a command. */
 class Command {
+  /** The due time of a timer whose callback and microtasks are running, or 0. */
+  wakeTime = 0;
   /**
    * The command's time when its response ended.
    *
@@ -28,6 +30,8 @@ class Command {
    * @param {Buffer} entropy
    */
   constructor(time, entropy) {
+    /** The latest time that any of the command's timers has reached. */
+    this.latestTime = time;
     this.context = new Context(this, time, new Generator(entropy));
   }
 
@@ -37,17 +41,11 @@ class Command {
   }
 }
 
-/** A clock and a generator. A command has one main context, and one more for each of its background timers. */
+/** A clock and a generator. A command has one main context, and one more for each timer's callback. */
 class Context {
   #reads = 0;
-  /** The due time of a background timer whose callback and microtasks are running. */
-  wakeTime = 0;
-  /**
-   * Library state that is private to this context.
-   *
-   * @type {Map<unknown, any> | undefined}
-   */
-  locals;
+  /** Timers that this context started one after another, and that expired without waking it. */
+  missedWaits = 0;
 
   /**
    * @param {Command} command
@@ -62,27 +60,22 @@ class Context {
 
   /** Reads the clock on behalf of the application. */
   now() {
-    // Code that resumes directly after a background timer was waiting for that timer.
-    this.advanceTo(this.wakeTime);
+    this.wake();
     const excess = ++this.#reads - BUSY_READ_THRESHOLD;
     if (excess > 0 && excess % BUSY_READS_PER_MS === 0) this.time += 1;
     return this.time;
   }
 
+  /** Records that this context is running. If a timer has just expired, the context was waiting for it. */
+  wake() {
+    if (this.command.wakeTime === 0) return;
+    this.advanceTo(this.command.wakeTime);
+    this.missedWaits = 0;
+  }
+
   /** @param {number} time */
   advanceTo(time) {
     if (time > this.time) this.time = time;
-  }
-
-  /**
-   * Returns an independent context, whose entropy is a reserved draw of this one.
-   *
-   * @param {string} stream
-   * @param {number} counter
-   * @param {number} time
-   */
-  fork(stream, counter, time) {
-    return new Context(this.command, time, new Generator(this.generator.drawAt(stream, counter, ENTROPY_BYTES)));
   }
 }
 

@@ -18,7 +18,9 @@ function hookCrypto() {
     if (callback !== undefined && typeof callback !== 'function') return real(size, callback);
     return respond(context.generator.draw('bytes', real(size).length), callback);
   });
-  replace(crypto, 'randomFillSync', (context, real, [buffer, offset, size]) => fill(context, real(buffer, offset, size), offset, size));
+  replace(crypto, 'randomFillSync', (context, real, [buffer, offset, size]) => {
+    return fill(context, real(buffer, offset, size), offset, size);
+  });
   replace(crypto, 'randomFill', (context, real, args) => {
     const callbackIndex = args.findIndex((arg) => typeof arg === 'function');
     if (callbackIndex < 1 || callbackIndex > 3) return real(...args);

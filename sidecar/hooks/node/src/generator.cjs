@@ -29,11 +29,11 @@ class Generator {
    * @param {number} size
    */
   draw(stream, size) {
-    return this.drawAt(stream, this.reserve(stream), size);
+    return this.#drawAt(stream, this.reserve(stream), size);
   }
 
   /**
-   * Increments a stream's counter without the cost of the draw. Returns the counter to pass to `drawAt`.
+   * Increments a stream's counter without the cost of the draw. Returns the counter to pass to `fork`.
    *
    * @param {string} stream
    */
@@ -44,11 +44,21 @@ class Generator {
   }
 
   /**
+   * Returns an independent generator, whose entropy is a reserved draw of this one.
+   *
+   * @param {string} stream
+   * @param {number} counter
+   */
+  fork(stream, counter) {
+    return new Generator(this.#drawAt(stream, counter, ENTROPY_BYTES));
+  }
+
+  /**
    * @param {string} stream
    * @param {number} counter
    * @param {number} size
    */
-  drawAt(stream, counter, size) {
+  #drawAt(stream, counter, size) {
     const input = Buffer.alloc(ENTROPY_BYTES + Buffer.byteLength(stream) + 1 + 8);
     input.set(this.#entropy);
     input.write(stream, ENTROPY_BYTES);

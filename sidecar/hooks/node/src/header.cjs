@@ -17,7 +17,8 @@ const COMMAND_FIELDS = new RegExp(`^${GENERATOR_VERSION} \\d+ (\\d{1,15}) ([0-9a
  * @returns {Instruction | undefined}
  */
 function parseHeader(value, token) {
-  if (value[token.length] !== ' ' || !timingSafeEqual(Buffer.from(value.slice(0, token.length), 'latin1'), token)) return undefined;
+  if (value[token.length] !== ' ') return undefined;
+  if (!timingSafeEqual(Buffer.from(value.slice(0, token.length), 'latin1'), token)) return undefined;
   const fields = value.slice(token.length + 1);
   if (fields === 'probe') return 'probe';
   const match = COMMAND_FIELDS.exec(fields);

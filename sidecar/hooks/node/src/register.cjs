@@ -22,7 +22,7 @@ function register() {
   if (!/^[0-9a-fA-F]{64}$/.test(token)) {
     return "The hook's token file does not contain 64 hex digits.";
   }
-  if (Object.isFrozen(Math) || process.execArgv.includes('--frozen-intrinsics') || /--frozen-intrinsics/.test(process.env.NODE_OPTIONS || '')) {
+  if (/--frozen-intrinsics/.test(`${process.execArgv} ${process.env.NODE_OPTIONS}`)) {
     return 'The hook cannot replace Date and Math.random, because the application runs with --frozen-intrinsics.';
   }
   try {

@@ -3,20 +3,19 @@
 
 const { bind, currentContext } = require('./tracking.cjs');
 
-/** @typedef {import('./command.cjs').Context} Context */
-
-const RUNTIME_KEY = 'decree.hook';
-/** An expression for the runtime that is valid in any module. */
-const RUNTIME = `globalThis[Symbol.for('${RUNTIME_KEY}')]`;
+/** The name of a hidden global variable, which any module can reach without an import. */
+const RUNTIME = '__decreeHook';
 
 /** @type {WeakSet<object>} */
 const commandPools = new WeakSet();
 /**
- * For each piece of library state, the context whose values it holds now, and the values for code outside commands.
+ * For each piece of library state: whose values it holds now, and the saved values of everyone else.
  *
- * @type {WeakMap<object, { owner?: Context, outside?: unknown }>}
+ * @type {WeakMap<object, { owner: object, saved: WeakMap<object, any> }>}
  */
 const slots = new WeakMap();
+/** The owner of library state outside commands. Inside one, the owner is its generator. */
+const OUTSIDE = {};
 /** @type {object[]} */
 const siteKeys = [];
 
@@ -30,14 +29,13 @@ const siteKeys = [];
  * @returns {T}
  */
 function exchange(key, state, initial) {
-  const context = currentContext();
-  const slot = slots.get(key) ?? {};
-  if (slot.owner === context) return state;
-  if (slot.owner === undefined) slot.outside = state;
-  else (slot.owner.locals ??= new Map()).set(key, state);
-  slot.owner = context;
+  const owner = currentContext()?.generator ?? OUTSIDE;
+  const slot = slots.get(key) ?? { owner: OUTSIDE, saved: new WeakMap() };
+  if (slot.owner === owner) return state;
+  slot.saved.set(slot.owner, state);
+  slot.owner = owner;
   slots.set(key, slot);
-  return context === undefined ? slot.outside : (context.locals?.get(key) ?? initial);
+  return slot.saved.get(owner) ?? initial;
 }
 
 const runtime = {
@@ -94,8 +92,7 @@ const runtime = {
 
 /** Returns false if another copy of the hook is already installed. */
 function exposeRuntime() {
-  const key = Symbol.for(RUNTIME_KEY);
-  return !(key in globalThis) && Reflect.defineProperty(globalThis, key, { value: runtime });
+  return !(RUNTIME in globalThis) && Reflect.defineProperty(globalThis, RUNTIME, { value: runtime });
 }
 
 module.exports = { RUNTIME, exposeRuntime };

@@ -23,13 +23,15 @@ function hookServers(token) {
   hookHeaderParsing(Buffer.from(token, 'latin1'));
 
   // Body and response events originate from the connection, or from another request's code, so they are bound again.
-  hookEmit(IncomingMessage.prototype, (request, emit, args) => runIn(request[COMMAND]?.context, emit, request, args), isServerMessage);
-  hookEmit(ServerResponse.prototype, (response, emit, args) => {
+  hookEmit(IncomingMessage.prototype, isServerMessage, (request, emit, args) => {
+    return runIn(request[COMMAND]?.context, emit, request, args);
+  });
+  hookEmit(ServerResponse.prototype, isServerMessage, (response, emit, args) => {
     const command = response[COMMAND];
     if (command !== undefined && (args[0] === 'finish' || args[0] === 'close')) endCommand(command);
     return runIn(command?.context, emit, response, args);
-  }, isServerMessage);
-  hookEmit(Server.prototype, dispatch, (_, args) => REQUEST_EVENTS.has(args[0]) && INSTRUCTION in Object(args[1]));
+  });
+  hookEmit(Server.prototype, (_, args) => REQUEST_EVENTS.has(args[0]) && isServerMessage(Object(args[1])), dispatch);
 }
 
 /**
@@ -90,10 +92,10 @@ function dispatch(server, emit, args) {
  * Overrides an inherited `emit`. The inherited one is looked up on each call, because `node:domain` replaces it.
  *
  * @param {object} prototype
- * @param {(emitter: any, emit: Function, args: any[]) => boolean} intercept
  * @param {(emitter: any, args: any[]) => boolean} applies
+ * @param {(emitter: any, emit: Function, args: any[]) => boolean} intercept
  */
-function hookEmit(prototype, intercept, applies) {
+function hookEmit(prototype, applies, intercept) {
   const parent = Object.getPrototypeOf(prototype);
   Object.assign(prototype, {
     /** @param {unknown[]} args */

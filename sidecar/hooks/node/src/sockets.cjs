@@ -7,26 +7,26 @@ const { Socket } = require('node:net');
 const { patch } = require('./patch.cjs');
 const { currentContext, runIn } = require('./tracking.cjs');
 
-const WRITER = Symbol('decree.writer');
-
 function hookSockets() {
   patch(Socket.prototype, 'connect', (connect) => function (...args) {
-    if (!(WRITER in this)) followWriter(this);
-    this[WRITER] = currentContext();
-    return Reflect.apply(connect, this, args);
+    const result = Reflect.apply(connect, this, args);
+    // Afterwards, because `connect` resets the socket's `write`.
+    followWriter(this);
+    return result;
   });
 }
 
 /** @param {any} socket */
 function followWriter(socket) {
+  let writer = currentContext();
   /** @param {unknown[]} args */
   function write(...args) {
-    socket[WRITER] = currentContext();
+    writer = currentContext();
     return Object.getPrototypeOf(socket).write.apply(socket, args);
   }
   /** @param {unknown[]} args */
   function push(...args) {
-    return runIn(socket[WRITER], Object.getPrototypeOf(socket).push, socket, args);
+    return runIn(writer, Object.getPrototypeOf(socket).push, socket, args);
   }
   Object.defineProperties(socket, {
     write: { value: write, writable: true, configurable: true },

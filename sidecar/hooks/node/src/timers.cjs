@@ -1,23 +1,28 @@
-// Advances a command's clock when its timers expire, and decides which timers belong to the command.
+// Advances a command's clock when it sleeps, and decides which timers belong to the command.
 //
-// A referenced timeout is a sleep: it advances the clock of the code that started it. Intervals and unreferenced
-// timeouts are background timers. How often they fire during a command depends on the replica's speed, so each runs in
-// a forked context, where it cannot shift the command's time or values.
+// Whether a watchdog or an interval fires during a command depends on the replica's speed. So a timer's callback gets a
+// clock of its own, which shows the due time. The rest of the command sees that time only if the timer wakes it.
 'use strict';
 
+const { createHook } = require('node:async_hooks');
 const timers = require('node:timers');
 const timerPromises = require('node:timers/promises');
+const { Context } = require('./command.cjs');
 const { patch } = require('./patch.cjs');
-const { currentContext, inheritsContext, runIn } = require('./tracking.cjs');
-
-/** @typedef {import('./command.cjs').Context} Context */
+const { currentContext, inheritedContext, runIn } = require('./tracking.cjs');
 
 const MAX_DELAY_MS = 2 ** 31 - 1;
+/** After this many consecutive timers that did not wake it, code is assumed to wait for them indirectly, in a loop. */
+const MAX_MISSED_WAITS = 2;
+
+/** Detects code that resumes after a timer and starts other asynchronous work without reading the clock. */
+const wakeDetector = createHook({ init: () => inheritedContext()?.wake() });
+let openWakeWindows = 0;
 
 function hookTimers() {
   for (const name of /** @type {const} */ (['setTimeout', 'setInterval'])) {
     patch(timers, name, (start) => function (...args) {
-      if (typeof args[0] === 'function' && inheritsContext()) args[0] = follow(args[0], args[1], name === 'setInterval');
+      if (typeof args[0] === 'function' && inheritedContext()) args[0] = follow(args[0], args[1], name === 'setInterval');
       return Reflect.apply(start, this, args);
     });
     Object.assign(globalThis, { [name]: timers[name] });
@@ -27,20 +32,56 @@ function hookTimers() {
   patch(timerPromises, 'setInterval', (start) => (...args) => followTicks(start(...args), args[0]));
   patch(Atomics, 'wait', (wait) => (array, index, value, timeout) => {
     const result = wait(array, index, value, timeout);
-    const context = currentContext();
-    if (result === 'timed-out') context?.advanceTo(context.time + Math.ceil(timeout));
+    const context = result === 'timed-out' ? currentContext() : undefined;
+    context?.wake();
+    context?.advanceTo(context.time + Math.ceil(timeout));
     return result;
   });
 }
 
+/** A timer on a command's clock. */
+class Wait {
+  /**
+   * @param {Context} context The context that starts the timer.
+   * @param {unknown} delay
+   */
+  constructor(context, delay) {
+    context.wake();
+    const milliseconds = Number(delay);
+    // Node.js replaces a delay that is out of range by 1.
+    this.period = milliseconds >= 1 && milliseconds <= MAX_DELAY_MS ? Math.ceil(milliseconds) : 1;
+    this.context = context;
+    this.due = context.time;
+    this.missedBefore = context.missedWaits;
+  }
+
+  /** Moves to the next due time. Returns whether the timer still belongs to the command. */
+  expire() {
+    const { context } = this;
+    const { command } = context;
+    this.due += this.period;
+    if (!command.ownsTimer(this.due)) return false;
+    command.latestTime = Math.max(command.latestTime, this.due);
+    context.missedWaits = Math.max(context.missedWaits, this.missedBefore + 1);
+    if (this.missedBefore >= MAX_MISSED_WAITS) context.advanceTo(this.due);
+    runIn(undefined, openWakeWindow, undefined, [command, this.due]);
+    return true;
+  }
+}
+
 /**
- * Returns a delay in whole milliseconds. Node.js replaces one that is out of range by 1.
+ * Treats the command's code as woken by a timer until the microtask queue is empty. Nothing else can run before that.
  *
- * @param {unknown} delay
+ * @param {import('./command.cjs').Command} command
+ * @param {number} due
  */
-function nominalDelay(delay) {
-  const milliseconds = Number(delay);
-  return milliseconds >= 1 && milliseconds <= MAX_DELAY_MS ? Math.ceil(milliseconds) : 1;
+function openWakeWindow(command, due) {
+  queueMicrotask(() => process.nextTick(() => {
+    command.wakeTime = 0;
+    if (--openWakeWindows === 0) wakeDetector.disable();
+  }));
+  command.wakeTime = due;
+  if (openWakeWindows++ === 0) wakeDetector.enable();
 }
 
 /**
@@ -58,39 +99,20 @@ function follow(callback, delay, repeats) {
       return runIn(undefined, callback, this, args);
     };
   }
-  const period = nominalDelay(delay);
+  const wait = new Wait(parent, delay);
   // One stream for each delay, so that a library's lazily started timer rarely shifts the application's.
-  const stream = `timer/${period}`;
+  const stream = `timer/${wait.period}`;
   const counter = parent.generator.reserve(stream);
-  let due = parent.time;
   /** @type {Context | undefined} */
-  let fork;
+  let context;
 
   return function (...args) {
-    due += period;
-    if (!parent.command.ownsTimer(due)) return runIn(undefined, callback, this, args);
-    if (!repeats && this?.hasRef?.() !== false) {
-      parent.advanceTo(due);
-      return runIn(parent, callback, this, args);
-    }
-    fork ??= parent.fork(stream, counter, due);
-    fork.advanceTo(due);
-    offerWakeTime(parent, due);
-    return runIn(fork, callback, this, args);
+    if (!wait.expire()) return runIn(undefined, callback, this, args);
+    // Intervals and unreferenced timers do housekeeping, which must not shift the command's random values either.
+    const isBackground = repeats || this?.hasRef?.() === false;
+    context ??= new Context(parent.command, wait.due, isBackground ? parent.generator.fork(stream, counter) : parent.generator);
+    return runIn(context, callback, this, args);
   };
-}
-
-/**
- * Lets code that awaits a background timer see its due time. The offer ends when the microtask queue is empty.
- *
- * @param {Context} context
- * @param {number} due
- */
-function offerWakeTime(context, due) {
-  context.wakeTime = due;
-  queueMicrotask(() => process.nextTick(() => {
-    context.wakeTime = 0;
-  }));
 }
 
 /**
@@ -102,9 +124,10 @@ function followSleep(sleep) {
     const promise = sleep.apply(this, args);
     const context = currentContext();
     if (context === undefined) return promise;
-    const due = context.time + nominalDelay(args[0]);
+    const wait = new Wait(context, args[0]);
     return promise.then((value) => {
-      context.advanceTo(due);
+      // The caller resumes in the command whatever happens here, so its clock must keep advancing.
+      if (!wait.expire()) context.advanceTo(wait.due);
       return value;
     });
   };
@@ -116,10 +139,9 @@ function followSleep(sleep) {
  */
 async function* followTicks(ticks, delay) {
   const context = currentContext();
-  let due = context?.time ?? 0;
+  const wait = context && new Wait(context, delay);
   for await (const value of ticks) {
-    due += nominalDelay(delay);
-    context?.advanceTo(due);
+    wait?.context.advanceTo((wait.due += wait.period));
     yield value;
   }
 }

@@ -31,9 +31,9 @@ function currentContext() {
   return context;
 }
 
-/** Returns whether asynchronous work that starts now would inherit a context. */
-function inheritsContext() {
-  return liveCommands > 0 && storage.getStore() !== undefined;
+/** Returns the context that asynchronous work would inherit, even where `currentContext` ignores it. */
+function inheritedContext() {
+  return liveCommands === 0 ? undefined : storage.getStore();
 }
 
 /**
@@ -53,17 +53,13 @@ function runIn(context, callback, receiver, args) {
 /**
  * Binds a function to the current context, which may be "no command".
  *
- * @param {Function} callback
+ * @param {unknown} callback Any other value is returned unchanged.
  */
 function bind(callback) {
+  if (typeof callback !== 'function') return callback;
   const context = currentContext();
-  /** @type {(this: unknown, ...args: unknown[]) => any} */
-  const bound = function (...args) {
-    return runIn(context, callback, this, args);
-  };
-  // Callback libraries choose a calling convention by a function's arity and by whether it is async.
-  Object.defineProperty(bound, 'length', { value: callback.length });
-  return Object.setPrototypeOf(bound, Object.getPrototypeOf(callback));
+  // A proxy keeps the arity and the kind of function, by which callback libraries choose a calling convention.
+  return new Proxy(callback, { apply: (target, receiver, args) => runIn(context, target, receiver, args) });
 }
 
 /**
@@ -83,7 +79,7 @@ function beginCommand(time, entropy) {
  */
 function endCommand(command) {
   if (command.respondedAt !== undefined) return;
-  command.respondedAt = command.context.time;
+  command.respondedAt = Math.max(command.context.time, command.latestTime);
   if (expiryBatch.push(command) === 1) runIn(undefined, startTimer, undefined, [closeBatch, EXPIRY_BATCH_MS]);
 }
 
@@ -113,4 +109,4 @@ function noteImport() {
   }
 }
 
-module.exports = { beginCommand, bind, currentContext, endCommand, inheritsContext, noteImport, runIn };
+module.exports = { beginCommand, bind, currentContext, endCommand, inheritedContext, noteImport, runIn };

@@ -1,0 +1,3 @@
+'use strict';
+
+exports.median = (values) => values.toSorted((a, b) => a - b)[values.length >> 1];

@@ -1,0 +1,4 @@
+'use strict';
+
+exports.instanceId = crypto.randomUUID();
+exports.draw = () => crypto.randomUUID();
