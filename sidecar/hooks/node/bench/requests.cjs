@@ -8,9 +8,9 @@ const path = require('node:path');
 const { Replica, commandHeader } = require('../test/support/replica.cjs');
 const { median } = require('./median.cjs');
 
-const ROUNDS = Number(process.argv[2] ?? 30);
-const WARM_UP_ROUNDS = 10;
-const REQUESTS_PER_ROUND = 400;
+const ROUNDS = Number(process.argv[2] ?? 20);
+const WARM_UP_ROUNDS = 8;
+const REQUESTS_PER_ROUND = 250;
 
 function sendRead(replica) {
   return replica.send({ path: '/notes/1' });

@@ -1,25 +1,14 @@
 // Makes the wall clock show the command's time.
 'use strict';
 
+const { replaceDate } = require('./date.cjs');
 const { patch } = require('./patch.cjs');
-const { currentContext } = require('./tracking.cjs');
+const { commandTime } = require('./tracking.cjs');
 
 function hookClock() {
-  hookDate();
+  replaceDate(commandTime);
   hookDateTimeFormat();
   if ('Temporal' in globalThis) hookTemporal(Reflect.get(globalThis, 'Temporal'));
-}
-
-function hookDate() {
-  patch(Date, 'now', (realNow) => () => currentContext()?.now() ?? realNow());
-  // The replacement shares the original's prototype, so dates from Node.js itself remain instances of it.
-  patch(globalThis, 'Date', (RealDate) => function Date(...args) {
-    const context = args.length === 0 || new.target === undefined ? currentContext() : undefined;
-    if (new.target === undefined) return context === undefined ? RealDate() : new RealDate(context.now()).toString();
-    if (new.target !== Date) return Reflect.construct(RealDate, context === undefined ? args : [context.now()], new.target);
-    return context === undefined ? new RealDate(...args) : new RealDate(context.now());
-  });
-  Date.prototype.constructor = Date;
 }
 
 function hookDateTimeFormat() {
@@ -55,15 +44,15 @@ function hookTemporal({ Instant, Now }) {
   };
   for (const [name, convert] of Object.entries(conversions)) {
     patch(Now, name, (real) => (zone) => {
-      const context = currentContext();
-      return context === undefined ? real(zone) : convert(Instant.fromEpochMilliseconds(context.now()), zone);
+      const time = commandTime();
+      return time === undefined ? real(zone) : convert(Instant.fromEpochMilliseconds(time), zone);
     });
   }
 }
 
 /** @param {unknown} date */
 function orCommandTime(date) {
-  return date === undefined ? currentContext()?.now() : date;
+  return date === undefined ? commandTime() : date;
 }
 
 module.exports = { hookClock };

@@ -1,6 +1,6 @@
 // Replaces the random functions of `node:crypto` and Web Crypto.
 //
-// During a command, each replacement first calls the real function, so that arguments are validated exactly as usual.
+// During a command, unusual arguments first go to the real function, so that they are validated exactly as usual.
 // Callbacks run in the order of the calls, which the thread pool would not guarantee.
 'use strict';
 
@@ -11,15 +11,20 @@ const { currentContext } = require('./tracking.cjs');
 
 /** @typedef {import('./command.cjs').Context} Context */
 
+/** The largest size that every function accepts. */
+const MAX_PLAIN_SIZE = 65_536;
+
 const { randomFillSync: realFillSync } = crypto;
 
 function hookCrypto() {
   replace(crypto, 'randomBytes', (context, real, [size, callback]) => {
     if (callback !== undefined && typeof callback !== 'function') return real(size, callback);
-    return respond(context.generator.draw('bytes', real(size).length), callback);
+    const isPlain = Number.isInteger(size) && size > 0 && size <= MAX_PLAIN_SIZE;
+    return respond(context.generator.draw('bytes', isPlain ? size : real(size).length), callback);
   });
   replace(crypto, 'randomFillSync', (context, real, [buffer, offset, size]) => {
-    return fill(context, real(buffer, offset, size), offset, size);
+    if (!isPlainBuffer(buffer) || offset !== undefined || size !== undefined) real(buffer, offset, size);
+    return fill(context, buffer, offset, size);
   });
   replace(crypto, 'randomFill', (context, real, args) => {
     const callbackIndex = args.findIndex((arg) => typeof arg === 'function');
@@ -47,7 +52,7 @@ function hookCrypto() {
 
   // `getRandomValues` of `node:crypto` forwards to this prototype.
   const webCrypto = Object.getPrototypeOf(crypto.webcrypto);
-  replace(webCrypto, 'getRandomValues', (context, real, args) => fill(context, real(...args)));
+  replace(webCrypto, 'getRandomValues', (context, real, args) => fill(context, isPlainBuffer(args[0]) ? args[0] : real(...args)));
   replace(webCrypto, 'randomUUID', uuid4);
 }
 
@@ -73,6 +78,11 @@ function uuid4(context, real, args) {
   return context.generator.uuid4();
 }
 
+/** @param {unknown} buffer */
+function isPlainBuffer(buffer) {
+  return buffer instanceof Uint8Array && buffer.length <= MAX_PLAIN_SIZE;
+}
+
 /**
  * Overwrites part of a buffer. As in Node.js, the offset and size count elements.
  *
@@ -82,6 +92,10 @@ function uuid4(context, real, args) {
  * @param {number} [size]
  */
 function fill(context, buffer, offset = 0, size = undefined) {
+  if (buffer instanceof Uint8Array && offset === 0 && size === undefined) {
+    buffer.set(context.generator.draw('bytes', buffer.length));
+    return buffer;
+  }
   const isView = ArrayBuffer.isView(buffer);
   const elementSize = (isView && buffer.BYTES_PER_ELEMENT) || 1;
   const bytes = isView ? new Uint8Array(buffer.buffer, buffer.byteOffset, buffer.byteLength) : new Uint8Array(buffer);

@@ -8,6 +8,9 @@ const ENTROPY_BYTES = 32;
 const INTEGER_BYTES = 6;
 const INTEGER_RANGE = 2 ** (8 * INTEGER_BYTES);
 
+/** The input of a draw. Reusing it saves an allocation, and it fits every stream name that the hook uses. */
+const scratch = Buffer.alloc(128);
+
 /** Derives independent, named streams of values from 32 bytes of entropy. */
 class Generator {
   // Private fields keep the entropy out of logs when an application inspects a request or a timer.
@@ -59,11 +62,12 @@ class Generator {
    * @param {number} size
    */
   #drawAt(stream, counter, size) {
-    const input = Buffer.alloc(ENTROPY_BYTES + Buffer.byteLength(stream) + 1 + 8);
-    input.set(this.#entropy);
-    input.write(stream, ENTROPY_BYTES);
-    input.writeUIntBE(counter, input.length - 6, 6);
-    return createHash('shake256', { outputLength: size }).update(input).digest();
+    scratch.set(this.#entropy);
+    const streamEnd = ENTROPY_BYTES + scratch.write(stream, ENTROPY_BYTES);
+    // The separator, and the two high bytes of the 64-bit counter.
+    scratch.writeUIntBE(0, streamEnd, 3);
+    const end = scratch.writeUIntBE(counter, streamEnd + 3, 6);
+    return shake256(scratch.subarray(0, end), size);
   }
 
   /** Returns a version 4 UUID. */
@@ -105,6 +109,17 @@ class Generator {
     const low = nextWord(this.#floatState) >>> 6;
     return (high * 2 ** 26 + low) / 2 ** 53;
   }
+}
+
+/**
+ * @param {Buffer} input
+ * @param {number} size
+ * @returns {Buffer}
+ */
+function shake256(input, size) {
+  // Early releases of Node.js 20 fail at the algorithm's default size when they are linked to OpenSSL 3.4 or later.
+  if (size === 32) return Buffer.alloc(size, shake256(input, size + 1));
+  return createHash('shake256', { outputLength: size }).update(input).digest();
 }
 
 /**

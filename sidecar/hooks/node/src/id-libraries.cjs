@@ -44,7 +44,7 @@ const ID_RULES = [
   {
     // uuid 11 and later: the state objects of versions 1, 6 and 7.
     marker: '.msecs',
-    pattern: () => code`<state>\.msecs(?= (?:\?\?=|\?\? \( <state>\.msecs =|\) !== null[^;]{1,80}?=) -(?:Infinity|1 / 0)[^]{1,80}?<state>\.(?:nsecs|seq)\b)`,
+    pattern: () => code`<state>\.msecs(?= (?:\?\?=|[^=;][^;]{1,80}?<state>\.msecs =) -(?:Infinity|1 / 0)[^]{1,80}?<state>\.(?:nsecs|seq)\b)`,
     rewrite: (_, { state }) => `${RUNTIME}.localObject(${state}).msecs`,
   },
   {

@@ -10,6 +10,7 @@ const { exposeRuntime } = require('./runtime.cjs');
 const { hookServers } = require('./server.cjs');
 const { hookSockets } = require('./sockets.cjs');
 const { hookTimers } = require('./timers.cjs');
+const { hookVmContexts } = require('./vm.cjs');
 
 /** @param {string} token */
 function install(token) {
@@ -18,6 +19,7 @@ function install(token) {
   hookTimers();
   hookMathRandom();
   hookCrypto();
+  hookVmContexts();
   hookSockets();
   hookLoaders();
   syncBuiltinESMExports();

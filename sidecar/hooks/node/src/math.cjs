@@ -14,7 +14,12 @@ let startupGenerator;
 
 function hookMathRandom() {
   if (isMainThread && process.env[STARTED_VARIABLE] === undefined) startupGenerator = new Generator(Buffer.alloc(ENTROPY_BYTES));
-  patch(Math, 'random', (realRandom) => () => (startupGenerator ?? currentContext()?.generator)?.float() ?? realRandom());
+  patch(Math, 'random', (realRandom) => () => commandFloat() ?? realRandom());
+}
+
+/** Returns the next float of start-up or of the command, or `undefined` if the caller should use a real one. */
+function commandFloat() {
+  return (startupGenerator ?? currentContext()?.generator)?.float();
 }
 
 function endStartup() {
@@ -23,4 +28,4 @@ function endStartup() {
   process.env[STARTED_VARIABLE] = '1';
 }
 
-module.exports = { endStartup, hookMathRandom };
+module.exports = { commandFloat, endStartup, hookMathRandom };

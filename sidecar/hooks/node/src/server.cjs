@@ -7,31 +7,43 @@ const { GENERATOR_VERSION } = require('./generator.cjs');
 const { HEADER_NAME, parseHeader } = require('./header.cjs');
 const { endStartup } = require('./math.cjs');
 const { patch } = require('./patch.cjs');
-const { beginCommand, endCommand, runIn } = require('./tracking.cjs');
+const { beginCommand, endCommand, hasLiveCommands, runIn } = require('./tracking.cjs');
 
 const PROBE_PATH = '/.decree/hook';
 /** The server events that pass a request and its response to the application. */
 const REQUEST_EVENTS = new Set(['request', 'checkContinue', 'checkExpectation']);
 
-/** Holds a request's instruction until the server emits the request. */
-const INSTRUCTION = Symbol('decree.instruction');
-/** Holds the command of a request and of its response. */
-const COMMAND = Symbol('decree.command');
+/** Marks the requests that a server parsed, and their responses. Client responses and injected requests lack it. */
+const EXCHANGE = Symbol('decree.exchange');
+
+/** What the hook knows about a request and its response. */
+class Exchange {
+  #instruction;
+  /** @type {import('./command.cjs').Command | undefined} */
+  command;
+
+  /** @param {import('./header.cjs').Instruction | undefined} instruction */
+  constructor(instruction) {
+    this.#instruction = instruction;
+  }
+
+  /** Returns the instruction only once, because a `checkContinue` listener may emit the request again. */
+  takeInstruction() {
+    const instruction = this.#instruction;
+    this.#instruction = undefined;
+    return instruction;
+  }
+}
+
+/** Shared by all requests without a valid header. */
+const ORDINARY = new Exchange(undefined);
 
 /** @param {string} token */
 function hookServers(token) {
   hookHeaderParsing(Buffer.from(token, 'latin1'));
-
-  // Body and response events originate from the connection, or from another request's code, so they are bound again.
-  hookEmit(IncomingMessage.prototype, isServerMessage, (request, emit, args) => {
-    return runIn(request[COMMAND]?.context, emit, request, args);
-  });
-  hookEmit(ServerResponse.prototype, isServerMessage, (response, emit, args) => {
-    const command = response[COMMAND];
-    if (command !== undefined && (args[0] === 'finish' || args[0] === 'close')) endCommand(command);
-    return runIn(command?.context, emit, response, args);
-  });
-  hookEmit(Server.prototype, (_, args) => REQUEST_EVENTS.has(args[0]) && isServerMessage(Object(args[1])), dispatch);
+  hookMessageEvents(IncomingMessage.prototype, false);
+  hookMessageEvents(ServerResponse.prototype, true);
+  hookRequestEvents();
 }
 
 /**
@@ -51,58 +63,47 @@ function hookHeaderParsing(token) {
       lines.splice(index, 2);
       if (index < count) count -= 2;
     }
-    this[INSTRUCTION] = instruction;
-    this[COMMAND] = undefined;
+    this[EXCHANGE] = instruction === undefined ? ORDINARY : new Exchange(instruction);
     return addHeaderLines.call(this, lines, count);
   });
 }
 
 /**
- * Tells a server's messages from client responses and from requests that a framework injects in-process.
+ * Binds body and response events again, because they originate from the connection or from another request's code.
  *
- * @param {object} message
+ * @param {any} prototype
+ * @param {boolean} isResponse
  */
-function isServerMessage(message) {
-  return COMMAND in message;
+function hookMessageEvents(prototype, isResponse) {
+  // The inherited `emit` is looked up on each call, because `node:domain` replaces it.
+  const parent = Object.getPrototypeOf(prototype);
+  prototype.emit = function emit(/** @type {unknown[]} */ ...args) {
+    /** @type {Exchange | undefined} */
+    const exchange = hasLiveCommands() ? this[EXCHANGE] : undefined;
+    if (exchange === undefined) return Reflect.apply(parent.emit, this, args);
+    const { command } = exchange;
+    if (isResponse && command !== undefined && (args[0] === 'finish' || args[0] === 'close')) endCommand(command);
+    return runIn(command?.context, parent.emit, this, args);
+  };
 }
 
-/**
- * @param {object} server
- * @param {Function} emit
- * @param {any[]} args
- */
-function dispatch(server, emit, args) {
-  const [, request, response] = args;
-  const instruction = request[INSTRUCTION];
-  // A `checkContinue` listener may emit the same request again.
-  request[INSTRUCTION] = undefined;
-  if (instruction === 'probe') {
-    if (request.method === 'GET' && request.url === PROBE_PATH) {
+function hookRequestEvents() {
+  const parent = Object.getPrototypeOf(Server.prototype);
+  Server.prototype.emit = function emit(/** @type {any[]} */ ...args) {
+    const [event, request, response] = args;
+    /** @type {Exchange | undefined} */
+    const exchange = REQUEST_EVENTS.has(event) ? request?.[EXCHANGE] : undefined;
+    if (exchange === undefined) return Reflect.apply(parent.emit, this, args);
+
+    const instruction = exchange.takeInstruction();
+    if (instruction === 'probe' && request.method === 'GET' && request.url === PROBE_PATH) {
       response.writeHead(204, { [HEADER_NAME]: GENERATOR_VERSION }).end();
       return true;
     }
-  } else if (instruction !== undefined) {
-    request[COMMAND] = beginCommand(instruction.time, instruction.entropy);
-  }
-  response[COMMAND] = request[COMMAND];
-  return runIn(request[COMMAND]?.context, emit, server, args);
-}
-
-/**
- * Overrides an inherited `emit`. The inherited one is looked up on each call, because `node:domain` replaces it.
- *
- * @param {object} prototype
- * @param {(emitter: any, args: any[]) => boolean} applies
- * @param {(emitter: any, emit: Function, args: any[]) => boolean} intercept
- */
-function hookEmit(prototype, applies, intercept) {
-  const parent = Object.getPrototypeOf(prototype);
-  Object.assign(prototype, {
-    /** @param {unknown[]} args */
-    emit(...args) {
-      return applies(this, args) ? intercept(this, parent.emit, args) : Reflect.apply(parent.emit, this, args);
-    },
-  });
+    if (typeof instruction === 'object') exchange.command = beginCommand(instruction.time, instruction.entropy);
+    response[EXCHANGE] = exchange;
+    return runIn(exchange.command?.context, parent.emit, this, args);
+  };
 }
 
 module.exports = { hookServers };

@@ -31,6 +31,16 @@ function currentContext() {
   return context;
 }
 
+/** Returns whether any command is running or in its grace period. Otherwise there is nothing to track. */
+function hasLiveCommands() {
+  return liveCommands > 0;
+}
+
+/** Reads the command's clock, or returns `undefined` outside a command. */
+function commandTime() {
+  return currentContext()?.now();
+}
+
 /** Returns the context that asynchronous work would inherit, even where `currentContext` ignores it. */
 function inheritedContext() {
   return liveCommands === 0 ? undefined : storage.getStore();
@@ -109,4 +119,6 @@ function noteImport() {
   }
 }
 
-module.exports = { beginCommand, bind, currentContext, endCommand, inheritedContext, noteImport, runIn };
+module.exports = {
+  beginCommand, bind, commandTime, currentContext, endCommand, hasLiveCommands, inheritedContext, noteImport, runIn,
+};

@@ -15,6 +15,12 @@ test('draws match the vectors, and streams are independent', () => {
   assert.equal(generator.draw('bytes', 16).toString('hex'), 'ade71d34db119e627ec969091d17a425');
 });
 
+test('a shorter draw is a prefix of a longer one', () => {
+  for (const size of [0, 1, 32, 200]) {
+    assert.deepEqual(create().draw('bytes', size), create().draw('bytes', 300).subarray(0, size));
+  }
+});
+
 test('floats match the vectors', () => {
   const generator = create();
   assert.deepEqual([generator.float(), generator.float(), generator.float()], [

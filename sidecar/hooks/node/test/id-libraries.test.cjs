@@ -44,7 +44,7 @@ for (const [name, source] of [
   ['import', () => 'import'],
   ['a bundle', () => bundle({ format: 'esm' })],
   ['a minified bundle', () => bundle({ format: 'esm', minify: true })],
-  ['a minified CommonJS bundle for older runtimes', () => bundle({ format: 'cjs', minify: true, target: 'es2020' })],
+  ['a minified CommonJS bundle for older runtimes', () => bundle({ format: 'cjs', minify: true, target: 'es2019' })],
 ]) {
   test(`IDs do not depend on earlier commands or on reads, with ${name}`, async (t) => {
     const [restored, busy] = await Promise.all([startReplica(t), startReplica(t)]);

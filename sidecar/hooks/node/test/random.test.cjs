@@ -66,6 +66,16 @@ test('invalid arguments fail as they do outside a command', async () => {
   assert.deepEqual(errors, await replica.read(handler));
 });
 
+test('a vm context shares the clock and Math.random, but no object, with the command', async () => {
+  const values = await replica.command(() => {
+    const vm = require('node:vm');
+    const sandbox = Object.create(null);
+    const source = '[Date.now(), +new Date(), Math.random(), [Date, Date.now, Math.random].every((f) => f instanceof Function)]';
+    return [vm.runInNewContext(source, sandbox), Object.keys(sandbox), vm.runInNewContext('Math.random()', { Date, Math })];
+  });
+  assert.deepEqual(values, [[LOG_TIME, LOG_TIME, 0.031105834096780027, true], [], 0.9691820526823695]);
+});
+
 test('key generation stays real', async () => {
   const handler = () => require('node:crypto').generateKeySync('aes', { length: 128 }).export().toString('hex');
   assert.notEqual(await replica.command(handler), await replica.command(handler));
