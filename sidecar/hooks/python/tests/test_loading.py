@@ -41,7 +41,7 @@ def test_loading_is_silent_and_imports_no_library(python, directory):
 
 def test_the_start_up_sequence_matches_the_vector(python):
     code = "import random, numpy; print(random.random(), random.Random().random(), numpy.random.rand())"
-    assert python(code) == ["0.35716608734977573", "0.37810683939135636", "0.9036776553162388"]
+    assert python(code) == ["0.35716608734977573", "0.37810683939135636", "0.9703515069109804"]
 
 
 def test_secrets_and_the_clock_are_real_during_start_up(python):

@@ -1,6 +1,5 @@
 """The rules for seeded and unseeded generators, which are the same for `random` and NumPy."""
 
-import _random
 import copy
 import json
 import os
@@ -97,7 +96,7 @@ def test_a_seeded_generator_ignores_commands(name):
 
 def test_seeded_generators_give_their_usual_values():
     with command():
-        assert random.Random(5).random() == _random.Random(5).random()
+        assert random.Random(5).random() == 0.6229016948897019
         assert np.random.RandomState(0).rand() == 0.5488135039273248
         assert np.random.default_rng(0).random() == 0.6369616873214543
 

@@ -52,7 +52,7 @@ VECTORS = {
         lambda: hashlib.sha256(repr(random.getstate()).encode()).hexdigest()[:32],
         "77b5e12facad7b57e7f4565ff71185fc",
     ),
-    "numpy": (lambda: [np.random.rand(), np.random.default_rng().random()], [0.3531660173327895, 0.05871884420904072]),
+    "numpy": (lambda: [np.random.rand(), np.random.default_rng().random()], [0.008085160584747952, 0.5838034762335352]),
     "numpy seed": (lambda: hex(np.random.SeedSequence().entropy), "0x756e736565646564718849929042bdc7db5c2698639b999d"),
     "numpy unseeded state": (
         lambda: np.random.PCG64().state["state"]["state"],

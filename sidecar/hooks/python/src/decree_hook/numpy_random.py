@@ -24,12 +24,22 @@ _BIT_GENERATORS = ("MT19937", "PCG64", "PCG64DXSM", "Philox", "SFC64")
 _NOT_DRAWS = ("seed", "get_state", "set_state", "spawn")
 
 
+class _Seed:
+    """Fills the state of a bit generator from one draw, which is much faster than NumPy's seed sequence."""
+
+    def __init__(self, entropy: Entropy) -> None:
+        self._entropy = entropy
+
+    def generate_state(self, n_words: int, dtype: object) -> Any:
+        return sys.modules["numpy"].frombuffer(self._entropy.draw("numpy", 8 * n_words), "<u8").astype(dtype)
+
+
 class _Generators:
     """The interfaces to the bit generator that stands in for all unseeded ones."""
 
     def __init__(self, entropy: Entropy) -> None:
         random = sys.modules["numpy.random"]
-        self.bits = random.PCG64(entropy.integer("numpy", 32))
+        self.bits = random.PCG64(_Seed(entropy))
         self.modern = random.Generator(self.bits)
         self.legacy = random.RandomState(self.bits)
 
@@ -124,6 +134,7 @@ def _patch_raw_draws(cls: Any) -> None:
 
 
 def patch_generators(random: Any) -> None:
+    random.bit_generator.ISeedSequence.register(_Seed)
     hidden = random.mtrand._rand
     stale = [value for value in vars(random.mtrand).values() if getattr(value, "__self__", None) is hidden]
     for name in _BIT_GENERATORS:

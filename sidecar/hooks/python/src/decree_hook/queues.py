@@ -7,7 +7,6 @@ Taking one of those must not move the taker to another request. `_sender` and `_
 from __future__ import annotations
 
 import sys
-from collections import deque
 
 from .context import Scope, capture, current
 from .patching import replaces
@@ -44,25 +43,24 @@ def _patch_storage(cls: Any) -> None:
     `_put` and `_get` run in the caller's context, and under the queue's lock if it has one.
     """
     real_put, real_get = cls._put, cls._get
+    cls._decree_senders = None
 
     @replaces(cls, "_put")
-    def put(self: Any, item: object, *args: Any, **kwargs: Any) -> Any:
-        senders = self.__dict__.get("_decree_senders")
+    def put(self: Any, item: object) -> None:
+        senders = self._decree_senders
         # Programs also empty a queue by clearing its storage.
         if senders is None or (senders and not (self._qsize() if hasattr(self, "_qsize") else self.qsize())):
             senders = self._decree_senders = {}
-        result = real_put(self, item, *args, **kwargs)
-        senders.setdefault(id(item), deque()).append(_sender(self))
-        return result
+        real_put(self, item)
+        senders.setdefault(id(item), []).append(_sender(self))
 
     @replaces(cls, "_get")
-    def get(self: Any, *args: Any, **kwargs: Any) -> Any:
-        item = real_get(self, *args, **kwargs)
-        senders = self.__dict__.get("_decree_senders", {})
-        waiting = senders.get(id(item))
-        _adopt(self, waiting.popleft() if waiting else None)
-        if not waiting:
-            senders.pop(id(item), None)
+    def get(self: Any) -> Any:
+        item = real_get(self)
+        waiting = self._decree_senders.pop(id(item), None) if self._decree_senders else None
+        _adopt(self, waiting.pop(0) if waiting else None)
+        if waiting:
+            self._decree_senders[id(item)] = waiting  # The same object is in the queue more than once.
         return item
 
 

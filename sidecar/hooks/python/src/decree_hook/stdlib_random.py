@@ -19,12 +19,20 @@ if TYPE_CHECKING:
 
 _Twister: Any = _random.Random
 
+
+def _seeded(seed: int) -> Any:
+    # Before Python 3.11 the constructor derives another state from the same seed.
+    twister = _Twister.__new__(_Twister)
+    twister.seed(seed)
+    return twister
+
+
 # The state that an unseeded generator reports. Snapshots contain it, so it must never change.
-_UNSEEDED_STATE = _Twister(int.from_bytes(b"decree: unseeded generator", "big")).getstate()
+_UNSEEDED_STATE = _seeded(int.from_bytes(b"decree: unseeded generator", "big")).getstate()
 
 
 def _twister(entropy: Entropy) -> Any:
-    return _Twister(entropy.integer("random", 32))
+    return _seeded(entropy.integer("random", 32))
 
 
 def patch_random(module: Any) -> None:

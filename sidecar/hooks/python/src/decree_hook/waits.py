@@ -29,10 +29,10 @@ def patch_wait(
 
     @replaces(owner, name)
     def wait(*args: Any, **kwargs: Any) -> Any:
-        scope = command_scope()
+        seconds = args[position] if len(args) > position else kwargs.get(keyword)
+        scope = None if seconds is None else command_scope()
         if scope is None:
             return original(*args, **kwargs)
-        seconds = args[position] if len(args) > position else kwargs.get(keyword)
         try:
             result = original(*args, **kwargs)
         except error:
