@@ -111,6 +111,12 @@ fn a_volume_is_emptied_and_restored_before_the_application_starts() {
     std::fs::remove_file(volume.path().join("foreign")).unwrap();
     start_app(&mut stores);
     stores.write_snapshots(2);
+    // Notes count toward a snapshot too, so on a slow machine the last one precedes some of those commands.
+    let requested =
+        request(stores.members.all[0].api(), "POST", "/v1/snapshots", &[], "").json()["position"].as_u64();
+    until("a snapshot of every command", || {
+        stores.kept(0).pop() >= requested && stores.snapshots(0)["busy"] == false
+    });
     stores.write(11);
     stores.until_purged(0);
 
