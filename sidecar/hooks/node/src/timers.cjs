@@ -16,7 +16,12 @@ const MAX_DELAY_MS = 2 ** 31 - 1;
 const MAX_MISSED_WAITS = 2;
 
 /** Detects code that resumes after a timer and starts other asynchronous work without reading the clock. */
-const wakeDetector = createHook({ init: () => inheritedContext()?.wake() });
+const wakeDetector = createHook({
+  init(_, type) {
+    // Some releases schedule a tick of their own when the loser of a `Promise.race` settles.
+    if (type !== 'TickObject') inheritedContext()?.wake();
+  },
+});
 let openWakeWindows = 0;
 
 function hookTimers() {
