@@ -25,7 +25,9 @@ BATCH = 50
 TIMEOUT = 60
 SERVERS = {
     "Flask, waitress": "waitress --listen 127.0.0.1:{port} --call applications:flask",
-    "FastAPI, uvicorn": "uvicorn --port {port} --log-level warning --factory applications:fastapi",
+    "FastAPI, uvicorn": (
+        "uvicorn --port {port} --log-level warning --timeout-keep-alive 600 --factory applications:fastapi"
+    ),
 }
 
 

@@ -19,10 +19,11 @@ GUNICORN = "gunicorn --bind 127.0.0.1:{port} --no-control-socket"
 SERVERS = {
     "http.server": "application http_server {port}",
     "wsgiref": "application wsgiref {port}",
+    "werkzeug": "application werkzeug {port}",
     "aiohttp": "application aiohttp {port}",
     "waitress": "waitress --listen 127.0.0.1:{port} application:wsgi",
     "gunicorn sync": f"{GUNICORN} --header-map dangerous application:wsgi",
-    "gunicorn gthread": f"{GUNICORN} --threads 2 --preload application:wsgi",
+    "gunicorn gthread": f"{GUNICORN} --threads 2 --preload --env SCRIPT_NAME=/shop application:wsgi",
     "gunicorn gevent": f"{GUNICORN} -k gevent application:wsgi",
     "gunicorn asgi": f"{GUNICORN} -k asgi application:asgi",
     "gunicorn uvicorn": f"{GUNICORN} -k uvicorn.workers.UvicornWorker application:asgi",
@@ -75,7 +76,7 @@ def send(connection, path, *headers):
 
 
 def observe(connection, *headers):
-    seen = json.loads(send(connection, "/", *headers)[1])
+    seen = json.loads(send(connection, "/shop/", *headers)[1])
     return seen, seen.pop("headers").lower()
 
 

@@ -75,6 +75,10 @@ def patch_random(module: Any) -> None:
         self._decree_unseeded = tuple(state[1]) == _UNSEEDED_STATE
         rewind(state)
 
+    # Like the built-ins, these have no module, so that a serializer refuses them instead of naming the hook.
+    for function in (cls.random, cls.getrandbits):
+        function.__module__ = None
+
     # The module's functions are methods that were bound to its hidden generator before the patch.
     hidden = module._inst
     hidden._decree_unseeded = True

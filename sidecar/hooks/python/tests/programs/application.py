@@ -38,7 +38,7 @@ def serve_aiohttp(port):
         return web.Response(body=body())
 
     app = web.Application()
-    app.router.add_route("*", "/", handle)
+    app.router.add_route("*", "/shop/", handle)
     web.run_app(app, host="127.0.0.1", port=port)
 
 
@@ -56,6 +56,12 @@ def serve_http_server(port):
             self.wfile.write(body)
 
     ThreadingHTTPServer(("127.0.0.1", port), Handler).serve_forever()
+
+
+def serve_werkzeug(port):
+    from werkzeug.serving import run_simple
+
+    run_simple("127.0.0.1", port, wsgi, threaded=True)
 
 
 def serve_wsgiref(port):

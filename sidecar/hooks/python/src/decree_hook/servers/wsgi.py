@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
+
 from ..context import Request, Scope, current
 from ..patching import replaces
-from . import HEADER, SUPPORTED_VERSIONS, begin
+from . import HEADER, PROBE_PATH, SUPPORTED_VERSIONS, begin
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -109,9 +111,12 @@ def patch_gunicorn_environ(module: Any) -> None:
 
     @replaces(module, "create")
     def create(req: Any, *args: Any, **kwargs: Any) -> Any:
+        value = vars(req).pop("_decree_value", None)
+        if value is not None and req.path == PROBE_PATH:
+            req.path = os.environ.get("SCRIPT_NAME", "") + PROBE_PATH  # Gunicorn refuses paths without this prefix.
         response, environ = real_create(req, *args, **kwargs)
-        if hasattr(req, "_decree_value"):
-            environ[_VALUES] = vars(req).pop("_decree_value")
+        if value is not None:
+            environ[_VALUES] = value
         return response, environ
 
 
