@@ -159,4 +159,22 @@ mod tests {
     fn an_unknown_kind_cannot_be_encoded() {
         assert!(Control::decode("freeze", b"{}").encode().is_err());
     }
+
+    #[test]
+    fn a_deterministic_class_needs_a_key_and_a_known_generator() {
+        let text = r#"{"engine": {"namespace": "a", "name": "b"}, "cluster": "c", "level": 8,
+            "dedup": {"window": 1, "outcomes": 1, "outcomeBytes": 1},
+            "classes": {"x": {"digest": "None", "maxAttempts": 1, "extensions": {"deterministic": {"generator": 1}}}}}"#;
+        let keyless: Settings = serde_json::from_str(text).unwrap();
+        assert!(matches!(Control::decode(SETTINGS, text.as_bytes()), Control::Unknown { .. }));
+        assert!(crate::record::encode_control(&Control::Settings(keyless.clone())).is_err());
+
+        let keyed = keyless.clone().with_new_key();
+        assert_eq!(keyed.clone().without_key(), keyless);
+        let keyed = Control::Settings(keyed);
+        let encoded = String::from_utf8(keyed.encode().unwrap()).unwrap();
+        assert_eq!(Control::decode(SETTINGS, encoded.as_bytes()), keyed);
+        let newer = encoded.replace(r#""generator":1"#, r#""generator":2"#);
+        assert!(matches!(Control::decode(SETTINGS, newer.as_bytes()), Control::Unknown { .. }));
+    }
 }

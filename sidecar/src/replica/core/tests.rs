@@ -1,6 +1,6 @@
 //! Tests the effects that the core produces for its inputs.
 
-use decree_wire::command::Command;
+use decree_wire::command::{Command, Request};
 use decree_wire::control::Barrier;
 use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::skips::{Place, Skips};
@@ -243,4 +243,51 @@ fn results_and_digests_do_not_depend_on_batches_or_on_when_entries_arrive() {
     for (batch, ahead) in [(1, 300), (5, 3), (50, 20), (500, 300)] {
         assert!(run(batch, ahead) == expected, "batches of {batch}, {ahead} entries ahead");
     }
+}
+
+/// A settings entry that gives the class these extensions.
+fn extensions_entry(position: u64, extensions: serde_json::Value) -> StoredEntry {
+    let rules = serde_json::json!([{"methods": ["POST"], "pathPrefix": "/"}]);
+    let settings = serde_json::json!({
+        "engine": {"namespace": "shop", "name": "policy"}, "cluster": "c", "level": 8, "dedup": Dedup::default(),
+        "classes": {"a": {"digest": "Outcome", "maxAttempts": 8, "rules": rules, "extensions": extensions}},
+    });
+    entry(position, Body::Control(Control::decode("settings", settings.to_string().as_bytes())))
+}
+
+#[test]
+fn commands_have_entropy_only_between_the_settings_entries_that_turn_it_on_and_off() {
+    let entropies = |key: &str| {
+        let on = serde_json::json!({"deterministic": {"generator": 1, "key": key.repeat(64)}});
+        let (on, off) = (extensions_entry(1, on), extensions_entry(4, serde_json::json!({})));
+        let mut decider = decider(Dedup::default(), Position(0));
+        let entropy = |stored| {
+            let decided = decider.decide(decider.identify(stored), None);
+            Some(decided.command()?.extensions.get("decreeentropy").cloned())
+        };
+        let entries = [command(0, 0), on, command(2, 2), command(3, 3), off, command(5, 5)];
+        entries.into_iter().filter_map(entropy).collect::<Vec<_>>()
+    };
+    let found = entropies("a");
+    assert_eq!(found.iter().map(Option::is_some).collect::<Vec<_>>(), [false, true, true, false]);
+    assert_ne!(found[1], found[2]);
+    assert_eq!(found, entropies("a"));
+    assert_ne!(found[1], entropies("b")[1]);
+}
+
+#[test]
+fn ignored_fields_do_not_change_the_digest_but_others_do() {
+    let digest = |body: &'static str| {
+        let request = Request { method: "POST".into(), target: "/evaluate".into(), headers: Vec::new() };
+        let command = Body::Command(Command { request: Some(request), ..Command::default() });
+        let settings = extensions_entry(0, serde_json::json!({"digestIgnore": [["/elapsed"]]}));
+        let mut fixture = Fixture::new([settings, entry(1, command)]);
+        fixture.step();
+        fixture.step();
+        fixture.core.responded(vec![Outcome { body: body.into(), ..outcome(200) }], false);
+        fixture.perform();
+        fixture.emitted[1].2.hash
+    };
+    assert_eq!(digest(r#"{"fee": 1, "elapsed": 5}"#), digest(r#"{"fee": 1, "elapsed": 7}"#));
+    assert_ne!(digest(r#"{"fee": 1, "elapsed": 5}"#), digest(r#"{"fee": 2, "elapsed": 5}"#));
 }
