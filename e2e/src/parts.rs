@@ -7,6 +7,7 @@ mod debian;
 mod go;
 pub mod helm;
 mod kafka;
+mod node;
 mod pause;
 pub mod progress;
 mod pulsar;
@@ -153,6 +154,40 @@ impl Parts {
     /// Only gunicorn, ruff and mypy.
     pub fn ensure_python_tools(&self, progress: &Progress) -> Result<()> {
         cache::ensure(&self.cache, &python::tools_recipe(), progress, python::build_tools)
+    }
+
+    /// Only Django. Returns a directory for `PYTHONPATH`.
+    pub fn ensure_django(&self, progress: &Progress) -> Result<PathBuf> {
+        self.ensure_part(&python::django_recipe(), progress, python::build_django)
+    }
+
+    /// Only the tools and libraries that check the Python hook. Returns a directory for `PYTHONPATH`.
+    pub fn ensure_python_hook_tools(&self, progress: &Progress) -> Result<PathBuf> {
+        self.ensure_part(&python::hook_tools_recipe(), progress, python::build_hook_tools)
+    }
+
+    /// Only pouchdb-server. Returns its `node_modules`.
+    pub fn ensure_pouchdb(&self, progress: &Progress) -> Result<PathBuf> {
+        Ok(self.ensure_part(&node::pouchdb_recipe(), progress, node::build)?.join("node_modules"))
+    }
+
+    /// Only the tools and libraries that check the Node hook. Returns their `node_modules`.
+    pub fn ensure_node_hook_tools(&self, progress: &Progress) -> Result<PathBuf> {
+        Ok(self.ensure_part(&node::hook_tools_recipe(), progress, node::build)?.join("node_modules"))
+    }
+
+    /// The installed Node.js. It is a prerequisite, like Go, because Debian's is too old.
+    pub fn node() -> Result<PathBuf> {
+        node::program()
+    }
+
+    fn ensure_part(
+        &self,
+        recipe: &Recipe,
+        progress: &Progress,
+        build: impl FnOnce(&cache::BuildContext<'_>) -> Result<()>,
+    ) -> Result<PathBuf> {
+        cache::ensure(&self.cache, recipe, progress, build).map(|()| directory(&self.cache, recipe))
     }
 
     /// Only Jaeger. It is not part of [`Self::ensure`], because few tests need it.

@@ -2,3 +2,6 @@
 
 pub mod kafka_pipeline;
 pub mod posting;
+mod reads;
+
+pub use reads::during_reads;

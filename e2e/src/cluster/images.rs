@@ -63,6 +63,20 @@ impl Image {
         self
     }
 
+    /// Adds the files below `directory` at `path`, which has no leading slash. Symbolic links are left out.
+    pub fn with_directory(mut self, path: &str, directory: &Path) -> Result<Self> {
+        for entry in fs::read_dir(directory).with_context(|| format!("read {}", directory.display()))? {
+            let entry = entry?;
+            let (path, kind) = (format!("{path}/{}", entry.file_name().display()), entry.file_type()?);
+            if kind.is_dir() {
+                self = self.with_directory(&path, &entry.path())?;
+            } else if kind.is_file() {
+                self = self.with_file(&path, fs::read(entry.path())?);
+            }
+        }
+        Ok(self)
+    }
+
     /// Sets the default arguments, which a pod may override.
     pub fn with_command(mut self, command: &[&str]) -> Self {
         self.command = command.iter().map(|part| (*part).to_owned()).collect();

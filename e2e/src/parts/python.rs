@@ -1,4 +1,4 @@
-//! Python packages: a standard Kafka client for Decree's topics, and what runs and checks the manual's Python example.
+//! Python packages: a standard Kafka client, Django, and what runs and checks the Python hook and the manual's example.
 
 use std::process::Command;
 
@@ -11,6 +11,25 @@ const CLIENT: [&str; 5] =
     ["--no-deps", "kafka-python==3.0.12", "cloudevents==1.12.0", "deprecation==2.1.0", "packaging==25.0"];
 /// gunicorn, and the linter and type checker.
 const TOOLS: [&str; 3] = ["gunicorn==27.0.1", "ruff==0.17.8", "mypy==2.5.0"];
+
+const DJANGO: [&str; 1] = ["django==5.2.20"];
+
+pub(super) fn django_recipe() -> Recipe {
+    Recipe { name: "django", version: "5.2.20", files: Vec::new(), flags: DJANGO.map(String::from).into() }
+}
+
+pub(super) fn build_django(context: &BuildContext<'_>) -> Result<()> {
+    install(context, &DJANGO)
+}
+
+pub(super) fn hook_tools_recipe() -> Recipe {
+    let files = vec![("requirements.txt", include_str!("../../../sidecar/hooks/python/requirements.txt"))];
+    Recipe { name: "python-hook-tools", version: "1", files, flags: Vec::new() }
+}
+
+pub(super) fn build_hook_tools(context: &BuildContext<'_>) -> Result<()> {
+    install(context, &["--requirement", &context.source.join("requirements.txt").to_string_lossy()])
+}
 
 pub(super) fn tools_recipe() -> Recipe {
     Recipe { name: "python-tools", version: "1", files: Vec::new(), flags: TOOLS.map(String::from).into() }

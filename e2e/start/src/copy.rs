@@ -9,7 +9,7 @@ use std::io::{Error, Result};
 use std::path::Path;
 
 /// Build output, Git history and the state of `decree dev` are not copied.
-const EXCLUDED: [&str; 4] = ["target", "dist", ".git", ".decree"];
+const EXCLUDED: [&str; 5] = ["target", "dist", ".git", ".decree", "node_modules"];
 
 /// Makes `copy` match `original` without touching unchanged files. Skips the path `except`.
 ///

@@ -1,10 +1,13 @@
-//! Runs the examples in "Replicating your application" under `decree dev`, with the real OPA and gunicorn.
+//! Runs real applications under `decree dev`, including the manual's examples, and checks the hooks.
 //!
 //! These tests need no cluster. `cargo verify` runs them with the local tests.
 
+mod django;
+mod hooks;
 mod model_server;
 mod opa;
 mod opa_snapshots;
+mod pouchdb;
 #[allow(dead_code)] // The quickstart uses the rest.
 #[path = "../../../operator/cli/examples/quickstart/session.rs"]
 mod session;
@@ -14,6 +17,8 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use decree_e2e::client::{Client, Reply, Request};
 use decree_e2e::fixtures::guides;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
 
 use session::{Agent, Session, until};
 
@@ -49,6 +54,30 @@ fn problems(agent: &Agent) -> Result<Vec<String>> {
     let reasons =
         status["troubles"].as_array().into_iter().flatten().filter_map(|trouble| trouble["reason"].as_str());
     Ok(reasons.map(str::to_owned).collect())
+}
+
+/// Clients that read from each copy of the application directly.
+fn readers(session: &Session) -> Result<Vec<Client>> {
+    Ok(session.agents()?.iter().map(|agent| Client::new(format!("http://{}", agent.application))).collect())
+}
+
+/// Takes a snapshot, kills the second agent's application, and waits until its successor has restored the snapshot.
+fn restore_second_agent(session: &Session) -> Result<()> {
+    let (victim, _) = session.settled()?.remove(1);
+    let accepted = send(&format!("http://{}", victim.api), "POST", "/v1/snapshots", &[], "")?;
+    let wanted = Some(
+        serde_json::from_str::<Value>(&accepted.body)?["position"].as_u64().context("find the position")?,
+    );
+    let has_wanted = |pointer: &str| {
+        Ok((victim.status()?.pointer(pointer).and_then(Value::as_u64) >= wanted).then_some(()))
+    };
+    until("a snapshot", || has_wanted("/snapshots/newest/position"))?;
+    kill_process(
+        victim.application_pid.and_then(Pid::from_raw).context("find the application")?,
+        Signal::KILL,
+    )?;
+    until("the restore", || has_wanted("/snapshots/restored"))?;
+    session.settled().map(drop)
 }
 
 /// Waits until every agent has checked its state at the log's end, and returns the hashes.

@@ -11,6 +11,7 @@ mod cli;
 mod conflict_free;
 mod credentials;
 mod deletion;
+mod deterministic;
 mod divergence;
 mod exactly_once;
 mod group;

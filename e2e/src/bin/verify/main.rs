@@ -120,6 +120,16 @@ fn fetch_parts(runner: &Runner<'_>) -> Result<()> {
     if ["pulsar_log::", "serial::pulsar::"].into_iter().any(selected) {
         cluster.parts().ensure_pulsar(progress)?;
     }
+    if selected("applications::hooks::") {
+        cluster.parts().ensure_python_hook_tools(progress)?;
+        cluster.parts().ensure_node_hook_tools(progress)?;
+    }
+    if selected("applications::django::") {
+        cluster.parts().ensure_django(progress)?;
+    }
+    if ["applications::pouchdb::", "guarantees::deterministic::"].into_iter().any(selected) {
+        cluster.parts().ensure_pouchdb(progress)?;
+    }
     if !runner.has(Stage::needs_kubernetes) {
         return cluster.parts().ensure_brokers(progress);
     }

@@ -31,6 +31,8 @@ const DEFAULT_TIER: &[&str] = &[
     "guarantees::conflict_free::policies_decide_on_totals_with_raft",
     // Divergence is located, cleared and repaired
     "guarantees::divergence::a_divergence_is_located_cleared_and_repaired_with_raft",
+    // The hook is injected, and keeps a Node application identical
+    "guarantees::deterministic::an_injected_hook",
     // The `decree` command
     "guarantees::cli::a_group_is_inspected",
 ];
@@ -43,6 +45,7 @@ const NEED_A_TEST_CLUSTER: &[(&str, &str)] = &[
     ("guarantees::cli::", "needs the compiled decree command"),
     ("guarantees::conflict_free::", "loads an image onto the nodes"),
     ("guarantees::credentials::", "needs TLS and SASL listeners, and changes Kafka users"),
+    ("guarantees::deterministic::", "loads an image onto the nodes"),
     ("guarantees::divergence::", "connects to the application's own port"),
     ("guarantees::exactly_once::", "kills container processes"),
     ("guarantees::group_disk::", "freezes a node's disk"),

@@ -12,8 +12,8 @@ use decree_e2e::util::random::SeededRng;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use super::session::{Agent, Session, until};
-use super::{problems, send, start};
+use super::session::{Agent, Session};
+use super::{problems, restore_second_agent, send, start};
 
 const SEQUENCES_PER_RESTORE: u64 = 25;
 
@@ -102,19 +102,9 @@ fn puts(agent: &Agent) -> Result<u64> {
 
 /// Takes a snapshot, kills the second OPA, and compares its successor with the first.
 fn restore_and_compare(session: &Session) -> Result<()> {
-    let mut agents = session.settled()?;
-    let ((victim, _), (live, _)) = (agents.remove(1), agents.remove(0));
-    let accepted = send(&format!("http://{}", victim.api), "POST", "/v1/snapshots", &[], "")?;
-    let wanted = Some(
-        serde_json::from_str::<Value>(&accepted.body)?["position"].as_u64().context("find the position")?,
-    );
-    let has_wanted = |pointer: &str| {
-        Ok((victim.status()?.pointer(pointer).and_then(Value::as_u64) >= wanted).then_some(()))
-    };
-    until("a snapshot", || has_wanted("/snapshots/newest/position"))?;
-    kill_process(victim.application_pid.and_then(Pid::from_raw).context("find OPA")?, Signal::KILL)?;
-    until("the restore", || has_wanted("/snapshots/restored"))?;
-    session.settled()?;
+    restore_second_agent(session)?;
+    let mut agents = session.agents()?;
+    let (victim, live) = (agents.remove(1), agents.remove(0));
     let (expected, found) = (state(&live)?, state(&victim)?);
     ensure!(found == expected, "restored: {found}\nlive: {expected}");
     ensure!(problems(&victim)?.is_empty(), "{}", victim.status()?["troubles"]);

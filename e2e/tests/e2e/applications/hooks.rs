@@ -1,0 +1,72 @@
+//! Runs the linters, type checkers and unit tests of the hooks in `sidecar/hooks/`.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use decree_e2e::parts::Parts;
+use decree_e2e::parts::progress::Progress;
+
+/// Copies a hook's folder, so that the tools leave nothing in the work tree.
+fn copy(language: &str) -> Result<tempfile::TempDir> {
+    let (source, copy) =
+        (Path::new(env!("CARGO_MANIFEST_DIR")).join("../sidecar/hooks").join(language), tempfile::tempdir()?);
+    for entry in source.read_dir()? {
+        let entry = entry?;
+        if entry.file_name() != "node_modules" {
+            run(Command::new("cp").arg("-R").arg(entry.path()).arg(copy.path()))?;
+        }
+    }
+    Ok(copy)
+}
+
+fn run(command: &mut Command) -> Result<()> {
+    let output = command.output()?;
+    let text = [output.stdout, output.stderr].concat();
+    ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&text));
+    Ok(())
+}
+
+fn python(commands: &[&[&str]]) -> Result<()> {
+    let (hook, tools) = (copy("python")?, Parts::locate()?.ensure_python_hook_tools(&Progress::new())?);
+    commands.iter().try_for_each(|arguments| {
+        let mut command = Command::new("timeout");
+        run(command
+            .args(["600", "python3", "-m"])
+            .args(*arguments)
+            .env("PYTHONPATH", &tools)
+            .current_dir(&hook))
+    })
+}
+
+fn npm(scripts: &[&str]) -> Result<()> {
+    let (hook, tools) = (copy("node")?, Parts::locate()?.ensure_node_hook_tools(&Progress::new())?);
+    std::os::unix::fs::symlink(tools, hook.path().join("node_modules"))?;
+    scripts.iter().try_for_each(|script| {
+        run(Command::new("timeout").args(["600", "npm", "run", script]).current_dir(&hook))
+    })
+}
+
+#[test]
+#[ignore = "needs ruff and mypy: cargo verify"]
+fn the_python_hook_passes_the_linter_and_the_type_checker() -> Result<()> {
+    python(&[&["ruff", "check"], &["ruff", "format", "--check"], &["mypy"]])
+}
+
+#[test]
+#[ignore = "needs pytest and Python servers: cargo verify"]
+fn the_python_hook_passes_its_unit_tests() -> Result<()> {
+    python(&[&["pytest", "--quiet"]])
+}
+
+#[test]
+#[ignore = "needs ESLint and TypeScript: cargo verify"]
+fn the_node_hook_passes_the_linter_and_the_type_checker() -> Result<()> {
+    npm(&["lint", "typecheck"])
+}
+
+#[test]
+#[ignore = "needs npm packages: cargo verify"]
+fn the_node_hook_passes_its_unit_tests() -> Result<()> {
+    npm(&["test"])
+}
