@@ -21,10 +21,14 @@ mod compare;
 mod configuration;
 mod console;
 mod front;
+mod hook;
 mod monitor;
 mod options;
+mod overrides;
 mod ports;
 mod process;
+mod runtime;
+mod settings;
 mod spec;
 mod state;
 mod supervisor;
@@ -74,7 +78,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
                 console::announce("stopping");
                 monitor::wait_for_history(&agents).await;
             }
-            () = monitor::run(&agents, &state, address, report) => {}
+            () = monitor::run(&agents, &state, &configuration, address, report) => {}
             () = compare::run(&agents, &configuration.class, statuses.clone()) => {}
             () = front::serve(listener, &agents, replicates, statuses.clone()) => {}
         }

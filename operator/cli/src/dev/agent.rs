@@ -22,6 +22,9 @@ pub(super) struct Agent {
     pub(super) peers: SocketAddr,
     pub(super) application_pid: Cell<Option<u32>>,
     pub(super) sidecar_pid: Cell<Option<u32>>,
+    /// The application is about to be started, or has not opened its port since.
+    #[serde(skip)]
+    pub(super) is_starting: Cell<bool>,
     #[serde(skip)]
     root: PathBuf,
     #[serde(skip)]
@@ -49,6 +52,7 @@ impl Agent {
                 peers,
                 application_pid: Cell::default(),
                 sidecar_pid: Cell::default(),
+                is_starting: Cell::new(true),
                 socket_dir: sockets.join(&name),
                 name,
                 root,

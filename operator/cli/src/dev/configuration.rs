@@ -17,6 +17,7 @@ use decree_wire::document::skips::Place;
 use decree_wire::document::snapshots::Source;
 use decree_wire::document::{self, Document};
 use decree_wire::group::Durability;
+use decree_wire::hook::Runtime;
 use decree_wire::identity::Peer;
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::settings::{ClassSettings, Settings};
@@ -48,6 +49,7 @@ pub(super) struct Launch {
     /// Whether the application's files are its snapshot.
     pub(super) has_volume: bool,
     pub(super) version: u32,
+    pub(super) hook: Option<Runtime>,
     pub(super) environment: Vec<(String, String)>,
 }
 
@@ -78,10 +80,16 @@ impl Configuration {
             apply_batch: engine.classes.first().and_then(|class| Some(class.batch?.to_string())),
             has_volume: source == Some(&Source::Volume {}),
             version: engine.version.unwrap_or(1),
+            hook: spec.class.app.deterministic.as_ref().map(|hook| hook.runtime.into()),
             environment: variables.map(|variable| (variable.name, variable.value)).collect(),
         };
         let class = engine.classes.first().map(|class| class.settings.clone()).unwrap_or_default();
         Ok(Self { document, extensions, notice, files, class, launch })
+    }
+
+    /// The settings that the leader appends to the log, unless it has them.
+    pub(super) fn settings(&self) -> Option<&Settings> {
+        Some(&self.document.group.as_ref()?.fixed.as_ref()?.settings)
     }
 
     /// Replaces each agent's configuration directory.

@@ -10,8 +10,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::agent::Agent;
+use super::configuration::Configuration;
 use super::console::announce;
 use super::state::StateDir;
+use super::{hook, runtime, settings};
 use crate::sidecar::Connection;
 use crate::sidecar::status::Status;
 
@@ -38,12 +40,14 @@ pub(super) type Statuses = Vec<Option<Status>>;
 pub(super) async fn run(
     agents: &[Agent],
     state: &StateDir,
+    configuration: &Configuration,
     front: SocketAddr,
     report: watch::Sender<Statuses>,
 ) {
     let mut connections: Vec<Option<Connection>> = agents.iter().map(|_| None).collect();
     let mut reporters: Vec<Reporter> = agents.iter().map(|_| Reporter::default()).collect();
     let (mut listed, mut has_started, mut states_differ) = (Vec::new(), false, false);
+    let (mut awaited_settings, mut hook_problem) = (configuration.settings().filter(|_| !state.is_new), None);
     loop {
         let statuses =
             join_all(agents.iter().zip(&mut connections).map(|(agent, open)| poll(agent, open))).await;
@@ -55,10 +59,28 @@ pub(super) async fn run(
                 .list_agents(&agents)
                 .unwrap_or_else(|error| announce(&format!("cannot write agents.json: {error}")));
         }
+        // Before the statuses are published, so that the front holds back clients too.
+        let ready = |(agent, status): (&Agent, &Option<Status>)| {
+            Some((agent.api, status.as_ref().filter(|status| status.ready)?.position()?))
+        };
+        if let Some((api, position)) = agents.iter().zip(&statuses).find_map(ready)
+            && let Some(wanted) = awaited_settings.take()
+        {
+            settings::wait_until_current(api, position, wanted).await;
+        }
+        // Every agent has the same problem, so it is reported once.
+        let mut troubles = statuses.iter().flatten().flat_map(|status| &status.troubles);
+        if hook_problem.is_none()
+            && let Some(trouble) = troubles.find(|trouble| trouble.reason == reason::HOOK_NOT_LOADED)
+        {
+            let why = hook::explain(&trouble.message, configuration.launch.hook, runtime::detect(agents));
+            announce(&format!("{}: {}", trouble.reason, hook_problem.insert(why)));
+        }
         for ((agent, reporter), status) in agents.iter().zip(&mut reporters).zip(&statuses) {
-            reporter.update(&agent.name, &status.clone().unwrap_or_default(), has_started);
+            reporter.update(agent, &status.clone().unwrap_or_default(), has_started);
         }
         let is_ready = statuses.iter().all(|status| status.as_ref().is_some_and(|status| status.ready));
+        hook_problem.take_if(|_| is_ready);
         if !has_started && is_ready {
             has_started = true;
             for agent in agents {
@@ -125,7 +147,8 @@ struct Reporter {
 }
 
 impl Reporter {
-    fn update(&mut self, name: &str, status: &Status, has_started: bool) {
+    fn update(&mut self, agent: &Agent, status: &Status, has_started: bool) {
+        let name = &agent.name;
         if status.is_leader() && !self.was_leader {
             announce(&format!("{name} is the leader"));
         }
@@ -133,8 +156,14 @@ impl Reporter {
             announce(&format!("{name} is ready again at position {}", status.position().unwrap_or_default()));
         }
         (self.was_ready, self.was_leader) = (status.ready, status.is_leader());
-        self.problems.retain(|reason, _| status.troubles.iter().any(|trouble| trouble.reason == *reason));
-        for trouble in status.troubles.iter().filter(|trouble| trouble.reason != reason::SNAPSHOTS_MOVED) {
+        let troubles = status.troubles.iter().filter(|trouble| match trouble.reason.as_str() {
+            reason::SNAPSHOTS_MOVED | reason::HOOK_NOT_LOADED => false,
+            // The supervisor reports an application that exceeds --start-timeout.
+            "ApplicationUnreachable" => !agent.is_starting.get(),
+            _ => true,
+        });
+        self.problems.retain(|reason, _| troubles.clone().any(|trouble| trouble.reason == *reason));
+        for trouble in troubles {
             let since = self.problems.entry(trouble.reason.clone()).or_insert(Some(Instant::now()));
             let is_final = FINAL_PROBLEMS.contains(&trouble.reason.as_str());
             if since.take_if(|since| is_final || since.elapsed() >= PROBLEM_DELAY).is_none() {

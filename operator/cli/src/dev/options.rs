@@ -4,6 +4,11 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use anyhow::{Result, anyhow};
+use decree_crds::engine::agents::Exception;
+use decree_wire::digest_ignore::is_pointer;
+use decree_wire::hook::Runtime;
+use http::HeaderName;
+use http::uri::PathAndQuery;
 use serde::Serialize;
 
 const AFTER_HELP: &str = "\
@@ -15,6 +20,7 @@ Each copy of COMMAND gets these values, as placeholders in its arguments and as 
 
 Examples:
   decree dev --replicate 'PUT,PATCH,DELETE /v1/' -- opa run --server --addr '127.0.0.1:{port}'
+  decree dev --replicate 'POST /' --deterministic python -- python app.py
   decree dev -f engine.yaml -- python app.py";
 
 #[derive(Debug, clap::Args)]
@@ -35,6 +41,22 @@ pub(crate) struct Options {
     /// The agent class to run, if the engine has several
     #[arg(long, value_name = "NAME", conflicts_with = "replicate")]
     pub(super) class: Option<String>,
+    /// Give each command the same clock and random numbers in every copy: python or node
+    #[arg(long, value_name = "RUNTIME")]
+    pub(super) deterministic: Option<Runtime>,
+    /// Store this header with each command, although it holds credentials: Cookie. Repeat it for several
+    #[arg(long, value_name = "NAME", value_parser = parse_header)]
+    pub(super) store_header: Vec<String>,
+    /// Do not compare this JSON field of responses: /elapsed. Repeat it for several
+    #[arg(long, value_name = "POINTER", value_parser = parse_pointer)]
+    pub(super) digest_ignore: Vec<String>,
+    /// Requests that match a rule but only read, by a JSON field or a header: '/method=tools/list,ping' or
+    /// 'X-Mode=read'. Repeat it for several
+    #[arg(long, value_name = "FIELD=VALUES", value_parser = parse_exception)]
+    pub(super) except: Vec<Exception>,
+    /// Compare the copies' responses to a GET of this path every second. It should return the whole state
+    #[arg(long, value_name = "PATH", value_parser = parse_path)]
+    pub(super) state_check: Option<String>,
     /// The number of copies
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
     pub(super) agents: u8,
@@ -92,6 +114,31 @@ fn parse_rule(text: &str) -> Result<Rule, String> {
         return Err("expected methods and one path prefix in quotes, such as 'PUT,DELETE /v1/'".into());
     }
     Ok(rule)
+}
+
+fn parse_header(text: &str) -> Result<String, &'static str> {
+    text.parse::<HeaderName>().map(|_| text.into()).map_err(|_| "expected a header's name, such as Cookie")
+}
+
+fn parse_pointer(text: &str) -> Result<String, &'static str> {
+    is_pointer(text).then(|| text.into()).ok_or("expected a JSON pointer, such as /elapsed or '/rows/*/ms'")
+}
+
+fn parse_path(text: &str) -> Result<String, &'static str> {
+    let is_path = text.starts_with('/') && text.parse::<PathAndQuery>().is_ok();
+    is_path.then(|| text.into()).ok_or("expected a path, such as /state")
+}
+
+fn parse_exception(text: &str) -> Result<Exception, &'static str> {
+    const EXPECTED: &str =
+        "expected a JSON pointer or a header's name, and values: '/method=tools/list,ping'";
+    let (field, values) = text.split_once('=').ok_or(EXPECTED)?;
+    let mut exception = Exception::default();
+    exception.values = values.split(',').map(|value| value.trim().to_owned()).collect();
+    exception.json = parse_pointer(field).ok();
+    exception.header = parse_header(field).ok();
+    let has_field = exception.json.is_some() || exception.header.is_some();
+    (has_field && !exception.values.contains(&String::new())).then_some(exception).ok_or(EXPECTED)
 }
 
 impl Options {

@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
 
 use super::options::Options;
+use super::overrides;
 use crate::manifest::{self, ENGINE, GROUP, Object, SECRET};
 
 #[derive(Debug)]
@@ -32,15 +33,13 @@ impl LocalSpec {
         };
         let engines = objects.iter().filter(|object| object.kind() == ENGINE).collect();
         let object = choose(engines, |object| object.name(), options.engine.as_deref(), "engine")?;
-        let mut engine = object.engine().map_err(|errors| invalid(object, &errors))?;
+        let (mut engine, class) = with_flags(object, options)?;
         let group_name = engine.spec.consensus_group.as_ref().map(|group| group.name.as_str());
         let group =
             match objects.iter().find(|object| object.kind() == GROUP && Some(object.name()) == group_name) {
                 Some(object) => object.group().map_err(|errors| invalid(object, &errors))?.spec,
                 None => serde_json::from_value(json!({}))?,
             };
-        let classes = engine.spec.agents.iter().collect();
-        let class = choose(classes, |agent| &agent.class, options.class.as_deref(), "class")?.clone();
 
         let mut notices = Vec::new();
         if engine.spec.kafka.take().is_some() {
@@ -84,6 +83,19 @@ fn from_flags(options: &Options) -> Object {
         "spec": {"consensusGroup": {"name": "dev"}, "agents": [class]},
     });
     Object { source: "--replicate".into(), value }
+}
+
+/// The engine and the chosen class, with the fields that the flags set.
+fn with_flags(object: &Object, options: &Options) -> Result<(DecisionEngine, Agent)> {
+    let classes = object.engine().map_err(|errors| invalid(object, &errors))?.spec.agents;
+    let chosen = choose(classes.iter().collect(), |agent| &agent.class, options.class.as_deref(), "class")?;
+    let index = classes.iter().take_while(|agent| agent.class != chosen.class).count();
+    let mut changed =
+        Object { source: format!("{} with the flags", object.source), value: object.value.clone() };
+    overrides::apply(options, &mut changed.value["spec"]["agents"][index])?;
+    let engine = changed.engine().map_err(|errors| invalid(&changed, &errors))?;
+    let class = engine.spec.agents[index].clone();
+    Ok((engine, class))
 }
 
 fn invalid(object: &Object, errors: &[String]) -> anyhow::Error {

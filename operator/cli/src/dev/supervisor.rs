@@ -16,10 +16,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::agent::Agent;
 use super::configuration::Launch;
-use super::console;
 use super::options::Options;
 use super::process::{self, Process};
 use super::state::remove_dir;
+use super::{console, hook};
 use crate::sidecar::{Connection, status_code};
 
 const PORT_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -63,13 +63,15 @@ impl<'a> Supervisor<'a> {
 
     /// Each round corresponds to a pod. The Raft log outlives it, but the replica's journal does not.
     pub(super) async fn run(&self, stop: &CancellationToken) -> Result<()> {
+        let hook = self.launch.hook.map(|runtime| hook::install(self.agent, runtime));
+        let variables = hook.transpose()?.unwrap_or_default();
         while !stop.is_cancelled() {
             let (uid, pod) = (uuid::Uuid::new_v4().to_string(), stop.child_token());
             remove_dir(&self.agent.files_dir())?;
             std::fs::create_dir(self.agent.files_dir())?;
             let (sidecar, application) = tokio::join!(
                 cancel_on_exit(&pod, Box::pin(self.keep_sidecar(&uid, &pod))),
-                cancel_on_exit(&pod, Box::pin(self.keep_application(&uid, &pod))),
+                cancel_on_exit(&pod, Box::pin(self.keep_application(&uid, &variables, &pod))),
             );
             sidecar.and(application)?;
         }
@@ -98,7 +100,12 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Returns when the pod ends, or must be replaced to reset the application's files.
-    async fn keep_application(&self, uid: &str, pod: &CancellationToken) -> Result<()> {
+    async fn keep_application(
+        &self,
+        uid: &str,
+        variables: &[(&str, String)],
+        pod: &CancellationToken,
+    ) -> Result<()> {
         let (name, files) = (&self.agent.name, self.agent.files_dir());
         if self.launch.has_volume {
             let mut wait =
@@ -108,10 +115,12 @@ impl<'a> Supervisor<'a> {
         }
         while !pod.is_cancelled() {
             let (started, mut command) = (Instant::now(), self.application_command());
+            command.envs(variables.iter().cloned());
             let mut application = Process::spawn(&mut command, name, str::to_owned)?;
             self.agent.application_pid.set(application.id());
             let cause = pod.run_until_cancelled(self.watch(&mut application)).await;
             self.agent.application_pid.set(None);
+            self.agent.is_starting.set(true);
             application.stop(if cause.is_none() { TERMINATION_GRACE } else { Duration::ZERO }).await;
             let Some(cause) = cause.transpose()? else { break };
             console::announce(&format!("{name}: the application {cause}; restarting and rebuilding it"));
@@ -137,6 +146,7 @@ impl<'a> Supervisor<'a> {
                 return format!("did not listen on port {port} within {:?}", self.start_timeout);
             }
             self.has_listened.set(true);
+            self.agent.is_starting.set(false);
             self.state_in_doubt().await;
             "is in an unknown state".to_owned()
         };

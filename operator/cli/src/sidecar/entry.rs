@@ -4,6 +4,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::BytesMut;
 use decree_wire::attributes::TYPE_CONTROL_PREFIX;
 use decree_wire::command::{Command, Request};
+use decree_wire::settings::Settings;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde::Deserialize;
@@ -47,6 +48,13 @@ impl Entry {
 
     pub(crate) fn is_control(&self) -> bool {
         self.id.is_none() && self.kind.starts_with(TYPE_CONTROL_PREFIX)
+    }
+
+    /// The value of a settings entry, without its entropy key.
+    pub(crate) fn settings(&self) -> Option<Settings> {
+        let is_settings =
+            self.is_control() && self.kind.strip_prefix(TYPE_CONTROL_PREFIX) == Some("settings");
+        serde_json::from_str(self.data.as_ref().filter(|_| is_settings)?.get()).ok()
     }
 
     /// The parts of the command by which rules match it.

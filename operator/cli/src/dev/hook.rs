@@ -1,0 +1,50 @@
+//! Installs the hook for `--deterministic`, and explains why it is not loaded.
+
+use std::env::{self, VarError};
+
+use anyhow::{Context, Result, bail};
+use decree_wire::hook::Runtime;
+
+use super::agent::Agent;
+
+/// Installs the hook where the agent's sidecar finds it. Returns the variables that make the application load it.
+pub(super) fn install(agent: &Agent, runtime: Runtime) -> Result<Vec<(&'static str, String)>> {
+    let directory = decree_sidecar::hook::install(&agent.socket_dir, runtime)
+        .with_context(|| format!("cannot write the hook to {}", agent.socket_dir.display()))?;
+    let directory = directory.to_str().context("the temporary directory's path is not UTF-8. Set TMPDIR.")?;
+    let existing = match env::var(runtime.variable()) {
+        Err(VarError::NotUnicode(_)) => bail!("{} is not UTF-8", runtime.variable()),
+        value => value.unwrap_or_default(),
+    };
+    let unset = runtime.defaults().iter().filter(|(name, _)| env::var_os(name).is_none());
+    let defaults = unset.map(|(name, value)| (*name, (*value).to_owned()));
+    Ok(defaults.chain([(runtime.variable(), runtime.value(directory, &existing))]).collect())
+}
+
+/// The flag that turns on the hook for `runtime`.
+pub(super) fn flag(runtime: Runtime) -> String {
+    format!("--deterministic {}", runtime.to_string().to_ascii_lowercase())
+}
+
+/// Rewrites the sidecar's message for `HookNotLoaded`, whose advice is for Kubernetes. `installed` is this run's hook,
+/// and `running` is the application's runtime, if it has a hook.
+pub(super) fn explain(message: &str, installed: Option<Runtime>, running: Option<Runtime>) -> String {
+    match (installed, running) {
+        (None, _) => format!(
+            "the log has commands that were applied with the hook, so it cannot be replayed without. Run decree dev \
+             again with {}, or with --reset to delete the log.",
+            running.map_or("--deterministic python or node".into(), flag)
+        ),
+        (Some(installed), Some(running)) if installed != running => {
+            format!(
+                "the hook is for {installed}, but the application runs on {running}. Use {}.",
+                flag(running)
+            )
+        }
+        (Some(_), _) => format!(
+            "{}. No command is delivered until the hook responds. To run without it, leave out --deterministic and \
+             app.deterministic.",
+            message.replace("app.deterministic.runtime", "--deterministic").trim_end_matches('.')
+        ),
+    }
+}

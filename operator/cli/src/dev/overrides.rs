@@ -1,0 +1,110 @@
+//! Applies the flags that stand for fields of a class, on top of what the manifest says.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::options::Options;
+
+/// The shortest that the CRD allows, so that a report follows its cause closely.
+const STATE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// `class` is a valid entry of `spec.agents`. Lists are extended, and other fields are replaced.
+pub(super) fn apply(options: &Options, class: &mut Value) -> Result<()> {
+    if let Some(runtime) = options.deterministic {
+        class["app"]["deterministic"] = json!({"runtime": runtime.to_string()});
+    }
+    if let Some(path) = &options.state_check {
+        class["app"]["stateCheck"] = json!({"path": path, "every": format!("{STATE_CHECK_INTERVAL:?}")});
+    }
+    let Some(replicate) = class.get_mut("replicate").filter(|replicate| replicate.is_object()) else {
+        for (flag, is_set) in [
+            ("--store-header", !options.store_header.is_empty()),
+            ("--digest-ignore", !options.digest_ignore.is_empty()),
+            ("--except", !options.except.is_empty()),
+        ] {
+            ensure!(!is_set, "{flag} needs a class with replicate, and this one has apply");
+        }
+        return Ok(());
+    };
+    extend(&mut replicate["storeHeaders"], &options.store_header);
+    for rule in replicate["rules"].as_array_mut().into_iter().flatten() {
+        extend(&mut rule["digestIgnore"], &options.digest_ignore);
+        extend(&mut rule["except"], &options.except);
+    }
+    Ok(())
+}
+
+fn extend(list: &mut Value, items: &[impl Serialize]) {
+    for item in items.iter().map(|item| json!(item)) {
+        match list.as_array_mut() {
+            Some(list) if list.contains(&item) => {}
+            Some(list) => list.push(item),
+            None => *list = json!([item]),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Flags {
+        #[command(flatten)]
+        options: Options,
+    }
+
+    fn applied(flags: &str, mut class: Value) -> Result<Value> {
+        let Flags { options } = Flags::try_parse_from(format!("dev -f x {flags} app").split(' '))?;
+        apply(&options, &mut class).map(|()| class)
+    }
+
+    #[test]
+    fn flags_extend_every_rule_and_replace_single_fields() {
+        let class = json!({
+            "app": {"deterministic": {"runtime": "Python", "pythonPath": "/app"}},
+            "replicate": {"storeHeaders": ["Cookie"], "rules": [{"digestIgnore": ["/a"]}, {}]},
+        });
+        let flags = "--deterministic NODE --state-check /all --store-header Cookie --store-header Authorization \
+                     --digest-ignore /b --except /method=tools/list,ping --except X-Read=a=b";
+        let except =
+            json!([{"json": "/method", "in": ["tools/list", "ping"]}, {"header": "X-Read", "in": ["a=b"]}]);
+        let expected = json!({
+            "app": {"deterministic": {"runtime": "Node"}, "stateCheck": {"path": "/all", "every": "1s"}},
+            "replicate": {
+                "storeHeaders": ["Cookie", "Authorization"],
+                "rules": [{"digestIgnore": ["/a", "/b"], "except": except}, {"digestIgnore": ["/b"], "except": except}],
+            },
+        });
+        assert_eq!(applied(flags, class).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_flag_for_rules_is_refused_for_a_class_with_apply() {
+        let class = json!({"app": {}, "apply": {"path": "/apply"}});
+        assert!(applied("--deterministic python", class.clone()).unwrap().get("replicate").is_none());
+        let error = applied("--digest-ignore /a", class).unwrap_err();
+        assert!(error.to_string().starts_with("--digest-ignore needs a class with replicate"));
+    }
+
+    #[test]
+    fn malformed_values_are_refused() {
+        for flags in [
+            "--deterministic=go",
+            "--state-check=state",
+            "--store-header=a:b",
+            "--digest-ignore=elapsed",
+            "--except=/method",
+            "--except=/method=",
+            "--except==a",
+            "--except=/a~2=b",
+        ] {
+            assert!(applied(flags, json!({})).unwrap_err().is::<clap::Error>(), "{flags}");
+        }
+    }
+}

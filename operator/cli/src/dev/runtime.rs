@@ -1,0 +1,63 @@
+//! Finds out whether an application runs on Python or Node.
+//!
+//! It examines the process that listens on the application's port, because the command may be a shell, a script or a
+//! launcher such as `npm` or `uv`.
+
+use std::path::Path;
+
+use decree_wire::hook::Runtime;
+use procfs::net::TcpState;
+use procfs::process::{FDTarget, MMapPath, Process};
+
+use super::agent::Agent;
+
+/// The runtime of the first application that listens, if Decree has a hook for it.
+pub(super) fn detect(agents: &[Agent]) -> Option<Runtime> {
+    let process = agents.iter().find_map(|agent| listener(agent.application.port()))?;
+    // A server such as uWSGI embeds the interpreter as a library.
+    let libraries = process.maps().into_iter().flatten().filter_map(|map| match map.pathname {
+        MMapPath::Path(path) => Some(path),
+        _ => None,
+    });
+    process.exe().into_iter().chain(libraries).find_map(|path| of_file(&path))
+}
+
+fn listener(port: u16) -> Option<Process> {
+    let mut sockets = procfs::net::tcp().into_iter().chain(procfs::net::tcp6()).flatten();
+    let socket =
+        sockets.find(|socket| socket.state == TcpState::Listen && socket.local_address.port() == port)?;
+    procfs::process::all_processes().ok()?.flatten().find(|process| {
+        let mut files = process.fd().into_iter().flatten().flatten();
+        files.any(|file| file.target == FDTarget::Socket(socket.inode))
+    })
+}
+
+fn of_file(path: &Path) -> Option<Runtime> {
+    let name = path.file_name()?.to_str()?;
+    match name.trim_start_matches("lib").split(|character: char| !character.is_ascii_alphabetic()).next()? {
+        "python" | "pypy" => Some(Runtime::Python),
+        "node" | "nodejs" => Some(Runtime::Node),
+        _ => None,
+    }
+    // Such as node_exporter.
+    .filter(|_| !name.contains(['_', '-']))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interpreter_is_known_by_its_file_name() {
+        for (path, runtime) in [
+            ("/usr/bin/python3.13", Some(Runtime::Python)),
+            ("/usr/lib/libpython3.11.so.1.0", Some(Runtime::Python)),
+            ("/opt/node", Some(Runtime::Node)),
+            ("/usr/lib/libnode.so.108", Some(Runtime::Node)),
+            ("/opt/python/node_exporter", None),
+            ("/usr/bin/opa", None),
+        ] {
+            assert_eq!(of_file(Path::new(path)), runtime, "{path}");
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! Waits for a resumed log to receive this run's settings.
+//!
+//! The leader appends them soon after its election, but an agent can be ready before that. A command that came first
+//! would be applied with the last run's settings, such as without the hook.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::Result;
+use decree_wire::settings::Settings;
+use tokio::time::timeout;
+
+use crate::sidecar::Connection;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns once the latest settings are `wanted`, or after [`TIMEOUT`]. The agent at `api` is ready at `position`.
+pub(super) async fn wait_until_current(api: SocketAddr, position: u64, wanted: &Settings) {
+    let _ = timeout(TIMEOUT, follow(api, position, wanted)).await;
+}
+
+async fn follow(api: SocketAddr, position: u64, wanted: &Settings) -> Result<()> {
+    let mut entries = Connection::to(api).await?.entries(None).await?;
+    // A snapshot may have replaced the entry.
+    let mut is_outdated = false;
+    loop {
+        let entry = entries.next().await?;
+        is_outdated = entry.settings().map_or(is_outdated, |found| found != *wanted);
+        if entry.position >= position && !is_outdated {
+            return Ok(());
+        }
+    }
+}
