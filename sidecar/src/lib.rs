@@ -12,6 +12,7 @@
 //! | --- | --- |
 //! | [`log`] | The log trait and its conformance suite |
 //! | [`hook`] | Installs the hooks for Python and Node applications |
+//! | [`mask`] | Hides credentials in what is shown |
 //! | [`app`] | The application's HTTP client, instance detection and probes |
 //! | `snapshot` | The snapshot format and stores, and when snapshots are taken |
 //! | `events` | Downstream events: the outbox and the emitter |
@@ -41,6 +42,7 @@ mod crdt;
 mod events;
 pub mod hook;
 pub mod log;
+pub mod mask;
 pub mod proposal;
 pub mod replica;
 pub mod runtime;

@@ -20,6 +20,7 @@ pub(crate) mod child;
 mod compare;
 mod configuration;
 mod console;
+mod credentials;
 mod front;
 mod hook;
 mod monitor;
@@ -70,6 +71,9 @@ pub(crate) async fn run(options: Options) -> Result<()> {
         supervisor.run(&stop).await
     };
     let (address, replicates) = (listener.local_addr()?, configuration.launch.apply_path.is_none());
+    let (reads, queue) = compare::reads::queue();
+    let (reads, compared) =
+        (options.compare_reads.then_some(reads), (&configuration.class, configuration.launch.hook));
     let serve = async {
         tokio::select! {
             biased;
@@ -79,8 +83,8 @@ pub(crate) async fn run(options: Options) -> Result<()> {
                 monitor::wait_for_history(&agents).await;
             }
             () = monitor::run(&agents, &state, &configuration, address, report) => {}
-            () = compare::run(&agents, &configuration.class, statuses.clone()) => {}
-            () = front::serve(listener, &agents, replicates, statuses.clone()) => {}
+            () = compare::run(&agents, compared, queue, statuses.clone()) => {}
+            () = front::serve(listener, &agents, replicates, reads, statuses.clone()) => {}
         }
         stop.cancel();
     };

@@ -37,14 +37,14 @@ pub(crate) struct Agent {
 }
 
 impl Session {
-    /// Runs `decree dev` on a free port until it is ready. With `echo`, its output is printed.
-    pub(crate) fn start(decree: &Path, state_dir: &Path, arguments: &[&str], echo: bool) -> Result<Self> {
+    /// Runs `decree dev` on a free port. With `echo`, its output is printed.
+    pub(crate) fn spawn(decree: &Path, state_dir: &Path, arguments: &[&str], echo: bool) -> Result<Self> {
         let mut command = Command::new(decree);
         command.args(["dev", "--listen=0", "--state-dir"]).arg(state_dir).args(arguments);
         let mut process = command.stdout(Stdio::piped()).spawn().context("cannot run decree")?;
         let (lines, output) =
             (BufReader::new(process.stdout.take().context("no output")?).lines(), Arc::default());
-        let mut session =
+        let session =
             Self { process, url: String::new(), state_dir: state_dir.into(), output: Arc::clone(&output) };
         std::thread::spawn(move || {
             for line in lines.map_while(Result::ok) {
@@ -54,6 +54,12 @@ impl Session {
                 output.lock().push_str(&(line + "\n"));
             }
         });
+        Ok(session)
+    }
+
+    /// Like [`Self::spawn`], and waits until it is ready.
+    pub(crate) fn start(decree: &Path, state_dir: &Path, arguments: &[&str], echo: bool) -> Result<Self> {
+        let mut session = Self::spawn(decree, state_dir, arguments, echo)?;
         let started = until("decree dev to be ready", || {
             let output = session.output();
             let url = output.split_once("ready on ").and_then(|(_, rest)| rest.split(' ').next());

@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::agent::Agent;
+use super::compare::{reads, relay};
 use super::monitor::Statuses;
 
 /// Each connection takes two file descriptors, of usually 1,024. Further clients wait to be accepted.
@@ -30,10 +31,12 @@ pub(super) async fn listen(address: &str) -> Result<TcpListener> {
 }
 
 /// Runs until dropped. Clients of a class with `apply` call the application itself, which proposes the commands.
+/// With `reads`, requests are relayed one by one, so that they can be compared.
 pub(super) async fn serve(
     listener: TcpListener,
     agents: &[Agent],
     replicates: bool,
+    reads: Option<reads::Handle>,
     statuses: watch::Receiver<Statuses>,
 ) {
     let target =
@@ -45,7 +48,7 @@ pub(super) async fn serve(
             Some(_) = connections.join_next() => {}
             accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
                 Ok((client, _)) => {
-                    connections.spawn(forward(client, targets.clone(), statuses.clone()));
+                    connections.spawn(forward(client, targets.clone(), reads.clone(), statuses.clone()));
                     targets.rotate_left(1);
                 }
                 Err(_) => sleep(ACCEPT_RETRY_DELAY).await,
@@ -57,6 +60,7 @@ pub(super) async fn serve(
 async fn forward(
     mut client: TcpStream,
     mut targets: Vec<(usize, SocketAddr)>,
+    reads: Option<reads::Handle>,
     mut statuses: watch::Receiver<Statuses>,
 ) -> Result<()> {
     let any_ready = |statuses: &Statuses| statuses.iter().flatten().any(|status| status.ready);
@@ -65,6 +69,11 @@ async fn forward(
     let addresses: Vec<_> = targets.into_iter().map(|(_, address)| address).collect();
     let mut agent = timeout(READY_TIMEOUT, TcpStream::connect(&addresses[..])).await??;
     client.set_nodelay(true).and(agent.set_nodelay(true))?;
+    if let Some(reads) = reads
+        && !relay::is_http2(&client).await?
+    {
+        return relay::run(client, agent, reads).await;
+    }
     tokio::io::copy_bidirectional(&mut client, &mut agent).await?;
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Polls the agents' status, and reports readiness, leader changes and lasting problems.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use super::agent::Agent;
 use super::configuration::Configuration;
 use super::console::announce;
 use super::state::StateDir;
-use super::{hook, runtime, settings};
+use super::{credentials, hook, runtime, settings};
 use crate::sidecar::Connection;
 use crate::sidecar::status::Status;
 
@@ -46,8 +46,9 @@ pub(super) async fn run(
 ) {
     let mut connections: Vec<Option<Connection>> = agents.iter().map(|_| None).collect();
     let mut reporters: Vec<Reporter> = agents.iter().map(|_| Reporter::default()).collect();
-    let (mut listed, mut has_started, mut states_differ) = (Vec::new(), false, false);
+    let (mut listed, mut has_started) = (Vec::new(), false);
     let (mut awaited_settings, mut hook_problem) = (configuration.settings().filter(|_| !state.is_new), None);
+    let mut advised_flags = BTreeSet::new();
     loop {
         let statuses =
             join_all(agents.iter().zip(&mut connections).map(|(agent, open)| poll(agent, open))).await;
@@ -73,9 +74,11 @@ pub(super) async fn run(
         if hook_problem.is_none()
             && let Some(trouble) = troubles.find(|trouble| trouble.reason == reason::HOOK_NOT_LOADED)
         {
-            let why = hook::explain(&trouble.message, configuration.launch.hook, runtime::detect(agents));
+            let why =
+                hook::explain(&trouble.message, configuration.launch.hook, runtime::detect(agents).await);
             announce(&format!("{}: {}", trouble.reason, hook_problem.insert(why)));
         }
+        report_dropped_credentials(&statuses, &mut advised_flags);
         for ((agent, reporter), status) in agents.iter().zip(&mut reporters).zip(&statuses) {
             reporter.update(agent, &status.clone().unwrap_or_default(), has_started);
         }
@@ -90,10 +93,6 @@ pub(super) async fn run(
                 ));
             }
             announce(&format!("ready on http://{front} (Ctrl-C to stop)"));
-        }
-        if !states_differ && let Some(message) = state_difference(agents, &statuses) {
-            states_differ = true;
-            announce(&message);
         }
         report.send_replace(statuses);
         sleep(POLL_INTERVAL).await;
@@ -115,16 +114,19 @@ pub(super) async fn wait_for_history(agents: &[Agent]) {
     let _ = timeout(HISTORY_TIMEOUT, join_all(agents.iter().map(recorded))).await;
 }
 
-/// Describes two agents whose state checks differ at the same position, if there are any.
-fn state_difference(agents: &[Agent], statuses: &Statuses) -> Option<String> {
-    let states = agents.iter().zip(statuses).filter_map(|(agent, status)| {
-        Some((&agent.name, status.as_ref()?.replica.as_ref()?.state_check.as_ref()?))
-    });
-    states.clone().find_map(|(name, own)| {
-        let (other, _) = states.clone().find(|(_, state)| state.position == own.position && *state != own)?;
-        let (position, path) = (own.position, &own.path);
-        Some(format!("DIVERGED at position {position}: {name} and {other} respond differently to GET {path}"))
-    })
+/// Reports each set of dropped headers once, whichever agents have seen it.
+fn report_dropped_credentials(statuses: &Statuses, advised_flags: &mut BTreeSet<String>) {
+    let troubles = statuses.iter().flatten().flat_map(|status| &status.troubles);
+    for trouble in troubles.filter(|trouble| trouble.reason == credentials::REASON) {
+        let (what, flags) = credentials::explain(&trouble.message)
+            .unwrap_or((&trouble.message, "--store-header NAME".into()));
+        if advised_flags.insert(flags.clone()) {
+            announce(&format!(
+                "{}: {what} To store them in the log, run decree dev again with:\n  {flags}",
+                trouble.reason
+            ));
+        }
+    }
 }
 
 async fn poll(agent: &Agent, open: &mut Option<Connection>) -> Option<Status> {
@@ -157,9 +159,9 @@ impl Reporter {
         }
         (self.was_ready, self.was_leader) = (status.ready, status.is_leader());
         let troubles = status.troubles.iter().filter(|trouble| match trouble.reason.as_str() {
-            reason::SNAPSHOTS_MOVED | reason::HOOK_NOT_LOADED => false,
+            reason::SNAPSHOTS_MOVED | reason::HOOK_NOT_LOADED | credentials::REASON => false,
             // The supervisor reports an application that exceeds --start-timeout.
-            "ApplicationUnreachable" => !agent.is_starting.get(),
+            "ApplicationUnreachable" | "CatchingUp" => !agent.is_starting.get(),
             _ => true,
         });
         self.problems.retain(|reason, _| troubles.clone().any(|trouble| trouble.reason == *reason));

@@ -57,6 +57,9 @@ pub(crate) struct Options {
     /// Compare the copies' responses to a GET of this path every second. It should return the whole state
     #[arg(long, value_name = "PATH", value_parser = parse_path)]
     pub(super) state_check: Option<String>,
+    /// Repeat each read on all copies at one position, and compare the responses
+    #[arg(long)]
+    pub(super) compare_reads: bool,
     /// The number of copies
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
     pub(super) agents: u8,

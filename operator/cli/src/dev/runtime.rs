@@ -12,8 +12,13 @@ use procfs::process::{FDTarget, MMapPath, Process};
 use super::agent::Agent;
 
 /// The runtime of the first application that listens, if Decree has a hook for it.
-pub(super) fn detect(agents: &[Agent]) -> Option<Runtime> {
-    let process = agents.iter().find_map(|agent| listener(agent.application.port()))?;
+pub(super) async fn detect(agents: &[Agent]) -> Option<Runtime> {
+    let ports: Vec<_> = agents.iter().map(|agent| agent.application.port()).collect();
+    // Searching /proc can take a second on a busy machine.
+    tokio::task::spawn_blocking(|| of_process(&ports.into_iter().find_map(listener)?)).await.ok()?
+}
+
+fn of_process(process: &Process) -> Option<Runtime> {
     // A server such as uWSGI embeds the interpreter as a library.
     let libraries = process.maps().into_iter().flatten().filter_map(|map| match map.pathname {
         MMapPath::Path(path) => Some(path),

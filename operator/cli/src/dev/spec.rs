@@ -1,6 +1,6 @@
 //! Turns the flags or the manifests into the spec of an engine with one class and a local Raft group.
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use decree_crds::engine::agents::{Agent, OnDivergence, OnPoison};
 use decree_crds::engine::consensus_group::ConsensusGroupRef;
 use decree_crds::{ConsensusGroupSpec, DecisionEngine};
@@ -40,6 +40,12 @@ impl LocalSpec {
                 Some(object) => object.group().map_err(|errors| invalid(object, &errors))?.spec,
                 None => serde_json::from_value(json!({}))?,
             };
+
+        ensure!(
+            !options.compare_reads || class.replicate.is_some(),
+            "--compare-reads needs a class with replicate, and this one has apply. Use --state-check."
+        );
+        ensure!(!options.compare_reads || options.agents > 1, "--compare-reads needs at least two agents");
 
         let mut notices = Vec::new();
         if engine.spec.kafka.take().is_some() {

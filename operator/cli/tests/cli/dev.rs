@@ -6,7 +6,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::session::{Session, client, until};
-use crate::support::{ENGINE, example, processes, start};
+use crate::support::{ENGINE, example, processes, start, wait_output};
 
 const REPLICATE: &str = "--replicate=PUT,POST /";
 
@@ -18,10 +18,6 @@ fn assert_spent(session: &Session, amount: u64) {
     for (agent, _) in session.settled().unwrap() {
         assert_eq!(agent.get("/accounts").unwrap()["ann"]["spent"], amount, "{}", agent.name);
     }
-}
-
-fn wait_output(session: &Session, text: &str) {
-    until(text, || Ok(session.output().contains(text).then_some(()))).unwrap();
 }
 
 /// Changes one replica behind Decree's back, so that it responds differently to the next payment.

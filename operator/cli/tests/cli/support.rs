@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::session::Session;
+use crate::session::{Session, until};
 
 pub(crate) const DECREE: &str = env!("CARGO_BIN_EXE_decree");
 
@@ -38,6 +38,10 @@ pub(crate) fn run(directory: &Path, arguments: &[&str]) -> (i32, String, String)
 /// Starts `decree dev` with its state in `directory`.
 pub(crate) fn start(directory: &Path, arguments: &[&str]) -> Session {
     Session::start(Path::new(DECREE), &directory.join("state"), arguments, true).unwrap()
+}
+
+pub(crate) fn wait_output(session: &Session, text: &str) {
+    until(text, || Ok(session.output().contains(text).then_some(()))).unwrap();
 }
 
 /// The command lines of the live processes that have `directory` in their arguments or environment.

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use decree_wire::attributes::{TYPE_COMMAND, TYPE_CONTROL_PREFIX, TYPE_HTTP};
+use decree_wire::attributes::{TYPE_COMMAND, TYPE_CONTROL_PREFIX, TYPE_HTTP, header};
 use decree_wire::command::Command;
 use decree_wire::control::Control;
 use decree_wire::delivery::format_time;
@@ -11,6 +11,7 @@ use decree_wire::position::{EngineName, Incarnation};
 use serde_json::{Map, Value, json};
 
 use crate::app::Outcome;
+use crate::mask;
 
 /// Largest payload included in a stream. For larger ones only the size is reported, because JSON escaping
 /// takes up to six times the memory, per stream. No sidecar proposes this much. If a topic allows larger
@@ -119,6 +120,12 @@ pub(super) fn outcome(outcome: &Outcome) -> Map<String, Value> {
     if let Some(content_type) = content_type.and_then(|(_, value)| std::str::from_utf8(value).ok()) {
         out.insert("contenttype".into(), json!(content_type));
     }
+    let is_shown = |name: &str| name == header::STREAM_STOPPED || !name.starts_with(header::RESERVED);
+    let headers = outcome.headers.iter().filter(|(name, _)| is_shown(name));
+    out.insert(
+        "headers".into(),
+        headers.map(|(name, value)| json!([name, mask::header_value(name, value)])).collect(),
+    );
     match std::str::from_utf8(&outcome.body) {
         Ok(text) => out.insert("data".into(), json!(text)),
         Err(_) => out.insert("data_base64".into(), json!(STANDARD.encode(&outcome.body))),
@@ -141,6 +148,17 @@ mod tests {
         let entry = Entry { position: Position(7), log_time: 1_767_323_045_678, body };
         let engine = EngineName { namespace: "shop".into(), name: "policy".into() };
         line(&entry, &engine, &Incarnation("t".into()))
+    }
+
+    #[test]
+    fn an_outcome_has_its_headers_without_credentials() {
+        let headers =
+            [("location", "/a"), ("set-cookie", "id=abc")].map(|(name, value)| (name.into(), value.into()));
+        let response = Outcome { status: 201, headers: headers.into(), body: Bytes::new(), omitted: None };
+        assert_eq!(
+            outcome(&response)["headers"],
+            json!([["location", "/a"], ["set-cookie", "id=<hidden:ba7816>"]])
+        );
     }
 
     #[test]

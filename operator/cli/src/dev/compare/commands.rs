@@ -1,0 +1,142 @@
+//! Follows the log and reports each command to which the replicas responded differently.
+//!
+//! Equal digests prove that the statuses and bodies up to their position were equal. They do not cover headers, such
+//! as the ID of a new session, so the responses are fetched anyway unless the comparison is far behind.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use decree_wire::heartbeat::Digest;
+use decree_wire::settings::{ClassSettings, DigestOf};
+use http::Method;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::advice::Source;
+use super::difference::{Place, between};
+use super::report::{Finding, Reports, Subject};
+use super::response::Response;
+use crate::dev::agent::Agent;
+use crate::dev::monitor::Statuses;
+use crate::sidecar::entry::Entry;
+use crate::sidecar::{Connection, status_code};
+
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The number of positions by which the comparison may lag before it relies on equal digests.
+const MAX_LAG: u64 = 1000;
+
+#[derive(Deserialize)]
+struct Lookup {
+    position: Option<u64>,
+    outcome: Option<Response>,
+}
+
+struct Comparison<'a> {
+    agents: &'a [Agent],
+    connections: Vec<Option<Connection>>,
+    statuses: watch::Receiver<Statuses>,
+    class: &'a ClassSettings,
+    /// The position after the last entry that was compared.
+    next: Option<u64>,
+    reports: &'a Reports,
+}
+
+/// Runs until dropped, unless there is nothing to compare.
+pub(super) async fn run(
+    agents: &[Agent],
+    class: &ClassSettings,
+    mut statuses: watch::Receiver<Statuses>,
+    reports: &Reports,
+) {
+    if !class.has_digest() || agents.len() < 2 {
+        return;
+    }
+    // After a restart, let every replica replay the log first.
+    drop(statuses.wait_for(|all| digests(all).len() == agents.len()).await);
+    let connections = agents.iter().map(|_| None).collect();
+    let mut comparison = Comparison { agents, connections, statuses, class, next: None, reports };
+    loop {
+        // The stream ends with its sidecar, or when a snapshot has replaced the entries.
+        let Err(error) = comparison.compare_entries().await;
+        comparison.next.take_if(|_| status_code(&error) == Some(410));
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+/// The ready agents' indexes and digests.
+fn digests(statuses: &Statuses) -> Vec<(usize, Digest)> {
+    let ready = statuses.iter().enumerate().filter_map(|(index, status)| Some((index, status.as_ref()?)));
+    let ready = ready.filter(|(_, status)| status.ready);
+    ready.filter_map(|(index, status)| Some((index, status.replica.as_ref()?.digest.clone()?))).collect()
+}
+
+impl Comparison<'_> {
+    async fn compare_entries(&mut self) -> Result<std::convert::Infallible> {
+        let (source, _) = digests(&self.statuses.borrow()).pop().context("no agent is ready")?;
+        let mut entries = Connection::to(self.agents[source].api).await?.entries(self.next).await?;
+        loop {
+            let entry = entries.next().await?;
+            if entry.id.is_some() {
+                self.compare(&entry).await?;
+            }
+            self.next = Some(entry.position + 1);
+        }
+    }
+
+    async fn compare(&mut self, entry: &Entry) -> Result<()> {
+        let (command, position) = (entry.command(), entry.position);
+        let digest = self.class.treatment(&command).digest;
+        if digest == DigestOf::None {
+            return Ok(());
+        }
+        let have_applied = |statuses: &Statuses| {
+            let ready = || statuses.iter().flatten().filter(|status| status.ready);
+            ready().count() >= 2 && ready().all(|status| status.position() >= Some(entry.position))
+        };
+        let digests = digests(&*self.statuses.wait_for(have_applied).await?);
+        let is_proven = digests.windows(2).all(|pair| pair[0].1 == pair[1].1);
+        let is_behind = digests.iter().any(|(_, digest)| digest.position.0 > position + MAX_LAG);
+        if is_proven && (is_behind || digest != DigestOf::Outcome) {
+            return Ok(());
+        }
+        let (mut names, mut responses) = (Vec::new(), Vec::new());
+        for (index, _) in digests {
+            if let Some(response) = self.response(index, entry).await? {
+                names.push(self.agents[index].name.as_str());
+                responses.push(response.without(self.class.ignored_fields(&command)));
+            }
+        }
+        let mut differences = between(&responses);
+        differences.retain(|found| match found.place {
+            Place::Status => !is_proven,
+            ref place => digest == DigestOf::Outcome && (place.is_header() || !is_proven),
+        });
+        if !differences.is_empty() {
+            let request = command.request.as_ref().map(|request| (&*request.method, &*request.target));
+            let subject = Subject::new(Source::Command, request.unwrap_or_default(), &entry.describe());
+            self.reports.report(&subject, Finding { position, names, responses, differences });
+        }
+        Ok(())
+    }
+
+    /// `None` if the entry repeats an earlier command, or the response is no longer kept.
+    async fn response(&mut self, index: usize, entry: &Entry) -> Result<Option<Response>> {
+        let encode = |text: &Option<String>| {
+            utf8_percent_encode(text.as_deref().unwrap_or_default(), NON_ALPHANUMERIC).to_string()
+        };
+        let path = format!("/v1/commands/{}?source={}", encode(&entry.id), encode(&entry.source));
+        let mut connection = match self.connections[index].take() {
+            Some(connection) => connection,
+            None => Connection::to(self.agents[index].api).await?,
+        };
+        let lookup = match connection.json::<Lookup>(Method::GET, &path).await {
+            // Retrying would block the comparison of all later commands.
+            Err(error) if status_code(&error).is_some_and(|status| status < 500) => return Ok(None),
+            lookup => lookup?,
+        };
+        self.connections[index] = Some(connection);
+        Ok(lookup.outcome.filter(|_| lookup.position == Some(entry.position)))
+    }
+}

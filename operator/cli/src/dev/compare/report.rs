@@ -1,0 +1,129 @@
+//! Prints each kind of difference once, with its values and advice.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+
+use super::advice::{Hook, Source, advise};
+use super::difference::{Difference, Place, with_wildcards};
+use super::response::{Response, excerpts, hide_credentials};
+use crate::dev::console::announce;
+use crate::output::excerpt;
+
+/// Limits on the reports of divergence, and on the other messages, in one run.
+const MAX_REPORTS: usize = 20;
+const MAX_NOTES: usize = 20;
+/// Limit on the kinds that are remembered. Further ones are not reported.
+const MAX_KINDS: usize = 10_000;
+const MAX_SHOWN_PLACES: usize = 8;
+/// Characters shown of each body, and of each value or pointer.
+const BODY_LENGTH: usize = 200;
+const VALUE_LENGTH: usize = 80;
+
+/// The request whose responses were compared.
+#[derive(Debug)]
+pub(super) struct Subject {
+    source: Source,
+    /// The method and the path's first segment. Later segments often name single resources.
+    route: String,
+    pub(super) title: String,
+}
+
+impl Subject {
+    pub(super) fn new(source: Source, (method, target): (&str, &str), title: &str) -> Self {
+        let first = target.split(['/', '?']).nth(1).unwrap_or_default();
+        let route = excerpt(&format!("{method} /{}", with_wildcards(first)), VALUE_LENGTH);
+        Self { source, route, title: hide_credentials(title) }
+    }
+
+    fn kind(&self, place: &Place) -> Kind {
+        (self.source, self.route.clone(), excerpt(&place.generalized().to_string(), BODY_LENGTH))
+    }
+}
+
+type Kind = (Source, String, String);
+
+/// The copies' responses at one position, and where they differ.
+#[derive(Debug)]
+pub(super) struct Finding<'a> {
+    pub(super) position: u64,
+    /// The agent of each response.
+    pub(super) names: Vec<&'a str>,
+    pub(super) responses: Vec<Response>,
+    pub(super) differences: Vec<Difference>,
+}
+
+#[derive(Debug)]
+pub(super) struct Reports {
+    hook: Hook,
+    kinds: RefCell<BTreeSet<Kind>>,
+    count: Cell<usize>,
+    advice: RefCell<BTreeSet<String>>,
+    notes: RefCell<BTreeSet<String>>,
+}
+
+impl Reports {
+    pub(super) fn new(hook: Hook) -> Self {
+        let (kinds, count, advice, notes) = Default::default();
+        Self { hook, kinds, count, advice, notes }
+    }
+
+    /// Whether a difference at `place` would be reported.
+    pub(super) fn is_new(&self, subject: &Subject, place: &Place) -> bool {
+        let kinds = self.kinds.borrow();
+        self.count.get() <= MAX_REPORTS && kinds.len() < MAX_KINDS && !kinds.contains(&subject.kind(place))
+    }
+
+    /// Keeps differences at `place` from being reported. Returns whether it was new.
+    pub(super) fn remember(&self, subject: &Subject, place: &Place) -> bool {
+        self.is_new(subject, place) && self.kinds.borrow_mut().insert(subject.kind(place))
+    }
+
+    /// Prints a message, unless it has been printed before.
+    pub(super) fn note(&self, text: String) {
+        let mut notes = self.notes.borrow_mut();
+        if notes.len() < MAX_NOTES && !notes.contains(&text) {
+            announce(&text);
+            notes.insert(text);
+        }
+    }
+
+    /// Reports a finding that has a new kind of difference.
+    pub(super) fn report(&self, subject: &Subject, mut finding: Finding<'_>) {
+        for found in finding.differences.extract_if(.., |found| matches!(found.place, Place::OtherHeader(_)))
+        {
+            let name = excerpt(&found.place.to_string(), VALUE_LENGTH);
+            self.note(format!(
+                "the copies send different values in {name}, which is harmless unless clients use it"
+            ));
+        }
+        if finding.differences.iter().filter(|found| self.remember(subject, &found.place)).count() == 0 {
+            return;
+        }
+        if self.count.replace(self.count.get() + 1) == MAX_REPORTS {
+            return announce(&format!("more responses differ; only {MAX_REPORTS} kinds are shown"));
+        }
+        announce(&describe(subject, &finding));
+        let advice = advise(subject.source, &finding.differences, self.hook);
+        // The last line has the flags.
+        if self.advice.borrow_mut().insert(advice.lines().last().unwrap_or_default().into()) {
+            announce(&advice);
+        }
+    }
+}
+
+fn describe(subject: &Subject, Finding { position, names, responses, differences }: &Finding<'_>) -> String {
+    let mut lines = vec![format!("DIVERGED at position {position}: {}", subject.title)];
+    if !differences.iter().all(|found| found.place.is_header()) {
+        let bodies = excerpts(responses.iter().map(Response::body), BODY_LENGTH);
+        let line =
+            |((name, response), body): ((_, &Response), _)| format!("  {name}: {} {body}", response.status);
+        lines.extend(names.iter().zip(responses).zip(bodies).map(line));
+    }
+    let mut places = BTreeSet::new();
+    let detailed = differences.iter().filter(|found| !matches!(found.place, Place::Status | Place::Body));
+    for found in detailed.filter(|found| places.insert(found.place.generalized())).take(MAX_SHOWN_PLACES) {
+        let values = excerpts(found.values.iter().cloned(), VALUE_LENGTH);
+        lines.push(format!("  {}: {}", excerpt(&found.place.to_string(), VALUE_LENGTH), values.join(" | ")));
+    }
+    lines.join("\n")
+}

@@ -1,0 +1,78 @@
+//! Reports the first state check whose hashes differ. The sidecars keep only hashes, so it reads the state again.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use bytes::Bytes;
+use decree_wire::comparison::StateHash;
+use decree_wire::settings::ClassSettings;
+use http::{Request, header};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::advice::Source;
+use super::difference::{Place, between};
+use super::report::{Reports, Subject};
+use super::sample::{self, Sample, Sampler};
+use crate::dev::agent::Agent;
+use crate::dev::console::announce;
+use crate::dev::monitor::Statuses;
+use crate::output::excerpt;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const PLACE_LENGTH: usize = 80;
+
+pub(super) async fn run(
+    agents: &[Agent],
+    class: &ClassSettings,
+    mut statuses: watch::Receiver<Statuses>,
+    reports: &Reports,
+) {
+    let found = statuses.wait_for(|statuses| first_difference(agents, statuses).is_some()).await;
+    let found =
+        found.ok().and_then(|all| Some((first_difference(agents, &all)?, sample::ready(agents, &all))));
+    let Some(((names, StateHash { position, path, .. }), ready)) = found else { return };
+    let title = format!("{names} respond differently to GET {path}");
+    let subject = Subject::new(Source::StateCheck, ("GET", &path), &title);
+    let unsuitable = |place: &Place, why: &str| {
+        let place = excerpt(&place.to_string(), PLACE_LENGTH);
+        announce(&format!(
+            "GET {path} is unsuitable as a state check, because {place} {why}. Use a path without it."
+        ));
+    };
+    match timeout(TIMEOUT, read(&path, &ready)).await {
+        Ok(Ok(Sample { mut finding, .. })) if !finding.differences.is_empty() => {
+            let (first, ignored) =
+                (finding.differences[0].place.clone(), class.extensions.digest_ignore.concat());
+            finding.responses = finding.responses.into_iter().map(|own| own.without(&ignored)).collect();
+            let remaining = between(&finding.responses);
+            finding.differences.retain(|found| remaining.iter().any(|other| other.place == found.place));
+            if finding.differences.is_empty() {
+                unsuitable(&first, "differs, and digestIgnore does not apply to state checks");
+            }
+            reports.report(&subject, finding);
+        }
+        Ok(Ok(Sample { volatile, .. })) if !volatile.is_empty() => {
+            unsuitable(&volatile[0], "changes from one read to the next");
+        }
+        _ => announce(&format!("DIVERGED at position {position}: {}", subject.title)),
+    }
+}
+
+/// Two agents whose state checks differ at the same position, and the check of the first.
+fn first_difference(agents: &[Agent], statuses: &Statuses) -> Option<(String, StateHash)> {
+    let states = agents.iter().zip(statuses).filter_map(|(agent, status)| {
+        Some((&agent.name, status.as_ref()?.replica.as_ref()?.state_check.as_ref()?))
+    });
+    states.clone().find_map(|(name, own)| {
+        let (other, _) = states.clone().find(|(_, state)| state.position == own.position && *state != own)?;
+        Some((format!("{name} and {other}"), own.clone()))
+    })
+}
+
+/// Reads from the applications themselves, as the sidecars do.
+async fn read<'a>(path: &str, agents: &[&'a Agent]) -> Result<Sample<'a>> {
+    let request = &Request::get(path).header(header::HOST, "127.0.0.1").body(Bytes::new())?;
+    let is_wanted = &|place: &Place| !place.is_header();
+    Sampler { request, address: |agent| agent.application, ignored: &[], is_wanted }.take(agents).await
+}

@@ -1,0 +1,29 @@
+//! Turns the sidecar's warning about dropped credentials into flags.
+
+/// The reason of the warning that a request got 401 or 403 without its credentials.
+pub(super) const REASON: &str = "CredentialsDropped";
+
+/// Splits the warning, whose advice is for a manifest, into what happened and the flags that store those headers.
+pub(super) fn explain(message: &str) -> Option<(&str, String)> {
+    let (what, advice) = message.rsplit_once(" If ")?;
+    let names = advice.split_once("storeHeaders: [")?.1.split_once(']')?.0;
+    let flag = |name: &str| match name {
+        "cookie" => "--store-header Cookie".to_owned(),
+        "authorization" => "--store-header Authorization".to_owned(),
+        name => format!("--store-header '{}'", name.replace('\'', r"'\''")),
+    };
+    Some((what, names.split(", ").map(flag).collect::<Vec<_>>().join(" ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_dropped_header_gets_a_flag() {
+        let message =
+            "POST /in got status 403. If it checks them, set storeHeaders: [cookie, x-key]. The log then...";
+        let flags = "--store-header Cookie --store-header 'x-key'".to_owned();
+        assert_eq!(explain(message), Some(("POST /in got status 403.", flags)));
+    }
+}

@@ -1,0 +1,125 @@
+//! `decree dev` with a Python application that diverges: what it reports, and whether the advised flags help.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::time::Duration;
+
+use crate::session::{Session, client};
+use crate::support::{DECREE, start, wait_output};
+
+const ORDERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/orders.py");
+const SOCKET_TIMEOUT: Duration = Duration::from_secs(60);
+
+fn run(directory: &Path, flags: &[&str]) -> Session {
+    start(directory, &[&["--replicate=POST /write"], flags, &["--", "python3", ORDERS]].concat())
+}
+
+fn post(session: &Session, path: &str, id: &str) -> String {
+    session.write("POST", path, id, "password=private").unwrap().1
+}
+
+fn states(session: &Session) -> Vec<serde_json::Value> {
+    session.settled().unwrap().iter().map(|(agent, _)| agent.get("/orders").unwrap()).collect()
+}
+
+/// Sends a request's head, and reads up to the line `until`.
+fn open(session: &Session, head: &str, until: &str) -> BufReader<TcpStream> {
+    let mut stream = TcpStream::connect(session.url.trim_start_matches("http://")).unwrap();
+    stream.set_read_timeout(Some(SOCKET_TIMEOUT)).unwrap();
+    write!(stream, "{head}\r\nHost: localhost\r\n\r\n").unwrap();
+    let mut reader = BufReader::new(stream);
+    assert!((&mut reader).lines().any(|line| line.unwrap() == until));
+    reader
+}
+
+#[test]
+fn each_kind_of_difference_is_reported_once_with_the_flags_that_remove_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let session = run(directory.path(), &[]);
+    post(&session, "/write/order", "a");
+    post(&session, "/write/order", "b");
+    post(&session, "/write/login", "c");
+    post(&session, "/write/timed", "d");
+    wait_output(&session, "|   --digest-ignore '/elapsed' --reset\n");
+    let output = session.output();
+    for expected in
+        ["field /id: \"", "header set-cookie: id=<hidden:", "|   --deterministic python --reset\n"]
+    {
+        assert_eq!(output.matches(expected).count(), 1, "{expected}\n{output}");
+    }
+    assert_eq!(output.matches("DIVERGED").count(), 3, "{output}");
+    assert!(!output.contains("private") && !output.contains("x-response-time"), "{output}");
+    drop(session);
+
+    let flags =
+        ["--deterministic", "python", "--digest-ignore", "/elapsed", "--reset", "--state-check=/orders"];
+    let session = run(directory.path(), &flags);
+    for path in ["/write/order", "/write/login", "/write/timed", "/write/silently"] {
+        post(&session, path, path);
+    }
+    // Commands are compared in order, so this report comes after any about those above.
+    let odd = format!("http://{}/write/silently", session.settled().unwrap()[1].0.application);
+    client().post(odd).send_empty().unwrap();
+    post(&session, "/write/silently", "last");
+    wait_output(&session, "field /count: 3 | 4 | 3");
+    wait_output(&session, "respond differently to GET /orders");
+    wait_output(&session, "field /orders: ");
+    assert_eq!(session.output().matches("DIVERGED").count(), 2, "{}", session.output());
+}
+
+#[test]
+fn compared_reads_reveal_state_that_no_command_shows() {
+    let directory = tempfile::tempdir().unwrap();
+    let session = run(directory.path(), &["--compare-reads"]);
+    let _events = open(&session, "GET /events HTTP/1.1", "data: first");
+    let mut echo = open(&session, "GET /echo HTTP/1.1\r\nConnection: upgrade\r\nUpgrade: echo", "");
+    echo.get_mut().write_all(b"hello\n").unwrap();
+    assert_eq!(echo.lines().next().unwrap().unwrap(), "hello");
+
+    // Without an ID, a command that was mistaken for a read would be applied again.
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            (0..10).for_each(|_| drop(client().get(format!("{}/now", session.url)).call().unwrap()))
+        });
+        (0..10).for_each(|_| {
+            drop(client().post(format!("{}/write/silently", session.url)).send_empty().unwrap())
+        });
+    });
+    wait_output(&session, "GET /now: field /now changes from one read to the next");
+    assert!(!session.output().contains("DIVERGED"), "{}", session.output());
+
+    client().post(format!("{}/query", session.url)).send("all").unwrap().body_mut().read_to_string().unwrap();
+    wait_output(&session, "|   --deterministic python --reset\n");
+    let output = session.output();
+    assert!(
+        output.contains(": the read POST /query all\n") && output.contains("field /orders/0: 0."),
+        "{output}"
+    );
+    assert!(states(&session).iter().all(|state| state["orders"].as_array().unwrap().len() == 10));
+}
+
+#[test]
+fn the_hook_applies_to_an_existing_log_which_then_needs_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let session = run(directory.path(), &[]);
+    post(&session, "/write/admin", "before");
+    drop(session);
+
+    let session = run(directory.path(), &["--deterministic=Python"]);
+    post(&session, "/write/order", "after");
+    let before = states(&session);
+    assert!(before.iter().all(|state| *state == before[0]), "{before:?}");
+    drop(session);
+
+    for (flag, expected) in [
+        ("--agents=3", "again with --deterministic python, or with --reset"),
+        ("--deterministic=node", "the application runs on Python. Use --deterministic python."),
+    ] {
+        let arguments = ["--replicate=POST /write", flag, "python3", ORDERS];
+        let session = Session::spawn(Path::new(DECREE), &directory.path().join("state"), &arguments, true);
+        wait_output(&session.unwrap(), expected);
+    }
+
+    assert_eq!(states(&run(directory.path(), &["--deterministic=python"])), before);
+}

@@ -1,0 +1,62 @@
+//! Hides credentials in text that is shown. A hidden value becomes the start of its hash, so that replicas can still
+//! be compared.
+
+use sha2::{Digest, Sha256};
+
+/// Parts of the names of headers, parameters and fields that usually hold credentials, in lower case.
+pub const CREDENTIAL_WORDS: [&str; 12] = [
+    "api-key",
+    "api_key",
+    "apikey",
+    "authorization",
+    "cookie",
+    "credential",
+    "csrf",
+    "jwt",
+    "passw",
+    "secret",
+    "session",
+    "token",
+];
+
+/// Begins every hidden value.
+pub const HIDDEN: &str = "<hidden:";
+
+/// Returns whether something with this name usually holds credentials.
+#[must_use]
+pub fn is_credential(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    CREDENTIAL_WORDS.iter().any(|word| name.contains(word))
+}
+
+/// The text that is shown instead of `value`.
+#[must_use]
+pub fn hide(value: &str) -> String {
+    format!("{HIDDEN}{}>", hex::encode(&Sha256::digest(value)[..3]))
+}
+
+/// A response header's value as it may be shown. Of a cookie, only the name stays.
+#[must_use]
+pub fn header_value(name: &str, value: &[u8]) -> String {
+    let value = String::from_utf8_lossy(value);
+    let cookie = value.split(';').next().and_then(|pair| pair.split_once('='));
+    match cookie.filter(|_| name.eq_ignore_ascii_case("set-cookie")) {
+        Some((name, value)) => format!("{name}={}", hide(value)),
+        None if is_credential(name) => hide(&value),
+        None => value.into_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_are_hidden_but_can_be_compared() {
+        assert_eq!(header_value("Set-Cookie", b"id=abc; Max-Age=5"), "id=<hidden:ba7816>");
+        assert_eq!(header_value("set-cookie", b"abc"), "<hidden:ba7816>");
+        assert_eq!(header_value("Mcp-Session-Id", b"abc"), "<hidden:ba7816>");
+        assert_ne!(hide("abd"), hide("abc"));
+        assert_eq!(header_value("location", b"/a?b=c"), "/a?b=c");
+    }
+}
