@@ -9,6 +9,7 @@ pub mod feature_files;
 pub mod pulsar;
 pub(crate) mod quantity;
 mod released_names;
+mod rules;
 pub mod sidecar_config;
 pub mod spec;
 pub mod validate;

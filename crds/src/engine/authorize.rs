@@ -31,7 +31,7 @@ pub struct Authorize {
     #[schemars(length(max = 16), inner(length(min = 1, max = 128), pattern(r"^[A-Za-z0-9_-]+$")))]
     pub identity_headers: Vec<String>,
     /// Up to 16 request headers, such as `X-Api-Key`, that carry credentials. Like `Authorization` and `Cookie`,
-    /// they are sent to the endpoint but never stored in the log.
+    /// they are sent to the endpoint, but stored in the log only if `storeHeaders` names them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(min = 1, max = 128), pattern(r"^[A-Za-z0-9_-]+$")))]
     pub credential_headers: Vec<String>,

@@ -78,6 +78,8 @@ pub mod header {
     pub const DUPLICATE: &str = "decree-duplicate";
     /// In a streamed response that reached a time limit: the number of events that were read.
     pub const STREAM_STOPPED: &str = "decree-stream-stopped";
+    /// In a 401 or 403 response: the request headers with credentials that the application did not receive.
+    pub const DROPPED_HEADERS: &str = "decree-dropped-headers";
     /// Log time: the backend's clock, as RFC 3339 with milliseconds.
     pub const TIME: &str = "decree-time";
     /// A random seed of 16 hexadecimal digits, identical in every agent.
@@ -92,4 +94,22 @@ pub mod header {
     pub const RESERVED: &str = "decree-";
     /// Equivalent to `ce-id`, for clients that do not use CloudEvents.
     pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
+
+    /// Returns whether an application might take the lowercase `header` for one of Decree's. CGI, WSGI and PHP
+    /// servers do not tell `decree_time` or `decree.time` from `decree-time`.
+    #[must_use]
+    pub fn is_reserved(header: &str) -> bool {
+        reserved_suffix(header).is_some()
+    }
+
+    /// Returns whether an application might take the lowercase `header` for one that the sidecar adds to a delivery.
+    pub(crate) fn is_set_at_delivery(header: &str) -> bool {
+        reserved_suffix(header).is_some_and(|suffix| {
+            [POSITION, TIME, SEED, HOOK, VERSION].iter().any(|own| own.strip_prefix(RESERVED) == Some(suffix))
+        })
+    }
+
+    fn reserved_suffix(header: &str) -> Option<&str> {
+        header.strip_prefix(super::name::RESERVED)?.strip_prefix(|c: char| !c.is_ascii_alphanumeric())
+    }
 }

@@ -41,7 +41,7 @@ pub struct Command {
 }
 
 /// The parts of a replicated HTTP request other than its body and content type.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Request {
     /// The method as sent by the client.
     pub method: String,
@@ -49,6 +49,18 @@ pub struct Request {
     pub target: String,
     /// The replicated headers, in order, with lower-case names.
     pub headers: Vec<(String, Bytes)>,
+}
+
+/// Shows the names of the headers, but not their values, which may be credentials.
+impl fmt::Debug for Request {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<_> = self.headers.iter().map(|(name, _)| name).collect();
+        f.debug_struct("Request")
+            .field("method", &self.method)
+            .field("target", &self.target)
+            .field("headers", &names)
+            .finish()
+    }
 }
 
 /// The deduplication key: commands with equal identities are the same command.

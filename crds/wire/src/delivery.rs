@@ -135,7 +135,11 @@ fn insert_plain(out: &mut HeaderMap, header: &HeaderName, value: &str) {
     }
 }
 
+/// Appends a header of a replicated request. A Kafka producer or an older sidecar may have stored any name.
 fn append(out: &mut HeaderMap, header: &str, value: &[u8]) {
+    if header::is_set_at_delivery(header) {
+        return;
+    }
     if let (Ok(header), Ok(value)) =
         (HeaderName::from_bytes(header.as_bytes()), HeaderValue::from_bytes(value))
     {
@@ -195,6 +199,9 @@ mod tests {
                     ("x-a".into(), "1".into()),
                     ("x-a".into(), "2".into()),
                     ("decree-position".into(), "99".into()),
+                    ("decree-hook".into(), "99".into()),
+                    ("decree_time".into(), "99".into()),
+                    ("decree.seed".into(), "99".into()),
                 ],
             }),
             ..Command::default()
@@ -203,5 +210,6 @@ mod tests {
         let headers = replicate_headers(&command, &identity(), place);
         assert_eq!(headers.get_all("x-a").iter().count(), 2);
         assert_eq!(headers.get_all("decree-position").iter().collect::<Vec<_>>(), ["7"]);
+        assert!(headers.values().all(|value| value != "99"), "{headers:?}");
     }
 }

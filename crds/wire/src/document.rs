@@ -12,6 +12,7 @@ pub mod extensions;
 pub mod features;
 pub mod group;
 pub mod proxy;
+pub mod proxy_extensions;
 mod pulsar;
 pub mod skips;
 pub mod snapshots;

@@ -248,6 +248,8 @@ pub mod reason {
     pub const HOOK_NOT_LOADED: &str = "HookNotLoaded";
     /// A successful write matched no replication rule.
     pub const UNREPLICATED_WRITES: &str = "UnreplicatedWrites";
+    /// The application responded with 401 or 403 to a request whose credentials were not stored.
+    pub const CREDENTIALS_DROPPED: &str = "CredentialsDropped";
     /// The log volume is low on space.
     pub const VOLUME_NEARLY_FULL: &str = "VolumeNearlyFull";
     /// The log volume is so full that proposals are rejected.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use decree_crds::engine::agents::App;
 use decree_crds::{DecisionEngine, labels};
 use decree_wire::document::extensions::{Extensions, StreamLimits};
+use decree_wire::document::proxy_extensions::ProxyExtensions;
 use decree_wire::document::snapshots::{S3, Snapshots};
 use decree_wire::document::{ClientCertificate, FILE, Tls};
 use decree_wire::position::Position;
@@ -13,6 +14,7 @@ use kube::ResourceExt;
 use serde::Deserialize;
 
 use crate::model::credentials::Data;
+use crate::model::rules;
 
 /// A longer list means that most of these buckets never worked. The oldest one is kept, because it did.
 const MAX_PREVIOUS_BUCKETS: usize = 4;
@@ -23,6 +25,11 @@ pub fn render(object: &DecisionEngine) -> Extensions {
     let mut extensions = Extensions::default();
     let limits = object.spec.agents.iter().map(|agent| (agent.class.clone(), stream_limits(&agent.app)));
     extensions.streams = limits.filter(|(_, limits)| *limits != StreamLimits::default()).collect();
+    let proxies =
+        object.spec.agents.iter().filter_map(|agent| {
+            Some((agent.class.clone(), rules::proxy_extensions(agent.replicate.as_ref()?)))
+        });
+    extensions.proxies = proxies.filter(|(_, proxy)| *proxy != ProxyExtensions::default()).collect();
     extensions.accept_replay = accepted_replay(object).and_then(Result::ok);
     extensions
 }

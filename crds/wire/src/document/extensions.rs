@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::proxy_extensions::ProxyExtensions;
 use super::snapshots::S3;
 use super::{Document, Error};
 use crate::position::Position;
@@ -19,6 +20,9 @@ pub struct Extensions {
     /// Limits on streamed responses, by class name. Other classes have the defaults.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub streams: BTreeMap<String, StreamLimits>,
+    /// Further settings of the replicating proxy, by class name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub proxies: BTreeMap<String, ProxyExtensions>,
     /// A replay or a restored snapshot may differ from the recorded history up to this position.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accept_replay: Option<Position>,
@@ -71,14 +75,17 @@ impl Extensions {
     /// Fails if the input is malformed or invalid.
     pub fn read(bytes: &[u8]) -> Result<Self, Error> {
         let extensions: Self = serde_json::from_slice(bytes)?;
-        let message = if !extensions.streams.values().all(StreamLimits::is_valid) {
-            "the limits in streams must be from 1000 to 86400000"
-        } else if extensions.files().any(|file| file.contains('/')) {
-            "referenced files must be in the same directory as the configuration"
-        } else {
-            return Ok(extensions);
-        };
-        Err(Error::Invalid(vec![message.into()]))
+        let mut errors = Vec::new();
+        for (class, proxy) in &extensions.proxies {
+            errors.extend(proxy.validation_errors().iter().map(|error| format!("proxies.{class}.{error}")));
+        }
+        if !extensions.streams.values().all(StreamLimits::is_valid) {
+            errors.push("the limits in streams must be from 1000 to 86400000".into());
+        }
+        if extensions.files().any(|file| file.contains('/')) {
+            errors.push("referenced files must be in the same directory as the configuration".into());
+        }
+        if errors.is_empty() { Ok(extensions) } else { Err(Error::Invalid(errors)) }
     }
 
     /// Encodes a whole sidecar configuration: `document` and these keys.

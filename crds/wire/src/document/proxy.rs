@@ -59,7 +59,7 @@ pub struct Authorize {
     /// Headers that are copied from the endpoint's response into the command.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub identity_headers: Vec<String>,
-    /// Request headers with credentials. They are sent to the endpoint, but never stored.
+    /// Request headers with credentials. They are sent to the endpoint, but not stored by default.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub credential_headers: Vec<String>,
 }

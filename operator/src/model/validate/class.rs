@@ -6,7 +6,7 @@ use decree_crds::engine::agents::{self, Agent, Digest, OnDivergence, OnPoison, R
 use decree_wire::digest_ignore::is_pointer;
 use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::proxy::{Authorize, Proxy};
-use decree_wire::document::{Mode, Reads as WireReads, Rule, StateCheck};
+use decree_wire::document::{Mode, Reads as WireReads, StateCheck};
 use decree_wire::pattern::{literal_head, plain_prefix};
 use decree_wire::pod::port;
 use decree_wire::settings::{
@@ -15,6 +15,7 @@ use decree_wire::settings::{
 
 use crate::model::conditions::ValidationErrors;
 use crate::model::feature_files::Server;
+use crate::model::rules::{self, methods, prefix};
 use crate::model::spec::{Class, Service};
 use crate::model::{batch, extensions, quantity};
 
@@ -36,11 +37,7 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
     );
     let mode = match (&agent.replicate, &agent.apply) {
         (Some(replicate), None) => Mode::Replicate {
-            rules: replicate
-                .rules
-                .iter()
-                .map(|rule| Rule { methods: methods(rule), path_prefix: prefix(rule) })
-                .collect(),
+            rules: replicate.rules.iter().map(rules::rule).collect(),
             reads: match replicate.reads {
                 Reads::Local => WireReads::Local,
                 Reads::Barrier => WireReads::Barrier,
@@ -71,7 +68,17 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
         format!("spec.agents[{name}].app.stateCheck must have a valid path and an interval of at least 1s"),
     );
     let proxy = agent.replicate.as_ref().map_or_else(Proxy::default, |replicate| proxy(name, replicate));
-    for error in proxy.validation_errors() {
+    let proxy_extensions = agent.replicate.as_ref().map(rules::proxy_extensions).unwrap_or_default();
+    for header in proxy.authorize.iter().flat_map(|authorize| &authorize.identity_headers) {
+        errors.require(
+            !proxy_extensions.stores(header),
+            format!(
+                "spec.agents[{name}].replicate.storeHeaders cannot have {header:?}, which is in \
+                 authorize.identityHeaders and is never taken from the client"
+            ),
+        );
+    }
+    for error in [proxy.validation_errors(), proxy_extensions.validation_errors()].concat() {
         errors.require(false, format!("spec.agents[{name}].replicate.{error}"));
     }
     let batch = batch::limits(agent);
@@ -126,16 +133,6 @@ fn proxy(class: &str, replicate: &Replicate) -> Proxy {
 pub(super) fn max_body(replicate: &Replicate) -> Option<usize> {
     let bytes = quantity::bytes(replicate.max_body_size.as_ref()?);
     Some(bytes.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(0))
-}
-
-/// The rule's methods in upper case.
-pub(super) fn methods(rule: &agents::Rule) -> Vec<String> {
-    rule.methods.iter().map(|method| method.to_ascii_uppercase()).collect()
-}
-
-/// The rule's prefix without a final catch-all, so that sidecars that predate wildcards match it too.
-fn prefix(rule: &agents::Rule) -> String {
-    plain_prefix(&rule.path_prefix).unwrap_or(&rule.path_prefix).to_owned()
 }
 
 /// The prefix and the value of a flag that is matched without wildcards: `idempotent` or `compact`. A rule with
@@ -231,6 +228,31 @@ mod tests {
         let idempotent = class.settings.idempotent_rules.iter();
         let idempotent: Vec<_> = idempotent.map(|rule| (&*rule.path_prefix, rule.idempotent)).collect();
         assert_eq!(idempotent, [("/v1/", true), ("/users/", false)]);
+    }
+
+    #[test]
+    fn stored_headers_and_exceptions_that_cannot_work_are_rejected() {
+        for (replicate, field) in [
+            ("{rules: [], storeHeaders: [Connection]}", "storeHeaders"),
+            (
+                "{rules: [], storeHeaders: [x-user], authorize: {path: /, identityHeaders: [X-User]}}",
+                "storeHeaders",
+            ),
+            ("{rules: [{methods: [POST], pathPrefix: /, except: [{in: [a]}]}]}", "rules[].except[]"),
+        ] {
+            let error = class_of(replicate).unwrap_err();
+            assert!(error.starts_with(&format!("spec.agents[a].replicate.{field} ")), "{error}");
+        }
+    }
+
+    #[test]
+    fn exceptions_are_listed_with_exactly_the_rules_of_the_class() {
+        let replicate = "{rules: [{methods: [put], pathPrefix: '/v1/*'},
+                                  {methods: [post], pathPrefix: /mcp, except: [{json: /method, in: [ping]}]}]}";
+        let Mode::Replicate { rules: expected, .. } = class_of(replicate).unwrap().mode else { panic!() };
+        let listed = rules::proxy_extensions(&serde_yaml::from_str(replicate).unwrap()).rules;
+        assert!(listed.iter().map(|listed| &listed.rule).eq(&expected), "{listed:?}");
+        assert_eq!((listed[0].except.len(), listed[1].except[0].json.as_deref()), (0, Some("/method")));
     }
 
     #[test]

@@ -17,7 +17,7 @@ use kube::core::Duration;
 use super::class;
 use crate::model::conditions::ValidationErrors;
 use crate::model::feature_files::{self, Server};
-use crate::model::quantity;
+use crate::model::{quantity, rules};
 
 /// Converts the features. A negative or unparsable number becomes 0, which validation rejects.
 pub(super) fn features(object: &DecisionEngine, errors: &mut ValidationErrors) -> Features {
@@ -141,7 +141,7 @@ fn snapshot_source(agent: &Agent) -> Source {
             // Rules without `compact` are listed too, because the first match wins.
             let rules = agent.replicate.iter().flat_map(|replicate| &replicate.rules);
             let rules: Vec<_> = rules
-                .filter(|rule| class::methods(rule).iter().any(|method| method == "PUT"))
+                .filter(|rule| rules::methods(rule).iter().any(|method| method == "PUT"))
                 .map(|rule| class::literal_flag(rule, rule.compact))
                 .map(|(path_prefix, compact)| CompactRule { path_prefix, compact })
                 .collect();

@@ -16,12 +16,13 @@ use crate::remediation::detector::suspect::{AgentView, Liveness, View};
 use crate::remediation::volumes;
 
 /// Problems that agents report, each of which becomes a warning of the same name.
-const FEATURE_TROUBLES: [&str; 16] = [
+const FEATURE_TROUBLES: [&str; 17] = [
     reason::APPLICATION_USES_TLS,
     reason::HOOK_NOT_LOADED,
     reason::PRE_FORK_SERVER,
     reason::STATE_CHECK_FAILED,
     reason::UNREPLICATED_WRITES,
+    reason::CREDENTIALS_DROPPED,
     reason::REDIS_UNAVAILABLE,
     reason::TOTALS_STALLED,
     reason::EVENTS_STALLED,

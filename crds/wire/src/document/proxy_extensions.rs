@@ -1,0 +1,172 @@
+//! Per-class settings of the replicating proxy that are part of the [extensions](super::extensions). A sidecar that
+//! predates them drops all credentials, and orders every request that matches a rule.
+
+use http::HeaderName;
+use serde::{Deserialize, Serialize};
+
+use super::Rule;
+use super::features::ValidationErrors;
+use crate::attributes::{HTTP_PREFIX, header, name};
+use crate::digest_ignore::is_pointer;
+
+/// Headers that concern one connection, or the framing or encoding of one message. No delivery repeats them.
+const NOT_DELIVERED: [&str; 13] = [
+    "accept-encoding",
+    "connection",
+    "content-length",
+    "expect",
+    "http2-settings",
+    "keep-alive",
+    "proxy-authenticate",
+    "proxy-authorization",
+    "proxy-connection",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+
+/// The settings of one class.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct ProxyExtensions {
+    /// Request headers that are stored with a command, although they carry credentials.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub store_headers: Vec<String>,
+    /// All rules of the class in order, each with its exceptions. If the class has other rules, nothing is exempt.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rules: Vec<RuleExceptions>,
+}
+
+/// A rule and the requests that it exempts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RuleExceptions {
+    /// The rule, as in the class.
+    #[serde(flatten)]
+    pub rule: Rule,
+    /// A request is exempt if any of these applies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub except: Vec<Exception>,
+}
+
+/// Selects requests that only read. Exactly one of `header` and `json` is set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Exception {
+    /// The name of a request header.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub header: Option<String>,
+    /// A JSON pointer to a string in the request's body.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub json: Option<String>,
+    /// The values that exempt a request.
+    #[serde(rename = "in")]
+    pub values: Vec<String>,
+}
+
+impl RuleExceptions {
+    /// Pairs a rule with its exceptions.
+    #[must_use]
+    pub fn new(rule: Rule, except: Vec<Exception>) -> Self {
+        Self { rule, except }
+    }
+}
+
+impl ProxyExtensions {
+    /// Returns whether `storeHeaders` names this header.
+    #[must_use]
+    pub fn stores(&self, name: &str) -> bool {
+        self.store_headers.iter().any(|stored| stored.eq_ignore_ascii_case(name))
+    }
+
+    /// Returns a message for each validation error, beginning with the field's name under `replicate`.
+    #[must_use]
+    pub fn validation_errors(&self) -> Vec<String> {
+        let mut errors = ValidationErrors::default();
+        for name in &self.store_headers {
+            check_header(&mut errors, "storeHeaders", name);
+        }
+        for Exception { header, json, values } in self.rules.iter().flat_map(|rule| &rule.except) {
+            let field = "rules[].except[]";
+            errors.require(
+                header.is_some() != json.is_some(),
+                field,
+                "must have exactly one of header and json",
+            );
+            errors.require(!values.is_empty(), &format!("{field}.in"), "must list at least one value");
+            if let Some(name) = header {
+                check_header(&mut errors, &format!("{field}.header"), name);
+            }
+            if let Some(pointer) = json {
+                let message = format!("must be a JSON pointer such as /method, not {pointer:?}");
+                errors.require(is_pointer(pointer), &format!("{field}.json"), &message);
+            }
+        }
+        errors.0
+    }
+}
+
+/// Requires a header that can reach the application as the client sent it.
+fn check_header(errors: &mut ValidationErrors, field: &str, text: &str) {
+    let why = match text.parse::<HeaderName>().as_ref().map(HeaderName::as_str) {
+        Err(_) => "is not a valid header name",
+        Ok(name) if NOT_DELIVERED.contains(&name) => "applies only between the client and the sidecar",
+        Ok(name) if is_reserved(name) => "is reserved for Decree",
+        Ok(_) => return,
+    };
+    errors.require(false, field, &format!("cannot have {text:?}, which {why}"));
+}
+
+fn is_reserved(header: &str) -> bool {
+    header::is_reserved(header)
+        || header.strip_prefix(HTTP_PREFIX).is_some_and(|attribute| attribute.starts_with(name::RESERVED))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn errors(value: Value) -> String {
+        serde_json::from_value::<ProxyExtensions>(value).unwrap().validation_errors().join("; ")
+    }
+
+    #[test]
+    fn only_headers_that_a_delivery_can_carry_may_be_stored() {
+        assert_eq!(errors(json!({"storeHeaders": ["Cookie", "authorization", "X-Api-Key"]})), "");
+        for (name, why) in [
+            ("Cookie, Authorization", "not a valid header name"),
+            ("", "not a valid header name"),
+            ("Connection", "only between the client and the sidecar"),
+            ("Content-Length", "only between the client and the sidecar"),
+            ("Proxy-Authorization", "only between the client and the sidecar"),
+            ("Decree-Time", "reserved"),
+            ("decree_seed", "reserved"),
+            ("ce-decreeentropy", "reserved"),
+        ] {
+            let error = errors(json!({"storeHeaders": [name]}));
+            assert!(error.starts_with("storeHeaders cannot have") && error.contains(why), "{error}");
+        }
+    }
+
+    #[test]
+    fn an_exception_has_one_selector_and_a_value() {
+        let errors =
+            |except| errors(json!({"rules": [{"methods": ["POST"], "pathPrefix": "/", "except": [except]}]}));
+        assert_eq!(errors(json!({"json": "/method", "in": ["ping"]})), "");
+        assert_eq!(errors(json!({"header": "Mcp-Method", "in": ["ping"]})), "");
+        for (except, expected) in [
+            (json!({"in": ["a"]}), "exactly one of"),
+            (json!({"header": "a", "json": "/a", "in": ["a"]}), "exactly one of"),
+            (json!({"header": "a"}), "at least one value"),
+            (json!({"header": "a b", "in": ["a"]}), "not a valid header name"),
+            (json!({"json": "/a~b", "in": ["a"]}), "must be a JSON pointer"),
+        ] {
+            assert!(errors(except.clone()).contains(expected), "{except}");
+        }
+    }
+}
