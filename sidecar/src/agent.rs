@@ -274,6 +274,7 @@ impl Agent {
         troubles.extend(self.0.features.events.trouble());
         if let Ok(Class { mode: Mode::Replicate { rules, .. }, .. }) = self.class() {
             troubles.extend(self.0.features.traffic.trouble(&rules));
+            troubles.extend(self.0.features.traffic.credentials_trouble(&self.0.features.proxy_extensions()));
         }
         troubles
     }

@@ -12,6 +12,7 @@ pub mod classify;
 pub mod http;
 pub mod instance;
 pub mod probe;
+pub(crate) mod request_summary;
 pub mod scripted;
 
 #[doc(hidden)]

@@ -7,11 +7,12 @@ use std::time::Duration;
 use decree_wire::command::{Command, Fingerprint, Identity, engine_source};
 use decree_wire::heartbeat::{State, Trouble};
 use decree_wire::position::{EngineName, Position};
-use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::app::Outcome;
+use crate::app::http::live::{LiveBody, LiveResponse, LiveResponses};
 use crate::events::Events;
 use crate::log::{self, Log, NewEntry};
 use crate::replica::{self, KnownCommand, Progress, Resolution};
@@ -23,12 +24,14 @@ mod error;
 mod linger;
 mod pending;
 mod rate_limit;
+mod retry;
 mod spans;
 
 pub use error::Error;
 use linger::Linger;
 use pending::PendingCommands;
 pub(crate) use rate_limit::RateLimit;
+use retry::Retry;
 
 /// Maximum number of pending proposals. Their total size is limited by [`BodyBudget`](crate::server::body::BodyBudget).
 pub const MAX_PENDING: usize = 512;
@@ -75,6 +78,17 @@ pub struct ProposalResponse {
     pub duplicate: bool,
 }
 
+/// The start of a response that the application is still producing.
+#[derive(Debug)]
+pub(crate) struct StreamedResponse {
+    /// Its outcome has no body.
+    pub(crate) head: ProposalResponse,
+    pub(crate) body: LiveBody,
+}
+
+/// Where to send a [`StreamedResponse`], if the client can receive one.
+type OnStream = Option<oneshot::Sender<StreamedResponse>>;
+
 /// The state of a command as known to this agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommandState {
@@ -104,6 +118,7 @@ pub struct Proposer {
     quota: RateLimit,
     tracing: Tracing,
     events: Events,
+    live_responses: LiveResponses,
 }
 
 impl Proposer {
@@ -132,12 +147,18 @@ impl Proposer {
             quota: RateLimit::default(),
             tracing: Tracing::default(),
             events: Events::default(),
+            live_responses: LiveResponses::default(),
         }
     }
 
     /// Makes proposals subject to `quota` and to the backlog of `events`, and traces them.
     pub(crate) fn with(self, quota: RateLimit, tracing: Tracing, events: Events) -> Self {
         Self { quota, tracing, events, ..self }
+    }
+
+    /// Sets where responses are announced while they are being received.
+    pub(crate) fn with_live_responses(self, live_responses: LiveResponses) -> Self {
+        Self { live_responses, ..self }
     }
 
     /// The number of pending proposals.
@@ -151,22 +172,30 @@ impl Proposer {
     /// # Errors
     /// See [`Error`]. After a timeout (504), it is safe to retry with the same id.
     pub async fn propose(&self, command: Command, wait: Wait) -> Result<ProposalResponse, Error> {
-        self.propose_up_to(MAX_PAYLOAD, command, wait).await
+        self.propose_up_to(MAX_PAYLOAD, command, wait, None).await
     }
 
     /// Like [`Self::propose`], with another limit on the payload's size.
+    ///
+    /// If the application streams its response, `on_stream` receives it before this returns. The timeout in `wait` then
+    /// no longer applies.
     pub(crate) async fn propose_up_to(
         &self,
         limit: usize,
         mut command: Command,
         wait: Wait,
+        on_stream: OnStream,
     ) -> Result<ProposalResponse, Error> {
         let started = Instant::now();
         let span = spans::start(&self.tracing, &mut command);
-        let result = match command.payload.len() {
+        let retry = Retry::of(&command);
+        let mut result = match command.payload.len() {
             size if size > limit => Err(Error::TooLarge(format!("{size} bytes exceed the limit of {limit}"))),
-            _ => self.submit(command, wait, started + wait.limit(), span.as_ref()).await,
+            _ => self.submit(command, wait, started + wait.limit(), span.as_ref(), on_stream).await,
         };
+        if let Some(retry) = retry {
+            result = self.resolve_retry(&retry, result).await;
+        }
         let result = result.and_then(require_body);
         if let Ok(ProposalResponse { position, outcome: Some(_), .. }) = &result {
             self.replica.acknowledge(*position);
@@ -184,6 +213,7 @@ impl Proposer {
         wait: Wait,
         deadline: Instant,
         span: Option<&Span>,
+        on_stream: OnStream,
     ) -> Result<ProposalResponse, Error> {
         let _slot =
             self.slots.try_acquire().map_err(|_| Error::Busy { what: "too many commands are pending" })?;
@@ -196,7 +226,7 @@ impl Proposer {
         let has_client_id = command.id.is_some();
         let identity = self.fill_identity(&mut command);
         if has_client_id && let Some(known) = self.look_up(&identity, deadline).await? {
-            return resolve_duplicate(&command, identity.id, known);
+            return resolve_duplicate(command.fingerprint(), identity.id, known);
         }
         self.require_following(deadline).await?;
         let head = self.head();
@@ -228,7 +258,8 @@ impl Proposer {
             Wait::Ordered(_) => Ok(ProposalResponse { id: identity.id, position, outcome: None, duplicate }),
             Wait::Applied(_) => {
                 let committed = Instant::now();
-                let response = self.wait_until_applied(identity.id, position, deadline).await?;
+                let on_stream = on_stream.filter(|_| !duplicate);
+                let response = self.wait_until_applied(identity.id, position, deadline, on_stream).await?;
                 self.linger.observe(committed.elapsed());
                 // A client that sent the command once must not see `duplicate` because of an internal retry.
                 // Retries made here are tracked. The log's client retries silently, which can be inferred
@@ -239,6 +270,42 @@ impl Proposer {
                     ..response
                 })
             }
+        }
+    }
+
+    /// Adjusts the result of a command that may be a retry: an upload may have a new boundary, and the client may have
+    /// other credentials.
+    async fn resolve_retry(
+        &self,
+        retry: &Retry,
+        result: Result<ProposalResponse, Error>,
+    ) -> Result<ProposalResponse, Error> {
+        let mut response = match (result, &retry.upload) {
+            (Err(Error::Reused { id, of }), Some(upload)) => self.resolve_upload(upload, id, of).await?,
+            (result, _) => result?,
+        };
+        response.outcome.iter_mut().for_each(|outcome| retry.withhold_foreign_cookies(outcome));
+        Ok(response)
+    }
+
+    /// Returns the outcome of the command at `of`, if `upload` differs from it only in its multipart boundary. No
+    /// replica delivers such a retry, because all of them see a reused id.
+    async fn resolve_upload(
+        &self,
+        upload: &Command,
+        id: String,
+        of: Position,
+    ) -> Result<ProposalResponse, Error> {
+        let identity = Identity { source: upload.source.clone().unwrap_or_else(|| self.source.clone()), id };
+        let Ok(known) = timeout(LOOKUP_TIMEOUT, self.replica.known(&identity)).await else {
+            return Err(Error::Busy { what: "the journal is slow" });
+        };
+        let comparable = known?.and_then(|known| {
+            Some((retry::fingerprint_with_original_boundary(upload, known.outcome.as_ref()?)?, known))
+        });
+        match comparable {
+            Some((fingerprint, known)) => resolve_duplicate(fingerprint, identity.id, known),
+            None => Err(Error::Reused { id: identity.id, of }),
         }
     }
 
@@ -352,17 +419,18 @@ impl Proposer {
         id: String,
         position: Position,
         deadline: Instant,
+        on_stream: OnStream,
     ) -> Result<ProposalResponse, Error> {
         let resolution = tokio::select! {
             biased;
-            resolution = timeout_at(deadline, self.replica.resolved(position)) => resolution,
+            resolution = self.replica.resolved(position) => resolution,
+            () = self.wait_until_timeout(&id, position, deadline, on_stream) => {
+                return Err(Error::NotApplied { id, position, why: self.waiting_for() });
+            }
             () = self.cancel_waits.cancelled() => {
                 let why = "this agent is shutting down; use another agent".into();
                 return Err(Error::NotApplied { id, position, why });
             }
-        };
-        let Ok(resolution) = resolution else {
-            return Err(Error::NotApplied { id, position, why: self.waiting_for() });
         };
         let resolution = match resolution {
             Ok(resolution) => resolution,
@@ -392,6 +460,23 @@ impl Proposer {
                 position,
                 why: "too many requests are waiting for an outcome".into(),
             }),
+        }
+    }
+
+    /// Completes when the client should stop waiting for the outcome. That is at `deadline`, unless a streamed response
+    /// begins before it. The client then waits for as long as that delivery attempt can produce the outcome.
+    async fn wait_until_timeout(&self, id: &str, position: Position, deadline: Instant, on_stream: OnStream) {
+        let Some(client) = on_stream else { return sleep_until(deadline).await };
+        let Ok(LiveResponse { head, mut body, max_duration, .. }) =
+            timeout_at(deadline, self.live_responses.wait_for(position, id)).await
+        else {
+            return;
+        };
+        let head = ProposalResponse { id: id.to_owned(), position, outcome: Some(head), duplicate: false };
+        // Fails if the client has left.
+        let _ = client.send(StreamedResponse { head, body: body.clone() });
+        if timeout(max_duration + DEFAULT_WAIT, body.succeeds()).await == Ok(true) {
+            sleep(DEFAULT_WAIT).await; // for the outcome to be recorded
         }
     }
 
@@ -441,9 +526,13 @@ fn require_body(response: ProposalResponse) -> Result<ProposalResponse, Error> {
     }
 }
 
-fn resolve_duplicate(command: &Command, id: String, known: KnownCommand) -> Result<ProposalResponse, Error> {
+fn resolve_duplicate(
+    fingerprint: Fingerprint,
+    id: String,
+    known: KnownCommand,
+) -> Result<ProposalResponse, Error> {
     let of = known.position;
-    if known.fingerprint != command.fingerprint() {
+    if known.fingerprint != fingerprint {
         return Err(Error::Reused { id, of });
     }
     match known.outcome {

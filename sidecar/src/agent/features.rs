@@ -1,11 +1,13 @@
 //! The optional features of an agent, and how the sidecar configuration turns them on.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use decree_wire::document::Document;
+use decree_wire::document::proxy_extensions::ProxyExtensions;
 use tokio::sync::watch;
 
 use super::traffic::Traffic;
+use crate::app::http::live::LiveResponses;
 use crate::config::Pod;
 use crate::config::credentials::FeatureCredentials;
 use crate::config::watcher::LoadedExtensions;
@@ -26,6 +28,7 @@ pub(crate) struct Features {
     pub(crate) quota: RateLimit,
     pub(crate) snapshots: Snapshots,
     pub(crate) traffic: Traffic,
+    pub(crate) live_responses: LiveResponses,
     extensions: OnceLock<watch::Receiver<LoadedExtensions>>,
 }
 
@@ -37,6 +40,10 @@ impl Features {
 
     pub(crate) fn extensions(&self) -> LoadedExtensions {
         self.extensions.get().map(|updates| updates.borrow().clone()).unwrap_or_default()
+    }
+
+    pub(crate) fn proxy_extensions(&self) -> Arc<ProxyExtensions> {
+        self.extensions.get().map(|updates| Arc::clone(&updates.borrow().proxy)).unwrap_or_default()
     }
 
     /// Applies a configuration. A feature whose settings are unchanged keeps its state.

@@ -1,25 +1,27 @@
-//! What the proxy has learned from clients' requests: writes that no rule matches, and forms that are ordered as a
-//! precaution.
+//! What the proxy has learned from clients' requests: writes that no rule matches, requests that were denied without
+//! their credentials, and forms that are ordered as a precaution.
 
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use decree_wire::document::Rule;
+use decree_wire::document::proxy_extensions::ProxyExtensions;
 use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::shown::truncate;
-use http::Method;
+use http::{Method, StatusCode};
 use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 
-/// How long the warning lasts after the latest unreplicated write.
+/// How long a warning lasts after the latest unreplicated write, or after the first denied request.
 const WARNING_TTL: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     unreplicated: Counter,
     warning: Mutex<Option<Warning>>,
+    denial: Mutex<Option<Denial>>,
     /// When a form first needed the rules in the log's settings.
     rules_needed: OnceLock<Instant>,
 }
@@ -30,6 +32,15 @@ struct Warning {
     trouble: Trouble,
     latest: Instant,
     rules: Vec<Rule>,
+}
+
+/// The first request that the application denied after its credentials were dropped. Later ones are not reported,
+/// because an application that relies on `replicate.authorize` may deny requests all the time.
+#[derive(Debug)]
+struct Denial {
+    trouble: Trouble,
+    time: Instant,
+    dropped: Vec<String>,
 }
 
 impl Traffic {
@@ -61,6 +72,45 @@ impl Traffic {
         let mut warning = self.warning.lock();
         warning.take_if(|warning| warning.rules != rules || warning.latest.elapsed() >= WARNING_TTL);
         warning
+    }
+
+    /// Records that the application responded with `status` to a request that lacked the `dropped` headers.
+    pub(crate) fn denied_without_credentials(
+        &self,
+        (method, path): (&Method, &str),
+        status: StatusCode,
+        dropped: &[String],
+        settings: &ProxyExtensions,
+    ) {
+        self.denial(settings).get_or_insert_with(|| {
+            let names = dropped.join(", ");
+            let message = format!(
+                "{method} {} got status {}, and the application did not receive its credentials ({names}). If the \
+                 application checks them itself, set agents[].replicate.storeHeaders: [{names}]. The log then \
+                 holds these credentials.",
+                truncate(path),
+                status.as_u16()
+            );
+            tracing::warn!("{message}");
+            let trouble = Trouble { reason: reason::CREDENTIALS_DROPPED.into(), message };
+            Denial { trouble, time: Instant::now(), dropped: dropped.to_vec() }
+        });
+    }
+
+    /// The warning about dropped credentials, given the current settings.
+    pub(crate) fn credentials_trouble(&self, settings: &ProxyExtensions) -> Option<Trouble> {
+        let denial = self.denial(settings);
+        denial
+            .as_ref()
+            .filter(|denial| denial.time.elapsed() < WARNING_TTL)
+            .map(|denial| denial.trouble.clone())
+    }
+
+    /// Locks the denial, and forgets it if one of its headers is now stored.
+    fn denial(&self, settings: &ProxyExtensions) -> MutexGuard<'_, Option<Denial>> {
+        let mut denial = self.denial.lock();
+        denial.take_if(|denial| denial.dropped.iter().any(|name| settings.stores(name)));
+        denial
     }
 
     /// Asks the operator, through heartbeats, to add the rules to the log's settings. Returns the time of the first
@@ -96,5 +146,24 @@ mod tests {
         assert_eq!(traffic.trouble(&rules), None);
         traffic.unreplicated_write(&Method::PUT, "/v2/a", &rules);
         assert_eq!((traffic.trouble(&[]), traffic.unreplicated.get()), (None, 3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn dropped_credentials_are_reported_once_until_they_are_stored() {
+        let (traffic, mut settings) = (Traffic::default(), ProxyExtensions::default());
+        let deny = |path, header: &str, settings: &ProxyExtensions| {
+            let request = (&Method::POST, path);
+            traffic.denied_without_credentials(request, StatusCode::FORBIDDEN, &[header.into()], settings);
+            traffic.credentials_trouble(settings).map(|trouble| trouble.message)
+        };
+        let first = deny("/login", "cookie", &settings).unwrap();
+        assert!(first.starts_with("POST /login got status 403") && first.contains("storeHeaders: [cookie]"));
+        assert_eq!(deny("/other", "cookie", &settings), Some(first));
+        tokio::time::advance(WARNING_TTL).await;
+        assert_eq!(deny("/other", "cookie", &settings), None);
+        settings.store_headers = vec!["Cookie".into()];
+        assert!(deny("/api", "authorization", &settings).unwrap().starts_with("POST /api"));
+        settings.store_headers.push("Authorization".into());
+        assert_eq!(traffic.credentials_trouble(&settings), None);
     }
 }

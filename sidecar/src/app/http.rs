@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use bytes::Bytes;
 use decree_wire::attributes::header::{HOOK, STREAM_STOPPED};
-use decree_wire::position::Position;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::Full;
 use hyper::body::{Body, Incoming};
@@ -16,13 +15,14 @@ use parking_lot::RwLock;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use super::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome};
+use super::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome, request_summary};
 use crate::hook::Installed;
 
 mod connection;
 mod events;
 mod health;
 mod hook;
+pub(crate) mod live;
 mod outcomes;
 mod request;
 mod response;
@@ -35,6 +35,7 @@ use connection::{Connection, Failure, IDLE_TIMEOUT};
 #[cfg(feature = "kafka")]
 pub(crate) use events::is_json;
 use hook::HookClient;
+use live::{BodyWriter, LiveResponses};
 pub use settings::{Settings, Target};
 use state::StateConnection;
 use stream::StreamArbiter;
@@ -62,6 +63,7 @@ pub struct HttpApp {
     hook: HookClient,
     /// Without one, a response is read for as long as it lasts.
     arbiter: OnceLock<Arc<dyn StreamArbiter>>,
+    live_responses: LiveResponses,
 }
 
 impl HttpApp {
@@ -76,7 +78,13 @@ impl HttpApp {
             tls: TlsDetector::default(),
             hook: HookClient::default(),
             arbiter: OnceLock::new(),
+            live_responses: LiveResponses::default(),
         }
+    }
+
+    /// Announces streamed responses to `live_responses`, so that clients can read them as they arrive.
+    pub(crate) fn with_live_responses(self, live_responses: LiveResponses) -> Self {
+        Self { live_responses, ..self }
     }
 
     /// Replaces the settings, starting with the next call.
@@ -120,11 +128,11 @@ impl HttpApp {
         }
     }
 
-    /// Sends the request that `build` returns over the open connection, and reads the response. `position` is
+    /// Sends the request that `build` returns over the open connection, and reads the response. `delivery` is
     /// `None` for a batch.
     async fn exchange(
         &self,
-        position: Option<Position>,
+        delivery: Option<&Delivery<'_>>,
         build: impl FnOnce(&Settings) -> Option<Request<Full<Bytes>>>,
     ) -> Result<Outcome, DeliveryError> {
         let mut slot = self.connection.lock().await;
@@ -160,7 +168,7 @@ impl HttpApp {
         let status = response.status();
         self.tls.observe(Some(status.as_u16()));
         let outcome =
-            connection.drive(self.read_outcome(response, position)).await.map_err(DeliveryError::Lost)?;
+            connection.drive(self.read_outcome(response, delivery)).await.map_err(DeliveryError::Lost)?;
         connection.mark_idle();
         // A rejection proves nothing about the credentials: it may have preceded authentication.
         if status.is_success() && !settings.deliver_headers.is_empty() {
@@ -174,23 +182,52 @@ impl HttpApp {
     async fn read_outcome(
         &self,
         response: Response<Incoming>,
-        position: Option<Position>,
+        delivery: Option<&Delivery<'_>>,
     ) -> Result<Outcome, String> {
         let (head, body) = response.into_parts();
-        let mut headers = response::end_to_end(&head.headers);
-        let (body, omitted) = match self.arbiter.get().filter(|_| body.size_hint().exact().is_none()) {
-            None => response::body(body).await.map_err(|error| connection::describe(&error))?,
+        let (status, headers) = (head.status.as_u16(), response::end_to_end(&head.headers));
+        let mut outcome = Outcome { status, headers, body: Bytes::new(), omitted: None };
+        if let Some(delivery) = delivery {
+            request_summary::record(delivery.command, &mut outcome);
+        }
+        match self.arbiter.get().filter(|_| body.size_hint().exact().is_none()) {
+            None => {
+                let (body, omitted) =
+                    response::body(body).await.map_err(|error| connection::describe(&error))?;
+                Ok(Outcome { body, omitted, ..outcome })
+            }
             Some(arbiter) => {
-                let mut collector = response::Collector::default();
-                let stopped =
-                    Box::pin(stream::read((&head.headers, body), &mut collector, &**arbiter, position))
-                        .await?;
-                headers.extend(stopped.map(|events| (STREAM_STOPPED.to_owned(), events.to_string().into())));
-                let (body, omitted) = collector.finish();
-                (body, omitted.filter(|_| stopped.is_none()))
+                Box::pin(self.read_stream(outcome, (&head.headers, body), &**arbiter, delivery)).await
+            }
+        }
+    }
+
+    /// Completes `outcome` with a body of unknown length.
+    async fn read_stream(
+        &self,
+        mut outcome: Outcome,
+        response: (&HeaderMap, Incoming),
+        arbiter: &dyn StreamArbiter,
+        delivery: Option<&Delivery<'_>>,
+    ) -> Result<Outcome, String> {
+        let writer = BodyWriter::new();
+        let position = delivery.map(|delivery| delivery.place.position);
+        let read = stream::read(response, |data| writer.push(data), arbiter, position);
+        let stopped = match delivery.filter(|_| self.settings().target == Target::Replicate) {
+            None => read.await?,
+            Some(delivery) => {
+                // The limits start over once, when the replicas have agreed on where to stop.
+                let max_duration = 2 * arbiter.limits().timeout();
+                tokio::select! {
+                    biased;
+                    stopped = read => stopped?,
+                    never = self.live_responses.announce(delivery, (&outcome, &writer), max_duration) => never,
+                }
             }
         };
-        Ok(Outcome { status: head.status.as_u16(), headers, body, omitted })
+        outcome.headers.extend(stopped.map(|events| (STREAM_STOPPED.to_owned(), events.to_string().into())));
+        let (body, omitted) = writer.finish();
+        Ok(Outcome { body, omitted: omitted.filter(|_| stopped.is_none()), ..outcome })
     }
 
     /// Disconnects if the command needs a hook that this pod lacks, so that the next connection attempt reports it.
@@ -252,7 +289,7 @@ impl App for HttpApp {
             hook_header.map(|value| request.headers_mut().insert(HOOK, value));
             Some(request)
         };
-        self.exchange(Some(delivery.place.position), build).await
+        self.exchange(Some(delivery), build).await
     }
 
     async fn deliver_batch(&self, batch: &[Delivery<'_>]) -> Result<BatchResponse, DeliveryError> {

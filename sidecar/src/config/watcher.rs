@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::document::extensions::Extensions;
+use decree_wire::document::proxy_extensions::ProxyExtensions;
 use decree_wire::document::{self, Document};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -35,6 +36,8 @@ pub(crate) struct LoadedExtensions {
     pub(crate) extensions: Extensions,
     /// [`Extensions::previous_buckets`], with their credentials.
     pub(crate) previous_buckets: Vec<Bucket>,
+    /// This class's entry in [`Extensions::proxies`], shared with the requests that use it.
+    pub(crate) proxy: Arc<ProxyExtensions>,
 }
 
 /// Receives configuration updates.
@@ -130,7 +133,9 @@ fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials, L
     let text = credentials::text_of(&read_sibling);
     let previous_buckets = extensions.previous_buckets.iter().map(|s3| credentials::load_bucket(s3, &text));
     let previous_buckets = previous_buckets.collect::<Result<_, _>>()?;
-    Ok((document, credentials, LoadedExtensions { extensions, previous_buckets }))
+    let proxy = document.class(class).and_then(|class| extensions.proxies.get(&class.name));
+    let proxy = Arc::new(proxy.cloned().unwrap_or_default());
+    Ok((document, credentials, LoadedExtensions { extensions, previous_buckets, proxy }))
 }
 
 fn read(path: &Path) -> Result<Files, Error> {

@@ -36,7 +36,11 @@ pub enum Error {
     #[error("this agent is not applying the log: {}", .0.message)]
     NotFollowing(Trouble),
     /// A different command already has this identity.
-    #[error("id {id:?} belongs to another command, at position {of}; use a new id for new content")]
+    #[error(
+        "id {id:?} belongs to the command at position {of}, whose method, target, type or body differs; if this is \
+         a retry, that command is already committed and must not be sent under another id; only a different \
+         command needs its own id"
+    )]
     Reused {
         /// The command's id.
         id: String,

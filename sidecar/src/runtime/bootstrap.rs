@@ -97,7 +97,8 @@ pub async fn run(
     // Opening the backend can take long. Reread the configuration so that newly held commands are not
     // delivered.
     let document = agent.document().unwrap_or(document);
-    let app = Arc::new(HttpApp::new(app_settings(&agent, &class)));
+    let live_responses = agent.features().live_responses.clone();
+    let app = Arc::new(HttpApp::new(app_settings(&agent, &class)).with_live_responses(live_responses));
     if let Some(hook) = crate::hook::Installed::find(&locations.run) {
         app.require_hook(hook);
     }
@@ -243,7 +244,8 @@ pub fn open(
             agent.metrics().clone(),
             agent.cancel_waits().clone(),
         )
-        .with(features.quota.clone(), features.tracing.clone(), features.events.clone()),
+        .with(features.quota.clone(), features.tracing.clone(), features.events.clone())
+        .with_live_responses(features.live_responses.clone()),
         name,
         port: class.port,
         log,

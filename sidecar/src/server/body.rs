@@ -65,13 +65,20 @@ pub struct BufferedRequest {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-/// A response body that releases its share of the budget when the last chunk is dropped.
-struct BufferedResponse {
-    bytes: Bytes,
-    _permit: OwnedSemaphorePermit,
+impl BufferedRequest {
+    /// Returns a body that holds this share of the budget until it has been sent.
+    pub(crate) fn into_body(self) -> Body {
+        Body::from(Bytes::from_owner(Budgeted { bytes: self.bytes, _permit: self._permit }))
+    }
 }
 
-impl AsRef<[u8]> for BufferedResponse {
+/// A body that releases its share of the budget when the last chunk is dropped.
+struct Budgeted {
+    bytes: Bytes,
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+impl AsRef<[u8]> for Budgeted {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -143,19 +150,22 @@ impl BodyBudget {
         else {
             return Ok(response);
         };
-        let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
         let (mut parts, body) = response.into_parts();
-        let Ok(permit) = Arc::clone(&self.responses).try_acquire_many_owned(permits) else {
-            return Err(response_budget_exceeded(&parts.headers));
-        };
+        let body = body.collect().await.map_err(|error| Problem::unavailable(error.to_string()))?.to_bytes();
+        let body = self.reserve_bytes(body).ok_or_else(|| response_budget_exceeded(&parts.headers))?;
         parts.headers.insert(header::CONTENT_LENGTH, HeaderValue::from(bytes));
-        let bytes = body.collect().await.map_err(|error| Problem::unavailable(error.to_string()))?.to_bytes();
-        let mut rest = Bytes::from_owner(BufferedResponse { bytes, _permit: permit });
-        let chunks = std::iter::from_fn(move || {
-            let chunk = rest.split_to(CHUNK_BYTES.min(rest.len()));
-            (!chunk.is_empty()).then_some(Ok::<_, Infallible>(chunk))
-        });
+        let chunks = chunks(body).map(Ok::<_, Infallible>);
         Ok(Response::from_parts(parts, Body::from_stream(stream::iter(chunks))))
+    }
+
+    /// Counts part of a response against the budget until its last slice is dropped. Returns `None` if the budget is
+    /// exhausted.
+    pub(crate) fn reserve_bytes(&self, bytes: Bytes) -> Option<Bytes> {
+        if bytes.len() as u64 <= SMALL_RESPONSE_BYTES {
+            return Some(bytes);
+        }
+        let permit = Arc::clone(&self.responses).try_acquire_many_owned(bytes.len().try_into().ok()?).ok()?;
+        Some(Bytes::from_owner(Budgeted { bytes, _permit: Some(permit) }))
     }
 
     fn reserve_request(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Problem> {
@@ -164,6 +174,11 @@ impl BodyBudget {
             Problem::over_quota("too many bytes of pending commands are buffered; try again in a moment")
         })
     }
+}
+
+/// Splits a response body into chunks of at most [`CHUNK_BYTES`].
+pub(crate) fn chunks(mut rest: Bytes) -> impl Iterator<Item = Bytes> {
+    std::iter::from_fn(move || (!rest.is_empty()).then(|| rest.split_to(CHUNK_BYTES.min(rest.len()))))
 }
 
 /// Builds the error for a response that does not fit the budget.

@@ -1,15 +1,18 @@
-//! The replicating HTTP proxy (port 7072). Requests that match a rule go through the log. All others are
-//! forwarded directly to the application.
+//! The replicating HTTP proxy (port 7072). Requests that match a rule go through the log, unless it exempts them. All
+//! others are forwarded directly to the application.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
+use decree_wire::document::proxy::Proxy as Settings;
 use decree_wire::document::snapshots::Source;
 use decree_wire::document::{Mode, Reads, Rule};
 use decree_wire::heartbeat::Trouble;
+use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode, header};
 
 use crate::agent::readiness;
@@ -21,16 +24,23 @@ use crate::server::problem::Problem;
 
 mod authorize;
 mod capture;
+mod credentials;
+mod exceptions;
 mod forward;
 mod forwarded_for;
+mod header_names;
+mod json_field;
 mod order;
 mod pool;
 mod reads;
 mod rules;
+mod streamed;
 mod upgrade;
 
 use authorize::Authorizer;
+use exceptions::Verdict;
 use forward::Forwarder;
+use order::RequestBody;
 use pool::Destination;
 use rules::Cause;
 use upgrade::Tunnels;
@@ -110,12 +120,22 @@ impl Proxy {
             authorize::remove_identity(endpoint, request.headers_mut());
         }
         let (method, uri, headers) = (request.method(), request.uri(), request.headers());
-        if rules::matches(rules, method, uri, headers) {
-            // Boxed, so that reads do not allocate and copy this large future.
-            return Box::pin(self.order(request, &class.proxy, Cause::Rule)).await;
-        }
-        if class.proxy.order_forms != Some(false) && rules::matches_as_form(rules, method, uri, headers) {
-            return Box::pin(self.order(request, &class.proxy, Cause::Precaution)).await;
+        let matches = rules::matches(rules, method, uri, headers);
+        let is_form =
+            class.proxy.order_forms != Some(false) && rules::matches_as_form(rules, method, uri, headers);
+        if matches || is_form {
+            let (parts, body) = request.into_parts();
+            // A form's body could override its method, so it is never exempt.
+            let (is_exempt, body) = match is_form {
+                true => (false, RequestBody::Unread(body)),
+                false => self.check_exceptions(&parts, body, rules, &class.proxy).await?,
+            };
+            if !is_exempt {
+                let cause = if matches { Cause::Rule } else { Cause::Precaution };
+                // Boxed, so that reads do not allocate and copy this large future.
+                return Box::pin(self.order((parts, body), &class.proxy, cause)).await;
+            }
+            request = Request::from_parts(parts, body.into_body());
         }
         if !request.method().is_safe() && self.loads_state(&class.name, &request) {
             return Err(Problem::new(
@@ -125,7 +145,26 @@ impl Proxy {
                 "it is the class's snapshot.http.load endpoint, and the request would change only one replica",
             ));
         }
-        self.forward_request(request, reads, rules).await
+        self.forward_request(request, reads, (!matches).then_some(rules)).await
+    }
+
+    /// Returns whether a request that matches a rule is exempt. Reads its body if that decides.
+    async fn check_exceptions(
+        &self,
+        parts: &Parts,
+        body: Body,
+        rules: &[Rule],
+        settings: &Settings,
+    ) -> Result<(bool, RequestBody), Problem> {
+        let extensions = self.agent.features().proxy_extensions();
+        Ok(match exceptions::check(rules, &extensions, parts) {
+            Verdict::Ordered => (false, RequestBody::Unread(body)),
+            Verdict::Exempt => (true, RequestBody::Unread(body)),
+            Verdict::DependsOnBody(check) => {
+                let buffered = Box::pin(self.read_body(body, settings)).await?;
+                (check.is_exempt(&buffered.bytes), RequestBody::Buffered(buffered))
+            }
+        })
     }
 
     fn loads_state(&self, class: &str, request: &Request) -> bool {
@@ -135,11 +174,12 @@ impl Proxy {
         matches!(source, Some(Source::Http { load, .. }) if rules::may_reach(load, request.uri()))
     }
 
+    /// `missed_rules` are the class's rules if the request matches none of them, and `None` if it is exempt.
     async fn forward_request(
         &self,
         request: Request,
         reads: Reads,
-        rules: &[Rule],
+        missed_rules: Option<&[Rule]>,
     ) -> Result<Response, Problem> {
         let (mut parts, body) = request.into_parts();
         let reads = reads::read_mode(&parts.headers, reads)?;
@@ -165,7 +205,9 @@ impl Proxy {
             Err(problem) => return Err(problem),
         };
         pending_request.responded();
-        if let Some((method, uri)) = write.filter(|_| response.status().is_success()) {
+        if let Some(((method, uri), rules)) =
+            write.zip(missed_rules).filter(|_| response.status().is_success())
+        {
             self.agent.features().traffic.unreplicated_write(&method, uri.path(), rules);
         }
         // The connection was not verified, or the instance's state has come into doubt since.

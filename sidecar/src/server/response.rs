@@ -16,7 +16,7 @@ use http::{HeaderName, HeaderValue, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde::Serialize;
 
-use crate::app::Outcome;
+use crate::app::{Outcome, request_summary};
 use crate::proposal::ProposalResponse;
 
 /// Characters that the CloudEvents HTTP binding percent-encodes, so that clients can send the id back as
@@ -61,22 +61,22 @@ pub fn encode_id(id: &str) -> Option<HeaderValue> {
     HeaderValue::from_str(&Cow::from(utf8_percent_encode(id, ID_ENCODE_SET))).ok()
 }
 
-/// A body that ends in an error, so that the client cannot mistake it for the whole response.
-fn aborted(start: Bytes) -> Body {
-    let abort = async {
-        tokio::time::sleep(ABORT_DELAY).await;
-        Err(io::Error::other("the application's response reached a time limit"))
-    };
-    Body::from_stream(stream::iter([Ok(start)]).chain(stream::once(abort)))
+/// Ends a body with an error, so that the client cannot mistake it for the whole response.
+pub(super) async fn abort() -> io::Result<Bytes> {
+    tokio::time::sleep(ABORT_DELAY).await;
+    Err(io::Error::other("the application's response is incomplete"))
 }
 
 fn outcome_response(outcome: Outcome) -> Response {
-    let body = if outcome.is_stopped_stream() { aborted(outcome.body) } else { Body::from(outcome.body) };
+    let body = match outcome.is_stopped_stream() {
+        true => Body::from_stream(stream::iter([Ok(outcome.body)]).chain(stream::once(abort()))),
+        false => Body::from(outcome.body),
+    };
     let mut response = Response::new(body);
     // A 1xx status is not a final response, so treat it as an application failure.
     let status = StatusCode::from_u16(outcome.status).ok().filter(|status| !status.is_informational());
     *response.status_mut() = status.unwrap_or(StatusCode::BAD_GATEWAY);
-    for (name, value) in outcome.headers {
+    for (name, value) in outcome.headers.into_iter().filter(|(name, _)| !request_summary::is_summary(name)) {
         if let (Ok(name), Ok(value)) =
             (HeaderName::from_bytes(name.as_bytes()), HeaderValue::from_bytes(&value))
         {

@@ -23,6 +23,7 @@ mod log_memory;
 mod malformed_records;
 mod peers;
 mod process;
+mod proxy;
 mod pulsar_log;
 mod quota;
 mod raft;

@@ -7,6 +7,7 @@ mod history;
 mod relocation;
 mod store_app;
 mod streams;
+mod uploads;
 
 use std::sync::atomic::Ordering::SeqCst;
 

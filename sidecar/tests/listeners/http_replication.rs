@@ -92,6 +92,18 @@ async fn a_replicated_head_response_has_no_content_length() {
 }
 
 #[tokio::test]
+async fn a_client_cannot_pass_a_forwarded_request_off_as_a_delivery() {
+    let (port, _seen) = application().await;
+    let agent = start(replicating(Reads::Local), port).await;
+    let forged =
+        ["decree-time", "Decree_Time", "decree.seed", "decree-position", "decree-hook", "decree_hook"];
+    let headers: Vec<_> = forged.into_iter().chain(["decrees"]).map(|name| (name, "1")).collect();
+    let response = request(&agent, "POST", "/other", &headers, "").await;
+    let names = response.text().rsplit(' ').next().unwrap().split(',');
+    assert_eq!(names.filter(|name| name.starts_with("decree")).collect::<Vec<_>>(), ["decrees"]);
+}
+
+#[tokio::test]
 async fn other_requests_are_forwarded_without_hop_by_hop_headers() {
     let (port, _seen) = application().await;
     let agent = start(replicating(Reads::Local), port).await;

@@ -9,7 +9,7 @@ use http_body_util::BodyExt;
 use hyper::body::Body;
 use sha2::{Digest, Sha256};
 
-use crate::app::Omitted;
+use crate::app::{Omitted, request_summary};
 
 /// Largest body that is stored. A larger one is reduced to its length and hash, identically on every agent.
 pub(super) const BODY_LIMIT: usize = 8 << 20;
@@ -38,7 +38,7 @@ pub(super) fn end_to_end(headers: &HeaderMap) -> Vec<(String, Bytes)> {
         .collect();
     headers
         .iter()
-        .filter(|(name, _)| *name != STREAM_STOPPED)
+        .filter(|(name, _)| *name != STREAM_STOPPED && !request_summary::is_summary(name.as_str()))
         .filter(|(name, _)| !HOP_BY_HOP.contains(&name.as_str()) && !listed.contains(name.as_str()))
         .map(|(name, value)| (name.to_string(), Bytes::copy_from_slice(value.as_bytes())))
         .collect()
@@ -63,6 +63,11 @@ impl Collector {
         } else {
             self.buffer.extend_from_slice(data);
         }
+    }
+
+    /// The body so far, unless it has exceeded the limit.
+    pub(super) fn buffer(&self) -> Option<&[u8]> {
+        self.omitted.is_none().then_some(&self.buffer)
     }
 
     pub(super) fn finish(self) -> (Bytes, Option<Omitted>) {

@@ -17,7 +17,6 @@ use hyper::body::Body;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::connection::describe;
-use super::response::Collector;
 use crate::log::note::StreamStop;
 
 #[cfg(test)]
@@ -43,14 +42,14 @@ pub(crate) trait StreamArbiter: Send + Sync + fmt::Debug {
     fn ended(&self, position: Position, stop: StreamStop, events: u64);
 }
 
-/// Reads `body` until it ends or is stopped. Returns the number of events if it was stopped. `position` is `None` for
-/// the response to a batch, which is useless without its end.
+/// Passes `body` to `out` until it ends or is stopped. Returns the number of events if it was stopped. `position` is
+/// `None` for the response to a batch, which is useless without its end.
 ///
 /// # Errors
 /// If the connection is lost, or a stream that must end does not. The delivery is then in doubt.
 pub(super) async fn read<B>(
     (headers, mut body): (&HeaderMap, B),
-    out: &mut Collector,
+    mut out: impl FnMut(&[u8]),
     arbiter: &dyn StreamArbiter,
     position: Option<Position>,
 ) -> Result<Option<u64>, String>
@@ -108,7 +107,7 @@ where
                 // Several events can arrive in one piece.
                 let limit = decision.flatten().map(|stop| stop.events).filter(|events| counter.events < *events);
                 let (length, has_data) = counter.feed(&data, limit);
-                out.push(&data[..length]);
+                out(&data[..length]);
                 if has_data {
                     active = Instant::now();
                 }

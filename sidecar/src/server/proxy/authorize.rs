@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use super::forward::Forwarder;
 use super::forwarded_for::append_forwarded_for;
+use super::header_names::{is_same_header, remove_if};
 use super::pool::Destination;
 use crate::server::hop_by_hop;
 use crate::server::listener::Client;
@@ -130,27 +131,11 @@ pub(super) fn remove_identity(settings: &Authorize, headers: &mut HeaderMap) {
     remove_if(headers, |sent| settings.identity_headers.iter().any(|name| is_same_header(sent, name)));
 }
 
-/// Removes the credentials from an allowed command, and adds the identity from the endpoint's `response`.
+/// Adds the identity from the endpoint's `response` to an allowed command.
 pub(super) fn apply_identity(settings: &Authorize, response: &HeaderMap, command: &mut Command) {
     let Some(request) = &mut command.request else { return };
-    request
-        .headers
-        .retain(|(sent, _)| !settings.credential_headers.iter().any(|name| is_same_header(sent, name)));
     for name in settings.identity_headers.iter().map(|name| name.to_ascii_lowercase()) {
         let values = response.get_all(&name).iter();
         request.headers.extend(values.map(|value| (name.clone(), value.as_bytes().to_vec().into())));
-    }
-}
-
-/// Compares header names as CGI and WSGI servers do, to which `X_User` is `X-User`.
-fn is_same_header(a: &str, b: &str) -> bool {
-    let fold = |byte: u8| if byte == b'_' { b'-' } else { byte.to_ascii_lowercase() };
-    a.bytes().map(fold).eq(b.bytes().map(fold))
-}
-
-fn remove_if(headers: &mut HeaderMap, matches: impl Fn(&str) -> bool) {
-    let names: Vec<_> = headers.keys().filter(|name| matches(name.as_str())).cloned().collect();
-    for name in names {
-        headers.remove(name);
     }
 }

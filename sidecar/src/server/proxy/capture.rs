@@ -1,4 +1,4 @@
-//! Converts a replicated HTTP request into a command, leaving out headers that must not enter the log.
+//! Converts a replicated HTTP request into a command, leaving out headers that no delivery may carry.
 
 use bytes::Bytes;
 use decree_wire::attributes::{CONTENT_TYPE, HTTP_PREFIX, TRACEPARENT, TRACESTATE, header, name};
@@ -9,15 +9,14 @@ use http::request::Parts;
 
 use crate::server::hop_by_hop::is_hop_by_hop;
 
-/// Headers that are never stored. Credentials expire, which would break replay. Content encoding is not
+/// Headers that are never stored. A proxy's credentials are not meant for the application. Content encoding is not
 /// negotiated, so that responses stay comparable. Length and framing are set again for each delivery.
-const EXCLUDED_HEADERS: [&str; 6] =
-    ["authorization", "proxy-authorization", "cookie", "accept-encoding", "content-length", "expect"];
+const EXCLUDED_HEADERS: [&str; 4] = ["proxy-authorization", "accept-encoding", "content-length", "expect"];
 /// Headers stored in dedicated command fields.
 const FIELD_HEADERS: [&str; 5] = [CONTENT_TYPE, TRACEPARENT, TRACESTATE, "ce-id", "ce-source"];
 
 /// Converts the request into a command. It has no id unless the client sent `Idempotency-Key`, `ce-id` or a
-/// structured-mode CloudEvent.
+/// structured-mode CloudEvent. It still has the client's [credentials](super::credentials).
 ///
 /// # Errors
 /// Fails if the headers that identify the command are invalid. This is always a client error.
@@ -58,8 +57,7 @@ fn target(parts: &Parts) -> String {
     if target.starts_with('/') { target.to_owned() } else { format!("/{target}") }
 }
 
-/// Selects the headers to store. Those in `delivered`, which the engine adds to each delivery, are treated as
-/// credentials.
+/// Selects the headers to store. Those in `delivered` are left out, because each delivery replaces them.
 fn stored_headers(parts: &Parts, delivered: &HeaderMap) -> Vec<(String, Bytes)> {
     let reserved = format!("{HTTP_PREFIX}{}", name::RESERVED);
     let is_stored = |header: &str| {
@@ -67,7 +65,7 @@ fn stored_headers(parts: &Parts, delivered: &HeaderMap) -> Vec<(String, Bytes)> 
             && !EXCLUDED_HEADERS.contains(&header)
             && !FIELD_HEADERS.contains(&header)
             && !delivered.contains_key(header)
-            && !header.starts_with(header::RESERVED)
+            && !header::is_reserved(header)
             && !header.starts_with(&reserved)
     };
     let stored = parts
@@ -121,11 +119,9 @@ mod tests {
     }
 
     #[test]
-    fn credential_hop_by_hop_and_reserved_headers_are_not_stored() {
+    fn replaced_hop_by_hop_and_reserved_headers_are_not_stored() {
         let command = captured(&[
-            ("authorization", "Bearer x"),
             ("proxy-authorization", "x"),
-            ("cookie", "x"),
             ("x-token", "the engine adds one at delivery"),
             ("accept-encoding", "gzip"),
             ("content-length", "1"),
@@ -137,6 +133,9 @@ mod tests {
             ("transfer-encoding", "chunked"),
             ("upgrade", "h2c"),
             ("decree-position", "9"),
+            ("decree_time", "2030-01-01T00:00:00.000Z"),
+            ("decree.seed", "0"),
+            ("decree-hook", "x"),
             ("decree-read", "barrier"),
             ("ce-decreehead", "9"),
         ])

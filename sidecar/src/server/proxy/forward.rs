@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use decree_wire::attributes::header::READ;
+use decree_wire::attributes::header::is_reserved;
 use http::request::Parts;
 use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Request, Response, StatusCode, Uri, Version, header};
@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use super::pool::{Destination, MAX_IN_FLIGHT, Pools};
-use super::{forwarded_for, upgrade};
+use super::{forwarded_for, header_names, upgrade};
 use crate::server::problem::Problem;
 use crate::server::{body, hop_by_hop};
 
@@ -130,7 +130,8 @@ fn request(authority: &Authority, mut parts: Parts, body: Body) -> Result<Reques
     }
     // The sidecar handles `Expect: 100-continue` itself and sends the body without waiting.
     parts.headers.remove(header::EXPECT);
-    parts.headers.remove(READ);
+    // The application must not mistake a forwarded request for a delivery, or take its time and seed from a client.
+    header_names::remove_if(&mut parts.headers, is_reserved);
     forwarded_for::append_forwarded_for(&mut parts);
     parts.extensions.clear();
     Ok(Request::from_parts(parts, body))

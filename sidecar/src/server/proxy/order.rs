@@ -1,25 +1,28 @@
 //! Orders a replicated request: authorizes it, proposes it as a command and returns the application's response.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::Request;
 use axum::response::Response;
+use decree_wire::attributes::header::DROPPED_HEADERS;
 use decree_wire::command::Command;
 use decree_wire::document::Document;
 use decree_wire::document::proxy::Proxy as Settings;
 use decree_wire::record::MAX_TARGET;
-use http::{HeaderMap, Method, StatusCode};
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method, StatusCode, Version};
+use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
 use super::authorize::{self, Decision};
 use super::pool::Destination;
 use super::rules::Cause;
-use super::{Proxy, capture, forward, forwarded_for, upgrade};
+use super::{Proxy, capture, credentials, forward, forwarded_for, streamed, upgrade};
 use crate::agent::Engine;
 use crate::agent::shutdown::ProposalListener;
 use crate::proposal::{self, Wait};
-use crate::server::body::BodyLimit;
+use crate::server::body::{BodyLimit, BufferedRequest};
 use crate::server::prefer;
 use crate::server::problem::Problem;
 use crate::server::response::respond;
@@ -30,16 +33,31 @@ const MAX_HEADERS: usize = 12 << 10;
 const RULES_TIMEOUT: Duration = Duration::from_secs(10);
 const SIZE_ADVICE: &str = "raise agents[].replicate.maxBodySize (at most 16Mi), or send less data";
 
+/// The body of a request that matches a rule.
+pub(super) enum RequestBody {
+    Unread(Body),
+    /// It was read to check the rules' exceptions.
+    Buffered(BufferedRequest),
+}
+
+impl RequestBody {
+    pub(super) fn into_body(self) -> Body {
+        match self {
+            Self::Unread(body) => body,
+            Self::Buffered(buffered) => buffered.into_body(),
+        }
+    }
+}
+
 impl Proxy {
     pub(super) async fn order(
         &self,
-        request: Request,
+        (mut parts, body): (Parts, RequestBody),
         settings: &Settings,
         cause: Cause,
     ) -> Result<Response, Problem> {
         self.agent.accepts(ProposalListener::Service)?;
         let engine = self.serving()?;
-        let (mut parts, body) = request.into_parts();
         if upgrade::is_websocket(&parts.headers) || forward::is_grpc(&parts) {
             return Err(upgrade::unsupported(
                 "WebSockets and gRPC cannot be replicated; use a path that matches no rule",
@@ -57,8 +75,10 @@ impl Proxy {
             }
         }
         forwarded_for::append_forwarded_for(&mut parts);
-        let limit = BodyLimit { bytes: settings.max_body(), advice: SIZE_ADVICE };
-        let buffered = self.budget.read_up_to(limit, body).await?;
+        let buffered = match body {
+            RequestBody::Unread(body) => self.read_body(body, settings).await?,
+            RequestBody::Buffered(buffered) => buffered,
+        };
         if cause == Cause::Precaution {
             self.wait_for_rules(&engine).await;
         }
@@ -66,12 +86,54 @@ impl Proxy {
         // proposed now.
         self.agent.accepts(ProposalListener::Service)?;
         let mut command = capture::capture(&parts, buffered.bytes.clone(), &self.agent.deliver_headers())?;
+        let extensions = self.agent.features().proxy_extensions();
+        let dropped = credentials::remove(&mut command, settings, &extensions);
         if let Some(endpoint) = &settings.authorize {
             authorize::apply_identity(endpoint, &identity, &mut command);
         }
         headers_fit(&command)?;
+        let mut response = self.propose(engine, &parts, (command, buffered), settings.max_body()).await?;
+        let status = response.status();
+        if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) && !dropped.is_empty() {
+            let (traffic, request) = (&self.agent.features().traffic, (&parts.method, parts.uri.path()));
+            traffic.denied_without_credentials(request, status, &dropped, &extensions);
+            if let Ok(names) = HeaderValue::try_from(dropped.join(", ")) {
+                response.headers_mut().insert(DROPPED_HEADERS, names);
+            }
+        }
+        Ok(response)
+    }
+
+    /// Reads the body of a request that may become a command.
+    pub(super) async fn read_body(
+        &self,
+        body: Body,
+        settings: &Settings,
+    ) -> Result<BufferedRequest, Problem> {
+        self.budget.read_up_to(BodyLimit { bytes: settings.max_body(), advice: SIZE_ADVICE }, body).await
+    }
+
+    /// Proposes the command. Returns its outcome, or the application's response as soon as that begins to stream.
+    async fn propose(
+        &self,
+        engine: Arc<Engine>,
+        parts: &Parts,
+        (command, buffered): (Command, BufferedRequest),
+        limit: usize,
+    ) -> Result<Response, Problem> {
         let wait = Wait::Applied(prefer::timeout(&parts.headers));
-        let result = engine.proposer.propose_up_to(limit.bytes, command, wait).await;
+        let (on_stream, stream) = oneshot::channel();
+        // With HTTP/1.0, a client cannot tell an aborted body from a complete one.
+        let on_stream = (parts.version != Version::HTTP_10).then_some(on_stream);
+        let mut proposal = Box::pin(async move {
+            let _budget = buffered;
+            engine.proposer.propose_up_to(limit, command, wait, on_stream).await
+        });
+        let result = tokio::select! {
+            biased;
+            result = &mut proposal => result,
+            Ok(stream) = stream => return Ok(streamed::response(stream, proposal, self.budget.clone())),
+        };
         let response = respond(result.map_err(proposal_problem)?);
         let response = if parts.method == Method::HEAD { without_length(response) } else { response };
         self.budget.reserve_response(response).await
@@ -119,7 +181,7 @@ fn target_fits(size: usize) -> Result<(), Problem> {
     ))
 }
 
-/// Checks the size of the headers stored in the command. Cookies, which can be large, are not stored.
+/// Checks the size of the headers stored in the command.
 fn headers_fit(command: &Command) -> Result<(), Problem> {
     let headers = command.request.iter().flat_map(|request| &request.headers);
     let size: usize = headers.map(|(name, value)| name.len() + value.len()).sum();
@@ -130,6 +192,6 @@ fn headers_fit(command: &Command) -> Result<(), Problem> {
         StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
         "headers-too-large",
         "the headers are too large",
-        format!("the headers of a replicated request are limited to {MAX_HEADERS} bytes in total"),
+        format!("the stored headers of a replicated request are limited to {MAX_HEADERS} bytes in total"),
     ))
 }

@@ -40,7 +40,7 @@ pub(super) fn matches_as_form(rules: &[Rule], method: &Method, uri: &Uri, header
 /// Whether a rule matches the request's path, and its method or an override in its query or headers.
 #[must_use]
 pub(super) fn matches(rules: &[Rule], method: &Method, uri: &Uri, headers: &HeaderMap) -> bool {
-    let mut methods = uri.query().map(in_query).unwrap_or_default();
+    let mut methods: Vec<_> = query_values(uri, METHOD_PARAMETER).collect();
     if method == Method::HEAD {
         // Most frameworks run the GET handler for HEAD and drop the body.
         methods.push(Method::GET.to_string());
@@ -51,6 +51,12 @@ pub(super) fn matches(rules: &[Rule], method: &Method, uri: &Uri, headers: &Head
     let has_method =
         |rule: &&Rule| rule.methods.iter().any(|m| all().any(|candidate| m.eq_ignore_ascii_case(candidate)));
     matches_path(rules.iter().filter(has_method), uri)
+}
+
+/// Whether the request asks to be treated as another method.
+pub(super) fn overrides_method(uri: &Uri, headers: &HeaderMap) -> bool {
+    METHOD_OVERRIDES.iter().any(|name| headers.contains_key(*name))
+        || query_values(uri, METHOD_PARAMETER).next().is_some()
 }
 
 fn matches_path<'a>(rules: impl IntoIterator<Item = &'a Rule>, uri: &Uri) -> bool {
@@ -75,14 +81,14 @@ pub(super) fn may_reach(target: &str, uri: &Uri) -> bool {
     normalizations(uri.path()).is_none_or(|variants| variants.iter().any(is_target))
 }
 
-/// Returns the decoded method overrides in a query string.
-fn in_query(query: &str) -> Vec<String> {
+/// Returns the decoded values of a query parameter, whose name may be in any case.
+pub(super) fn query_values(uri: &Uri, parameter: &str) -> impl Iterator<Item = String> {
+    let query = uri.query().unwrap_or_default();
     let decoded = |text: &str| percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned();
     let parameters = query.split(['&', ';']).filter_map(|parameter| parameter.split_once('='));
     parameters
-        .filter(|(name, _)| decoded(name).eq_ignore_ascii_case(METHOD_PARAMETER))
-        .map(|(_, value)| decoded(value).trim().to_owned())
-        .collect()
+        .filter(move |(name, _)| decoded(name).eq_ignore_ascii_case(parameter))
+        .map(move |(_, value)| decoded(value).trim().to_owned())
 }
 
 /// Returns every lowercase normalization of `path`, or `None` if it contains `..` or is encoded too many

@@ -13,9 +13,11 @@ fn an_endless_stream_is_stopped_and_blocks_no_replay_or_restore() {
     // The others follow the log, however long they would wait themselves.
     set_timeout(&stores, 0, 1000);
     let mut stores = stores.running();
-    let response = stores.send(1, "POST", ("subscription", "stream"), "");
-    assert_eq!(response.header("decree-stream-stopped"), Some("2"));
-    assert!(response.body.contains("data: 2") && !response.body.ends_with("0\r\n\r\n"), "{response:?}");
+    let [first, retry] = [(); 2].map(|()| stores.send(1, "POST", ("subscription", "stream"), ""));
+    assert_eq!(retry.header("decree-stream-stopped"), Some("2"));
+    for response in [first, retry] {
+        assert!(response.body.contains("data: 2") && !response.body.ends_with("0\r\n\r\n"), "{response:?}");
+    }
     let message = stores.members.all[1].trouble("StreamStopped").unwrap();
     assert!(message.contains("(POST /data/stream)"), "{message}");
     stores.expected.insert("stream".into(), "xx".into());

@@ -40,7 +40,7 @@ async fn read_chunks(
         Ok::<_, std::io::Error>(chunk)
     });
     let (body, started) = (axum::body::Body::from_stream(chunks), Instant::now());
-    let result = read((&event_stream(), body), &mut Collector::default(), arbiter, Some(Position(1))).await;
+    let result = read((&event_stream(), body), |_| {}, arbiter, Some(Position(1))).await;
     (result, started.elapsed().as_secs())
 }
 

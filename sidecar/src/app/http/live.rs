@@ -1,0 +1,219 @@
+//! Lets a client read the response to its command while the sidecar is still receiving it.
+//!
+//! A reader copies from the buffer that becomes the outcome. The delivery never waits for a reader, and a reader holds
+//! no memory of its own. When the delivery ends, the buffer moves into the outcome, and readers continue from there.
+
+use std::future::pending;
+use std::time::Duration;
+
+use bytes::Bytes;
+use decree_wire::position::Position;
+use tokio::sync::watch;
+
+use super::response::Collector;
+use crate::app::classify::{DeliveryMode, Disposition, classify};
+use crate::app::{Delivery, Omitted, Outcome};
+
+/// A response that ends within this time is returned whole. Many servers omit the length of every response.
+const ANNOUNCE_DELAY: Duration = Duration::from_millis(50);
+/// The most that a reader copies at once.
+const CHUNK_BYTES: usize = 32 << 10;
+
+/// Announces the response that is being received. There is at most one. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LiveResponses(watch::Sender<Option<LiveResponse>>);
+
+/// A response that becomes its command's outcome, unless the delivery fails.
+#[derive(Clone, Debug)]
+pub(crate) struct LiveResponse {
+    position: Position,
+    id: String,
+    /// The status and headers.
+    pub(crate) head: Outcome,
+    pub(crate) body: LiveBody,
+    /// The stream limits end the response within this time.
+    pub(crate) max_duration: Duration,
+}
+
+/// Reads the body of one delivery attempt.
+#[derive(Clone, Debug)]
+pub(crate) struct LiveBody(watch::Receiver<State>);
+
+/// Collects the body of one delivery attempt. Dropping it before [`Self::finish`] fails the readers.
+#[derive(Debug)]
+pub(super) struct BodyWriter(watch::Sender<State>);
+
+#[derive(Debug)]
+enum State {
+    Receiving(Collector),
+    Received,
+    Lost,
+}
+
+impl LiveResponses {
+    /// Announces a response after [`ANNOUNCE_DELAY`], unless its status may be retried. Never completes.
+    pub(super) async fn announce<T>(
+        &self,
+        delivery: &Delivery<'_>,
+        (head, body): (&Outcome, &BodyWriter),
+        max_duration: Duration,
+    ) -> T {
+        // A 401 is retried while `deliverHeaders` are being rotated.
+        let disposition = classify(DeliveryMode::Replicate, Ok(head.status), Duration::ZERO);
+        if disposition == Disposition::Outcome && head.status != 401 {
+            tokio::time::sleep(ANNOUNCE_DELAY).await;
+            self.0.send_replace(Some(LiveResponse {
+                position: delivery.place.position,
+                id: delivery.identity.id.clone(),
+                head: head.clone(),
+                body: LiveBody(body.0.subscribe()),
+                max_duration,
+            }));
+        }
+        pending().await
+    }
+
+    /// Waits until the response to the command `id` at `position` is being received. Most responses are never announced.
+    pub(crate) async fn wait_for(&self, position: Position, id: &str) -> LiveResponse {
+        let is_wanted = |live: &&LiveResponse| {
+            live.position == position && live.id == id && matches!(*live.body.0.borrow(), State::Receiving(_))
+        };
+        let mut announced = self.0.subscribe();
+        loop {
+            if let Some(live) = announced.borrow_and_update().as_ref().filter(is_wanted) {
+                return live.clone();
+            }
+            // Cannot fail, because `self` is a sender.
+            let _ = announced.changed().await;
+        }
+    }
+}
+
+impl LiveBody {
+    /// Waits for the bytes at `offset`. Returns `None` once the delivery has ended, or the body is too large to keep.
+    pub(crate) async fn read(&mut self, offset: usize) -> Option<Bytes> {
+        let state = self.0.wait_for(|state| state.buffer().is_none_or(|buffer| buffer.len() > offset)).await;
+        let state = state.ok()?;
+        let unread = state.buffer()?.get(offset..)?;
+        Some(Bytes::copy_from_slice(&unread[..unread.len().min(CHUNK_BYTES)]))
+    }
+
+    /// Waits for the end of the delivery. Returns whether this attempt produced the outcome.
+    pub(crate) async fn succeeds(&mut self) -> bool {
+        let _ = self.0.wait_for(|state| !matches!(state, State::Receiving(_))).await;
+        self.has_succeeded()
+    }
+
+    /// Whether this attempt has produced the outcome.
+    pub(crate) fn has_succeeded(&self) -> bool {
+        matches!(*self.0.borrow(), State::Received)
+    }
+}
+
+impl State {
+    fn buffer(&self) -> Option<&[u8]> {
+        match self {
+            Self::Receiving(collector) => collector.buffer(),
+            Self::Received | Self::Lost => None,
+        }
+    }
+}
+
+impl BodyWriter {
+    pub(super) fn new() -> Self {
+        Self(watch::Sender::new(State::Receiving(Collector::default())))
+    }
+
+    pub(super) fn push(&self, data: &[u8]) {
+        self.0.send_modify(|state| {
+            if let State::Receiving(collector) = state {
+                collector.push(data);
+            }
+        });
+    }
+
+    /// Returns the body, or its length and hash if it is too large to keep.
+    pub(super) fn finish(self) -> (Bytes, Option<Omitted>) {
+        match self.0.send_replace(State::Received) {
+            State::Receiving(collector) => collector.finish(),
+            State::Received | State::Lost => Default::default(),
+        }
+    }
+}
+
+impl Drop for BodyWriter {
+    fn drop(&mut self) {
+        if matches!(*self.0.borrow(), State::Receiving(_)) {
+            self.0.send_replace(State::Lost);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use decree_wire::command::{Command, Identity};
+    use decree_wire::delivery::Place;
+    use decree_wire::position::Incarnation;
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::app::http::response::BODY_LIMIT;
+
+    /// What the proposer of command `id` at `position` gets while command `a` at position 7 has this response.
+    async fn announced(
+        status: u16,
+        writer: &BodyWriter,
+        (position, id): (u64, &str),
+    ) -> Option<LiveResponse> {
+        let (responses, limit) = (LiveResponses::default(), Duration::from_secs(1));
+        let delivery = Delivery {
+            command: &Command::default(),
+            identity: &Identity { source: "s".into(), id: "a".into() },
+            place: Place { incarnation: &Incarnation("i".into()), position: Position(7), log_time: 0 },
+        };
+        let head = Outcome { status, headers: vec![], body: Bytes::new(), omitted: None };
+        tokio::select! {
+            live = timeout(limit, responses.wait_for(Position(position), id)) => live.ok(),
+            never = responses.announce(&delivery, (&head, writer), limit) => never,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_proposer_gets_a_response_and_only_one_that_is_not_retried() {
+        let writer = BodyWriter::new();
+        for (status, expected) in
+            [(200, true), (500, true), (401, false), (408, false), (429, false), (503, false)]
+        {
+            assert_eq!(announced(status, &writer, (7, "a")).await.is_some(), expected, "{status}");
+        }
+        assert!(announced(200, &writer, (8, "a")).await.is_none());
+        assert!(announced(200, &writer, (7, "b")).await.is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_starts_at_the_first_byte_and_learns_how_the_delivery_ended() {
+        for is_finished in [true, false] {
+            let writer = BodyWriter::new();
+            writer.push(b"ab");
+            let mut body = announced(200, &writer, (7, "a")).await.unwrap().body;
+            assert_eq!(body.read(0).await.unwrap(), "ab");
+            writer.push(b"c");
+            assert_eq!(body.read(2).await.unwrap(), "c");
+            match is_finished {
+                true => assert_eq!(writer.finish(), ("abc".into(), None)),
+                false => drop(writer),
+            }
+            assert_eq!((body.read(3).await, body.succeeds().await), (None, is_finished));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reading_ends_when_the_body_is_too_large_to_keep() {
+        let writer = BodyWriter::new();
+        let mut body = announced(200, &writer, (7, "a")).await.unwrap().body;
+        writer.push(&vec![0; BODY_LIMIT]);
+        assert_eq!(body.read(0).await.unwrap().len(), CHUNK_BYTES);
+        writer.push(b"x");
+        assert_eq!((body.read(CHUNK_BYTES).await, body.has_succeeded()), (None, false));
+    }
+}

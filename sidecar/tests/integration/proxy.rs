@@ -1,0 +1,6 @@
+//! The replicating proxy of a sidecar process, in front of a real HTTP server.
+
+mod credentials;
+mod exceptions;
+mod fixture;
+mod streaming;

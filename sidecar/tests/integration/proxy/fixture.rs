@@ -1,0 +1,40 @@
+//! A group of one sidecar process that replicates `POST /w/...` to an axum router.
+
+use axum::Router;
+use decree_wire::document::{Mode, Reads, Rule};
+use decree_wire::group::Durability;
+use serde_json::Value;
+use tokio::runtime::Runtime;
+
+use crate::support::client::{TestResponse, request};
+use crate::support::member::{Member, Members};
+use crate::support::web;
+
+pub(super) struct Proxied {
+    members: Members,
+    _application: Runtime,
+}
+
+impl Proxied {
+    /// `settings` are the class's entry in the configuration's `proxies`.
+    pub(super) fn start(application: Router, settings: &Value) -> Self {
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let port = runtime.block_on(web::serve(application)).port();
+        let members = Members::fixed(1, Durability::Quorum, |document| {
+            let rules = vec![Rule { methods: vec!["POST".into()], path_prefix: "/w".into() }];
+            document.classes[0].port = port;
+            document.classes[0].mode = Mode::Replicate { rules, reads: Reads::Local };
+        });
+        members.all[0].extend("proxies", serde_json::json!({"a": settings}));
+        Self { members: members.running(), _application: runtime }
+    }
+
+    pub(super) fn member(&self) -> &Member {
+        &self.members.all[0]
+    }
+
+    pub(super) fn post(&self, path: &str, headers: &[(&str, &str)], body: &str) -> TestResponse {
+        request(self.member().proxy(), "POST", path, headers, body)
+    }
+}
