@@ -35,7 +35,7 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run copies of an application on this machine and keep them in sync
-    Dev(dev::Options),
+    Dev(Box<dev::Options>),
     /// Check manifests without a cluster
     Validate(validate::Options),
     #[command(flatten)]
@@ -61,7 +61,7 @@ fn main() -> ExitCode {
 
 fn run(Arguments { command, target }: Arguments) -> Result<ExitCode> {
     match command {
-        Command::Dev(options) => block_on(dev::run(options)).map(|()| ExitCode::SUCCESS),
+        Command::Dev(options) => block_on(dev::run(*options)).map(|()| ExitCode::SUCCESS),
         Command::Validate(options) => validate::run(&options),
         Command::Cluster(command) => block_on(cluster::run(&target, command)),
         Command::Completion { shell } => {
