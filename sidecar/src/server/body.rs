@@ -65,10 +65,22 @@ pub struct BufferedRequest {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-impl BufferedRequest {
-    /// Returns a body that holds this share of the budget until it has been sent.
+/// The body of a request, which routing may have read already.
+#[derive(Debug)]
+pub(crate) enum RequestBody {
+    Unread(Body),
+    Buffered(BufferedRequest),
+}
+
+impl RequestBody {
+    /// Returns a body to forward. It holds its share of the budget until it has been sent.
     pub(crate) fn into_body(self) -> Body {
-        Body::from(Bytes::from_owner(Budgeted { bytes: self.bytes, _permit: self._permit }))
+        match self {
+            Self::Unread(body) => body,
+            Self::Buffered(BufferedRequest { bytes, _permit }) => {
+                Body::from(Bytes::from_owner(Budgeted { bytes, _permit }))
+            }
+        }
     }
 }
 

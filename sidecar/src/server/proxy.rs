@@ -18,7 +18,7 @@ use http::{HeaderValue, Method, StatusCode, header};
 use crate::agent::readiness;
 use crate::agent::shutdown::Phase;
 use crate::agent::{Agent, Engine};
-use crate::server::body::BodyBudget;
+use crate::server::body::{BodyBudget, RequestBody};
 use crate::server::prefer;
 use crate::server::problem::Problem;
 
@@ -40,7 +40,6 @@ mod upgrade;
 use authorize::Authorizer;
 use exceptions::Verdict;
 use forward::Forwarder;
-use order::RequestBody;
 use pool::Destination;
 use rules::Cause;
 use upgrade::Tunnels;

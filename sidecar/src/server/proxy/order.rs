@@ -22,7 +22,7 @@ use super::{Proxy, capture, credentials, forward, forwarded_for, streamed, upgra
 use crate::agent::Engine;
 use crate::agent::shutdown::ProposalListener;
 use crate::proposal::{self, Wait};
-use crate::server::body::{BodyLimit, BufferedRequest};
+use crate::server::body::{BodyLimit, BufferedRequest, RequestBody};
 use crate::server::prefer;
 use crate::server::problem::Problem;
 use crate::server::response::respond;
@@ -32,22 +32,6 @@ const MAX_HEADERS: usize = 12 << 10;
 /// How long after an agent's first precautionary form such forms wait for the rules to reach the log.
 const RULES_TIMEOUT: Duration = Duration::from_secs(10);
 const SIZE_ADVICE: &str = "raise agents[].replicate.maxBodySize (at most 16Mi), or send less data";
-
-/// The body of a request that matches a rule.
-pub(super) enum RequestBody {
-    Unread(Body),
-    /// It was read to check the rules' exceptions.
-    Buffered(BufferedRequest),
-}
-
-impl RequestBody {
-    pub(super) fn into_body(self) -> Body {
-        match self {
-            Self::Unread(body) => body,
-            Self::Buffered(buffered) => buffered.into_body(),
-        }
-    }
-}
 
 impl Proxy {
     pub(super) async fn order(
