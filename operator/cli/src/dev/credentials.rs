@@ -1,8 +1,5 @@
 //! Turns the sidecar's warning about dropped credentials into flags.
 
-/// The reason of the warning that a request got 401 or 403 without its credentials.
-pub(super) const REASON: &str = "CredentialsDropped";
-
 /// Splits the warning, whose advice is for a manifest, into what happened and the flags that store those headers.
 pub(super) fn explain(message: &str) -> Option<(&str, String)> {
     let (what, advice) = message.rsplit_once(" If ")?;

@@ -117,7 +117,7 @@ pub(super) async fn wait_for_history(agents: &[Agent]) {
 /// Reports each set of dropped headers once, whichever agents have seen it.
 fn report_dropped_credentials(statuses: &Statuses, advised_flags: &mut BTreeSet<String>) {
     let troubles = statuses.iter().flatten().flat_map(|status| &status.troubles);
-    for trouble in troubles.filter(|trouble| trouble.reason == credentials::REASON) {
+    for trouble in troubles.filter(|trouble| trouble.reason == reason::CREDENTIALS_DROPPED) {
         let (what, flags) = credentials::explain(&trouble.message)
             .unwrap_or((&trouble.message, "--store-header NAME".into()));
         if advised_flags.insert(flags.clone()) {
@@ -159,7 +159,7 @@ impl Reporter {
         }
         (self.was_ready, self.was_leader) = (status.ready, status.is_leader());
         let troubles = status.troubles.iter().filter(|trouble| match trouble.reason.as_str() {
-            reason::SNAPSHOTS_MOVED | reason::HOOK_NOT_LOADED | credentials::REASON => false,
+            reason::SNAPSHOTS_MOVED | reason::HOOK_NOT_LOADED | reason::CREDENTIALS_DROPPED => false,
             // The supervisor reports an application that exceeds --start-timeout.
             "ApplicationUnreachable" | "CatchingUp" => !agent.is_starting.get(),
             _ => true,

@@ -13,7 +13,7 @@ use crate::cluster::client::{Cluster, engine_conditions, group_conditions, refus
 use crate::cluster::recover;
 
 /// Conditions under which the engine still works. Every other one is a failure, including those of a newer operator.
-const WARNINGS: [&str; 33] = [
+const WARNINGS: [&str; 34] = [
     "AcceptRefused",
     "AdminCredentialsShared",
     "BelowVoters",
@@ -21,6 +21,7 @@ const WARNINGS: [&str; 33] = [
     "Bypassed",
     "Changing",
     "ConditionalWritesUnsupported",
+    "CredentialsDropped",
     "Deleting",
     "DrainsBlocked",
     "DurabilityFixed",
