@@ -76,9 +76,10 @@ spec:
                           type: string
                         deliverHeaders:
                           description: |-
-                            Headers added to every delivery, such as an API token. Clients' `Authorization` and `Cookie` headers
-                            are never stored in the log. Unless `replicate.authorize` is set, anyone who can reach sidecar port 7072
-                            can write with these credentials. Use `replicate.isolate` to block direct access to the application's port.
+                            Headers added to every delivery, such as an API token. Clients' `Authorization` and `Cookie` headers are not
+                            stored in the log, unless `replicate.storeHeaders` names them. Unless `replicate.authorize` is set, anyone who
+                            can reach sidecar port 7072 can write with these credentials. Use `replicate.isolate` to block direct access to
+                            the application's port.
                           nullable: true
                           properties:
                             secret:
@@ -95,6 +96,36 @@ spec:
                               type: object
                           required:
                           - secret
+                          type: object
+                        deterministic:
+                          description: |-
+                            Injects a hook into a Python or Node application. While the application handles a command, its clock is then
+                            the command's log time, and its random numbers are the same in every replica. It applies from a position in the
+                            log, once every pod of the class has been recreated with the hook. Default: no hook.
+                          nullable: true
+                          properties:
+                            nodeOptions:
+                              description: |-
+                                The `NODE_OPTIONS` that the image sets, if any. Injection cannot see them, and would otherwise replace them. A
+                                value in the container's `env` takes precedence.
+                              maxLength: 4096
+                              nullable: true
+                              type: string
+                            pythonPath:
+                              description: |-
+                                The `PYTHONPATH` that the image sets, if any. Injection cannot see it, and would otherwise replace it. A value
+                                in the container's `env` takes precedence.
+                              maxLength: 4096
+                              nullable: true
+                              type: string
+                            runtime:
+                              description: 'The application''s runtime: Python (3.9 or later) or Node (20 or later).'
+                              enum:
+                              - Python
+                              - Node
+                              type: string
+                          required:
+                          - runtime
                           type: object
                         health:
                           description: |-
@@ -310,7 +341,7 @@ spec:
                             credentialHeaders:
                               description: |-
                                 Up to 16 request headers, such as `X-Api-Key`, that carry credentials. Like `Authorization` and `Cookie`,
-                                they are sent to the endpoint but never stored in the log.
+                                they are sent to the endpoint, but stored in the log only if `storeHeaders` names them.
                               items:
                                 maxLength: 128
                                 minLength: 1
@@ -439,6 +470,50 @@ spec:
                                 - None
                                 nullable: true
                                 type: string
+                              digestIgnore:
+                                description: |-
+                                  Up to 32 JSON pointers to fields of the response that the digest leaves out, such as `/elapsed`. A segment `*`
+                                  matches every member or element. Changes are recorded in the log and apply from that position.
+                                items:
+                                  maxLength: 256
+                                  minLength: 1
+                                  pattern: ^/
+                                  type: string
+                                maxItems: 32
+                                type: array
+                              except:
+                                description: |-
+                                  Up to 16 kinds of matching requests that only read, and are proxied instead of ordered. A request that cannot
+                                  be parsed or is ambiguous is ordered.
+                                items:
+                                  description: Exempts requests from a rule, by the value of a header or of a field in a JSON body.
+                                  properties:
+                                    header:
+                                      description: Name of a request header. Set exactly one of `header` and `json`.
+                                      maxLength: 256
+                                      minLength: 1
+                                      nullable: true
+                                      type: string
+                                    in:
+                                      description: The values that exempt a request, 1 to 64.
+                                      items:
+                                        maxLength: 256
+                                        type: string
+                                      maxItems: 64
+                                      minItems: 1
+                                      type: array
+                                    json:
+                                      description: JSON pointer to a string in the request's body, such as `/method`. Set exactly one of `header` and `json`.
+                                      maxLength: 256
+                                      minLength: 1
+                                      nullable: true
+                                      pattern: ^/
+                                      type: string
+                                  required:
+                                  - in
+                                  type: object
+                                maxItems: 16
+                                type: array
                               finalStatuses:
                                 description: |-
                                   Statuses that are ordinary results of matching requests, such as 429 for an exhausted quota. By default,
@@ -511,6 +586,17 @@ spec:
                           required:
                           - name
                           type: object
+                        storeHeaders:
+                          description: |-
+                            Up to 16 request headers with credentials, such as `Cookie` or `Authorization`, that are stored with each
+                            command and delivered to the application. The log and its snapshots then hold these credentials. Default:
+                            `Authorization` and `Cookie` are dropped.
+                          items:
+                            maxLength: 256
+                            minLength: 1
+                            type: string
+                          maxItems: 16
+                          type: array
                       required:
                       - rules
                       type: object
