@@ -161,9 +161,11 @@ impl Parts {
         self.ensure_part(&python::django_recipe(), progress, python::build_django)
     }
 
-    /// Only the tools and libraries that check the Python hook. Returns a directory for `PYTHONPATH`.
+    /// Only the tools and libraries that check the Python hook. Returns the interpreter that has them.
     pub fn ensure_python_hook_tools(&self, progress: &Progress) -> Result<PathBuf> {
-        self.ensure_part(&python::hook_tools_recipe(), progress, python::build_hook_tools)
+        Ok(self
+            .ensure_part(&python::hook_tools_recipe(), progress, python::build_hook_tools)?
+            .join("bin/python"))
     }
 
     /// Only pouchdb-server. Returns its `node_modules`.

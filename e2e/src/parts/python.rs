@@ -24,11 +24,18 @@ pub(super) fn build_django(context: &BuildContext<'_>) -> Result<()> {
 
 pub(super) fn hook_tools_recipe() -> Recipe {
     let files = vec![("requirements.txt", include_str!("../../../sidecar/hooks/python/requirements.txt"))];
-    Recipe { name: "python-hook-tools", version: "1", files, flags: Vec::new() }
+    Recipe { name: "python-hook-tools", version: "2", files, flags: Vec::new() }
 }
 
+/// Creates a virtual environment, because the hook's tests set `PYTHONPATH` themselves.
 pub(super) fn build_hook_tools(context: &BuildContext<'_>) -> Result<()> {
-    install(context, &["--requirement", &context.source.join("requirements.txt").to_string_lossy()])
+    context.run(Command::new("python3").args(["-m", "venv", "--without-pip"]).arg(context.output))?;
+    let mut pip = Command::new("python3");
+    pip.args(["-m", "pip", "--python"]).arg(context.output.join("bin/python"));
+    pip.args(["install", "--quiet", "--only-binary=:all:", "--requirement=requirements.txt"]);
+    context
+        .run(pip.current_dir(context.source))
+        .context("install Python packages (requires Python 3.11 and pip)")
 }
 
 pub(super) fn tools_recipe() -> Recipe {

@@ -28,14 +28,9 @@ fn run(command: &mut Command) -> Result<()> {
 }
 
 fn python(commands: &[&[&str]]) -> Result<()> {
-    let (hook, tools) = (copy("python")?, Parts::locate()?.ensure_python_hook_tools(&Progress::new())?);
+    let (hook, python) = (copy("python")?, Parts::locate()?.ensure_python_hook_tools(&Progress::new())?);
     commands.iter().try_for_each(|arguments| {
-        let mut command = Command::new("timeout");
-        run(command
-            .args(["600", "python3", "-m"])
-            .args(*arguments)
-            .env("PYTHONPATH", &tools)
-            .current_dir(&hook))
+        run(Command::new("timeout").arg("600").arg(&python).arg("-m").args(*arguments).current_dir(&hook))
     })
 }
 
