@@ -49,6 +49,19 @@ def test_secrets_and_the_clock_are_real_during_start_up(python):
     assert not set(python(code)) & set(python(code))
 
 
+def test_a_module_imported_after_start_up_draws_from_its_own_fixed_sequence(python, tmp_path):
+    for name in ("first", "second"):
+        (tmp_path / f"{name}.py").write_text(
+            "import random, secrets\nvalue, key = random.random(), secrets.token_hex()"
+        )
+    code = "import random, support\nwith support.{}(): import {}\n"
+    code += "print(first.value, second.value, first.key, random.random())"
+    one, other = python(code.format("read", "first, second")), python(code.format("command", "second, first"))
+    assert one[:2] == other[:2] == ["0.2337631946776425", "0.9834812480286406"]
+    assert one[2] != other[2]
+    assert one[3] != other[3]
+
+
 def test_the_first_request_ends_start_up(python):
     code = "import random, support\nwith support.read(): pass\nprint(random.random())"
     assert python(code) != python(code)

@@ -7,6 +7,7 @@ stream name, nor the way in which a function uses its draws may change within a 
 from __future__ import annotations
 
 import os
+from contextvars import ContextVar
 
 from . import context
 from .patching import replace_builtins
@@ -70,16 +71,26 @@ def _shake(data: bytes, size: int) -> bytes:
 _STARTUP = Entropy(bytes(32))
 _REAL = Entropy(None)
 
+# The sequence of the module that is being imported. The list is emptied afterward, because tasks inherit it.
+importing: ContextVar[list[Entropy] | None] = ContextVar("decree_importing", default=None)
+
 # A child process must not repeat its parent's values.
 os.register_at_fork(after_in_child=_REAL._shared.clear)
 
 
+def for_import(module: str) -> Entropy:
+    """Returns the fixed sequence of a module that is imported after start-up, as Django imports its views."""
+    return Entropy(b"import\0%b\0" % module.encode(errors="replace"))
+
+
 def for_simulation() -> Entropy:
-    """Returns the source of non-cryptographic values: the command, the start-up sequence, or real entropy."""
+    """Returns the source of non-cryptographic values: the command, a fixed sequence, or real entropy."""
     scope = context.command_scope()
     if scope is not None:
         return scope.request.entropy
-    return _REAL if context.process.serving else _STARTUP
+    if not context.process.serving:
+        return _STARTUP
+    return next(iter(importing.get() or ()), _REAL)
 
 
 def for_secrets() -> Entropy:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 
 from .context import current
+from .entropy import for_import, importing
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -30,13 +31,16 @@ def watch(patches: dict[str, str], fail: Callable[[str, Exception], None]) -> No
 
     def _load_unlocked(spec: ModuleSpec) -> object:
         # A read may already have caused this import in another replica, so it must not draw from a command.
-        token = current.set(None)
+        sequence = [for_import(spec.name)]
+        token, import_token = current.set(None), importing.set(sequence)
         try:
             module = load(spec)
             if spec.name in patches:
                 patch(spec.name, module)
             return module
         finally:
+            sequence.clear()
+            importing.reset(import_token)
             current.reset(token)
 
     # Tracebacks and the `stacklevel` of warnings skip the frames of the import system by this file name.
