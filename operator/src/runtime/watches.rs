@@ -5,6 +5,8 @@ use std::fmt::Debug;
 use std::hash::Hash;
 
 use decree_crds::{ConsensusGroup, DecisionEngine, labels};
+use decree_wire::pod::CONTAINER;
+use decree_wire::pod::env::DETERMINISTIC;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use k8s_openapi::api::core::v1::{Container, Pod, Service};
@@ -185,14 +187,16 @@ fn trim_budget(budget: &mut PodDisruptionBudget) {
 }
 
 /// Trims a pod to its metadata, status, node, and container names and ports. The only annotations kept are
-/// the injection status and the deletion cost.
+/// the injection status and the deletion cost. The sidecar also keeps its image and the variable that names its hook.
 fn slim(pod: &mut Pod) {
     pod.annotations_mut().retain(|key, _| key == labels::STATUS || key == labels::POD_DELETION_COST);
     if let Some(spec) = pod.spec.take() {
-        let slim = |container: Container| Container {
-            name: container.name,
-            ports: container.ports,
-            ..Container::default()
+        let slim = |Container { name, ports, image, env, .. }| {
+            let is_sidecar = name == CONTAINER;
+            let hook =
+                env.into_iter().flatten().rfind(|variable| is_sidecar && variable.name == DETERMINISTIC);
+            let (image, env) = (image.filter(|_| is_sidecar), hook.map(|variable| vec![variable]));
+            Container { name, ports, image, env, ..Container::default() }
         };
         let kept = pod.spec.insert(Default::default());
         kept.node_name = spec.node_name;
@@ -231,5 +235,24 @@ pub(super) fn affected_engines<K: Resource>(
         let names: BTreeSet<String> =
             selected.chain(engines.iter().map(|engine| engine.name_any())).collect();
         names.iter().map(within).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_cached_pod_keeps_the_sidecars_image_and_hook() {
+        let hook = json!({"name": DETERMINISTIC, "value": "Node"});
+        let container =
+            |name| json!({"name": name, "image": "a:1", "env": [{"name": "OTHER", "value": "b"}, hook]});
+        let spec = json!({"containers": [container("app")], "initContainers": [container(CONTAINER)]});
+        let mut pod: Pod = serde_json::from_value(json!({"spec": spec})).unwrap();
+        slim(&mut pod);
+        let sidecar = json!({"name": CONTAINER, "image": "a:1", "env": [hook]});
+        assert_eq!(json!(pod.spec), json!({"containers": [{"name": "app"}], "initContainers": [sidecar]}));
     }
 }

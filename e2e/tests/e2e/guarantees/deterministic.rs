@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 const GUIDE: &str = include_str!("../../../../docs/how-to/deterministic.md");
 const ENGINE: &str = "documents";
-const TIMEOUT: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_secs(150);
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
