@@ -77,11 +77,10 @@ fn a_lost_quorum_is_diagnosed_and_recovered() -> Result<()> {
             start(namespace, &manifests::grouped_counter_engine(namespace.cluster(), ENGINE))?;
         namespace.kubectl(&["delete", "pod", "--all", "--grace-period=0", "--force", "--wait=false"])?;
         ensure!(cli.wait_failure("QuorumLost", TIMEOUT)?.contains(&format!("decree recover {ENGINE}")));
-        // The consequence is known only once the new pods have responded.
+        // The message has another consequence while a new pod has started and not yet responded.
         namespace.wait("the consequence of recovery", TIMEOUT, || {
-            Ok(cli.wait_failure("QuorumLost", TIMEOUT)?.contains("empty log").then_some(()))
+            ensure_prompts(namespace, &cli, ("recover", "consensusgroup"), "empty log").map(Some)
         })?;
-        ensure_prompts(namespace, &cli, ("recover", "consensusgroup"), "empty log")?;
         let recovered = cli.json(&["recover", ENGINE, "--yes"])?.remove(0);
         ensure!(recovered["message"].to_string().contains("The entire log was lost"), "{recovered}");
         cli.wait_healthy(TIMEOUT)?;
