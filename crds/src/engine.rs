@@ -5,11 +5,13 @@ pub mod authorize;
 pub mod conflict_free;
 pub mod consensus_group;
 pub mod deterministic;
+pub mod enrich;
 pub mod events;
 pub mod failure_detection;
 pub mod kafka;
 pub mod pulsar;
 pub mod quota;
+pub mod schedules;
 pub mod sidecar;
 pub mod snapshots;
 pub mod status;
@@ -28,6 +30,7 @@ use failure_detection::FailureDetection;
 use kafka::Kafka;
 use pulsar::Pulsar;
 use quota::Quota;
+use schedules::Schedule;
 use sidecar::Sidecar;
 use snapshots::Snapshots;
 use status::DecisionEngineStatus;
@@ -35,7 +38,7 @@ use telemetry::Telemetry;
 use upstreams::Upstream;
 
 /// Desired state of an engine: its ordering backend and the agent classes that apply its log.
-#[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(CustomResource, KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "decree.dev",
     version = "v1alpha1",
@@ -143,4 +146,9 @@ pub struct DecisionEngineSpec {
     /// `kafka`. Default: no events.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub events: Option<Events>,
+    /// Commands that are proposed at set times, at most 32. Use them instead of the application's own timers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
+    pub schedules: Vec<Schedule>,
 }

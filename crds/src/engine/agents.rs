@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::authorize::Authorize;
 use super::deterministic::Deterministic;
+use super::enrich::Enrichment;
 use super::kafka::SecretName;
 use super::snapshots::SnapshotSource;
 
@@ -309,6 +310,10 @@ pub struct Rule {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub except: Vec<Exception>,
+    /// Up to 16 values that are put into the JSON body of a matching request before it is ordered.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    pub enrich: Vec<Enrichment>,
 }
 
 /// Exempts requests from a rule, by the value of a header or of a field in a JSON body.
@@ -356,7 +361,7 @@ fn default_service_port() -> i32 {
 }
 
 /// The application's command endpoint.
-#[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Apply {
     /// Path that receives each command as a POST. Must begin with `/`.
@@ -380,6 +385,11 @@ pub struct Apply {
     /// each request, in binary mode.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub batch: Option<Batch>,
+    /// Up to 16 values that are put into the JSON payload of each command that this class proposes over HTTP, before it
+    /// is ordered.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    pub enrich: Vec<Enrichment>,
 }
 
 /// Limits on a batch. The sidecar never waits for one to fill.

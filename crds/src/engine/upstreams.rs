@@ -6,6 +6,7 @@ use kube::KubeSchema;
 use kube::core::Duration;
 use serde::{Deserialize, Serialize};
 
+use super::telemetry::Headers;
 use super::tls::ClientTls;
 
 /// A service that the application calls at `http://127.0.0.1:7070/v1/upstreams/{name}`.
@@ -32,6 +33,28 @@ pub struct Upstream {
     /// Certificates for an `https://` URL.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ClientTls>,
+    /// Headers to add to each call, such as an API key. Neither the application nor the log sees them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub headers: Option<Headers>,
+    /// Records the calls that an application makes while it applies a command. One agent makes each call, and every
+    /// replica and every replay gets its response from the log. Changes are recorded in the log and apply from that
+    /// position. Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub record: bool,
+}
+
+impl Default for Upstream {
+    fn default() -> Self {
+        Self {
+            name: String::new(),
+            url: String::new(),
+            timeout: default_timeout(),
+            breaker: Breaker::default(),
+            tls: None,
+            headers: None,
+            record: false,
+        }
+    }
 }
 
 fn default_timeout() -> Duration {

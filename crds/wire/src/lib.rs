@@ -43,4 +43,4 @@ pub mod treatment;
 /// The newest format of configurations, records and heartbeats that this build reads and writes.
 ///
 /// Sidecars report their level in heartbeats. Nothing is written above the lowest level of any live agent.
-pub const PROTOCOL_LEVEL: u32 = 8;
+pub const PROTOCOL_LEVEL: u32 = 9;

@@ -1,0 +1,40 @@
+//! `enrich`: values that the receiving sidecar puts into a JSON body before the command is ordered.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// One value to put into the body. Set exactly one of `generate` and `upstream`.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Enrichment {
+    /// JSON pointer to the field that receives the value, such as `/risk`. It replaces any value from the client.
+    #[schemars(length(min = 1, max = 256), pattern(r"^/"))]
+    pub into: String,
+    /// A value that the sidecar generates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub generate: Option<Generate>,
+    /// Name of an entry in `spec.upstreams`. It receives the client's body in a POST, and its JSON response is the value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63))]
+    pub upstream: Option<String>,
+    /// Path and query below the upstream's URL. Default: the URL itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 1024), pattern(r"^/"))]
+    pub path: Option<String>,
+    /// The value to use if the call fails, as JSON text. Default: the client gets 502 or 503, and nothing is ordered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 4096))]
+    pub default_json: Option<String>,
+}
+
+/// A kind of generated value.
+#[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Generate {
+    /// A random UUID.
+    #[serde(rename = "UUID")]
+    Uuid,
+    /// The receiving sidecar's clock, in RFC 3339 format.
+    Time,
+}
