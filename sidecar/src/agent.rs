@@ -271,6 +271,7 @@ impl Agent {
         troubles.extend(self.member().and_then(LocalMember::log).and_then(RaftLog::disk_warning));
         troubles.extend(self.0.features.crdts.troubles());
         troubles.extend(self.0.features.snapshots.troubles());
+        troubles.extend(self.0.features.calls.get().and_then(|calls| calls.trouble()));
         troubles.extend(self.0.features.events.trouble());
         if let Ok(Class { mode: Mode::Replicate { rules, .. }, .. }) = self.class() {
             troubles.extend(self.0.features.traffic.trouble(&rules));

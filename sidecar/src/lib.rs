@@ -13,6 +13,7 @@
 //! | [`log`] | The log trait and its conformance suite |
 //! | [`hook`] | Installs the hooks for Python and Node applications |
 //! | [`mask`] | Hides credentials in what is shown |
+//! | `calls` | Recorded calls to upstreams |
 //! | [`app`] | The application's HTTP client, instance detection and probes |
 //! | `snapshot` | The snapshot format and stores, and when snapshots are taken |
 //! | `events` | Downstream events: the outbox and the emitter |
@@ -37,6 +38,7 @@
 pub mod agent;
 pub mod app;
 pub mod backend;
+mod calls;
 pub mod config;
 mod crdt;
 mod events;

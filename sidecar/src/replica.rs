@@ -21,6 +21,7 @@ use crate::app::App;
 use crate::app::classify::DeliveryMode;
 use crate::app::instance::verdict::{Observation, RecordedState, Verdict, verdict};
 use crate::app::instance::{InstanceDetector, InstanceId};
+use crate::calls::Calls;
 use crate::events::Events;
 use crate::log::Log;
 
@@ -165,6 +166,12 @@ impl Replica {
     /// Lets the replica report stopped streams, and stop them again in a restore.
     pub(crate) fn with_streams(mut self, streams: Arc<Streams>) -> Self {
         self.context.observers.streams.streams = Some(streams);
+        self
+    }
+
+    /// Lets commands make recorded calls, wherever the log's settings name an upstream.
+    pub(crate) fn with_calls(mut self, calls: Arc<Calls>) -> Self {
+        self.context.dispatcher.calls = Some(calls);
         self
     }
 

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::agent::readiness::{self, ReadinessInputs};
 use crate::agent::shutdown::Phase;
 use crate::app::Outcome;
+use crate::calls::Calls;
 use crate::events::Events;
 use crate::log::Log;
 use crate::replica::{self, Handle, HistoryWriter, Journal, Progress, Replica, SnapshotAccess, StateChecker};
@@ -30,10 +31,12 @@ use crate::util::ambient;
 mod application;
 mod bucket;
 mod disk;
+mod upstream;
 
 pub use application::Application;
 pub use bucket::{Bucket, StoredSnapshot};
 pub use disk::{Crash, Disk};
+pub use upstream::{CallError, RecordedUpstreams};
 
 /// Makes the clock and the random IDs on this thread depend only on `seed` and on tokio's time.
 pub fn begin(seed: u64) {
@@ -85,6 +88,7 @@ pub struct Sidecar {
     replica: Handle,
     snapshots: Snapshots,
     events: Events,
+    calls: Arc<Calls>,
     skips: watch::Sender<Skips>,
 }
 
@@ -133,7 +137,9 @@ impl Sidecar {
         let (replica, handle) =
             Replica::resume(replica_config, log.clone(), application.clone(), application.clone(), journal)?;
         let endpoints = Arc::new(application::Endpoints(application));
+        let calls = Calls::new(log.clone(), (pod.clone(), class.clone()));
         let replica = replica
+            .with_calls(calls.clone())
             .with_batches(config.batch)
             .with_events(events.clone())
             .with_snapshots(SnapshotAccess {
@@ -144,7 +150,7 @@ impl Sidecar {
             .with_state_checker(StateChecker::new(endpoints, watch::channel(config.state_check).1))
             .with_history(pod.clone(), watch::channel(None).1);
         let sidecar =
-            Self { pod: config.pod, class: config.class, replica: handle, snapshots, events, skips };
+            Self { pod: config.pod, class: config.class, replica: handle, snapshots, events, calls, skips };
         let applying = async move { format!("{:?}", replica.run(CancellationToken::new()).await) };
         let tasks = [Box::pin(applying), sidecar.take_snapshots(), sidecar.write_history(log)];
         Ok((sidecar, tasks))
@@ -181,6 +187,11 @@ impl Sidecar {
     #[must_use]
     pub fn replica(&self) -> &Handle {
         &self.replica
+    }
+
+    #[must_use]
+    pub fn upstreams(&self) -> RecordedUpstreams {
+        RecordedUpstreams(self.calls.clone())
     }
 
     /// The next position of an agent that is Ready and would forward a read to its application.

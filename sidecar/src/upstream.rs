@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use decree_kafka::Tls;
 use decree_wire::document::features::Upstream as Settings;
-use http::{Request, Response};
+use http::{HeaderMap, Request, Response};
 use parking_lot::RwLock;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -23,21 +24,28 @@ use client::Upstream;
 pub(crate) use error::Error;
 pub(crate) use guard::UpstreamStatus;
 
-/// The configured upstreams, by name.
+/// The configured upstreams by name, each with the headers to add to its calls.
 #[derive(Debug, Default)]
-pub(crate) struct Upstreams(RwLock<BTreeMap<String, Arc<Upstream>>>);
+pub(crate) struct Upstreams(RwLock<BTreeMap<String, (Arc<Upstream>, HeaderMap)>>);
 
 impl Upstreams {
     /// Replaces the set of upstreams. An unchanged upstream keeps its breaker and its connections.
-    pub(crate) fn configure(&self, wanted: &[Settings], certificates: &BTreeMap<String, Tls>) {
+    pub(crate) fn configure(
+        &self,
+        wanted: &[Settings],
+        certificates: &BTreeMap<String, Tls>,
+        mut headers: BTreeMap<String, HeaderMap>,
+    ) {
         let mut current = self.0.write();
         let next = wanted.iter().map(|settings| {
             let tls = certificates.get(&settings.name).cloned().unwrap_or_default();
-            let unchanged =
-                current.get(&settings.name).filter(|old| old.settings == *settings && old.tls == tls);
+            let unchanged = current
+                .get(&settings.name)
+                .map(|(old, _)| old)
+                .filter(|old| old.settings == *settings && old.tls == tls);
             let upstream =
                 unchanged.cloned().unwrap_or_else(|| Arc::new(Upstream::new(settings.clone(), tls)));
-            (settings.name.clone(), upstream)
+            (settings.name.clone(), (upstream, headers.remove(&settings.name).unwrap_or_default()))
         });
         *current = next.collect();
     }
@@ -47,15 +55,22 @@ impl Upstreams {
         &self,
         name: &str,
         target: &str,
-        request: Request<Body>,
+        mut request: Request<Body>,
     ) -> Result<Response<Body>, Error> {
-        let upstream = self.0.read().get(name).cloned();
-        upstream.ok_or(Error::Unknown)?.send(target, request).await
+        let (upstream, headers) = self.0.read().get(name).cloned().ok_or(Error::Unknown)?;
+        // They replace the placeholder key that a client library insists on.
+        request.headers_mut().extend(headers);
+        upstream.send(target, request).await
+    }
+
+    /// The time limit of upstream `name`, if it is configured.
+    pub(crate) fn timeout(&self, name: &str) -> Option<Duration> {
+        self.0.read().get(name).map(|(upstream, _)| Duration::from_millis(upstream.settings.timeout_ms))
     }
 
     pub(crate) fn status(&self) -> Vec<UpstreamStatus> {
         let all = self.0.read();
-        all.values().map(|upstream| upstream.guard.status()).collect()
+        all.values().map(|(upstream, _)| upstream.guard.status()).collect()
     }
 
     pub(crate) fn register_metrics(&self, registry: &mut Registry) {

@@ -86,6 +86,8 @@ pub mod header {
     pub const SEED: &str = "decree-seed";
     /// Between the sidecar and the hook in the application. See [`crate::hook`].
     pub const HOOK: &str = "decree-hook";
+    /// In a call to an upstream: the position of the command that makes it, or `none`.
+    pub const COMMAND: &str = "decree-command";
     /// The command's version.
     pub const VERSION: &str = "decree-version";
     /// Read consistency for a proxied request: `barrier` or `local`.

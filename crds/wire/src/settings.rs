@@ -23,6 +23,8 @@ pub const RULES_LEVEL: u32 = 5;
 pub const EVENTS_LEVEL: u32 = 6;
 /// The protocol level that adds [`ClassSettings::extensions`].
 pub const DETERMINISTIC_LEVEL: u32 = 8;
+/// The protocol level that adds [`ClassExtensions::recorded`].
+pub const RECORDING_LEVEL: u32 = 9;
 
 /// The value of a `settings` control entry.
 ///
@@ -194,6 +196,9 @@ pub struct ClassExtensions {
     /// For each of [`ClassSettings::rules`], the JSON pointers that the digest leaves out. Empty if no rule has any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub digest_ignore: Vec<Vec<String>>,
+    /// The upstreams whose responses to a command's calls are recorded in the log. Needs [`RECORDING_LEVEL`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub recorded: Vec<String>,
 }
 
 impl ClassExtensions {
@@ -226,6 +231,9 @@ impl ClassSettings {
     /// These settings without the fields that the protocol `level` does not have.
     #[must_use]
     pub fn at_level(mut self, level: u32) -> Self {
+        if level < RECORDING_LEVEL {
+            self.extensions.recorded.clear();
+        }
         if level < DETERMINISTIC_LEVEL {
             self.extensions = ClassExtensions::default();
         }

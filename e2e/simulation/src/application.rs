@@ -7,13 +7,14 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use decree_sidecar::app::instance::{self, InstanceDetector, InstanceId};
 use decree_sidecar::app::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome};
-use decree_sidecar::simulation;
+use decree_sidecar::simulation::{self, RecordedUpstreams};
 use decree_wire::position::Position;
 use parking_lot::Mutex;
 
 use crate::model::{self, State};
 use crate::process::Process;
 use crate::scenario::{CLASSES, Class, ClassId, SAVE_PATH};
+use crate::upstream;
 use crate::world::World;
 
 /// The payload of a command that kills the applications of the classes named after it.
@@ -66,6 +67,8 @@ pub(crate) struct Application {
     pub(crate) class: ClassId,
     pub(crate) process: Arc<Process>,
     pub(crate) container: Mutex<Container>,
+    /// The current sidecar's endpoint, if the class makes calls.
+    pub(crate) upstreams: Mutex<Option<RecordedUpstreams>>,
 }
 
 fn outcome(status: u16, body: Bytes) -> Outcome {
@@ -119,6 +122,16 @@ impl Application {
         outcome(200, response(&class, first.map_or(0, |(_, hash)| *hash)))
     }
 
+    async fn deliver_all(&self, batch: &[Delivery<'_>]) -> Result<Vec<Outcome>, DeliveryError> {
+        let upstreams = self.upstreams.lock().clone();
+        if let Some(upstreams) = upstreams {
+            for delivery in batch {
+                upstream::consult(&self.process, &upstreams, self.class, delivery.place.position).await;
+            }
+        }
+        self.process.perform("crashes at a delivery", || self.handle(batch)).await
+    }
+
     fn unreachable() -> HealthError {
         HealthError::Unreachable { port: 8000, detail: "connection refused".into() }
     }
@@ -151,18 +164,14 @@ impl App for Application {
     }
 
     async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
-        let outcomes = self.process.perform("crashes at a delivery", || self.handle(&[*delivery])).await;
-        Ok(outcomes?.remove(0))
+        Ok(self.deliver_all(&[*delivery]).await?.remove(0))
     }
 
     async fn deliver_batch(&self, batch: &[Delivery<'_>]) -> Result<BatchResponse, DeliveryError> {
         if batch.len() > 1 {
             self.process.world.lock().count("batches delivered");
         }
-        self.process
-            .perform("crashes at a delivery", || self.handle(batch))
-            .await
-            .map(BatchResponse::Outcomes)
+        self.deliver_all(batch).await.map(BatchResponse::Outcomes)
     }
 
     async fn healthy(&self) -> Result<(), HealthError> {

@@ -27,6 +27,7 @@ mod process;
 mod run;
 mod scenario;
 mod scheduler;
+mod upstream;
 mod world;
 
 pub use world::Report;

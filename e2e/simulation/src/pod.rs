@@ -46,6 +46,7 @@ impl Pod {
                 class,
                 process: process.clone(),
                 container: Default::default(),
+                upstreams: Default::default(),
             }),
             sidecar: None,
             skips: None,
@@ -84,6 +85,8 @@ impl Pod {
         };
         match Sidecar::start(configuration, surroundings) {
             Ok((sidecar, tasks)) => {
+                let makes_calls = process.world.lock().scenario.classes[self.application.class].makes_calls;
+                *self.application.upstreams.lock() = makes_calls.then(|| sidecar.upstreams());
                 self.sidecar = Some(Arc::new(sidecar));
                 tasks.into_iter().map(|task| Box::pin(async { Some(task.await) }) as Task).collect()
             }

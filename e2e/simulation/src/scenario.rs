@@ -7,13 +7,14 @@ use decree_wire::document::skips::Skips;
 use decree_wire::document::snapshots::{S3, Snapshots, Source};
 use decree_wire::position::{EngineName, Incarnation};
 use decree_wire::probe::Restart;
-use decree_wire::settings::{ClassSettings, Dedup, EVENTS_LEVEL, EventSettings, Settings};
+use decree_wire::settings::{ClassSettings, Dedup, EventSettings, RECORDING_LEVEL, Settings};
 use fastrand::Rng;
 use serde_json::{Value, json};
 
 pub(crate) const CLASSES: [&str; 2] = ["rules", "model"];
 /// The path of `snapshot.http.save`. The state check has another.
 pub(crate) const SAVE_PATH: &str = "/save";
+pub(crate) const UPSTREAM: &str = "llm";
 const CLUSTER: &str = "simulation";
 
 /// An index into [`CLASSES`].
@@ -32,6 +33,8 @@ pub(crate) struct Class {
     pub(crate) exports_state: bool,
     /// Its responses do not depend on its state, so the digest does not show a loss of it.
     pub(crate) is_opaque: bool,
+    /// Some of its commands make recorded calls.
+    pub(crate) makes_calls: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -68,6 +71,7 @@ impl Scenario {
             has_state_check: rng.u8(..3) > 0,
             exports_state: rng.bool(),
             is_opaque: rng.bool(),
+            makes_calls: rng.u8(..4) == 0,
         };
         Self {
             classes: [class(2..=3), class(1..=2)],
@@ -96,15 +100,17 @@ impl Scenario {
 
     /// The settings entry of the log.
     pub(crate) fn settings(&self) -> Settings {
-        let classes =
-            CLASSES.iter().zip(&self.classes).map(|(name, &Class { idempotent, max_attempts, .. })| {
-                ((*name).to_owned(), ClassSettings { idempotent, max_attempts, ..ClassSettings::default() })
-            });
+        let classes = CLASSES.iter().zip(&self.classes).map(|(name, class)| {
+            let &Class { idempotent, max_attempts, makes_calls, .. } = class;
+            let mut settings = ClassSettings { idempotent, max_attempts, ..ClassSettings::default() };
+            settings.extensions.recorded.extend(makes_calls.then(|| UPSTREAM.to_owned()));
+            ((*name).to_owned(), settings)
+        });
         Settings {
             engine: Self::engine(),
             cluster: CLUSTER.into(),
             version: None,
-            level: Some(EVENTS_LEVEL),
+            level: Some(RECORDING_LEVEL),
             totals: None,
             events: self.has_events.then(EventSettings::default),
             dedup: self.dedup,

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::model::Model;
-use crate::scenario::Scenario;
+use crate::scenario::{ClassId, Scenario};
 
 pub(crate) type Shared = Arc<Mutex<World>>;
 
@@ -72,6 +72,8 @@ pub(crate) struct World {
     /// Something that a rebuild needs may have gone since the last check.
     pub(crate) has_lost_data: bool,
     pub(crate) model: Model,
+    /// The first response that any application got to each of a command's calls.
+    pub(crate) answers: BTreeMap<(ClassId, Position, u8), Bytes>,
     pub(crate) damage: [Damage; 2],
     pub(crate) report: Report,
     /// The first invariant that was broken.
@@ -96,6 +98,7 @@ impl World {
             is_bucket_down: false,
             has_lost_data: false,
             model: Model::default(),
+            answers: BTreeMap::new(),
             damage: Default::default(),
             report: Report::default(),
             violation: None,

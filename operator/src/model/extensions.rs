@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use decree_crds::engine::agents::App;
+use decree_crds::engine::upstreams::Upstream;
 use decree_crds::{DecisionEngine, labels};
 use decree_wire::document::extensions::{Extensions, StreamLimits};
 use decree_wire::document::proxy_extensions::ProxyExtensions;
@@ -14,7 +15,7 @@ use kube::ResourceExt;
 use serde::Deserialize;
 
 use crate::model::credentials::Data;
-use crate::model::rules;
+use crate::model::{feature_files, rules};
 
 /// A longer list means that most of these buckets never worked. The oldest one is kept, because it did.
 const MAX_PREVIOUS_BUCKETS: usize = 4;
@@ -30,6 +31,9 @@ pub fn render(object: &DecisionEngine) -> Extensions {
             Some((agent.class.clone(), rules::proxy_extensions(agent.replicate.as_ref()?)))
         });
     extensions.proxies = proxies.filter(|(_, proxy)| *proxy != ProxyExtensions::default()).collect();
+    for Upstream { name, .. } in object.spec.upstreams.iter().filter(|upstream| upstream.headers.is_some()) {
+        extensions.upstream_headers.insert(name.clone(), feature_files::upstream_headers(name));
+    }
     extensions.accept_replay = accepted_replay(object).and_then(Result::ok);
     extensions
 }

@@ -18,6 +18,11 @@ pub(crate) const SENTINEL_LOGIN: &str = "sentinel-login.json";
 pub(crate) const OTLP_HEADERS: &str = "otlp-headers.json";
 pub(crate) const S3_ACCESS_KEY: &str = "s3-access-key.json";
 
+/// The name of the file with an upstream's headers.
+pub(crate) fn upstream_headers(upstream: &str) -> String {
+    format!("upstream-{upstream}-headers.json")
+}
+
 /// A server that the sidecar can reach over TLS.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Server<'a> {
@@ -97,6 +102,12 @@ fn sources(spec: &DecisionEngineSpec) -> Vec<Source<'_>> {
         add_tls(&mut sources, Server::Redis, redis.tls.as_ref());
     }
     for upstream in &spec.upstreams {
+        sources.extend(upstream.headers.as_ref().map(|headers| Source {
+            file: upstream_headers(&upstream.name),
+            field: format!("{}.headers.secret", Server::Upstream(&upstream.name).field()),
+            secret: &headers.secret.name,
+            content: Content::Headers,
+        }));
         add_tls(&mut sources, Server::Upstream(&upstream.name), upstream.tls.as_ref());
     }
     for agent in &spec.agents {

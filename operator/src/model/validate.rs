@@ -37,8 +37,11 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
     let name = object.metadata.name.clone().unwrap_or_default();
     let spec = &object.spec;
     let generation = digest_generation(object).unwrap_or_default();
-    let classes: Vec<Class> =
+    let mut classes: Vec<Class> =
         spec.agents.iter().filter_map(|agent| class::class(agent, generation, &mut errors)).collect();
+    let recorded =
+        spec.upstreams.iter().filter(|upstream| upstream.record).map(|upstream| upstream.name.clone());
+    classes.iter_mut().for_each(|class| class.settings.extensions.recorded = recorded.clone().collect());
     errors.require(!spec.agents.is_empty(), "spec.agents must have at least one class");
     unique(classes.iter().map(|class| &class.name), "spec.agents[].class", &mut errors);
     let services = classes.iter().filter_map(|class| class.service.as_ref()).map(|service| &service.name);

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use super::traffic::Traffic;
 use crate::app::http::live::LiveResponses;
+use crate::calls::Calls;
 use crate::config::Pod;
 use crate::config::credentials::FeatureCredentials;
 use crate::config::watcher::LoadedExtensions;
@@ -24,6 +25,8 @@ pub(crate) struct Features {
     pub(crate) crdts: Crdts,
     pub(crate) events: Events,
     pub(crate) upstreams: Upstreams,
+    /// Set once the log is open.
+    pub(crate) calls: OnceLock<Arc<Calls>>,
     pub(crate) tracing: Tracing,
     pub(crate) quota: RateLimit,
     pub(crate) snapshots: Snapshots,
@@ -51,7 +54,11 @@ impl Features {
         let features = &document.features;
         self.quota.configure(features.quota.unwrap_or_default());
         self.configure_snapshots(pod, document, credentials);
-        self.upstreams.configure(&features.upstreams, &credentials.upstream_tls);
+        self.upstreams.configure(
+            &features.upstreams,
+            &credentials.upstream_tls,
+            self.extensions().upstream_headers,
+        );
         self.crdts.configure(features.conflict_free.clone().map(|configured| crdt::Settings {
             engine: document.engine.clone(),
             configured,

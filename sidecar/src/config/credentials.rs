@@ -187,7 +187,7 @@ fn load_features(features: &Features, text: ReadText<'_>) -> Result<FeatureCrede
     Ok(loaded)
 }
 
-fn headers(file: &str, text: &str) -> Result<HeaderMap, Error> {
+pub(super) fn headers(file: &str, text: &str) -> Result<HeaderMap, Error> {
     let invalid = |why: String| Error::Invalid(file.to_owned(), why);
     let values: BTreeMap<String, String> =
         serde_json::from_str(text).map_err(|error| invalid(error.to_string()))?;

@@ -1,5 +1,6 @@
 //! Watches the sidecar configuration, reloads it on change and keeps the last valid version.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use decree_wire::document::extensions::Extensions;
 use decree_wire::document::proxy_extensions::ProxyExtensions;
 use decree_wire::document::{self, Document};
+use http::HeaderMap;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -36,6 +38,8 @@ pub(crate) struct LoadedExtensions {
     pub(crate) extensions: Extensions,
     /// [`Extensions::previous_buckets`], with their credentials.
     pub(crate) previous_buckets: Vec<Bucket>,
+    /// The content of [`Extensions::upstream_headers`].
+    pub(crate) upstream_headers: BTreeMap<String, HeaderMap>,
     /// This class's entry in [`Extensions::proxies`], shared with the requests that use it.
     pub(crate) proxy: Arc<ProxyExtensions>,
 }
@@ -133,9 +137,13 @@ fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials, L
     let text = credentials::text_of(&read_sibling);
     let previous_buckets = extensions.previous_buckets.iter().map(|s3| credentials::load_bucket(s3, &text));
     let previous_buckets = previous_buckets.collect::<Result<_, _>>()?;
+    let mut upstream_headers = BTreeMap::new();
+    for (upstream, file) in &extensions.upstream_headers {
+        upstream_headers.insert(upstream.clone(), credentials::headers(file, &text(file)?)?);
+    }
     let proxy = document.class(class).and_then(|class| extensions.proxies.get(&class.name));
     let proxy = Arc::new(proxy.cloned().unwrap_or_default());
-    Ok((document, credentials, LoadedExtensions { extensions, previous_buckets, proxy }))
+    Ok((document, credentials, LoadedExtensions { extensions, previous_buckets, upstream_headers, proxy }))
 }
 
 fn read(path: &Path) -> Result<Files, Error> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use decree_wire::entry::Entry;
@@ -12,6 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::{Batch, EntryFingerprint, Error, Log, NewEntry, Reader, StoredEntry};
+use crate::util::now_ms;
 
 /// Maximum number of entries per batch.
 const BATCH: usize = 500;
@@ -169,8 +170,7 @@ impl Log for MemoryLog {
     async fn append(&self, entry: &NewEntry) -> Result<Position, Error> {
         let record = entry.record()?;
         drop(self.lock_if_available()?);
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-        let now = i64::try_from(now).unwrap_or(i64::MAX);
+        let now = now_ms();
         if self.inner.duplicate_appends.load(Ordering::SeqCst) {
             self.append_record(record.clone(), now);
         }

@@ -36,6 +36,37 @@ pub(crate) enum Content {
         manifest: String,
         why: String,
     },
+    Call(CallNote),
+}
+
+/// A claim to make a recorded call or, with a part, its response.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CallNote {
+    /// The position of the command that makes the call.
+    pub(crate) position: Position,
+    #[serde(flatten)]
+    pub(crate) id: CallId,
+    pub(crate) caller: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) part: Option<ResponsePart>,
+}
+
+/// Identifies a call within its command. Snapshots store this with postcard, so the fields are a format.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct CallId {
+    /// The hash of the request.
+    pub(crate) hash: String,
+    /// The number of earlier calls with that hash.
+    pub(crate) occurrence: u32,
+}
+
+/// One of the `count` pieces of an encoded response.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ResponsePart {
+    pub(crate) index: u32,
+    pub(crate) count: u32,
+    /// In Base64.
+    pub(crate) data: String,
 }
 
 /// How the application responded to the commands up to `last`.
@@ -91,10 +122,14 @@ impl Note {
 
     /// The note for `class` in an entry. One that this build does not know is ignored.
     pub(crate) fn read(body: &Body, class: &str) -> Option<Self> {
+        Self::of_any_class(body).filter(|note| note.class == class)
+    }
+
+    pub(crate) fn of_any_class(body: &Body) -> Option<Self> {
         let Body::Control(Control::Barrier(barrier)) = body else { return None };
         let (agent, json) = barrier.agent.split_at(barrier.agent.find(" {")?);
         let note: Self = serde_json::from_str(json).ok()?;
-        (note.class == class).then(|| Self { agent: agent.to_owned(), ..note })
+        Some(Self { agent: agent.to_owned(), ..note })
     }
 
     /// Whether an entry is a note, for any class, and not a reader's barrier.
@@ -117,7 +152,15 @@ mod tests {
         let record =
             HistoryRecord { statuses, last: Position(9), digest: Some(7), ..HistoryRecord::default() };
         let stop = Content::StreamStop { position: Position(4), stop: StreamStop { events: 2, idle: true } };
+        let call = Content::Call(CallNote {
+            position: Position(4),
+            id: CallId { hash: "ab".into(), occurrence: 1 },
+            caller: "c".into(),
+            part: Some(ResponsePart { index: 0, count: 2, data: "AA==".into() }),
+        });
+        let call_json = r#""call":{"position":4,"hash":"ab","occurrence":1,"caller":"c","part":{"index":0,"count":2,"data":"AA=="}}"#;
         for (content, json) in [
+            (call, call_json),
             (Content::History(record), r#""history":{"statuses":[[3,200],[9,404]],"last":9,"digest":7}"#),
             (stop, r#""streamStop":{"position":4,"stop":{"events":2,"idle":true}}"#),
             (Content::Behind {}, r#""behind":{}"#),

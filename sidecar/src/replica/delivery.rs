@@ -23,6 +23,7 @@ use crate::app::classify::{Counted, DeliveryMode, Disposition};
 use crate::app::instance;
 use crate::app::instance::verdict::{Observation, RecordedState, Verdict, verdict};
 use crate::app::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome};
+use crate::calls::{self, Calls, RecordedDelivery, Recording};
 
 mod batch;
 
@@ -46,6 +47,7 @@ pub(super) struct Dispatcher {
     has_cleared_attempts: bool,
     /// Set if the application takes batches. A single command is then a batch of one.
     pub(super) batch_size: Option<BatchSize>,
+    pub(super) calls: Option<Arc<Calls>>,
     /// Allows one more attempt at the poison command, beyond the attempt limit.
     extra_attempt: bool,
     /// The instance behind the current connection, identified once, right after connecting.
@@ -70,6 +72,7 @@ impl Dispatcher {
             attempts,
             has_cleared_attempts: false,
             batch_size: None,
+            calls: None,
             extra_attempt: false,
             connected: None,
             first: None,
@@ -182,9 +185,11 @@ impl Dispatcher {
         &mut self,
         delivery: &Delivery<'_>,
         policy: RetryPolicy<'_>,
+        recording: Recording<'_>,
         stop: &CancellationToken,
     ) -> Result<Outcome, Halt> {
         let position = delivery.place.position;
+        let recorded = self.calls.as_ref().and_then(|calls| calls.begin(delivery.place, recording));
         let since = Instant::now();
         let mut backoff = Backoff::default();
         let mut untried = true;
@@ -216,9 +221,16 @@ impl Dispatcher {
             }
             self.state.set_working(!std::mem::take(&mut self.silent));
             let sent = Instant::now();
-            let (response, is_rejected_batch) = self.await_response(position, self.send(delivery)).await;
+            let responding = self.await_response(position, self.send(delivery));
+            let (response, is_rejected_batch) = match &recorded {
+                Some(recorded) => recorded.attempt(responding).await,
+                None => responding.await,
+            };
             let took = sent.elapsed();
             self.state.set_working(false);
+            if let Some(recorded) = &recorded {
+                self.check_calls(recorded, delivery, response.is_ok())?;
+            }
             let status = response.as_ref().map(|outcome| outcome.status);
             let disposition = if status == Ok(401) && self.is_credential_race(&instance, since, &mut untried)
             {
@@ -260,6 +272,36 @@ impl Dispatcher {
             }
             backoff.pause(stop).await?;
         }
+    }
+
+    /// Reports the calls of an attempt that got no recorded response.
+    fn check_calls(
+        &self,
+        recorded: &RecordedDelivery,
+        delivery: &Delivery<'_>,
+        has_responded: bool,
+    ) -> Result<(), Halt> {
+        let position = delivery.place.position;
+        if has_responded && recorded.command.waiting_for().is_some() {
+            tracing::warn!(%position, "the application responded without waiting for a recorded call; a replay may differ");
+        }
+        recorded.command.prepare_retry(has_responded);
+        match recorded.command.take_missing() {
+            Some((_, calls::Error::Trimmed)) => {
+                self.state.clear_in_flight();
+                self.state.invalidate_state(diagnosis::CALL_TRIMMED.into());
+                return Err(Halt::StateUnknown);
+            }
+            Some((upstream, _)) => {
+                self.state.report_suspicion(diagnosis::call_not_recorded(
+                    position,
+                    delivery.command,
+                    &upstream,
+                ));
+            }
+            None => {}
+        }
+        Ok(())
     }
 
     /// Whether a 401 may be caused by a credential rotation. It must then not become the outcome, or the
@@ -399,8 +441,13 @@ impl Dispatcher {
     async fn await_response<T>(&self, position: Position, pending: impl Future<Output = T>) -> T {
         let overdue_after = self.app.overdue_after();
         tokio::pin!(pending);
-        if let Ok(response) = tokio::time::timeout(overdue_after, &mut pending).await {
-            return response;
+        let mut since = Some(Instant::now());
+        while let Some(start) = since {
+            if let Ok(response) = tokio::time::timeout_at(start + overdue_after, &mut pending).await {
+                return response;
+            }
+            // The application is not late while it waits for a recorded call.
+            since = self.calls.as_ref().and_then(|calls| calls.last_wait()).filter(|wait| *wait > start);
         }
         let overdue = diagnosis::overdue(position, overdue_after);
         self.state.set_delivery_problem(Some(ApplicationHealth::Overdue(overdue)));

@@ -141,6 +141,18 @@ pub(super) fn stream_differs(position: Position, request: &str, read: u64, recor
     trouble(reason::NOT_DETERMINISTIC, message)
 }
 
+pub(super) fn call_not_recorded(position: Position, command: &Command, upstream: &str) -> Trouble {
+    let message = format!(
+        "For the command at position {position} ({}), the application made a call to upstream {upstream} that it did \
+         not make originally, and got status 502. Keep the time and random values out of the request, or set \
+         app.deterministic. Without that, calls for reads need an upstream without record.",
+        describe(command)
+    );
+    trouble(reason::NOT_DETERMINISTIC, message)
+}
+
+pub(super) const CALL_TRIMMED: &str = "the log was trimmed past the responses to a command's recorded calls";
+
 /// Describes a command by its method and path, or else by its type. The query is left out, as it may hold secrets.
 pub(super) fn describe(command: &Command) -> String {
     let request = command.request.as_ref().map(|request| {

@@ -15,6 +15,7 @@ use super::core::policy::RetryPolicy;
 use super::core::run::Conditions;
 use super::core::{Core, Effect, Stop};
 use super::halt::Halt;
+use crate::calls::Recording;
 use crate::log::StoredEntry;
 
 /// Applies entries for as long as the replica follows the log without a halt.
@@ -103,7 +104,8 @@ impl<'a> Driver<'a> {
         observers.delivering();
         state.set_delivering(Some(Instant::now()));
         let outcomes = if batch.len() == 1 {
-            let delivering = dispatcher.deliver(first, policy, self.stop);
+            let recording = Recording { upstreams: &class.extensions.recorded, stored: None };
+            let delivering = dispatcher.deliver(first, policy, recording, self.stop);
             delivering.instrument(log_span(first.command)).await.map(|outcome| vec![outcome])
         } else {
             dispatcher.deliver_batch(&batch, policy, self.stop).await

@@ -7,6 +7,7 @@ use decree_wire::control::Control;
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
 use decree_wire::settings::Settings;
+use tokio::task::unconstrained;
 use tokio::time::{Instant, timeout};
 
 use super::core::decision::{ActiveSettings, Decided, Decider, LogState, Role};
@@ -15,11 +16,12 @@ use super::journal::transfer::FrozenJournal;
 use super::snapshot::Values;
 use super::streams;
 use crate::app::Delivery;
+use crate::calls::Lookahead;
 use crate::events::Events;
 use crate::log::note::StreamStop;
 use crate::log::{self, Log, StoredEntry};
 use crate::snapshot::capture::{Export, RecordVisitor, Visitor};
-use crate::snapshot::command::StoredCommand;
+use crate::snapshot::command::{StoredCalls, StoredCommand};
 use crate::snapshot::error::Error;
 use crate::snapshot::part::PartWriter;
 use crate::util::ambient::block_on;
@@ -80,10 +82,11 @@ impl Export for ReplicaExport {
             ),
         };
         let mut decider = Decider::new(self.role.clone(), state);
+        let lookahead = Lookahead::new(Arc::clone(&self.log), self.role.class.clone());
         self.read(from, |stored| {
             // The journal knows the duplicates. Merging a duplicate of a totals record changes nothing.
             let entry = decider.decide(decider.identify(stored), None);
-            self.stored_command(&entry)?.map_or(Ok(()), &mut *visit)?;
+            self.stored_command(&entry, &lookahead)?.map_or(Ok(()), &mut *visit)?;
             Ok(None::<()>)
         })
         .map(drop)
@@ -125,7 +128,7 @@ impl ReplicaExport {
     }
 
     /// The command as it was delivered. The journal knows whether it was a duplicate or skipped instead.
-    fn stored_command(&self, entry: &Decided) -> Result<Option<StoredCommand>, Error> {
+    fn stored_command(&self, entry: &Decided, lookahead: &Lookahead) -> Result<Option<StoredCommand>, Error> {
         let Some(Delivery { command, identity, place }) = entry.delivery() else { return Ok(None) };
         if place.position < self.swept {
             return Err(Error::failed(
@@ -144,6 +147,7 @@ impl ReplicaExport {
                 .then(|| self.stream_stop(place.position))
                 .transpose()?
                 .flatten(),
+            calls: stored_calls(entry, lookahead)?,
             command: command.clone(),
         }))
     }
@@ -155,6 +159,18 @@ impl ReplicaExport {
             || Error::Failed(format!("cannot find where the stream at position {position} was stopped"));
         block_on(found).and_then(Result::ok).ok_or_else(missing)
     }
+}
+
+/// The recorded calls of a command. Their responses may lie after the snapshot, but not after the votes on it.
+fn stored_calls(entry: &Decided, lookahead: &Lookahead) -> Result<StoredCalls, Error> {
+    let (position, upstreams) = (entry.position(), entry.settings.class.extensions.recorded.clone());
+    if upstreams.is_empty() {
+        return Ok(StoredCalls::default());
+    }
+    let found = block_on(unconstrained(timeout(STALL_TIMEOUT, lookahead.responses(position))));
+    let missing =
+        || Error::Failed(format!("cannot find the recorded calls of the command at position {position}"));
+    Ok(StoredCalls { upstreams, responses: found.and_then(Result::ok).flatten().ok_or_else(missing)? })
 }
 
 fn wait_for_log<T>(call: impl Future<Output = Result<T, log::Error>>) -> Result<T, Error> {

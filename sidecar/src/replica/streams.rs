@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 use super::diagnosis;
 use super::state::ReplicaState;
 use crate::app::http::stream::StreamArbiter;
+use crate::calls::Calls;
 use crate::log::note::{Content, Note, StreamStop};
 use crate::log::{self, Log};
 
@@ -34,6 +35,7 @@ pub(crate) struct Streams {
     agent: String,
     class: String,
     limits: watch::Receiver<StreamLimits>,
+    calls: Arc<Calls>,
     current: Mutex<Current>,
 }
 
@@ -51,8 +53,9 @@ impl Streams {
         log: Arc<dyn Log>,
         (agent, class): (String, String),
         limits: watch::Receiver<StreamLimits>,
+        calls: Arc<Calls>,
     ) -> Self {
-        Self { log, agent, class, limits, current: Mutex::default() }
+        Self { log, agent, class, limits, calls, current: Mutex::default() }
     }
 
     fn current(&self) -> MutexGuard<'_, Current> {
@@ -94,6 +97,10 @@ impl Streams {
 impl StreamArbiter for Streams {
     fn limits(&self) -> StreamLimits {
         *self.limits.borrow()
+    }
+
+    fn last_wait(&self) -> Option<Instant> {
+        self.calls.last_wait()
     }
 
     async fn decision(&self, position: Position) -> Option<StreamStop> {

@@ -23,6 +23,7 @@ use crate::app::instance::InstanceDetector;
 use crate::app::instance::system::KernelDetector;
 use crate::backend::heartbeat::Publish;
 use crate::backend::raft::member::LocalMember;
+use crate::calls::Calls;
 use crate::config::Locations;
 use crate::config::watcher::ConfigUpdates;
 use crate::crdt::LogAccess;
@@ -119,12 +120,14 @@ pub async fn run(
     let checks = LiveChecks::default();
     checks.update(&agent, &class);
     let names = (agent.pod().name.clone(), class.name.clone());
-    let streams = Arc::new(Streams::new(log.clone(), names, checks.stream_limits.subscribe()));
+    let calls = agent.features().calls.get_or_init(|| Calls::new(log.clone(), names.clone())).clone();
+    let streams = Arc::new(Streams::new(log.clone(), names, checks.stream_limits.subscribe(), calls.clone()));
     app.limit_streams(streams.clone());
     let replica = replica
         .with_state_checker(StateChecker::new(app.clone(), checks.state_check.subscribe()))
         .with_history(agent.pod().name.clone(), checks.accepted.subscribe())
-        .with_streams(streams);
+        .with_streams(streams)
+        .with_calls(calls);
 
     // These tasks stop together, since no read barrier can complete without the replica. If the replica or
     // the Raft member fails, the process exits at once, so that a stalled agent does not look healthy.

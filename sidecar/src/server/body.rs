@@ -32,7 +32,7 @@ const SMALL_RESPONSE_BYTES: u64 = 16 << 10;
 /// idle before the last chunk.
 const CHUNK_BYTES: usize = 32 << 10;
 /// Timeout for receiving a whole request body.
-const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Memory budgets for bodies, shared by all listeners.
 #[derive(Clone, Debug)]

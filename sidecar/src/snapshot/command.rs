@@ -7,8 +7,10 @@ use bytes::Bytes;
 use decree_wire::command::{Command, Identity, Request};
 use decree_wire::position::Position;
 use decree_wire::record::MAX_HEADERS;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::calls::{Recording, Responses};
 use crate::log::note::StreamStop;
 
 /// A command that the application processed.
@@ -22,7 +24,21 @@ pub(crate) struct StoredCommand {
     pub(crate) succeeded: Option<bool>,
     /// Where the response was cut off, if it was.
     pub(crate) stream_stop: Option<StreamStop>,
+    pub(crate) calls: StoredCalls,
     pub(crate) command: Command,
+}
+
+/// A command's recorded calls. They follow the [`Trailer`] unless no upstream was recorded.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoredCalls {
+    pub(crate) upstreams: Vec<String>,
+    pub(crate) responses: Responses,
+}
+
+impl StoredCalls {
+    pub(crate) fn recording(&self) -> Recording<'_> {
+        Recording { upstreams: &self.upstreams, stored: Some(&self.responses) }
+    }
 }
 
 /// The postcard layout. It is separate from [`Command`], so that a new field there cannot change the format.
@@ -58,8 +74,15 @@ type RequestLayout = (String, String, Vec<(String, Bytes)>);
 impl StoredCommand {
     /// Encodes the command. Its own ID, source and head are left out, because deliveries do not use them.
     pub(super) fn encode(self) -> io::Result<Vec<u8>> {
-        let Self { position, log_time, identity: Identity { source, id }, succeeded, stream_stop, command } =
-            self;
+        let Self {
+            position,
+            log_time,
+            identity: Identity { source, id },
+            succeeded,
+            stream_stop,
+            calls,
+            command,
+        } = self;
         let Command {
             id: _,
             source: _,
@@ -93,6 +116,7 @@ impl StoredCommand {
         };
         let trailer = Trailer { failed: succeeded == Some(false), stream_stop };
         let encoded = match trailer == Trailer::default() {
+            _ if !calls.upstreams.is_empty() => postcard::to_stdvec(&(layout, trailer, calls)),
             true => postcard::to_stdvec(&layout),
             false => postcard::to_stdvec(&(layout, trailer)),
         };
@@ -101,11 +125,8 @@ impl StoredCommand {
 
     pub(crate) fn decode(record: &[u8]) -> io::Result<Self> {
         let (stored, rest): (Layout, _) = postcard::take_from_bytes(record).map_err(io::Error::other)?;
-        let Trailer { failed, stream_stop } = if rest.is_empty() {
-            Trailer::default()
-        } else {
-            postcard::from_bytes(rest).map_err(io::Error::other)?
-        };
+        let (Trailer { failed, stream_stop }, rest) = take_or_default(rest)?;
+        let (calls, _) = take_or_default(rest)?;
         // No valid record has this many, and a much larger count would overflow the delivery's `HeaderMap`.
         let headers = stored.extensions.len() + stored.request.as_ref().map_or(0, |(.., all)| all.len());
         if headers > MAX_HEADERS {
@@ -117,6 +138,7 @@ impl StoredCommand {
             identity: Identity { source: stored.source, id: stored.id },
             succeeded: (stored.succeeded || failed).then_some(stored.succeeded),
             stream_stop,
+            calls,
             command: Command {
                 kind: stored.kind,
                 time: stored.time,
@@ -133,9 +155,19 @@ impl StoredCommand {
     }
 }
 
+/// Decodes a value that may be left out at the end of a record, and returns what follows it.
+fn take_or_default<T: Default + DeserializeOwned>(rest: &[u8]) -> io::Result<(T, &[u8])> {
+    if rest.is_empty() {
+        Ok((T::default(), rest))
+    } else {
+        postcard::take_from_bytes(rest).map_err(io::Error::other)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::log::note::CallId;
 
     #[test]
     fn format_1_is_stable() {
@@ -147,6 +179,7 @@ mod tests {
             identity: Identity { source: "s".into(), id: "i".into() },
             succeeded: Some(true),
             stream_stop: None,
+            calls: StoredCalls::default(),
             command: Command {
                 version: Some(2),
                 request: Some(request),
@@ -170,6 +203,13 @@ mod tests {
         let stored = StoredCommand { succeeded: Some(false), stream_stop, ..stored };
         assert_eq!(stored.clone().encode().unwrap(), bytes);
         assert_eq!(StoredCommand::decode(&bytes).unwrap(), stored);
+
+        bytes.extend(b"\x01\x01u\x01\x01h\x03\x01r");
+        let responses = [(CallId { hash: "h".into(), occurrence: 3 }, "r".into())].into();
+        let stored =
+            StoredCommand { calls: StoredCalls { upstreams: vec!["u".into()], responses }, ..stored };
+        assert_eq!(stored.clone().encode().unwrap(), bytes);
+        assert_eq!(StoredCommand::decode(&bytes).unwrap(), stored);
     }
 
     #[test]
@@ -183,6 +223,7 @@ mod tests {
                 identity: Identity { source: "s".into(), id: "i".into() },
                 succeeded: Some(true),
                 stream_stop: None,
+                calls: StoredCalls::default(),
                 command: Command { request, ..Command::default() },
             };
             StoredCommand::decode(&stored.encode().unwrap())

@@ -44,6 +44,7 @@ pub fn encode_stored_command(command: Command) -> Vec<u8> {
         identity,
         succeeded: Some(true),
         stream_stop: None,
+        calls: Default::default(),
         command,
     };
     stored.encode().expect("encode the command")

@@ -12,7 +12,7 @@ use super::capture::Capture;
 use super::error::Error;
 use super::rounds::{Duty, Rounds};
 use super::vote::Vote;
-use crate::log::note::{Content, Note};
+use crate::log::note::{CallNote, Content, Note};
 
 /// Limit on the rejections that wait to be marked in the store.
 const MAX_REJECTIONS: usize = 256;
@@ -80,6 +80,9 @@ impl Snapshots {
         match content {
             Content::Behind {} => self.0.rounds.lock().observe_behind(agent, log_time, Instant::now()),
             Content::SnapshotRejected { manifest, why } if is_live => self.adopt_rejection(manifest, why),
+            Content::Call(CallNote { part: Some(part), .. }) => {
+                self.0.rounds.lock().unsaved.bytes += part.data.len() as u64;
+            }
             _ => {}
         }
     }

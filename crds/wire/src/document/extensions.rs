@@ -29,6 +29,9 @@ pub struct Extensions {
     /// Where snapshots were stored before, newest first. They are read until the current location suffices.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub previous_buckets: Vec<S3>,
+    /// By upstream name, the file with the headers to add to each call, as a JSON object.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub upstream_headers: BTreeMap<String, String>,
 }
 
 /// When the sidecars stop reading a streamed response to a command.
@@ -105,6 +108,6 @@ impl Extensions {
 
     /// Returns the names of all files that these keys reference.
     pub fn files(&self) -> impl Iterator<Item = &String> {
-        self.previous_buckets.iter().flat_map(S3::files)
+        self.previous_buckets.iter().flat_map(S3::files).chain(self.upstream_headers.values())
     }
 }

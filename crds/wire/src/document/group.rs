@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::group::{Durability, Genesis};
 use crate::position::Incarnation;
-use crate::settings::{DETERMINISTIC_LEVEL, Settings};
+use crate::settings::{DETERMINISTIC_LEVEL, RECORDING_LEVEL, Settings};
 
 /// Configuration of the Raft group formed by the engine's sidecars.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -148,6 +148,11 @@ impl Group {
             check(
                 !has_extensions || settings.level() >= DETERMINISTIC_LEVEL,
                 "a class's extensions require group.fixed.settings.level 8",
+            );
+            check(
+                settings.level() >= RECORDING_LEVEL
+                    || settings.classes.values().all(|class| class.extensions.recorded.is_empty()),
+                "a class's recorded upstreams require group.fixed.settings.level 9",
             );
             check(
                 has_extensions

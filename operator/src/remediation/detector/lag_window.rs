@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use decree_wire::heartbeat::{Heartbeat, State};
+use decree_wire::heartbeat::{Heartbeat, State, reason};
 
 /// The lag is observed for this long, or for `maxLag` if that is longer.
 const MIN_WINDOW: Duration = Duration::from_secs(15);
@@ -36,7 +36,8 @@ impl LagWindow {
     pub(super) fn observe(&mut self, heartbeat: &Heartbeat, max_lag: Duration, now: Instant) {
         // An agent waits at a withheld command until the operator decides whether to skip it.
         let held = heartbeat.withheld.is_some_and(|withheld| !withheld.applied);
-        let applying = heartbeat.state == State::Running && !heartbeat.snapshotting && !held;
+        let calling = heartbeat.troubles.iter().any(|trouble| trouble.reason == reason::WAITING_FOR_CALL);
+        let applying = heartbeat.state == State::Running && !heartbeat.snapshotting && !held && !calling;
         let lag = heartbeat.lag_ms.map(Duration::from_millis).filter(|lag| applying && *lag > max_lag);
         let Some(lag) = lag else {
             *self = Self::default();
@@ -66,7 +67,7 @@ impl LagWindow {
 
 #[cfg(test)]
 mod tests {
-    use decree_wire::heartbeat::Withheld;
+    use decree_wire::heartbeat::{Trouble, Withheld};
     use decree_wire::position::Position;
 
     use super::*;
@@ -106,11 +107,13 @@ mod tests {
     #[test]
     fn one_excused_heartbeat_restarts_the_window() {
         let withheld = Some(Withheld { position: Position(1), asked: 0, applied: false });
+        let calling = Trouble { reason: reason::WAITING_FOR_CALL.into(), message: String::new() };
         for excused in [
             lagging(0),
             Heartbeat { lag_ms: None, ..lagging(9) },
             Heartbeat { snapshotting: true, ..lagging(9) },
             Heartbeat { withheld, ..lagging(9) },
+            Heartbeat { troubles: vec![calling], ..lagging(9) },
             Heartbeat { state: State::CatchingUp, ..lagging(9) },
             Heartbeat { state: State::Halted, ..lagging(9) },
         ] {

@@ -32,6 +32,9 @@ const SETTLE_TIME: Duration = Duration::from_secs(1);
 pub(crate) trait StreamArbiter: Send + Sync + fmt::Debug {
     fn limits(&self) -> StreamLimits;
 
+    /// When the application last waited for a recorded call. That is not silence.
+    fn last_wait(&self) -> Option<Instant>;
+
     /// Waits for the decision. `None` means that the stream must be read to its end.
     async fn decision(&self, position: Position) -> Option<StreamStop>;
 
@@ -85,6 +88,9 @@ where
             // Never completes.
             _ = OptionFuture::from(proposal.as_mut()), if is_proposing => {}
             () = sleep_until(deadline), if !is_proposing => match (decision, position) {
+                _ if deadline < total_at && let Some(wait) = arbiter.last_wait().filter(|wait| *wait > active) => {
+                    active = wait;
+                }
                 (Some(Some(_)), _) => break true,
                 (Some(None), _) | (None, None) => {
                     return Err(format!("the response did not end within {:?}", limits.timeout()));

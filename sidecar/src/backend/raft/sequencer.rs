@@ -17,6 +17,7 @@ use super::codec::{self, DecodedPayload};
 use super::node::RaftNode;
 use super::transport::rpc::ProposeResult;
 use super::types::{Fatal, Proposal, TypeConfig};
+use crate::log::note::{Content, Note};
 use crate::util::now_ms;
 
 /// Timeout for replicating a batch to a quorum's disks.
@@ -142,7 +143,10 @@ impl Sequencer {
 
 fn enables_compaction(record: &Bytes) -> bool {
     let Ok(DecodedPayload::Record(record)) = codec::decode(record.clone()) else { return false };
-    matches!(record::decode(&record), Body::Control(Control::Settings(_) | Control::Snapshot(_)))
+    let body = record::decode(&record);
+    // A replica cannot reach the snapshot's entry while an earlier command waits for a recorded call.
+    matches!(body, Body::Control(Control::Settings(_) | Control::Snapshot(_)))
+        || matches!(Note::of_any_class(&body), Some(Note { content: Content::Call(_), .. }))
 }
 
 fn refused(error: ClientWriteError<TypeConfig>) -> ProposeResult {

@@ -49,7 +49,9 @@ impl Conditions<'_> {
             Body::Command(command) => {
                 // A request's rule may set a retry policy of its own.
                 let has_rules = !class.rules.is_empty() || !class.idempotent_rules.is_empty();
-                !(command.is_totals() || has_rules && command.request.is_some())
+                // Replicas form different batches, so a recorded call must belong to a single command.
+                let may_call = entry.is_delivered() && !class.extensions.recorded.is_empty();
+                !(command.is_totals() || may_call || has_rules && command.request.is_some())
             }
             Body::Void(_) | Body::Control(Control::Barrier(_)) => true,
             Body::Control(Control::Settings(_) | Control::Snapshot(_) | Control::Unknown { .. }) => false,

@@ -55,6 +55,9 @@ impl Observer for ReplayCheck {
                     if applied.is_redelivery { UNCHECKED } else { outcome.status },
                     request,
                 );
+            } else if !entry.settings.class.extensions.recorded.is_empty() {
+                // Its history record keeps a replay from making new calls.
+                self.add_to_history(applied, UNCHECKED, String::new);
             }
         } else if applied.result == Some(ApplyResult::Skipped) {
             self.add_to_history(applied, UNCHECKED, String::new);

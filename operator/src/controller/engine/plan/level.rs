@@ -3,8 +3,8 @@
 use decree_crds::engine::status::SettingsStatus;
 use decree_wire::heartbeat::Heartbeat;
 use decree_wire::settings::{
-    BASE_LEVEL, ClassSettings, DETERMINISTIC_LEVEL, EVENTS_LEVEL, RULES_LEVEL, SNAPSHOT_LEVEL, Settings,
-    TOTALS_LEVEL,
+    BASE_LEVEL, ClassSettings, DETERMINISTIC_LEVEL, EVENTS_LEVEL, RECORDING_LEVEL, RULES_LEVEL,
+    SNAPSHOT_LEVEL, Settings, TOTALS_LEVEL,
 };
 
 use crate::controller::cache::engines::SettingsScan;
@@ -26,6 +26,7 @@ pub(super) fn known(recorded: Option<&SettingsStatus>, scan: Option<&SettingsSca
 pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings> {
     let is_supported = |level: &u32| heartbeats(fetched).all(|heartbeat| heartbeat.level >= *level);
     let needed = [
+        records_calls(engine).then_some(RECORDING_LEVEL),
         uses_deterministic_level(engine).then_some(DETERMINISTIC_LEVEL),
         engine.features.events.as_ref().map(|_| EVENTS_LEVEL),
         uses_rules_level(engine).then_some(RULES_LEVEL),
@@ -46,7 +47,14 @@ pub(super) fn await_hooks(mut wanted: Settings, fetched: &Fetched, effective: Op
 }
 
 fn uses_deterministic_level(engine: &Engine) -> bool {
-    engine.classes.iter().any(|class| !class.settings.extensions.is_empty())
+    engine
+        .classes
+        .iter()
+        .any(|class| !class.settings.clone().at_level(DETERMINISTIC_LEVEL).extensions.is_empty())
+}
+
+fn records_calls(engine: &Engine) -> bool {
+    engine.classes.iter().any(|class| !class.settings.extensions.recorded.is_empty())
 }
 
 /// Whether the spec or an annotation asks for something that needs [`RULES_LEVEL`].
@@ -82,6 +90,7 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
             DETERMINISTIC_LEVEL,
             "app.deterministic and digestIgnore do not take effect",
         ),
+        (records_calls(engine), RECORDING_LEVEL, "Calls to upstreams with record are not recorded"),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
     let (mut level, mut messages) = (known, Vec::new());

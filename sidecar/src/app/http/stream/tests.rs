@@ -7,12 +7,19 @@ use super::*;
 
 /// The first proposal wins.
 #[derive(Debug, Default)]
-struct Arbiter(watch::Sender<Option<Option<StreamStop>>>);
+struct Arbiter(watch::Sender<Option<Option<StreamStop>>>, Option<CallEnd>);
+
+/// When a recorded call ends.
+type CallEnd = Instant;
 
 #[async_trait]
 impl StreamArbiter for Arbiter {
     fn limits(&self) -> StreamLimits {
         StreamLimits::default()
+    }
+
+    fn last_wait(&self) -> Option<Instant> {
+        self.1.map(|end| end.min(Instant::now()))
     }
 
     async fn decision(&self, _: Position) -> Option<StreamStop> {
@@ -53,6 +60,12 @@ async fn comments_do_not_keep_a_stream_open_and_a_replay_does_not_wait_again() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stream_is_not_idle_while_its_command_waits_for_a_recorded_call() {
+    let arbiter = Arbiter(watch::Sender::default(), Some(Instant::now() + Duration::from_secs(300)));
+    assert_eq!(read_chunks(&arbiter, std::iter::repeat(": ping\n\n")).await, (Ok(Some(0)), 420));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_busy_stream_stops_at_the_total_limit_and_after_the_same_event_in_a_replay() {
     let (arbiter, ticker) = (Arbiter::default(), || std::iter::repeat("data: 1\n\ndata: 2\n\n"));
     let (live, seconds) = read_chunks(&arbiter, ticker()).await;
@@ -66,7 +79,7 @@ async fn a_busy_stream_stops_at_the_total_limit_and_after_the_same_event_in_a_re
 
 #[tokio::test(start_paused = true)]
 async fn a_stream_that_another_replica_read_to_its_end_is_never_cut_off() {
-    let arbiter = Arbiter(watch::Sender::new(Some(None)));
+    let arbiter = Arbiter(watch::Sender::new(Some(None)), None);
     assert_eq!(read_chunks(&arbiter, std::iter::repeat_n(": ping\n\n", 30)).await, (Ok(None), 300));
     assert!(read_chunks(&arbiter, std::iter::repeat(": ping\n\n")).await.0.is_err());
 }

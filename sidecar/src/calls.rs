@@ -1,0 +1,174 @@
+//! Recorded calls: one agent calls an upstream on behalf of its class, and every replica and every replay gets the
+//! response from the log.
+//!
+//! ```text
+//!   application ─ call ─▶ lookahead ─┬─ the log has a response ─────────────────────────▶ application
+//!                             ▲      ├─ the log has the command's outcome ─▶ nondeterminism
+//!                             │      └─ neither ─▶ election ─▶ upstream ─┐
+//!                             └───────────────────── log ◀───────────────┘
+//! ```
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use decree_wire::delivery::Place;
+use decree_wire::heartbeat::{Trouble, reason};
+use decree_wire::position::Position;
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+
+use crate::log::Log;
+use crate::log::note::CallId;
+
+mod command;
+mod election;
+mod ledger;
+mod lookahead;
+mod message;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use command::{CommandCalls, Error, Recording};
+use election::Candidate;
+pub(crate) use ledger::Responses;
+use ledger::{Ledger, Lookup};
+pub(crate) use lookahead::Lookahead;
+pub(crate) use message::{MAX_RESPONSE_BYTES, RecordedResponse, RequestHash};
+
+/// A shorter wait is not reported.
+const REPORT_AFTER: Duration = Duration::from_secs(3);
+/// How long a call continues after its delivery has ended. The other agents may still need the response.
+const ORPHAN_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// One agent's part in the recorded calls of its class.
+#[derive(Debug)]
+pub(crate) struct Calls {
+    agent: String,
+    lookahead: Lookahead,
+    in_delivery: Mutex<Option<Arc<CommandCalls>>>,
+}
+
+/// The delivery of a command that may make recorded calls. Dropping it ends the waits of its calls.
+#[derive(Debug)]
+pub(crate) struct RecordedDelivery {
+    calls: Arc<Calls>,
+    pub(crate) command: Arc<CommandCalls>,
+}
+
+impl RecordedDelivery {
+    /// Attributes calls to this command while `attempt` is pending.
+    pub(crate) async fn attempt<T>(&self, attempt: impl Future<Output = T>) -> T {
+        *self.calls.in_delivery.lock() = Some(Arc::clone(&self.command));
+        let result = attempt.await;
+        *self.calls.in_delivery.lock() = None;
+        result
+    }
+}
+
+impl Drop for RecordedDelivery {
+    fn drop(&mut self) {
+        *self.calls.in_delivery.lock() = None;
+        self.command.ended.cancel();
+    }
+}
+
+impl Calls {
+    pub(crate) fn new(log: Arc<dyn Log>, (agent, class): (String, String)) -> Arc<Self> {
+        Arc::new(Self { agent, lookahead: Lookahead::new(log, class), in_delivery: Mutex::default() })
+    }
+
+    /// Starts the delivery of a command, unless it has no recorded upstreams.
+    pub(crate) fn begin(
+        self: &Arc<Self>,
+        place: Place<'_>,
+        recording: Recording<'_>,
+    ) -> Option<RecordedDelivery> {
+        let command = || Arc::new(CommandCalls::new(place, recording));
+        (!recording.upstreams.is_empty())
+            .then(|| RecordedDelivery { calls: Arc::clone(self), command: command() })
+    }
+
+    /// The command that a call to `upstream` belongs to, if the call is to be recorded. `mark` is the request's
+    /// `decree-command` header.
+    pub(crate) fn command(&self, upstream: &str, mark: Option<&[u8]>) -> Option<Arc<CommandCalls>> {
+        let is_marked =
+            |position: Position| mark.is_none_or(|mark| mark == position.0.to_string().as_bytes());
+        self.in_delivery
+            .lock()
+            .clone()
+            .filter(|command| command.records(upstream) && is_marked(command.position))
+    }
+
+    /// When the command in delivery last waited for a call.
+    pub(crate) fn last_wait(&self) -> Option<Instant> {
+        self.in_delivery.lock().as_ref()?.last_wait()
+    }
+
+    /// Reports a long wait, which explains this agent's lag.
+    pub(crate) fn trouble(&self) -> Option<Trouble> {
+        let command = self.in_delivery.lock().clone()?;
+        let message = format!(
+            "The command at position {} is waiting for a recorded call. Later commands wait too.",
+            command.position
+        );
+        (command.waiting_for()? >= REPORT_AFTER)
+            .then(|| Trouble { reason: reason::WAITING_FOR_CALL.into(), message })
+    }
+
+    /// Returns the recorded response to a call. If this agent is elected, `call_upstream` gets the idempotency key and
+    /// makes the call.
+    pub(crate) async fn call<F: Future<Output = RecordedResponse>>(
+        &self,
+        command: &CommandCalls,
+        request: RequestHash,
+        call_upstream: impl FnOnce(String) -> F,
+    ) -> Result<RecordedResponse, Error> {
+        let pending = command.start(request)?;
+        let encoded = match &command.stored {
+            Some(stored) => stored.get(&pending.id).cloned().ok_or(Error::NotRecorded),
+            None => self.resolve(command, &pending.id, call_upstream).await,
+        };
+        pending.finish(encoded.and_then(|encoded| RecordedResponse::decode(&encoded).ok_or(Error::TooLarge)))
+    }
+
+    async fn resolve<F: Future<Output = RecordedResponse>>(
+        &self,
+        command: &CommandCalls,
+        id: &CallId,
+        call_upstream: impl FnOnce(String) -> F,
+    ) -> Result<Bytes, Error> {
+        let mut logged = pin!(self.logged_response(command, id));
+        let candidate = Candidate::new(&self.lookahead, &self.agent, command.position, id);
+        tokio::select! {
+            biased;
+            result = &mut logged => return result,
+            () = candidate.win() => {}
+        }
+        let key = message::idempotency_key(&command.epoch, self.lookahead.class(), command.position, id);
+        let mut calling = pin!(candidate.record(call_upstream(key)));
+        let result = tokio::select! {
+            biased;
+            result = &mut logged => result,
+            () = &mut calling => return logged.await,
+        };
+        if result == Err(Error::Ended) {
+            let _ = timeout(ORPHAN_TIMEOUT, calling).await;
+        }
+        result
+    }
+
+    async fn logged_response(&self, command: &CommandCalls, id: &CallId) -> Result<Bytes, Error> {
+        let find = |ledger: &Ledger| match ledger.look_up(command.position, id) {
+            Lookup::Response(encoded) => Some(Ok(encoded)),
+            Lookup::Finished => Some(Err(Error::NotRecorded)),
+            Lookup::Open => None,
+        };
+        tokio::select! {
+            biased;
+            () = command.ended.cancelled() => Err(Error::Ended),
+            found = self.lookahead.read_until(command.position, find) => found.unwrap_or(Err(Error::Trimmed)),
+        }
+    }
+}

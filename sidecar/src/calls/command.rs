@@ -1,0 +1,172 @@
+//! The calls of one command in one replica: how they are numbered, and what became of them.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use decree_wire::delivery::Place;
+use decree_wire::position::{Incarnation, Position};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::ledger::{MAX_COMMAND_BYTES, Responses};
+use super::message::{RecordedResponse, RequestHash};
+use crate::log::note::CallId;
+
+/// Limit on the recorded calls in one attempt at a command.
+pub(super) const MAX_CALLS: usize = 1000;
+
+/// Why a call has no recorded response. Each message continues the phrase "the call to upstream NAME".
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("was not made when this command was first applied; the application is not deterministic")]
+    NotRecorded,
+    #[error("was still pending when the command's delivery ended")]
+    Ended,
+    #[error("exceeds the limit of {MAX_CALLS} recorded calls for one command")]
+    TooMany,
+    #[error("exceeds the limit of {MAX_COMMAND_BYTES} bytes for the compressed responses of one command")]
+    TooLarge,
+    #[error("has its record in a part of the log that was trimmed; this agent will be rebuilt")]
+    Trimmed,
+}
+
+/// Which of a command's calls are recorded, and where.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Recording<'a> {
+    pub(crate) upstreams: &'a [String],
+    /// The responses in a snapshot. Otherwise they are in the log.
+    pub(crate) stored: Option<&'a Responses>,
+}
+
+#[derive(Debug)]
+pub(crate) struct CommandCalls {
+    pub(super) epoch: Incarnation,
+    pub(super) position: Position,
+    pub(super) stored: Option<Responses>,
+    pub(super) ended: CancellationToken,
+    upstreams: Vec<String>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    occurrences: HashMap<String, Occurrences>,
+    /// The number of calls in this attempt, and of those that have no result yet.
+    started: usize,
+    pending: usize,
+    /// When `pending` last became positive or zero.
+    changed: Option<Instant>,
+    missing: Option<(String, Error)>,
+}
+
+/// The numbers of the calls with one hash.
+#[derive(Debug, Default)]
+struct Occurrences {
+    /// The first number in this attempt.
+    first: u32,
+    next: u32,
+    has_last_failed: bool,
+}
+
+/// A call that has no result yet.
+#[derive(Debug)]
+pub(super) struct PendingCall<'a> {
+    pub(super) id: CallId,
+    upstream: String,
+    command: &'a CommandCalls,
+}
+
+impl CommandCalls {
+    pub(super) fn new(place: Place<'_>, Recording { upstreams, stored }: Recording<'_>) -> Self {
+        Self {
+            epoch: place.incarnation.clone(),
+            position: place.position,
+            stored: stored.cloned(),
+            ended: CancellationToken::new(),
+            upstreams: upstreams.to_vec(),
+            state: Mutex::default(),
+        }
+    }
+
+    pub(super) fn records(&self, upstream: &str) -> bool {
+        self.upstreams.iter().any(|recorded| recorded == upstream)
+    }
+
+    pub(super) fn start(
+        &self,
+        RequestHash { upstream, hash }: RequestHash,
+    ) -> Result<PendingCall<'_>, Error> {
+        let mut state = self.state.lock();
+        if state.started == MAX_CALLS {
+            return Err(Error::TooMany);
+        }
+        if state.pending == 0 {
+            state.changed = Some(Instant::now());
+        }
+        (state.started, state.pending) = (state.started + 1, state.pending + 1);
+        let occurrences = state.occurrences.entry(hash.clone()).or_default();
+        let id = CallId { hash, occurrence: occurrences.next };
+        occurrences.next += 1;
+        Ok(PendingCall { id, upstream, command: self })
+    }
+
+    /// Prepares for another attempt at the command, which gets the same responses again. If the application has
+    /// responded, a call that ended in a failure is made anew instead, or the command could never succeed.
+    pub(crate) fn prepare_retry(&self, has_responded: bool) {
+        let mut state = self.state.lock();
+        state.started = 0;
+        for Occurrences { first, next, has_last_failed } in state.occurrences.values_mut() {
+            if std::mem::take(has_last_failed) && has_responded {
+                *first = *next;
+            }
+            *next = *first;
+        }
+    }
+
+    /// The upstream of a call whose record this replica could not get, and why.
+    pub(crate) fn take_missing(&self) -> Option<(String, Error)> {
+        self.state.lock().missing.take()
+    }
+
+    /// When the command last waited for a call. That is now if it still does.
+    pub(crate) fn last_wait(&self) -> Option<Instant> {
+        let state = self.state.lock();
+        if state.pending > 0 { Some(Instant::now()) } else { state.changed }
+    }
+
+    pub(crate) fn waiting_for(&self) -> Option<Duration> {
+        let state = self.state.lock();
+        state.changed.filter(|_| state.pending > 0).map(|since| since.elapsed())
+    }
+}
+
+impl PendingCall<'_> {
+    pub(super) fn finish(self, result: Result<RecordedResponse, Error>) -> Result<RecordedResponse, Error> {
+        let mut state = self.command.state.lock();
+        match &result {
+            Ok(response) => {
+                let occurrences = state.occurrences.entry(self.id.hash.clone()).or_default();
+                if occurrences.next == self.id.occurrence + 1 {
+                    occurrences.has_last_failed = response.is_failure();
+                }
+            }
+            Err(error @ (Error::NotRecorded | Error::Trimmed)) => {
+                state.missing = Some((self.upstream.clone(), *error));
+            }
+            Err(Error::Ended | Error::TooMany | Error::TooLarge) => {}
+        }
+        drop(state);
+        result
+    }
+}
+
+impl Drop for PendingCall<'_> {
+    fn drop(&mut self) {
+        let mut state = self.command.state.lock();
+        state.pending -= 1;
+        if state.pending == 0 {
+            state.changed = Some(Instant::now());
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! What the log holds of a call: a hash of the request, and the whole response.
+
+use std::io::Read;
+
+use bytes::Bytes;
+use decree_wire::position::{Incarnation, Position};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::log::note::CallId;
+
+/// Limit on the body of a recorded response.
+pub(crate) const MAX_RESPONSE_BYTES: usize = 4 << 20;
+/// Leaves room for the largest headers that the HTTP client accepts.
+const MAX_DECODED_BYTES: u64 = MAX_RESPONSE_BYTES as u64 + (1 << 20);
+const COMPRESSION_LEVEL: i32 = 1;
+
+/// Identifies equal requests. Headers are left out, because clients put versions, timeouts and trace IDs there.
+#[derive(Clone, Debug)]
+pub(crate) struct RequestHash {
+    pub(super) upstream: String,
+    pub(super) hash: String,
+}
+
+impl RequestHash {
+    pub(crate) fn of(upstream: &str, method: &str, target: &str, body: &[u8]) -> Self {
+        let hash = hash(&[upstream.as_bytes(), method.as_bytes(), target.as_bytes(), body]);
+        Self { upstream: upstream.to_owned(), hash }
+    }
+}
+
+/// The `Idempotency-Key` of a call. Every agent of the class derives the same one.
+pub(super) fn idempotency_key(epoch: &Incarnation, class: &str, position: Position, id: &CallId) -> String {
+    let (position, occurrence) = (position.0.to_be_bytes(), id.occurrence.to_be_bytes());
+    hash(&[epoch.0.as_bytes(), class.as_bytes(), &position, id.hash.as_bytes(), &occurrence])
+}
+
+/// The first half of the SHA-256 of the length-prefixed fields, in hexadecimal.
+fn hash(fields: &[&[u8]]) -> String {
+    let mut hash = Sha256::new();
+    for field in fields {
+        hash.update((field.len() as u64).to_be_bytes());
+        hash.update(field);
+    }
+    format!("{:.32x}", hash.finalize())
+}
+
+/// The response to a call, or the sidecar's error in its place. It is stored with postcard, so the fields are a format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RecordedResponse {
+    pub(crate) status: u16,
+    pub(crate) headers: Vec<(String, Bytes)>,
+    pub(crate) body: Bytes,
+}
+
+impl RecordedResponse {
+    /// Whether the same request may succeed later.
+    pub(super) fn is_failure(&self) -> bool {
+        matches!(self.status, 408 | 429 | 500..)
+    }
+
+    pub(super) fn encode(&self) -> Bytes {
+        // Neither step can fail on bytes in memory.
+        let plain = postcard::to_stdvec(self).unwrap_or_default();
+        zstd::bulk::compress(&plain, COMPRESSION_LEVEL).unwrap_or_default().into()
+    }
+
+    pub(super) fn decode(encoded: &[u8]) -> Option<Self> {
+        let mut plain = Vec::new();
+        zstd::Decoder::with_buffer(encoded).ok()?.take(MAX_DECODED_BYTES).read_to_end(&mut plain).ok()?;
+        postcard::from_bytes(&plain).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hash_of_a_request_is_stable() {
+        assert_eq!(
+            RequestHash::of("llm", "POST", "/chat?a=1", b"{}").hash,
+            "0285e7c647a7f06bcd8891ce24cc0334"
+        );
+    }
+
+    #[test]
+    fn the_encoding_of_a_response_is_stable() {
+        let response =
+            RecordedResponse { status: 200, headers: vec![("a".into(), "b".into())], body: "hi".into() };
+        let stored = zstd::bulk::compress(b"\xc8\x01\x01\x01a\x01b\x02hi", 3).unwrap();
+        assert_eq!(RecordedResponse::decode(&stored).as_ref(), Some(&response));
+        assert_eq!(RecordedResponse::decode(&response.encode()), Some(response));
+    }
+
+    #[test]
+    fn an_empty_or_oversized_record_is_not_decoded() {
+        let oversized = RecordedResponse { status: 200, headers: vec![], body: vec![0; 6 << 20].into() };
+        assert_eq!(
+            [RecordedResponse::decode(b""), RecordedResponse::decode(&oversized.encode())],
+            [None, None]
+        );
+    }
+}

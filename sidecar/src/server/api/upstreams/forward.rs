@@ -1,0 +1,70 @@
+//! Sends the application's request to an upstream, within a span.
+
+use axum::extract::Request;
+use axum::response::Response;
+use decree_wire::attributes::TRACEPARENT;
+use decree_wire::proposal::trace_context;
+use decree_wire::shown::truncate;
+use http::{HeaderValue, StatusCode};
+use opentelemetry::trace::SpanKind;
+
+use crate::agent::Agent;
+use crate::server::hop_by_hop;
+use crate::server::problem::Problem;
+use crate::upstream::Error;
+
+/// An upstream's name, and a path and query below its URL.
+#[derive(Debug)]
+pub(super) struct Destination {
+    pub(super) agent: Agent,
+    pub(super) name: String,
+    pub(super) target: String,
+}
+
+impl Destination {
+    pub(super) async fn send(&self, mut request: Request) -> Result<Response, Error> {
+        let features = self.agent.features();
+        let (parent, trace_state) = trace_context(request.headers());
+        let mut span =
+            features.tracing.start("upstream", SpanKind::Client, parent.as_deref(), trace_state.as_deref());
+        if let Some(span) = &mut span {
+            span.set("decree.upstream", || self.name.clone());
+            let parent = HeaderValue::try_from(span.traceparent());
+            request
+                .headers_mut()
+                .extend(parent.map(|parent| (http::HeaderName::from_static(TRACEPARENT), parent)));
+        }
+        let result = features.upstreams.send(&self.name, &self.target, request).await;
+        if let Some(span) = span {
+            span.end_with_response(result.as_ref().map(|response| response.status().as_u16()));
+        }
+        let mut response = result?;
+        hop_by_hop::strip(response.headers_mut());
+        Ok(response)
+    }
+
+    pub(super) fn problem(&self, error: &Error) -> Problem {
+        let detail = format!("upstream {} {error}", truncate(&self.name));
+        match error {
+            Error::Unknown => Problem::not_found(detail),
+            Error::BadRequest(_) => Problem::bad_request(detail),
+            Error::Busy(_) => Problem::over_quota(detail),
+            Error::Open { retry_after } => Problem::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "circuit-open",
+                "the circuit breaker is open",
+                detail,
+            )
+            .retry_in(*retry_after),
+            Error::Timeout(_) => Problem::new(
+                StatusCode::GATEWAY_TIMEOUT,
+                "upstream-timeout",
+                "the upstream timed out",
+                detail,
+            ),
+            Error::Failed(_) => {
+                Problem::new(StatusCode::BAD_GATEWAY, "upstream-failed", "the upstream failed", detail)
+            }
+        }
+    }
+}

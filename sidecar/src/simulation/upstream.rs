@@ -1,0 +1,41 @@
+//! Recorded calls from a simulated application.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::calls::{self, Calls, RecordedResponse, RequestHash};
+
+/// A sidecar's endpoint for recorded calls.
+#[derive(Clone, Debug)]
+pub struct RecordedUpstreams(pub(super) Arc<Calls>);
+
+/// Why a call has no response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CallError {
+    /// The sidecar will rebuild the application.
+    Trimmed,
+    Other(String),
+}
+
+impl RecordedUpstreams {
+    /// Returns the response to `request`. `upstream` is polled only if this agent makes the call.
+    ///
+    /// # Errors
+    /// If the call is not recorded.
+    pub async fn call(
+        &self,
+        name: &str,
+        request: &[u8],
+        upstream: impl Future<Output = Bytes>,
+    ) -> Result<Bytes, CallError> {
+        let command =
+            self.0.command(name, None).ok_or_else(|| CallError::Other("was passed through".into()))?;
+        let upstream = async { RecordedResponse { status: 200, headers: Vec::new(), body: upstream.await } };
+        match self.0.call(&command, RequestHash::of(name, "POST", "/", request), |_| upstream).await {
+            Ok(response) => Ok(response.body),
+            Err(calls::Error::Trimmed) => Err(CallError::Trimmed),
+            Err(error) => Err(CallError::Other(error.to_string())),
+        }
+    }
+}
