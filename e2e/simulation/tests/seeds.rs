@@ -27,6 +27,8 @@ fn a_thousand_seeds_keep_every_invariant_and_exercise_every_fault() {
         "trims",
         "events emitted",
         "rebuilds for events",
+        "recorded responses",
+        "crashes at an upstream call",
     ] {
         assert!(report.counts.get(what) >= Some(&10), "too few {what}: {report:?}");
     }

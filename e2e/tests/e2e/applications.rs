@@ -8,6 +8,7 @@ mod model_server;
 mod opa;
 mod opa_snapshots;
 mod pouchdb;
+mod recorded_calls;
 #[allow(dead_code)] // The quickstart uses the rest.
 #[path = "../../../operator/cli/examples/quickstart/session.rs"]
 mod session;

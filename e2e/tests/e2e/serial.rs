@@ -16,6 +16,7 @@ mod group_outage;
 mod group_restore;
 mod group_rollouts;
 mod pulsar;
+mod recorded_calls;
 mod upgrade;
 mod webhook_outage;
 mod webhook_trust;

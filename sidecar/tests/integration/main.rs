@@ -27,6 +27,7 @@ mod proxy;
 mod pulsar_log;
 mod quota;
 mod raft;
+mod recorded_calls;
 mod released_paths;
 mod replica;
 mod sigkill;

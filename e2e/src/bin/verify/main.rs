@@ -117,12 +117,18 @@ fn static_checks(cluster: &TestCluster, progress: &Progress) -> Result<()> {
 fn fetch_parts(runner: &Runner<'_>) -> Result<()> {
     let Runner { cluster, progress, .. } = *runner;
     let selected = |module: &str| tests(runner.binaries).iter().any(|test| test.name.starts_with(module));
-    if ["pulsar_log::", "serial::pulsar::"].into_iter().any(selected) {
+    if ["pulsar_log::", "serial::pulsar::", "serial::recorded_calls::the_replicas_stay_equal_on_pulsar"]
+        .into_iter()
+        .any(selected)
+    {
         cluster.parts().ensure_pulsar(progress)?;
     }
     if selected("applications::hooks::") {
         cluster.parts().ensure_python_hook_tools(progress)?;
         cluster.parts().ensure_node_hook_tools(progress)?;
+    }
+    if selected("applications::recorded_calls::") {
+        cluster.parts().ensure_python_hook_tools(progress)?;
     }
     if selected("applications::django::") {
         cluster.parts().ensure_django(progress)?;

@@ -112,7 +112,7 @@ fn kill_log_leader(namespace: &Namespace, tally: &Tally) -> Result<usize> {
 }
 
 /// The leader of a single-partition topic.
-fn leader(cluster: &TestCluster, topic: &str) -> Result<usize> {
+pub(super) fn leader(cluster: &TestCluster, topic: &str) -> Result<usize> {
     let described = cluster.kafka_tool("kafka-topics", &["--describe", "--topic", topic], None)?;
     let leader = described.split_once("Leader: ").and_then(|(_, rest)| rest.split_whitespace().next());
     leader.and_then(|id| id.parse().ok()).with_context(|| format!("find the leader in {described:?}"))

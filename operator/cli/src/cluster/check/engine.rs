@@ -13,7 +13,7 @@ use crate::cluster::client::{Cluster, engine_conditions, group_conditions, refus
 use crate::cluster::recover;
 
 /// Conditions under which the engine still works. Every other one is a failure, including those of a newer operator.
-const WARNINGS: [&str; 34] = [
+const WARNINGS: [&str; 35] = [
     "AcceptRefused",
     "AdminCredentialsShared",
     "BelowVoters",
@@ -48,6 +48,7 @@ const WARNINGS: [&str; 34] = [
     "VersionBehindLog",
     "VersionPending",
     "VolumeNearlyFull",
+    "WaitingForCall",
 ];
 
 pub(super) async fn check(cluster: &Cluster, engine: &DecisionEngine) -> Result<Vec<Finding>> {

@@ -1,0 +1,205 @@
+//! A class whose application calls a model at the path in each command, and stores the answer.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::response::{IntoResponse, Response};
+use decree_wire::group::Durability;
+use decree_wire::settings::RECORDING_LEVEL;
+use futures::{StreamExt, stream};
+use http::{HeaderMap, StatusCode};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+use tokio::runtime::Runtime;
+
+use crate::support::client::{TestResponse, request, until};
+use crate::support::member::Members;
+use crate::support::ports::{free_port, listen_async};
+use crate::support::web;
+
+pub(super) const KEY: &str = "Bearer key";
+
+#[derive(Default)]
+pub(super) struct Model {
+    calls: Mutex<Vec<HeaderMap>>,
+    /// Makes responses stream blanks without an end.
+    pub(super) is_holding: AtomicBool,
+}
+
+async fn respond(State(model): State<Arc<Model>>, request: Request) -> Response {
+    model.calls.lock().push(request.headers().clone());
+    let random = |bytes: usize| (0..bytes / 36).map(|_| uuid::Uuid::new_v4().to_string()).collect::<String>();
+    let start = || stream::iter([Ok::<_, std::io::Error>(random(36))]);
+    let pause = || tokio::time::sleep(Duration::from_millis(100));
+    match request.uri().path() {
+        "/large" => random(2 << 20).into_response(),
+        "/oversized" => "x".repeat((4 << 20) + 1).into_response(),
+        "/silent" => std::future::pending().await,
+        "/stalled" => Body::from_stream(start().chain(stream::pending())).into_response(),
+        "/broken" => {
+            let error = stream::once(pause()).map(|()| Err(std::io::Error::other("broken")));
+            Body::from_stream(start().chain(error)).into_response()
+        }
+        "/failing" => (StatusCode::INTERNAL_SERVER_ERROR, random(36)).into_response(),
+        _ => {
+            let held =
+                stream::repeat(()).take_while(move |()| std::future::ready(model.is_holding.load(SeqCst)));
+            Body::from_stream(start().chain(held.then(move |()| pause()).map(|()| Ok(" ".into()))))
+                .into_response()
+        }
+    }
+}
+
+/// One instance. Dropping it closes its port and connections.
+struct App {
+    answers: Arc<Mutex<Vec<String>>>,
+    runtime: Option<Runtime>,
+}
+
+impl Drop for App {
+    fn drop(&mut self) {
+        // Its handler may be blocked in a call.
+        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}
+
+impl App {
+    fn start(agent: usize, port: u16, api: SocketAddr, prompt: &'static str) -> Self {
+        let answers = Arc::<Mutex<Vec<String>>>::default();
+        let stored = Arc::clone(&answers);
+        let apply = async move |path: String| {
+            let call = move || {
+                let headers = [("x-agent", &*agent.to_string()), ("authorization", "placeholder")];
+                request(api, "POST", &format!("/v1/upstreams/llm{path}"), &headers, prompt)
+            };
+            let TestResponse { status, body, .. } = tokio::task::spawn_blocking(call).await.unwrap();
+            let answer = format!("{status} {body:.100} {:x}", Sha256::digest(&body));
+            stored.lock().push(answer.clone());
+            answer
+        };
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let listener = runtime.block_on(async { listen_async(port) });
+        runtime.spawn(async {
+            axum::serve(listener, Router::new().route("/", axum::routing::post(apply))).await
+        });
+        Self { answers, runtime: Some(runtime) }
+    }
+}
+
+pub(super) struct Class {
+    pub(super) members: Members,
+    pub(super) model: Arc<Model>,
+    /// The body of the calls of applications that start from now on.
+    pub(super) prompt: &'static str,
+    apps: Vec<(u16, Option<App>)>,
+    commands: usize,
+    _runtime: Runtime,
+}
+
+impl Class {
+    pub(super) fn start(agents: usize) -> Self {
+        let (runtime, model) = (Runtime::new().unwrap(), Arc::<Model>::default());
+        let address = runtime.block_on(web::serve(Router::new().fallback(respond).with_state(model.clone())));
+        let breaker = json!({"timeoutMs": 600_000});
+        let upstream =
+            json!({"name": "llm", "url": format!("http://{address}"), "timeoutMs": 3000, "breaker": breaker});
+        let members = Members::fixed(agents, Durability::Quorum, |document| {
+            let features = json!({"upstreams": [upstream], "snapshots": {"everyCommands": 1000}});
+            document.features = serde_json::from_value(features).unwrap();
+            document.classes[0].overdue_after_ms = 1000;
+            let settings = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings;
+            settings.level = Some(RECORDING_LEVEL);
+            settings.classes.get_mut("a").unwrap().extensions.recorded = vec!["llm".into()];
+        });
+        let apps = members.all.iter().map(|member| {
+            let port = free_port();
+            member.reconfigure(|document| document.classes[0].port = port);
+            member.put("headers.json", &json!({"Authorization": KEY}).to_string());
+            member.extend("upstreamHeaders", json!({"llm": "headers.json"}));
+            (port, None)
+        });
+        let mut class =
+            Self { apps: apps.collect(), members, model, prompt: "", commands: 0, _runtime: runtime };
+        (0..agents).for_each(|n| class.restart_app(n));
+        Self { members: class.members.running(), ..class }
+    }
+
+    pub(super) fn restart_app(&mut self, n: usize) {
+        let (port, app) = &mut self.apps[n];
+        *app = None;
+        *app = Some(App::start(n, *port, self.members.all[n].api(), self.prompt));
+    }
+
+    /// Replaces member `n` with one that has an empty disk and a new application.
+    pub(super) fn replace(&mut self, n: usize) {
+        self.members.all[n].kill();
+        self.members.all[n].lose_disk();
+        self.restart_app(n);
+        self.members.all[n].start();
+    }
+
+    /// Sends a command through member `n` until it has an outcome.
+    pub(super) fn ask(&mut self, n: usize, path: &str) -> TestResponse {
+        self.commands += 1;
+        let (id, mut last) = (self.commands.to_string(), None);
+        until("the command has an outcome", || {
+            let response =
+                request(self.members.all[n].api(), "POST", "/v1/commands", &[("ce-id", &id)], path);
+            last.insert(response).status == 200
+        });
+        last.unwrap()
+    }
+
+    pub(super) fn calls(&self) -> Vec<HeaderMap> {
+        self.model.calls.lock().clone()
+    }
+
+    pub(super) fn answers(&self, n: usize) -> Vec<String> {
+        self.apps[n].1.as_ref().unwrap().answers.lock().clone()
+    }
+
+    /// Opens every agent's breaker with calls that pass through, because no command is in delivery.
+    pub(super) fn open_breakers(&mut self) {
+        self.until_equal();
+        for member in &self.members.all {
+            until("the breaker opens", || member.call("POST", "/v1/upstreams/llm/failing", "").status == 503);
+        }
+    }
+
+    /// Waits until every member has a snapshot of all commands so far.
+    pub(super) fn snapshot(&self) {
+        let wanted =
+            self.members.all[0].call("POST", "/v1/snapshots", "").json()["position"].as_u64().unwrap();
+        for member in &self.members.all {
+            until("a snapshot", || {
+                member.status()["snapshots"]["newest"]["position"].as_u64() >= Some(wanted)
+            });
+        }
+    }
+
+    /// Waits until all replicas are running with equal digests and answers, and returns those. Restarts the
+    /// applications whose sidecars ask for that.
+    pub(super) fn until_equal(&mut self) -> Vec<String> {
+        until("all replicas agree", || {
+            let replicas: Vec<Value> =
+                self.members.all.iter().map(|member| member.status()["replica"].take()).collect();
+            (0..replicas.len()).all(|n| {
+                if replicas[n]["callsFor"] == "ContainerRestart" {
+                    self.restart_app(n);
+                }
+                replicas[n]["state"] == "Running"
+                    && replicas[n]["lag"] == 0
+                    && replicas[n]["digest"] == replicas[0]["digest"]
+                    && self.answers(n) == self.answers(0)
+            })
+        });
+        self.answers(0)
+    }
+}
