@@ -37,9 +37,10 @@ process = Process()
 class Request:
     """A request of any kind. Only a command has the attributes that `command` sets."""
 
-    __slots__ = ("borrowed_from", "entropy", "expires", "in_flight", "is_command", "time", "waits")
+    __slots__ = ("borrowed_from", "entropy", "expires", "in_flight", "is_command", "position", "time", "waits")
 
     entropy: Entropy
+    position: int
     # The log time, in nanoseconds since the epoch.
     time: int
     # For each clock offset at which expired waits began: their number, and the latest offset at which one ended.
@@ -55,10 +56,10 @@ class Request:
         self.borrowed_from: tuple[int, ...] = ()
 
     @classmethod
-    def command(cls, time: int, entropy: Entropy) -> Request:
+    def command(cls, position: int, time: int, entropy: Entropy) -> Request:
         request = cls()
         request.is_command, request.entropy, request.expires = True, entropy, _NEVER
-        request.time, request.waits = time, {}
+        request.position, request.time, request.waits = position, time, {}
         # Commands arrive one at a time, so the previous one has its response even if its handler still runs.
         previous, process.latest_command = process.latest_command, request
         if previous is not None:

@@ -17,7 +17,7 @@ HEADER = "decree-hook"
 PROBE_PATH = "/.decree/hook"
 SUPPORTED_VERSIONS = str(VERSION)
 
-_COMMAND = re.compile(rf"{VERSION} [0-9]{{1,20}} ([0-9]{{1,20}}) ([0-9a-fA-F]{{64}})")
+_COMMAND = re.compile(rf"{VERSION} ([0-9]{{1,20}}) ([0-9]{{1,20}}) ([0-9a-fA-F]{{64}})")
 
 
 def begin(values: Iterable[str], method: str, path: str) -> Request | None:
@@ -32,7 +32,7 @@ def begin(values: Iterable[str], method: str, path: str) -> Request | None:
                 process.serving = True
                 return None
             if command := _COMMAND.fullmatch(fields):
-                return Request.command(int(command[1]) * 1_000_000, Entropy(bytes.fromhex(command[2])))
+                return Request.command(int(command[1]), int(command[2]) * 1_000_000, Entropy(bytes.fromhex(command[3])))
     return Request()
 
 

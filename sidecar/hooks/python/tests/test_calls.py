@@ -1,0 +1,122 @@
+import asyncio
+import http.client
+import socket
+import urllib.request
+from contextlib import closing
+
+import aiohttp
+import httpx
+import httpx2
+import pytest
+import requests
+
+from sidecar import running
+from support import TIMEOUT, command, read
+
+FORGED = {"Decree-Command": "99"}
+
+
+def with_urllib(url, headers):
+    urllib.request.urlopen(urllib.request.Request(url, headers=headers), timeout=TIMEOUT).close()
+
+
+def with_requests(url, headers):
+    requests.get(url, headers=headers, timeout=TIMEOUT)
+
+
+def with_httpx(url, headers):
+    httpx.get(url, headers=headers, timeout=TIMEOUT, follow_redirects=True, verify=False)
+
+
+def with_httpx2(url, headers):
+    httpx2.get(url, headers=headers, timeout=TIMEOUT, follow_redirects=True, verify=False)
+
+
+def with_async_httpx(url, headers):
+    async def call():
+        async with httpx.AsyncClient(timeout=TIMEOUT, follow_redirects=True, verify=False) as client:
+            await client.get(url, headers=headers)
+
+    asyncio.run(call())
+
+
+def with_aiohttp(url, headers, connector=aiohttp.TCPConnector):
+    async def call():
+        async with aiohttp.ClientSession(connector=connector(), timeout=aiohttp.ClientTimeout(TIMEOUT)) as session:
+            await session.get(url, headers=headers)
+
+    asyncio.run(call())
+
+
+CLIENTS = [with_urllib, with_requests, with_httpx, with_httpx2, with_async_httpx, with_aiohttp]
+
+
+@pytest.fixture
+def sidecar():
+    with running() as server:
+        yield server
+
+
+@pytest.mark.parametrize("call", CLIENTS)
+def test_a_call_to_an_upstream_gets_the_mark_of_its_caller(sidecar, call):
+    with command():
+        call(sidecar.upstream, {})
+        call(sidecar.upstream.replace("127.0.0.1", "localhost"), FORGED)
+    with read():
+        call(sidecar.upstream, FORGED)
+    call(sidecar.upstream, {})
+    assert sidecar.marks() == ["7", "7", "none", "none"]
+
+
+@pytest.mark.parametrize("call", CLIENTS)
+def test_other_paths_other_hosts_and_redirects_get_no_mark(sidecar, call, monkeypatch):
+    resolve = socket.getaddrinfo
+    monkeypatch.setattr(socket, "getaddrinfo", lambda _host, *args, **kwargs: resolve("127.0.0.1", *args, **kwargs))
+    with command():
+        call(f"{sidecar.origin}/v1/status?/v1/upstreams/llm", {})
+        call(sidecar.upstream.replace("127.0.0.1", "other.test"), {})
+        call(f"{sidecar.upstream}/redirect", {})
+    assert sidecar.marks() == [None, None, "7", None]
+
+
+def test_a_call_through_a_unix_socket_is_marked_whatever_its_host(tmp_path):
+    path = str(tmp_path / "s")
+
+    class UnixConnection(http.client.HTTPConnection):
+        def connect(self):
+            self.sock = socket.socket(socket.AF_UNIX)
+            self.sock.settimeout(TIMEOUT)
+            self.sock.connect(path)
+
+    with running(path) as sidecar, command():
+        with closing(UnixConnection("sidecar")) as connection:
+            connection.request("GET", "/v1/upstreams/llm")
+            connection.getresponse().read()
+        with httpx.Client(transport=httpx.HTTPTransport(uds=path, verify=False)) as client:
+            client.get(sidecar.upstream)
+        with_aiohttp(sidecar.upstream, {}, lambda: aiohttp.UnixConnector(path))
+    assert sidecar.marks() == ["7", "7", "7"]
+
+
+@pytest.mark.parametrize(
+    "create",
+    [
+        lambda: httpx2.AsyncClient(limits=httpx2.Limits(max_connections=1), timeout=TIMEOUT, verify=False),
+        lambda: aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=1), timeout=aiohttp.ClientTimeout(TIMEOUT)),
+    ],
+    ids=["httpx2", "aiohttp"],
+)
+def test_a_call_that_waits_for_a_pooled_connection_keeps_its_mark(sidecar, create):
+    async def call(client, caller):
+        with caller():
+            response = await client.get(f"{sidecar.upstream}/{caller.__name__}")
+            if isinstance(response, aiohttp.ClientResponse):
+                await response.read()
+
+    async def main():
+        async with create() as client:
+            await asyncio.gather(*(call(client, caller) for caller in (command, read, command, read)))
+
+    asyncio.run(main())
+    seen = sorted((path.rpartition("/")[2], marks) for _, path, _, marks in sidecar.calls)
+    assert seen == [("command", ["7"])] * 2 + [("read", ["none"])] * 2
