@@ -26,10 +26,12 @@ class Command {
   mayImport = false;
 
   /**
+   * @param {string} position Log position, in decimal. It may not fit a number.
    * @param {number} time Log time, in milliseconds since the Unix epoch.
    * @param {Buffer} entropy
    */
-  constructor(time, entropy) {
+  constructor(position, time, entropy) {
+    this.position = position;
     /** The latest time that any of the command's timers has reached. */
     this.latestTime = time;
     this.context = new Context(this, time, new Generator(entropy));

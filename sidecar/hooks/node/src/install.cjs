@@ -2,6 +2,7 @@
 'use strict';
 
 const { syncBuiltinESMExports } = require('node:module');
+const { hookCalls } = require('./calls.cjs');
 const { hookClock } = require('./clock.cjs');
 const { hookCrypto } = require('./crypto.cjs');
 const { hookLoaders } = require('./loaders.cjs');
@@ -21,6 +22,7 @@ function install(token) {
   hookCrypto();
   hookVmContexts();
   hookSockets();
+  hookCalls();
   hookLoaders();
   syncBuiltinESMExports();
   // Last, so that the probe is answered only if everything else is in place.

@@ -3,6 +3,7 @@
 
 const fs = require('node:fs');
 const Module = require('node:module');
+const { CLIENT_RULES } = require('./clients.cjs');
 const { ID_RULES } = require('./id-libraries.cjs');
 const { patch } = require('./patch.cjs');
 const { QUEUE_RULES, adaptQueueExports } = require('./queues.cjs');
@@ -10,7 +11,7 @@ const { rewrite } = require('./rewrite.cjs');
 const { stackIncludes } = require('./stack.cjs');
 const { noteImport, runIn } = require('./tracking.cjs');
 
-const RULES = [...ID_RULES, ...QUEUE_RULES];
+const RULES = [...CLIENT_RULES, ...ID_RULES, ...QUEUE_RULES];
 /** Allows for a few wrappers around `fs`, such as those of tracing agents. */
 const LOADER_STACK_DEPTH = 6;
 

@@ -1,7 +1,7 @@
 // The functions that adapted library sources call.
 'use strict';
 
-const { bind, currentContext } = require('./tracking.cjs');
+const { bind, currentContext, runIn } = require('./tracking.cjs');
 
 /** The name of a hidden global variable, which any module can reach without an import. */
 const RUNTIME = '__decreeHook';
@@ -18,6 +18,8 @@ const slots = new WeakMap();
 const OUTSIDE = {};
 /** @type {object[]} */
 const siteKeys = [];
+/** @type {WeakMap<object, import('./command.cjs').Context | undefined>} */
+const queuedBy = new WeakMap();
 
 /**
  * Saves library state for the context that used it last, and returns that of the current context.
@@ -40,6 +42,31 @@ function exchange(key, state, initial) {
 
 const runtime = {
   bind,
+
+  /**
+   * Binds a function to "no command".
+   *
+   * @param {Function} callback
+   */
+  outside: (callback) => runIn(undefined, bind, undefined, [callback]),
+
+  /**
+   * Records the context that queues an item, and returns the item.
+   *
+   * @param {object} item
+   */
+  queued(item) {
+    queuedBy.set(item, currentContext());
+    return item;
+  },
+
+  /**
+   * Calls a function in the context that queued an item, if that was recorded.
+   *
+   * @param {object} item
+   * @param {Function} callback
+   */
+  dequeued: (item, callback) => (queuedBy.has(item) ? runIn(queuedBy.get(item), callback, undefined, []) : callback()),
 
   inCommand: () => currentContext() !== undefined,
 
@@ -95,4 +122,4 @@ function exposeRuntime() {
   return !(RUNTIME in globalThis) && Reflect.defineProperty(globalThis, RUNTIME, { value: runtime });
 }
 
-module.exports = { RUNTIME, exposeRuntime };
+module.exports = { RUNTIME, exposeRuntime, runtime };

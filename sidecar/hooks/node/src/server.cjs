@@ -100,7 +100,9 @@ function hookRequestEvents() {
       response.writeHead(204, { [HEADER_NAME]: GENERATOR_VERSION }).end();
       return true;
     }
-    if (typeof instruction === 'object') exchange.command = beginCommand(instruction.time, instruction.entropy);
+    if (typeof instruction === 'object') {
+      exchange.command = beginCommand(instruction.position, instruction.time, instruction.entropy);
+    }
     response[EXCHANGE] = exchange;
     return runIn(exchange.command?.context, parent.emit, this, args);
   };

@@ -7,6 +7,7 @@
 const { createHook } = require('node:async_hooks');
 const timers = require('node:timers');
 const timerPromises = require('node:timers/promises');
+const { connectionTimer } = require('./clients.cjs');
 const { Context } = require('./command.cjs');
 const { patch } = require('./patch.cjs');
 const { currentContext, inheritedContext, runIn } = require('./tracking.cjs');
@@ -108,6 +109,8 @@ function follow(callback, delay, repeats) {
   // One stream for each delay, so that a library's lazily started timer rarely shifts the application's.
   const stream = `timer/${wait.period}`;
   const counter = parent.generator.reserve(stream);
+  const substitute = connectionTimer(callback);
+  if (substitute !== undefined) return substitute;
   /** @type {Context | undefined} */
   let context;
 

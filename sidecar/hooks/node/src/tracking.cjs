@@ -73,12 +73,13 @@ function bind(callback) {
 }
 
 /**
+ * @param {string} position
  * @param {number} time
  * @param {Buffer} entropy
  */
-function beginCommand(time, entropy) {
+function beginCommand(position, time, entropy) {
   liveCommands += 1;
-  latestCommand = new Command(time, entropy);
+  latestCommand = new Command(position, time, entropy);
   return latestCommand;
 }
 

@@ -1,0 +1,108 @@
+// Marks each call to an upstream with the command that makes it, so that the sidecar records only commands' calls.
+//
+// The header is added just before a request is sent, so a redirect cannot carry it to another server.
+'use strict';
+
+const { subscribe } = require('node:diagnostics_channel');
+const { ClientRequest } = require('node:http');
+const { currentContext } = require('./tracking.cjs');
+
+const HEADER_NAME = 'decree-command';
+const HEADER_LINES = new RegExp(`(?<=^|\n)${HEADER_NAME}:.*\r\n`, 'gi');
+const PATH_PREFIX = '/v1/upstreams/';
+const LOOPBACK_ORIGIN = /^http:\/\/(?:127\.0\.0\.1|localhost|\[::1\])(?::\d+)?\/?$/i;
+const LOOPBACK_HOST = /^(?:127\.0\.0\.1|localhost|::1)$/i;
+
+/**
+ * The marks of requests that have been created but not sent yet.
+ *
+ * @type {WeakMap<object, string>}
+ */
+const marks = new WeakMap();
+
+function hookCalls() {
+  hookClientRequests();
+  // Every copy of undici publishes to these channels, including the one behind `fetch`.
+  subscribe('undici:request:create', markUndiciRequest);
+  subscribe('undici:client:sendHeaders', markOnUnixSocket);
+}
+
+function currentMark() {
+  return currentContext()?.command.position ?? 'none';
+}
+
+/** Covers `node:http`, and so axios, got and node-fetch. */
+function hookClientRequests() {
+  /** @type {any} */
+  const prototype = ClientRequest.prototype;
+  const parent = Object.getPrototypeOf(prototype);
+
+  // The constructor sets `Host`, so this sees who creates the request. Other code may write its body later.
+  prototype.setHeader = function setHeader(/** @type {unknown[]} */ ...args) {
+    if (callsSidecar(this) && !marks.has(this)) marks.set(this, currentMark());
+    return Reflect.apply(parent.setHeader, this, args);
+  };
+
+  prototype._storeHeader = function _storeHeader(/** @type {string} */ firstLine, /** @type {any} */ headers) {
+    if (callsSidecar(this)) {
+      const mark = marks.get(this) ?? currentMark();
+      // An object is the request's own table of headers, which `setHeader` updates.
+      if (headers && !Array.isArray(headers)) this.setHeader(HEADER_NAME, mark);
+      else headers = markList(Array.isArray(headers?.[0]) ? headers.flat() : headers ?? [], mark);
+    }
+    return parent._storeHeader.call(this, firstLine, headers);
+  };
+}
+
+/** @param {any} request A `ClientRequest`. */
+function callsSidecar({ path, protocol, host, socketPath, agent }) {
+  return String(path).startsWith(PATH_PREFIX) && protocol === 'http:'
+    && Boolean(LOOPBACK_HOST.test(host) || socketPath || agent?.options?.socketPath);
+}
+
+/** @param {any} message */
+function markUndiciRequest({ request }) {
+  if (!request.path.startsWith(PATH_PREFIX)) return;
+  const { origin, headers } = request;
+  if (!LOOPBACK_ORIGIN.test(origin)) {
+    if (String(origin).startsWith('http:')) marks.set(request, currentMark());
+    return;
+  }
+  // In undici 5 the headers are already text.
+  request.headers = typeof headers === 'string' ? markText(headers, currentMark()) : markList(headers, currentMark());
+}
+
+/**
+ * Any origin may lead to a Unix socket. That is known only when the headers are final, so this changes their write.
+ *
+ * @param {any} message
+ */
+function markOnUnixSocket({ request, headers, socket }) {
+  const mark = marks.get(request);
+  if (mark === undefined || socket._handle?.constructor.name !== 'Pipe') return;
+  const { write } = socket;
+  socket.write = (/** @type {unknown} */ data, /** @type {unknown[]} */ ...rest) => {
+    socket.write = write;
+    if (typeof data === 'string' && data.startsWith(headers)) data = markText(headers, mark) + data.slice(headers.length);
+    return write.call(socket, data, ...rest);
+  };
+}
+
+/**
+ * @param {unknown[]} headers Alternating names and values.
+ * @param {string} mark
+ */
+function markList(headers, mark) {
+  const others = headers.filter((_, index) => String(headers[index - (index % 2)]).toLowerCase() !== HEADER_NAME);
+  return [...others, HEADER_NAME, mark];
+}
+
+/**
+ * @param {string} headers Complete lines.
+ * @param {string} mark
+ */
+function markText(headers, mark) {
+  return `${headers.replace(HEADER_LINES, '')}${HEADER_NAME}: ${mark}\r\n`;
+}
+
+module.exports = { hookCalls };

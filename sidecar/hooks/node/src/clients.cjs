@@ -1,0 +1,44 @@
+// Keeps what HTTP clients do only when they are new, busy or slow from shifting a command's values.
+'use strict';
+
+const { code } = require('./rewrite.cjs');
+const { RUNTIME, runtime } = require('./runtime.cjs');
+
+/** @type {import('./rewrite.cjs').Rule[]} */
+const CLIENT_RULES = [
+  {
+    // Before their first upload, the clients of OpenAI and Anthropic encode a form as a test, which draws a boundary.
+    marker: 'data:,',
+    pattern: () => code`= (?=\(async \(\) => \{ try \{ (?:const|let|var) ID = \(? ["']Response["'] in)`,
+    rewrite: (text) => `${text}${RUNTIME}.outside`,
+  },
+  {
+    // An undici pool with a connection limit queues a request, and dispatches it when another one finishes.
+    marker: '.handler)',
+    pattern: () => code`(?<=\]\.push\()\{ opts(?:: ID)?, handler(?:: ID)? \}`,
+    rewrite: (text) => `${RUNTIME}.queued(${text})`,
+  },
+  {
+    marker: '.handler)',
+    pattern: () => code`(?<=!)ID\.dispatch\(<item>\.opts, <item>\.handler\)`,
+    rewrite: (text, { item }) => `${RUNTIME}.dequeued(${item},()=>${text})`,
+  },
+];
+
+/**
+ * Returns the callback to use if a timer manages undici's connections, and `undefined` for any other timer.
+ *
+ * Whether these timers expire depends on the pool and on how long a call takes, so they must not count as waits.
+ *
+ * @param {Function} callback
+ * @returns {any}
+ */
+function connectionTimer(callback) {
+  const source = Function.prototype.toString.call(callback);
+  // One timer drives the timeouts of all requests. In early versions it reads the wall clock.
+  if (source.includes('fastNow')) return runtime.outside(callback);
+  if (source.includes('onParserTimeout') || source.includes('kIdleSocketValidation')) return runtime.bind(callback);
+  return undefined;
+}
+
+module.exports = { CLIENT_RULES, connectionTimer };
