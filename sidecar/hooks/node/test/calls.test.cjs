@@ -67,9 +67,9 @@ test('a call through a Unix socket is marked, whatever its host', async (t) => {
 });
 
 const QUEUEING_CLIENTS = {
-  undici: ({ shared }) => {
-    const { Agent, request } = require('undici');
-    const dispatcher = new Agent({ connections: 1 });
+  undici: ({ shared }, origin) => {
+    const { Pool, request } = require('undici');
+    const dispatcher = new Pool(origin, { connections: 1 });
     shared.call = (url, signal) => request(url, { dispatcher, signal }).then(({ body }) => body.text(), String);
   },
   'node:http': ({ shared }) => {
@@ -86,7 +86,7 @@ for (const [name, prepare] of Object.entries(QUEUEING_CLIENTS)) {
     const [replica, { origin, calls }] = [await startReplica(t), await startSidecar(t)];
     const url = `${origin}/v1/upstreams/llm`;
     const enqueue = ({ shared }, url) => void shared.calls.push(shared.call(url));
-    await replica.read(prepare);
+    await replica.read(prepare, origin);
     await replica.read(({ shared }, url) => {
       shared.blocker = new AbortController();
       shared.calls = [shared.call(url, shared.blocker.signal)];

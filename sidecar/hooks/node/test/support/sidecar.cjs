@@ -16,7 +16,8 @@ const EVENTS = [...CHUNKS, '[DONE]'].map((data) => `data: ${data}\n\n`).join('')
  */
 async function startSidecar(test, { listen = { host: '127.0.0.1', port: 0 }, slow = false } = {}) {
   const calls = [];
-  const server = http.createServer(async (request, response) => {
+  // A request fails if the server closes its idle connection at that moment, and clients then retry.
+  const server = http.createServer({ keepAliveTimeout: 0 }, async (request, response) => {
     const { method, url, headers } = request;
     const body = Buffer.concat(await request.toArray()).toString();
     calls.push({ method, url, body, mark: headers['decree-command'] });
