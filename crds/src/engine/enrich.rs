@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 #[non_exhaustive]
 pub struct Enrichment {
     /// JSON pointer to the field that receives the value, such as `/risk`. It replaces any value from the client.
+    /// Missing parent objects are created.
     #[schemars(length(min = 1, max = 256), pattern(r"^/"))]
     pub into: String,
     /// A value that the sidecar generates.
@@ -22,7 +23,8 @@ pub struct Enrichment {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024), pattern(r"^/"))]
     pub path: Option<String>,
-    /// The value to use if the call fails, as JSON text. Default: the client gets 502 or 503, and nothing is ordered.
+    /// The value to use unless the upstream responds with a 2xx status and JSON, as JSON text. Default: the client gets
+    /// 502 or 503, and nothing is ordered.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 4096))]
     pub default_json: Option<String>,

@@ -36,6 +36,9 @@ pub mod name {
     pub const TARGET: &str = "decreetarget";
     /// A command's entropy (extension). Replicas add it when they decide to deliver. It is never in the log.
     pub const ENTROPY: &str = "decreeentropy";
+    /// An enriched command's fingerprint as the client sent it, in hexadecimal (extension). It lacks the
+    /// [reserved](RESERVED) prefix, because an older sidecar would void the command.
+    pub const ENRICHED: &str = "enrichedbydecree";
     /// Prefix reserved for Decree's extensions.
     pub const RESERVED: &str = "decree";
 }

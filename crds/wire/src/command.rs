@@ -7,10 +7,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::attributes::TYPE_TOTALS;
+use crate::attributes::{TYPE_TOTALS, name};
 use crate::position::{EngineName, Incarnation, Position};
 
-/// A proposed command. Decree never parses or modifies the payload.
+/// A proposed command. Only [enrichment](crate::document::enrich) modifies the payload.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Command {
     /// The client's `ce_id`. `None` for a plain Kafka record.
@@ -91,6 +91,14 @@ impl fmt::Debug for Fingerprint {
     }
 }
 
+impl Fingerprint {
+    fn from_hex(text: &str) -> Option<Self> {
+        let digits: Vec<u8> =
+            text.chars().map(|digit| Some(digit.to_digit(16)? as u8)).collect::<Option<_>>()?;
+        (digits.len() == 64).then(|| Self(std::array::from_fn(|n| digits[2 * n] << 4 | digits[2 * n + 1])))
+    }
+}
+
 /// Returns the default `ce_source` for an engine's commands.
 #[must_use]
 pub fn engine_source(engine: &EngineName) -> String {
@@ -133,9 +141,21 @@ impl Command {
         (flags & 1 == 1 && id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(id)
     }
 
-    /// Hashes the fields that a retry with the same identity must not change.
+    /// Makes the command keep the fingerprint that it had before it was enriched.
+    pub fn mark_enriched(&mut self, original: Fingerprint) {
+        self.extensions.insert(name::ENRICHED.to_owned(), format!("{original:?}"));
+    }
+
+    /// Hashes the fields that a retry with the same identity must not change, as the client sent them.
+    ///
+    /// An older sidecar hashes an enriched command's new payload instead. The replicas cannot diverge over that,
+    /// because a repeated identity is never delivered, whether or not the fingerprints are equal.
     #[must_use]
     pub fn fingerprint(&self) -> Fingerprint {
+        if let Some(original) = self.extensions.get(name::ENRICHED).and_then(|hex| Fingerprint::from_hex(hex))
+        {
+            return original;
+        }
         let request = self.request.as_ref();
         let parts: [Option<&[u8]>; 5] = [
             request.map(|r| r.method.as_bytes()),
@@ -182,6 +202,19 @@ mod tests {
     fn a_record_without_an_id_is_identified_by_its_position() {
         let identity = Command::default().identity(&engine(), &Incarnation("t".into()), Position(3));
         assert_eq!((identity.source.as_str(), identity.id.as_str()), ("kafka:t/0", "3"));
+    }
+
+    #[test]
+    fn an_enriched_command_keeps_the_fingerprint_of_its_original() {
+        let original = Command { payload: Bytes::from_static(b"{}"), ..Command::default() }.fingerprint();
+        let mut enriched = Command { payload: Bytes::from_static(b"{\"id\":1}"), ..Command::default() };
+        let own = enriched.fingerprint();
+        enriched.mark_enriched(original);
+        assert_eq!(enriched.fingerprint(), original);
+        for malformed in [String::new(), "g".repeat(64), "é".repeat(32), "0".repeat(65)] {
+            enriched.extensions.insert(name::ENRICHED.into(), malformed);
+            assert_eq!(enriched.fingerprint(), own);
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ use crate::position::EngineName;
 use crate::settings::{EVENTS_LEVEL, SNAPSHOT_LEVEL, Settings};
 
 pub mod batch;
+pub mod enrich;
 pub mod extensions;
 pub mod features;
 pub mod group;

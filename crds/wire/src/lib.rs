@@ -3,7 +3,7 @@
 //!
 //! | Path | Modules |
 //! | --- | --- |
-//! | Client to sidecar (HTTP) | [`proposal`], [`command`], [`attributes`], [`path`], [`pattern`] |
+//! | Client to sidecar (HTTP) | [`proposal`], [`command`], [`attributes`], [`path`], [`pattern`], [`json_pointer`] |
 //! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`position`], [`crdt`], [`snapshot`] |
 //! | Sidecar to application (HTTP) | [`delivery`], [`hook`], [`entropy`], [`digest_ignore`] |
 //! | Operator to sidecar (Secret, pod spec) | [`document`], [`pod`], [`probe`] |
@@ -27,6 +27,7 @@ pub mod heartbeat;
 pub mod hook;
 pub mod identity;
 pub mod issuance;
+pub mod json_pointer;
 pub mod member;
 pub mod path;
 pub mod pattern;

@@ -28,6 +28,15 @@ pub fn may_match(pattern: &str, path: &str) -> bool {
     path.starts_with(&segment[..wildcard.unwrap_or(0)])
 }
 
+/// Returns whether `path` is under `pattern` beyond doubt: each segment is equal, or stands for a parameter.
+#[must_use]
+pub fn surely_matches(pattern: &str, path: &str) -> bool {
+    let mut sent = path.split('/');
+    plain_prefix(pattern).unwrap_or(pattern).trim_end_matches('/').split('/').all(|segment| {
+        sent.next().is_some_and(|sent| if is_parameter(segment) { !sent.is_empty() } else { sent == segment })
+    })
+}
+
 /// Returns the prefix without wildcards that `pattern` stands for, if there is one: `/v1/` for `/v1/*`.
 #[must_use]
 pub fn plain_prefix(pattern: &str) -> Option<&str> {

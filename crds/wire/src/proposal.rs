@@ -70,6 +70,7 @@ pub fn from_http(headers: &HeaderMap, payload: Bytes) -> Result<Command, Error> 
             name::TYPE if text.starts_with(TYPE_RESERVED) => return Err(Error::Reserved(text)),
             name::TYPE => command.kind = Some(non_empty(header.as_str(), text)?),
             name::TIME => command.time = Some(text),
+            name::ENRICHED => return Err(Error::Reserved(header.to_string())),
             _ if attribute.starts_with(name::RESERVED) => return Err(Error::Reserved(header.to_string())),
             _ => drop(command.extensions.insert(attribute.to_owned(), text)),
         }
@@ -265,6 +266,7 @@ mod tests {
         assert_eq!(read(&[("idempotency-key", long)]), Err(Error::TooLong("idempotency-key".into())));
         assert_eq!(read(&[("ce-source", long)]), Err(Error::TooLong("ce-source".into())));
         assert_eq!(read(&[("ce-decreehead", "1")]), Err(Error::Reserved("ce-decreehead".into())));
+        assert!(matches!(read(&[("ce-enrichedbydecree", "00")]), Err(Error::Reserved(_))));
         assert!(matches!(read(&[("ce-type", "dev.decree.control.skip")]), Err(Error::Reserved(_))));
         assert!(matches!(read(&[("ce-specversion", "0.3")]), Err(Error::SpecVersion(_))));
     }

@@ -27,9 +27,7 @@ pub fn render(object: &DecisionEngine) -> Extensions {
     let limits = object.spec.agents.iter().map(|agent| (agent.class.clone(), stream_limits(&agent.app)));
     extensions.streams = limits.filter(|(_, limits)| *limits != StreamLimits::default()).collect();
     let proxies =
-        object.spec.agents.iter().filter_map(|agent| {
-            Some((agent.class.clone(), rules::proxy_extensions(agent.replicate.as_ref()?)))
-        });
+        object.spec.agents.iter().map(|agent| (agent.class.clone(), rules::class_extensions(agent)));
     extensions.proxies = proxies.filter(|(_, proxy)| *proxy != ProxyExtensions::default()).collect();
     for Upstream { name, .. } in object.spec.upstreams.iter().filter(|upstream| upstream.headers.is_some()) {
         extensions.upstream_headers.insert(name.clone(), feature_files::upstream_headers(name));

@@ -1,7 +1,9 @@
-//! Converts a class's replication rules, their exceptions and its stored headers to the sidecar's types.
+//! Converts a class's replication rules, their exceptions, its stored headers and its enrichments to the sidecar's types.
 
-use decree_crds::engine::agents::{self, Replicate};
+use decree_crds::engine::agents::{self, Agent, Replicate};
+use decree_crds::engine::enrich;
 use decree_wire::document::Rule;
+use decree_wire::document::enrich::{Enrichment, Generate};
 use decree_wire::document::proxy_extensions::{Exception, ProxyExtensions, RuleExceptions};
 use decree_wire::pattern::plain_prefix;
 
@@ -20,15 +22,24 @@ pub(super) fn prefix(rule: &agents::Rule) -> String {
     plain_prefix(&rule.path_prefix).unwrap_or(&rule.path_prefix).to_owned()
 }
 
-/// `storeHeaders` and `rules[].except`.
+/// The class's entry in the configuration's `proxies`.
+pub(super) fn class_extensions(agent: &Agent) -> ProxyExtensions {
+    let mut extensions = agent.replicate.as_ref().map(proxy_extensions).unwrap_or_default();
+    extensions.enrich = agent.apply.iter().flat_map(|apply| &apply.enrich).map(enrichment).collect();
+    extensions
+}
+
+/// `storeHeaders`, `rules[].except` and `rules[].enrich`.
 pub(super) fn proxy_extensions(replicate: &Replicate) -> ProxyExtensions {
     let mut extensions = ProxyExtensions::default();
     extensions.store_headers.clone_from(&replicate.store_headers);
-    if replicate.rules.iter().any(|rule| !rule.except.is_empty()) {
-        let with_exceptions = |source: &agents::Rule| {
-            RuleExceptions::new(rule(source), source.except.iter().map(exception).collect())
+    if replicate.rules.iter().any(|rule| !rule.except.is_empty() || !rule.enrich.is_empty()) {
+        let extended = |source: &agents::Rule| {
+            let mut listed = RuleExceptions::new(rule(source), source.except.iter().map(exception).collect());
+            listed.enrich = source.enrich.iter().map(enrichment).collect();
+            listed
         };
-        extensions.rules = replicate.rules.iter().map(with_exceptions).collect();
+        extensions.rules = replicate.rules.iter().map(extended).collect();
     }
     extensions
 }
@@ -39,4 +50,18 @@ fn exception(source: &agents::Exception) -> Exception {
     exception.json.clone_from(&source.json);
     exception.values.clone_from(&source.values);
     exception
+}
+
+fn enrichment(source: &enrich::Enrichment) -> Enrichment {
+    let mut enrichment = Enrichment::default();
+    enrichment.into.clone_from(&source.into);
+    enrichment.generate = source.generate.and_then(|generate| match generate {
+        enrich::Generate::Uuid => Some(Generate::Uuid),
+        enrich::Generate::Time => Some(Generate::Time),
+        _ => None,
+    });
+    enrichment.upstream.clone_from(&source.upstream);
+    enrichment.path.clone_from(&source.path);
+    enrichment.default_json.clone_from(&source.default_json);
+    enrichment
 }

@@ -42,6 +42,7 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
     let recorded =
         spec.upstreams.iter().filter(|upstream| upstream.record).map(|upstream| upstream.name.clone());
     classes.iter_mut().for_each(|class| class.settings.extensions.recorded = recorded.clone().collect());
+    class::check_enrichments(spec, &mut errors);
     errors.require(!spec.agents.is_empty(), "spec.agents must have at least one class");
     unique(classes.iter().map(|class| &class.name), "spec.agents[].class", &mut errors);
     let services = classes.iter().filter_map(|class| class.service.as_ref()).map(|service| &service.name);

@@ -1,15 +1,17 @@
 //! Keys of the sidecar configuration that are not fields of [`Document`], whose Rust type is frozen.
 //!
-//! They are at the top level of the same JSON object. A sidecar that predates one ignores it.
+//! They are at the top level of the same JSON object. A sidecar that predates one ignores it, unless it raises the
+//! configuration's level.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::features::Upstream;
 use super::proxy_extensions::ProxyExtensions;
 use super::snapshots::S3;
-use super::{Document, Error};
+use super::{Document, Error, enrich};
 use crate::position::Position;
 
 /// The additional keys.
@@ -20,7 +22,7 @@ pub struct Extensions {
     /// Limits on streamed responses, by class name. Other classes have the defaults.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub streams: BTreeMap<String, StreamLimits>,
-    /// Further settings of the replicating proxy, by class name.
+    /// Further settings for turning HTTP requests into commands, by class name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub proxies: BTreeMap<String, ProxyExtensions>,
     /// A replay or a restored snapshot may differ from the recorded history up to this position.
@@ -71,6 +73,13 @@ impl StreamLimits {
     }
 }
 
+/// The keys of the [`Document`] that the extensions refer to.
+#[derive(Deserialize)]
+struct UpstreamNames {
+    #[serde(default)]
+    upstreams: Vec<Upstream>,
+}
+
 impl Extensions {
     /// Parses and validates these keys of a sidecar configuration.
     ///
@@ -79,8 +88,11 @@ impl Extensions {
     pub fn read(bytes: &[u8]) -> Result<Self, Error> {
         let extensions: Self = serde_json::from_slice(bytes)?;
         let mut errors = Vec::new();
+        let UpstreamNames { upstreams } = serde_json::from_slice(bytes)?;
+        let upstreams: Vec<_> = upstreams.iter().map(|upstream| upstream.name.as_str()).collect();
         for (class, proxy) in &extensions.proxies {
-            errors.extend(proxy.validation_errors().iter().map(|error| format!("proxies.{class}.{error}")));
+            let found = [proxy.validation_errors(), proxy.enrichment_errors(&upstreams)].concat();
+            errors.extend(found.iter().map(|error| format!("proxies.{class}.{error}")));
         }
         if !extensions.streams.values().all(StreamLimits::is_valid) {
             errors.push("the limits in streams must be from 1000 to 86400000".into());
@@ -91,7 +103,7 @@ impl Extensions {
         if errors.is_empty() { Ok(extensions) } else { Err(Error::Invalid(errors)) }
     }
 
-    /// Encodes a whole sidecar configuration: `document` and these keys.
+    /// Encodes a whole sidecar configuration: `document` and these keys. Raises its level to what they need.
     ///
     /// # Errors
     /// Fails if serialization fails.
@@ -103,11 +115,51 @@ impl Extensions {
             #[serde(flatten)]
             extensions: &'a Extensions,
         }
+        let document = &Document { level: document.level.max(self.level()), ..document.clone() };
         serde_json::to_vec(&Combined { document, extensions: self })
+    }
+
+    /// The level of a sidecar that does not ignore any key that it must not ignore.
+    fn level(&self) -> u32 {
+        if self.proxies.values().any(ProxyExtensions::enriches) { enrich::LEVEL } else { 0 }
     }
 
     /// Returns the names of all files that these keys reference.
     pub fn files(&self) -> impl Iterator<Item = &String> {
         self.previous_buckets.iter().flat_map(S3::files).chain(self.upstream_headers.values())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn enrichment_raises_the_level_and_needs_its_upstream() {
+        let document = json!({
+            "level": 1, "engine": {"namespace": "a", "name": "b"}, "cluster": "c", "heartbeatMs": 1,
+            "kafka": {"bootstrapServers": ["k:1"], "topic": "t"},
+            "classes": [{"name": "x", "port": 1, "overdueAfterMs": 1, "mode": {"apply": {"path": "/"}}}],
+            "upstreams": [{"name": "fraud", "url": "http://fraud", "timeoutMs": 1}],
+        });
+        let document: Document = serde_json::from_value(document).unwrap();
+        let encode = |proxy| {
+            let extensions: Extensions = serde_json::from_value(json!({"proxies": {"x": proxy}})).unwrap();
+            extensions.encode_with(&document).unwrap()
+        };
+        let calling = |upstream: &str| json!([{"into": "/risk", "upstream": upstream}]);
+        for (proxy, level) in [
+            (json!({"storeHeaders": ["Cookie"]}), 1),
+            (json!({"enrich": calling("fraud")}), 9),
+            (json!({"rules": [{"methods": ["PUT"], "pathPrefix": "/", "enrich": calling("fraud")}]}), 9),
+        ] {
+            let bytes = encode(proxy);
+            assert_eq!(Document::read(&bytes).unwrap().level, level);
+            Extensions::read(&bytes).unwrap();
+        }
+        let error = Extensions::read(&encode(json!({"enrich": calling("frod")}))).unwrap_err().to_string();
+        assert!(error.contains("proxies.x.enrich[0].upstream must be"), "{error}");
     }
 }

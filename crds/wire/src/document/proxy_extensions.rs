@@ -1,10 +1,11 @@
-//! Per-class settings of the replicating proxy that are part of the [extensions](super::extensions). A sidecar that
-//! predates them drops all credentials, and orders every request that matches a rule.
+//! How a class turns HTTP requests into commands: the settings that are part of the [extensions](super::extensions). A
+//! sidecar that predates them drops all credentials, and orders every request that matches a rule.
 
 use http::HeaderName;
 use serde::{Deserialize, Serialize};
 
 use super::Rule;
+use super::enrich::{self, Enrichment};
 use super::features::ValidationErrors;
 use crate::attributes::{HTTP_PREFIX, header, name};
 use crate::digest_ignore::is_pointer;
@@ -34,12 +35,16 @@ pub struct ProxyExtensions {
     /// Request headers that are stored with a command, although they carry credentials.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub store_headers: Vec<String>,
-    /// All rules of the class in order, each with its exceptions. If the class has other rules, nothing is exempt.
+    /// All rules of the class in order, each with its exceptions and enrichments. If the class has other rules,
+    /// nothing is exempt.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<RuleExceptions>,
+    /// Values for each command that is proposed through the local API.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub enrich: Vec<Enrichment>,
 }
 
-/// A rule and the requests that it exempts.
+/// A rule, the requests that it exempts, and the values that it adds to the others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RuleExceptions {
@@ -49,6 +54,9 @@ pub struct RuleExceptions {
     /// A request is exempt if any of these applies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub except: Vec<Exception>,
+    /// Values for each request that the rule orders.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub enrich: Vec<Enrichment>,
 }
 
 /// Selects requests that only read. Exactly one of `header` and `json` is set.
@@ -71,7 +79,7 @@ impl RuleExceptions {
     /// Pairs a rule with its exceptions.
     #[must_use]
     pub fn new(rule: Rule, except: Vec<Exception>) -> Self {
-        Self { rule, except }
+        Self { rule, except, enrich: Vec::new() }
     }
 }
 
@@ -82,7 +90,23 @@ impl ProxyExtensions {
         self.store_headers.iter().any(|stored| stored.eq_ignore_ascii_case(name))
     }
 
-    /// Returns a message for each validation error, beginning with the field's name under `replicate`.
+    pub(super) fn enriches(&self) -> bool {
+        !self.enrich.is_empty() || self.rules.iter().any(|rule| !rule.enrich.is_empty())
+    }
+
+    /// Returns a message for each invalid enrichment, beginning with the field's name. `upstreams` are the names of the
+    /// engine's upstreams.
+    #[must_use]
+    pub fn enrichment_errors(&self, upstreams: &[&str]) -> Vec<String> {
+        let mut errors = ValidationErrors::default();
+        enrich::check(&mut errors, "enrich", &self.enrich, upstreams);
+        for (index, rule) in self.rules.iter().enumerate() {
+            enrich::check(&mut errors, &format!("rules[{index}].enrich"), &rule.enrich, upstreams);
+        }
+        errors.0
+    }
+
+    /// Returns a message for each other validation error, beginning with the field's name under `replicate`.
     #[must_use]
     pub fn validation_errors(&self) -> Vec<String> {
         let mut errors = ValidationErrors::default();

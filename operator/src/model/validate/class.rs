@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use decree_crds::engine::DecisionEngineSpec;
 use decree_crds::engine::agents::{self, Agent, Digest, OnDivergence, OnPoison, Reads, Replicate};
 use decree_wire::digest_ignore::is_pointer;
 use decree_wire::document::batch::BatchLimits;
@@ -116,6 +117,17 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
         proxy,
         settings,
     })
+}
+
+/// Checks `enrich` in every class, which may refer to `spec.upstreams`.
+pub(super) fn check_enrichments(spec: &DecisionEngineSpec, errors: &mut ValidationErrors) {
+    let upstreams: Vec<_> = spec.upstreams.iter().map(|upstream| upstream.name.as_str()).collect();
+    for agent in &spec.agents {
+        let mode = if agent.apply.is_some() { "apply" } else { "replicate" };
+        for error in rules::class_extensions(agent).enrichment_errors(&upstreams) {
+            errors.require(false, format!("spec.agents[{}].{mode}.{error}", agent.class));
+        }
+    }
 }
 
 fn proxy(class: &str, replicate: &Replicate) -> Proxy {
@@ -253,6 +265,28 @@ mod tests {
         let listed = rules::proxy_extensions(&serde_yaml::from_str(replicate).unwrap()).rules;
         assert!(listed.iter().map(|listed| &listed.rule).eq(&expected), "{listed:?}");
         assert_eq!((listed[0].except.len(), listed[1].except[0].json.as_deref()), (0, Some("/method")));
+    }
+
+    #[test]
+    fn enrichments_are_checked_in_both_modes_against_the_engines_upstreams() {
+        let errors = |enrich: &str| {
+            let yaml = format!(
+                "{{upstreams: [{{name: fraud, url: 'http://fraud'}}], agents: [
+                  {{class: a, app: {{port: 80}}, apply: {{path: /, enrich: {enrich}}}}},
+                  {{class: b, app: {{port: 80}}, replicate: {{rules: [{{methods: [PUT], pathPrefix: /x}},
+                    {{methods: [POST], pathPrefix: /, enrich: {enrich}}}]}}}}]}}"
+            );
+            let mut errors = ValidationErrors::default();
+            check_enrichments(&serde_yaml::from_str(&yaml).unwrap(), &mut errors);
+            errors.into_message()
+        };
+        let valid =
+            "[{into: /id, generate: UUID}, {into: /risk, upstream: fraud, path: /a, defaultJson: 'null'}]";
+        assert_eq!(errors(valid), None);
+        let message = errors("[{into: /risk, upstream: frod}]").unwrap();
+        for field in ["spec.agents[a].apply.enrich[0]", "spec.agents[b].replicate.rules[1].enrich[0]"] {
+            assert!(message.contains(&format!("{field}.upstream must be")), "{message}");
+        }
     }
 
     #[test]
