@@ -1,6 +1,7 @@
 //! The proposal path: deduplicates a command, appends it to the log and waits until the local replica has
 //! applied it.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use crate::telemetry::metrics::{Metrics, ProposalResult};
 use crate::telemetry::trace::{Span, Tracing};
 
 pub mod barrier;
+mod enrich;
 mod error;
 mod linger;
 mod pending;
@@ -27,6 +29,7 @@ mod rate_limit;
 mod retry;
 mod spans;
 
+pub(crate) use enrich::{Enrich, Failure};
 pub use error::Error;
 use linger::Linger;
 use pending::PendingCommands;
@@ -35,6 +38,8 @@ use retry::Retry;
 
 /// Maximum number of pending proposals. Their total size is limited by [`BodyBudget`](crate::server::body::BodyBudget).
 pub const MAX_PENDING: usize = 512;
+/// Maximum number of pending proposals that are being enriched, so that slow upstreams leave room for others.
+const MAX_ENRICHING: usize = MAX_PENDING / 2;
 /// Maximum payload size, unless the class sets `replicate.maxBodySize`.
 pub const MAX_PAYLOAD: usize = decree_wire::document::proxy::DEFAULT_MAX_BODY;
 /// Timeout for a proposal if the client specifies none.
@@ -111,6 +116,7 @@ pub struct Proposer {
     progress: watch::Receiver<Progress>,
     metrics: Metrics,
     slots: Semaphore,
+    enriching: Semaphore,
     /// Canceled when no more outcomes can arrive: the agent is shutting down and the application has stopped.
     cancel_waits: CancellationToken,
     pending: PendingCommands,
@@ -141,6 +147,7 @@ impl Proposer {
             replica,
             metrics,
             slots: Semaphore::new(MAX_PENDING),
+            enriching: Semaphore::new(MAX_ENRICHING),
             cancel_waits,
             pending: PendingCommands::default(),
             linger: Linger::default(),
@@ -172,26 +179,36 @@ impl Proposer {
     /// # Errors
     /// See [`Error`]. After a timeout (504), it is safe to retry with the same id.
     pub async fn propose(&self, command: Command, wait: Wait) -> Result<ProposalResponse, Error> {
-        self.propose_up_to(MAX_PAYLOAD, command, wait, None).await
+        let result = self.propose_up_to::<Infallible>(MAX_PAYLOAD, command, wait, None, None).await;
+        result.map_err(|Failure::Proposal(error)| error)
     }
 
     /// Like [`Self::propose`], with another limit on the payload's size.
     ///
     /// If the application streams its response, `on_stream` receives it before this returns. The timeout in `wait` then
-    /// no longer applies.
-    pub(crate) async fn propose_up_to(
+    /// no longer applies. It also does not include the time that `enrich` takes.
+    pub(crate) async fn propose_up_to<E: Send>(
         &self,
         limit: usize,
         mut command: Command,
         wait: Wait,
         on_stream: OnStream,
-    ) -> Result<ProposalResponse, Error> {
+        enrich: Option<&mut dyn Enrich<Error = E>>,
+    ) -> Result<ProposalResponse, Failure<E>> {
         let started = Instant::now();
-        let span = spans::start(&self.tracing, &mut command);
+        let mut span = spans::start(&self.tracing, &mut command);
         let retry = Retry::of(&command);
         let mut result = match command.payload.len() {
             size if size > limit => Err(Error::TooLarge(format!("{size} bytes exceed the limit of {limit}"))),
-            _ => self.submit(command, wait, started + wait.limit(), span.as_ref(), on_stream).await,
+            _ => match self.submit(command, wait, span.as_ref(), on_stream, enrich).await {
+                Ok(response) => Ok(response),
+                Err(Failure::Proposal(error)) => Err(error),
+                Err(failure @ Failure::Enrichment(_)) => {
+                    self.metrics.record_proposal(ProposalResult::Refused, started.elapsed());
+                    span.iter_mut().for_each(|span| span.fail(&"the command could not be enriched"));
+                    return Err(failure);
+                }
+            },
         };
         if let Some(retry) = retry {
             result = self.resolve_retry(&retry, result).await;
@@ -204,21 +221,22 @@ impl Proposer {
         if let Some(span) = span {
             spans::end(span, result.as_ref().map(|response| (response.id.as_str(), response.position)));
         }
-        result
+        Ok(result?)
     }
 
-    async fn submit(
+    async fn submit<E: Send>(
         &self,
         mut command: Command,
         wait: Wait,
-        deadline: Instant,
         span: Option<&Span>,
         on_stream: OnStream,
-    ) -> Result<ProposalResponse, Error> {
+        enrich: Option<&mut dyn Enrich<Error = E>>,
+    ) -> Result<ProposalResponse, Failure<E>> {
+        let mut deadline = Instant::now() + wait.limit();
         let _slot =
             self.slots.try_acquire().map_err(|_| Error::Busy { what: "too many commands are pending" })?;
         if let Wait::Applied(_) = wait
-            && let Some(release) = self.linger.release_time(self.outstanding())
+            && let Some(release) = self.linger.release_time(self.backlog())
         {
             sleep_until(release.min(deadline)).await;
         }
@@ -226,7 +244,7 @@ impl Proposer {
         let has_client_id = command.id.is_some();
         let identity = self.fill_identity(&mut command);
         if has_client_id && let Some(known) = self.look_up(&identity, deadline).await? {
-            return resolve_duplicate(command.fingerprint(), identity.id, known);
+            return Ok(resolve_duplicate(command.fingerprint(), identity.id, known)?);
         }
         self.require_following(deadline).await?;
         let head = self.head();
@@ -242,9 +260,12 @@ impl Proposer {
             None => {
                 // Only new entries count, so a client can always fetch the outcome of a retried command.
                 if self.events.outbox().has_backlog() {
-                    return Err(Error::Busy { what: "too many events are waiting for Kafka" });
+                    return Err(Error::Busy { what: "too many events are waiting for Kafka" }.into());
                 }
                 self.quota.admit(&command)?;
+                if let Some(enrich) = enrich {
+                    deadline += self.enrich(&mut command, fingerprint, enrich).await?;
+                }
                 let span = span.and_then(|span| spans::start_append(span, &mut command));
                 let appended = self.append(command, &identity, fingerprint, deadline).await;
                 if let Some(span) = span {
@@ -271,6 +292,30 @@ impl Proposer {
                 })
             }
         }
+    }
+
+    /// Enriches an admitted command whose fingerprint is `original`. Returns how long that took.
+    async fn enrich<E: Send>(
+        &self,
+        command: &mut Command,
+        original: Fingerprint,
+        enrich: &mut dyn Enrich<Error = E>,
+    ) -> Result<Duration, Failure<E>> {
+        let busy = Error::Busy { what: "too many commands are waiting for upstreams" };
+        let _slot = self.enriching.try_acquire().map_err(|_| busy)?;
+        let (started, size) = (Instant::now(), command.payload.len());
+        let enriched = self.cancel_waits.run_until_cancelled(enrich.enrich(command)).await;
+        enriched.ok_or(Error::Draining)?.map_err(Failure::Enrichment)?;
+        command.mark_enriched(original);
+        self.quota.charge(command.payload.len().saturating_sub(size));
+        // The log has grown meanwhile, and a command whose head is too old is void.
+        command.head = Some(self.head());
+        Ok(started.elapsed())
+    }
+
+    /// The number of pending proposals that wait for the log or the replica.
+    fn backlog(&self) -> usize {
+        self.outstanding().saturating_sub(MAX_ENRICHING - self.enriching.available_permits())
     }
 
     /// Adjusts the result of a command that may be a retry: an upload may have a new boundary, and the client may have

@@ -3,6 +3,8 @@
 pub mod admin;
 pub mod api;
 pub mod body;
+mod enrich;
+mod header_names;
 mod hop_by_hop;
 pub mod listener;
 mod prefer;

@@ -1,6 +1,7 @@
 //! What the proxy has learned from clients' requests: writes that no rule matches, requests that were denied without
-//! their credentials, and forms that are ordered as a precaution.
+//! their credentials, forms that are ordered as a precaution, and values that were enriched with a default.
 
+use std::fmt::Display;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -11,11 +12,14 @@ use decree_wire::shown::truncate;
 use http::{Method, StatusCode};
 use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 
 /// How long a warning lasts after the latest unreplicated write, or after the first denied request.
 const WARNING_TTL: Duration = Duration::from_secs(3600);
+/// The shortest interval between log lines about `defaultJson`.
+const DEFAULT_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
@@ -24,6 +28,8 @@ pub(crate) struct Traffic {
     denial: Mutex<Option<Denial>>,
     /// When a form first needed the rules in the log's settings.
     rules_needed: OnceLock<Instant>,
+    defaults: Family<[(&'static str, String); 1], Counter>,
+    default_logged: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug)]
@@ -60,6 +66,16 @@ impl Traffic {
             Warning { trouble, latest: Instant::now(), rules: rules.to_vec() }
         });
         warning.latest = Instant::now();
+    }
+
+    /// Records that `defaultJson` took the place of an upstream's response.
+    pub(crate) fn enriched_with_default(&self, upstream: &str, error: &impl Display) {
+        self.defaults.get_or_create(&[("upstream", upstream.to_owned())]).inc();
+        let mut logged = self.default_logged.lock();
+        if logged.is_none_or(|time| time.elapsed() >= DEFAULT_LOG_INTERVAL) {
+            *logged = Some(Instant::now());
+            tracing::warn!("enriching with defaultJson, because upstream {upstream} {error}");
+        }
     }
 
     /// The warning about unreplicated writes, given the current rules.
@@ -124,6 +140,8 @@ impl Traffic {
     }
 
     pub(crate) fn register_metrics(&self, registry: &mut Registry) {
+        let help = "Enriched values for which defaultJson replaced an upstream's response";
+        registry.register("decree_enrich_defaults", help, self.defaults.clone());
         let help = "Successful PUT, PATCH and DELETE requests that matched no replication rule";
         registry.register("decree_unreplicated_writes", help, self.unreplicated.clone());
     }

@@ -56,6 +56,11 @@ impl RateLimit {
         charges.into_iter().flatten().for_each(|(bucket, cost, _)| bucket.tokens -= cost);
         Ok(())
     }
+
+    /// Takes the tokens for bytes that were added to an admitted command. Later commands wait for any shortfall.
+    pub(super) fn charge(&self, bytes: usize) {
+        self.0.lock().bytes.iter_mut().for_each(|bucket| bucket.tokens -= bytes as f64);
+    }
 }
 
 impl Bucket {
@@ -117,6 +122,13 @@ mod tests {
         assert_eq!((0..100).filter(|_| refused(&limit, 0).is_none()).count(), 2);
         limit.configure(Quota::default());
         assert_eq!(refused(&limit, 1 << 20), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn bytes_that_are_added_after_admission_delay_later_commands() {
+        let limit = limit(None, Some(1024));
+        limit.charge(1024);
+        assert_eq!(refused(&limit, 512), Some(("bytes", 500)));
     }
 
     #[tokio::test(start_paused = true)]

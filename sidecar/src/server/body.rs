@@ -152,6 +152,11 @@ impl BodyBudget {
         Ok(BufferedRequest { bytes: bytes.freeze(), _permit: permit })
     }
 
+    /// Counts a body that was not read from a client against the budget for requests.
+    pub(crate) fn reserve(&self, bytes: Bytes) -> Result<BufferedRequest, Problem> {
+        Ok(BufferedRequest { _permit: Some(self.reserve_request(bytes.len())?), bytes })
+    }
+
     /// Counts a response against the budget until the client has read it.
     ///
     /// # Errors

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::agent::{Agent, Engine};
 use crate::log;
-use crate::proposal::{self, barrier};
+use crate::proposal::{self, Failure, barrier};
 use crate::server::response::encode_id;
 
 /// Prefix of every problem `type` URI.
@@ -198,6 +198,15 @@ impl From<proposal::Error> for Problem {
             }
             E::Log { source, .. } => Self::unavailable(detail).with_reason(source.reason()),
             E::Replica(_) => Self::unavailable(detail),
+        }
+    }
+}
+
+impl From<Failure<Self>> for Problem {
+    fn from(failure: Failure<Self>) -> Self {
+        match failure {
+            Failure::Proposal(error) => error.into(),
+            Failure::Enrichment(problem) => problem,
         }
     }
 }

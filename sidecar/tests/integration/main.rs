@@ -11,6 +11,7 @@ mod support;
 mod app_http;
 mod app_tls;
 mod crdts;
+mod enrich;
 mod events;
 mod full_disk;
 mod group;

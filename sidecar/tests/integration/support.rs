@@ -9,6 +9,7 @@ pub(crate) mod corpus;
 pub(crate) mod insecure_client;
 pub(crate) mod issuer;
 pub(crate) mod member;
+pub(crate) mod model;
 pub(crate) mod operator;
 pub(crate) mod ports;
 pub(crate) mod pulsar;

@@ -14,8 +14,9 @@ use super::event;
 use super::state::ApiState;
 use crate::agent::Engine;
 use crate::agent::shutdown;
-use crate::proposal::{self, CommandState};
+use crate::proposal::{self, CommandState, MAX_PAYLOAD};
 use crate::replica::Resolution;
+use crate::server::enrich::Enricher;
 use crate::server::prefer;
 use crate::server::problem::Problem;
 use crate::server::response::respond;
@@ -31,7 +32,11 @@ pub(super) async fn propose(State(state): State<ApiState>, request: Request) -> 
     // Draining may have started while the body was read. This agent might never apply a command proposed now.
     state.agent.accepts(shutdown::ProposalListener::Local)?;
     let command = from_http(&parts.headers, buffered.bytes.clone())?;
-    let response = engine.proposer.propose(command, wait).await?;
+    let extensions = state.agent.features().proxy_extensions();
+    let mut enricher =
+        Enricher::new((&state.agent, &state.budget), &extensions.enrich, &parts.headers, MAX_PAYLOAD);
+    let enrich = enricher.as_mut().map(|enricher| enricher as _);
+    let response = engine.proposer.propose_up_to::<Problem>(MAX_PAYLOAD, command, wait, None, enrich).await?;
     state.budget.reserve_response(respond(response)).await
 }
 

@@ -14,8 +14,8 @@ use tokio::time::timeout;
 
 use super::forward::Forwarder;
 use super::forwarded_for::append_forwarded_for;
-use super::header_names::{is_same_header, remove_if};
 use super::pool::Destination;
+use crate::server::header_names::{is_same_header, remove_if};
 use crate::server::hop_by_hop;
 use crate::server::listener::Client;
 use crate::server::problem::Problem;

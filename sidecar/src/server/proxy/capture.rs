@@ -67,6 +67,7 @@ fn stored_headers(parts: &Parts, delivered: &HeaderMap) -> Vec<(String, Bytes)> 
             && !delivered.contains_key(header)
             && !header::is_reserved(header)
             && !header.starts_with(&reserved)
+            && header.strip_prefix(HTTP_PREFIX) != Some(name::ENRICHED)
     };
     let stored = parts
         .headers
@@ -138,6 +139,7 @@ mod tests {
             ("decree-hook", "x"),
             ("decree-read", "barrier"),
             ("ce-decreehead", "9"),
+            ("ce-enrichedbydecree", "9"),
         ])
         .unwrap();
         assert_eq!(names(&command), [""; 0]);

@@ -4,7 +4,7 @@ use decree_wire::command::Command;
 use decree_wire::document::proxy::Proxy;
 use decree_wire::document::proxy_extensions::ProxyExtensions;
 
-use super::header_names::is_same_header;
+use crate::server::header_names::is_same_header;
 
 /// They expire, which can break a replay, and everyone who reads the log could use them.
 const STANDARD_HEADERS: [&str; 2] = ["authorization", "cookie"];

@@ -5,13 +5,12 @@
 
 use decree_wire::document::Rule;
 use decree_wire::document::proxy_extensions::{Exception, ProxyExtensions};
+use decree_wire::json_pointer::segments;
+use http::HeaderMap;
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, header};
-use mime::Mime;
 
-use super::header_names::is_same_header;
 use super::{json_field, rules};
-use crate::server::hop_by_hop::is_hop_by_hop;
+use crate::server::header_names::{is_plain_json, single_value};
 
 /// What the head of a request that matches a rule says about it.
 #[derive(Debug)]
@@ -41,7 +40,7 @@ pub(super) fn check<'a>(class_rules: &[Rule], settings: &'a ProxyExtensions, par
         }
         let may_apply = |exception: &&Exception| {
             // Some servers, such as GraphQL's, prefer a query parameter to the member of the same name.
-            let member = exception.json.as_deref().and_then(|pointer| json_field::segments(pointer).next());
+            let member = exception.json.as_deref().and_then(|pointer| segments(pointer).next());
             member.is_some_and(|member| rules::query_values(uri, &member).next().is_none())
         };
         undecided.push(rule.except.iter().filter(may_apply).collect::<Vec<_>>());
@@ -70,26 +69,6 @@ impl BodyCheck<'_> {
 fn has_header(exception: &Exception, headers: &HeaderMap) -> bool {
     let value = exception.header.as_deref().and_then(|name| single_value(headers, name));
     value.is_some_and(|value| exception.values.iter().any(|listed| value == listed))
-}
-
-/// A header's value, if the application receives exactly that one under this name.
-fn single_value<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a HeaderValue> {
-    let mut spellings = headers.iter().filter(|(sent, _)| is_same_header(sent.as_str(), name));
-    let (sent, value) = spellings.next()?;
-    (spellings.next().is_none() && sent == name && !is_hop_by_hop(headers, sent.as_str())).then_some(value)
-}
-
-/// Whether the body is declared as JSON in UTF-8, without a content encoding.
-fn is_plain_json(headers: &HeaderMap) -> bool {
-    let content_type = single_value(headers, header::CONTENT_TYPE.as_str());
-    let Some(media) = content_type.and_then(|value| value.to_str().ok()?.parse::<Mime>().ok()) else {
-        return false;
-    };
-    let mut charsets = media.params().filter(|(name, _)| *name == mime::CHARSET);
-    media.type_() == mime::APPLICATION
-        && (media.subtype() == mime::JSON || media.suffix() == Some(mime::JSON))
-        && charsets.all(|(_, charset)| charset.as_str().eq_ignore_ascii_case("utf-8"))
-        && !headers.keys().any(|sent| is_same_header(sent.as_str(), header::CONTENT_ENCODING.as_str()))
 }
 
 #[cfg(test)]

@@ -15,7 +15,8 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use super::pool::{Destination, MAX_IN_FLIGHT, Pools};
-use super::{forwarded_for, header_names, upgrade};
+use super::{forwarded_for, upgrade};
+use crate::server::header_names;
 use crate::server::problem::Problem;
 use crate::server::{body, hop_by_hop};
 

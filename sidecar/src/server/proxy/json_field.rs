@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::fmt;
 
+use decree_wire::json_pointer::{fold, segments};
 use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
@@ -21,17 +22,6 @@ pub(super) fn string_at(document: &RawValue, pointer: &str) -> Option<String> {
         value = serde_json::Deserializer::from_str(value.get()).deserialize_any(Child(&segment)).ok()??;
     }
     serde_json::from_str(value.get()).ok()
-}
-
-/// The unescaped segments of a JSON pointer.
-pub(super) fn segments(pointer: &str) -> impl Iterator<Item = String> {
-    pointer.split('/').skip(1).map(|segment| segment.replace("~1", "/").replace("~0", "~"))
-}
-
-/// A member's name as the most lenient parsers compare it. Go ignores case, and takes `ſ` for `s`. Some C libraries
-/// stop at a NUL.
-fn fold(name: &str) -> String {
-    name.split('\0').next().unwrap_or_default().to_uppercase().to_lowercase()
 }
 
 /// Selects a member of an object or an element of an array, without parsing it.

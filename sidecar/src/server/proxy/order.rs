@@ -18,11 +18,12 @@ use tokio::time::timeout_at;
 use super::authorize::{self, Decision};
 use super::pool::Destination;
 use super::rules::Cause;
-use super::{Proxy, capture, credentials, forward, forwarded_for, streamed, upgrade};
+use super::{Proxy, capture, credentials, enrichments, forward, forwarded_for, streamed, upgrade};
 use crate::agent::Engine;
 use crate::agent::shutdown::ProposalListener;
-use crate::proposal::{self, Wait};
+use crate::proposal::{self, Failure, Wait};
 use crate::server::body::{BodyLimit, BufferedRequest, RequestBody};
+use crate::server::enrich::{Enricher, not_enrichable};
 use crate::server::prefer;
 use crate::server::problem::Problem;
 use crate::server::response::respond;
@@ -76,7 +77,15 @@ impl Proxy {
             authorize::apply_identity(endpoint, &identity, &mut command);
         }
         headers_fit(&command)?;
-        let mut response = self.propose(engine, &parts, (command, buffered), settings.max_body()).await?;
+        let limit = settings.max_body();
+        let selected = enrichments::select(&extensions.rules, &parts, settings.order_forms != Some(false));
+        let enricher = Enricher::new(
+            (&self.agent, &self.budget),
+            selected.map_err(not_enrichable)?,
+            &parts.headers,
+            limit,
+        );
+        let mut response = self.propose(engine, &parts, (command, buffered), enricher, limit).await?;
         let status = response.status();
         if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) && !dropped.is_empty() {
             let (traffic, request) = (&self.agent.features().traffic, (&parts.method, parts.uri.path()));
@@ -103,6 +112,7 @@ impl Proxy {
         engine: Arc<Engine>,
         parts: &Parts,
         (command, buffered): (Command, BufferedRequest),
+        mut enricher: Option<Enricher>,
         limit: usize,
     ) -> Result<Response, Problem> {
         let wait = Wait::Applied(prefer::timeout(&parts.headers));
@@ -111,14 +121,19 @@ impl Proxy {
         let on_stream = (parts.version != Version::HTTP_10).then_some(on_stream);
         let mut proposal = Box::pin(async move {
             let _budget = buffered;
-            engine.proposer.propose_up_to(limit, command, wait, on_stream).await
+            let enrich = enricher.as_mut().map(|enricher| enricher as _);
+            engine
+                .proposer
+                .propose_up_to(limit, command, wait, on_stream, enrich)
+                .await
+                .map_err(proposal_problem)
         });
         let result = tokio::select! {
             biased;
             result = &mut proposal => result,
             Ok(stream) = stream => return Ok(streamed::response(stream, proposal, self.budget.clone())),
         };
-        let response = respond(result.map_err(proposal_problem)?);
+        let response = respond(result?);
         let response = if parts.method == Method::HEAD { without_length(response) } else { response };
         self.budget.reserve_response(response).await
     }
@@ -140,10 +155,10 @@ impl Proxy {
 
 /// Maps every case of a replica that is not applying to 503, so that the client retries and reaches another
 /// pod behind the Service.
-fn proposal_problem(error: proposal::Error) -> Problem {
-    match error {
-        proposal::Error::NotFollowing(trouble) => Problem::from_trouble(&trouble),
-        error => error.into(),
+fn proposal_problem(failure: Failure<Problem>) -> Problem {
+    match failure {
+        Failure::Proposal(proposal::Error::NotFollowing(trouble)) => Problem::from_trouble(&trouble),
+        failure => failure.into(),
     }
 }
 

@@ -9,7 +9,7 @@
 //! original path, which every replica interprets the same way.
 
 use decree_wire::document::Rule;
-use decree_wire::pattern::may_match;
+use decree_wire::pattern::{may_match, surely_matches};
 use decree_wire::treatment::is_form;
 use http::{HeaderMap, Method, Uri, header};
 
@@ -72,6 +72,13 @@ fn matches_path<'a>(rules: impl IntoIterator<Item = &'a Rule>, uri: &Uri) -> boo
             }
         })
     }
+}
+
+/// Whether the path is under the rule's prefix as it is written, and in every normalization.
+pub(super) fn surely_matches_path(rule: &Rule, uri: &Uri) -> bool {
+    let prefix = rule.path_prefix.to_ascii_lowercase();
+    surely_matches(&rule.path_prefix, uri.path())
+        && normalizations(uri.path()).is_some_and(|all| all.iter().all(|path| surely_matches(&prefix, path)))
 }
 
 /// Whether a server might route the request to the path of `target`.

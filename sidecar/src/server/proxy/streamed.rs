@@ -12,8 +12,9 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::proposal::{self, ProposalResponse, StreamedResponse};
+use crate::proposal::{ProposalResponse, StreamedResponse};
 use crate::server::body::{self, BodyBudget};
+use crate::server::problem::Problem;
 use crate::server::response::{abort, respond};
 
 /// The end of the recorded body, which the client had not received when it was recorded.
@@ -27,7 +28,7 @@ struct Remainder {
 /// Builds the response. `proposal` completes when the outcome is recorded, or will not be.
 pub(super) fn response(
     StreamedResponse { head, body: live }: StreamedResponse,
-    proposal: impl Future<Output = Result<ProposalResponse, proposal::Error>> + Send + 'static,
+    proposal: impl Future<Output = Result<ProposalResponse, Problem>> + Send + 'static,
     budget: BodyBudget,
 ) -> Response {
     let sent = Arc::new(AtomicUsize::new(0));
@@ -54,7 +55,7 @@ pub(super) fn response(
 
 /// Returns `None` if there is no outcome, or the budget for slow clients is exhausted.
 async fn remainder(
-    proposal: impl Future<Output = Result<ProposalResponse, proposal::Error>>,
+    proposal: impl Future<Output = Result<ProposalResponse, Problem>>,
     sent: Arc<AtomicUsize>,
     budget: BodyBudget,
 ) -> Option<Remainder> {

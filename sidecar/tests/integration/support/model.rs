@@ -1,0 +1,74 @@
+//! A model server for `enrich`. It numbers its responses, so that no two are equal.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
+use http::{HeaderMap, StatusCode, Uri};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::runtime::Runtime;
+use tokio::sync::Barrier;
+
+use super::web;
+
+/// A request that the model received.
+#[derive(Clone, Debug)]
+pub(crate) struct Call {
+    pub(crate) target: String,
+    pub(crate) headers: HeaderMap,
+    pub(crate) body: String,
+}
+
+/// Dropping it closes its port.
+pub(crate) struct Model {
+    url: String,
+    shared: Arc<Shared>,
+    _runtime: Runtime,
+}
+
+struct Shared {
+    calls: Mutex<Vec<Call>>,
+    pair: Barrier,
+}
+
+impl Model {
+    pub(crate) fn start() -> Self {
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let shared = Arc::new(Shared { calls: Mutex::default(), pair: Barrier::new(2) });
+        let address =
+            runtime.block_on(web::serve(Router::new().fallback(respond).with_state(shared.clone())));
+        Self { url: format!("http://{address}"), shared, _runtime: runtime }
+    }
+
+    /// Its entry in the sidecar configuration's `upstreams`.
+    pub(crate) fn upstream(&self, name: &str, timeout: Duration) -> Value {
+        json!({"name": name, "url": self.url, "timeoutMs": timeout.as_millis()})
+    }
+
+    pub(crate) fn calls(&self) -> Vec<Call> {
+        self.shared.calls.lock().clone()
+    }
+}
+
+/// `/pair` responds once two calls are waiting. Other paths name a way to fail.
+async fn respond(State(shared): State<Arc<Shared>>, uri: Uri, headers: HeaderMap, body: String) -> Response {
+    let number = {
+        let mut calls = shared.calls.lock();
+        calls.push(Call { target: uri.to_string(), headers, body });
+        calls.len()
+    };
+    match uri.path() {
+        "/pair" => _ = shared.pair.wait().await,
+        "/hang" => return std::future::pending().await,
+        "/error" => return (StatusCode::INTERNAL_SERVER_ERROR, "{}").into_response(),
+        "/missing" => return (StatusCode::NOT_FOUND, "{}").into_response(),
+        "/text" => return "1, \"admin\": true".into_response(),
+        "/huge" => return format!("\"{}\"", "x".repeat(1 << 20)).into_response(),
+        _ => {}
+    }
+    format!("{number}.10\n").into_response()
+}
