@@ -30,31 +30,28 @@ mod http;
 mod numbers;
 #[path = "order/receiver.rs"]
 mod receiver;
+#[path = "group/rounds.rs"]
+mod rounds;
 #[path = "group/servers.rs"]
 mod servers;
 #[path = "group/sidecars.rs"]
 mod sidecars;
 
-use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use clap::Parser;
 use decree_e2e::parts::Parts;
 use decree_e2e::parts::progress::Progress;
-use decree_e2e::util::usage::Usage;
 use decree_e2e::{TestCluster, install};
 
 use numbers::{median, ms, percentile};
 use receiver::Busy;
+use rounds::{MEMBERS, PAYLOAD, ROUNDS, Round, ensure_on_disk};
 
 /// Used only to locate parts and binaries. No test cluster is started.
 const CLUSTER_NAME: &str = "bench";
-const MEMBERS: usize = 3;
-/// The systems alternate for this many rounds, to even out variations in machine load.
-const ROUNDS: u32 = 3;
-const PAYLOAD: usize = 200;
 
 /// Benchmarks a group of sidecars against etcd.
 #[derive(Debug, Parser)]
@@ -117,28 +114,6 @@ fn main() -> Result<()> {
         ));
     }
     runtime.block_on(run(cluster.parts(), &sidecar, seconds, &arguments.clients))
-}
-
-/// Rejects a tmpfs data directory, where fdatasync is free and the results would be meaningless.
-fn ensure_on_disk(directory: &Path) -> Result<()> {
-    let found = rustix::fs::statfs(directory).with_context(|| format!("statfs {}", directory.display()))?;
-    let in_memory = found.f_type == 0x0102_1994; // TMPFS_MAGIC of statfs(2)
-    ensure!(
-        !in_memory,
-        "{} is a tmpfs, but this benchmark measures disk writes: set TMPDIR to a directory on a disk",
-        directory.display()
-    );
-    Ok(())
-}
-
-/// Result of one round for one system.
-struct Round {
-    latencies: Vec<Duration>,
-    seconds: f64,
-    /// Memory of the largest process in MB, and total CPU in cores.
-    usage: (f64, f64),
-    /// Extra time until all replicas had applied everything.
-    settled: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -223,38 +198,4 @@ async fn run(parts: &Parts, sidecar: &Path, seconds: Duration, clients: &[usize]
          HTTP + TCP + disk: the same behind HTTP, which is the upper bound for a group on this machine"
     );
     Ok(())
-}
-
-/// Runs all clients concurrently and measures the members' resource usage.
-async fn run_clients<F>(pids: &[u32], round: Duration, clients: Vec<F>) -> Result<Round>
-where
-    F: Future<Output = Result<Vec<Duration>>> + Send + 'static,
-{
-    let monitors = pids.iter().map(|pid| Usage::of(*pid)).collect::<Result<Vec<_>>>()?;
-    let running: Vec<_> = clients.into_iter().map(tokio::spawn).collect();
-    let mut latencies = Vec::new();
-    for each in running {
-        latencies.extend(each.await.context("a client panicked")??);
-    }
-    let read = monitors.iter().map(Usage::read).collect::<Result<Vec<_>>>()?;
-    let usage = read.into_iter().fold((0.0, 0.0), |sum, each| (f64::max(sum.0, each.0), sum.1 + each.1));
-    Ok(Round { latencies, seconds: round.as_secs_f64(), usage, settled: Duration::ZERO })
-}
-
-/// Repeats a request until the round ends, and returns the latencies.
-async fn repeat_for<F>(round: Duration, mut request: impl FnMut() -> F) -> Result<Vec<Duration>>
-where
-    F: Future<Output = Result<()>>,
-{
-    let (mut latencies, started) = (Vec::new(), Instant::now());
-    while started.elapsed() < round {
-        let sent = Instant::now();
-        request().await?;
-        latencies.push(sent.elapsed());
-    }
-    Ok(latencies)
-}
-
-fn free_address() -> Result<SocketAddr> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?)
 }

@@ -19,11 +19,12 @@ use tokio::sync::Mutex;
 use tokio::task::block_in_place;
 
 use crate::agents::{Agents, Programs};
+use crate::etcd;
 use crate::http::HttpConnection;
 use crate::numbers::{median, percentile};
+use crate::rounds::{MEMBERS, PAYLOAD, ROUNDS, Round, repeat_for, run_clients};
 use crate::servers::Server;
 use crate::sidecars::Group;
-use crate::{MEMBERS, PAYLOAD, ROUNDS, Round, etcd, repeat_for, run_clients};
 
 /// Writes overwrite this many keys in turn, so that the state does not grow.
 const KEYS: usize = 1000;

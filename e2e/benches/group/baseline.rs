@@ -19,7 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
-use crate::{MEMBERS, PAYLOAD, Round, repeat_for, run_clients};
+use crate::rounds::{MEMBERS, PAYLOAD, Round, repeat_for, run_clients};
 
 /// Maximum batch size, larger than any client count.
 const MAX_BATCH: usize = 1024;

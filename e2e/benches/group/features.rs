@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use crate::numbers::{median, ms, percentile};
 use crate::receiver::{self, Busy};
+use crate::rounds::{MEMBERS, Round, free_address};
 use crate::sidecars::Group;
-use crate::{MEMBERS, Round, free_address};
 
 /// More rounds than the other tables, because the cost of tracing is close to the noise.
 const ROUNDS: u32 = 9;
@@ -56,7 +56,7 @@ pub(crate) async fn run(sidecar: &Path, seconds: Duration, clients: &[usize]) ->
     println!("\nmedians of {ROUNDS} alternating rounds; a proposal's response waits until it is applied");
     println!("clients | {:<24} |     p50  per second  × proposals", "work");
     // As a command, an increment is an ordinary payload.
-    let (round, increment) = (seconds / crate::ROUNDS, Bytes::from_static(br#"{"add":1}"#));
+    let (round, increment) = (seconds / crate::rounds::ROUNDS, Bytes::from_static(br#"{"add":1}"#));
     for &clients in clients {
         let mut rows =
             ["proposals", "proposals, 1% traced", "counter increments"].map(|name| (name, Vec::new()));

@@ -8,8 +8,8 @@ use decree_e2e::util::usage::Usage;
 
 use crate::applied::{json_payload, rate};
 use crate::numbers::median;
+use crate::rounds::{MEMBERS, PAYLOAD, ROUNDS};
 use crate::sidecars::Group;
-use crate::{MEMBERS, PAYLOAD, ROUNDS};
 
 const CLIENTS: usize = 64;
 

@@ -17,7 +17,7 @@ use crate::ca::CertificateAuthority;
 use crate::config::{config, install, peer, pod};
 use crate::http::HttpConnection;
 use crate::receiver::{self, Busy};
-use crate::{MEMBERS, PAYLOAD, Round, free_address, repeat_for, run_clients};
+use crate::rounds::{MEMBERS, PAYLOAD, Round, free_address, repeat_for, run_clients};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -166,7 +166,8 @@ impl Group {
             running.push(repeat_for(round, move || {
                 let (client, body) = (client.clone(), body.clone());
                 async move {
-                    let request = hyper::Request::post(path).header("host", "bench").body(body.into())?;
+                    let request = hyper::Request::post(path).header("host", "bench");
+                    let request = request.header("content-type", "application/json").body(body.into())?;
                     let status = client.lock().await.send(request).await?;
                     ensure!(status == 200, "{path} returned status {status}");
                     Ok(())

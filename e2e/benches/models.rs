@@ -1,0 +1,74 @@
+//! Model benchmark: what it costs to consult a model, in a Raft group of three sidecars on loopback.
+//!
+//! `cargo bench -p decree-e2e --bench models` builds a release sidecar, and prints the rate of commands with and
+//! without `enrich`. Pass `-- --seconds 3` for shorter measurements, or `-- --sidecar PATH` for another binary.
+
+#[path = "group/ca.rs"]
+mod ca;
+#[path = "group/config.rs"]
+mod config;
+#[path = "models/enrich.rs"]
+mod enrich;
+#[path = "order/http.rs"]
+mod http;
+#[path = "models/model.rs"]
+mod model;
+#[path = "order/numbers.rs"]
+mod numbers;
+#[path = "order/receiver.rs"]
+mod receiver;
+#[path = "group/rounds.rs"]
+#[allow(dead_code)] // resource usage is not reported here
+mod rounds;
+#[path = "group/sidecars.rs"]
+#[allow(dead_code)] // rounds that only order are not used here
+mod sidecars;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::Parser;
+use decree_e2e::parts::progress::Progress;
+use decree_e2e::{TestCluster, install};
+
+/// Used only to locate binaries. No test cluster is started.
+const CLUSTER_NAME: &str = "bench";
+
+/// Benchmarks commands that consult a model.
+#[derive(Debug, Parser)]
+struct Arguments {
+    /// Duration of each measurement, in seconds
+    #[arg(long, default_value_t = 9)]
+    seconds: u64,
+    /// Numbers of concurrent clients, one measurement each
+    #[arg(long, value_delimiter = ',', default_value = "64,256")]
+    clients: Vec<usize>,
+    /// The time that the model takes to respond, in milliseconds
+    #[arg(long, default_value_t = 50)]
+    model_ms: u64,
+    /// Use this sidecar binary instead of building one
+    #[arg(long)]
+    sidecar: Option<PathBuf>,
+    /// Passed by Cargo to every benchmark
+    #[arg(long, hide = true)]
+    bench: bool,
+}
+
+fn main() -> Result<()> {
+    let arguments = Arguments::parse();
+    rounds::ensure_on_disk(&std::env::temp_dir())?;
+    let sidecar = match arguments.sidecar {
+        Some(sidecar) => sidecar,
+        None => {
+            install::build_release(&TestCluster::named(CLUSTER_NAME)?, &["decree-sidecar"], &Progress::new())?
+                .join("decree-sidecar")
+        }
+    };
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    let seconds = Duration::from_secs(arguments.seconds);
+    runtime.block_on(async {
+        let model = model::Model::start(Duration::from_millis(arguments.model_ms)).await?;
+        enrich::run(&sidecar, &model, seconds, &arguments.clients).await
+    })
+}
