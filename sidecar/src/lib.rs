@@ -23,6 +23,7 @@
 //! | [`config`] | Flags, the sidecar configuration and credentials |
 //! | [`proposal`] | Proposals, quotas and read barriers |
 //! | `crdt` | Counters and sets in Redis |
+//! | `scheduler` | Appends the triggers of schedules |
 //! | `upstream` | Calls to upstreams through circuit breakers |
 //! | [`agent`] | State that the listeners share: readiness, status and shutdown |
 //! | [`server`] | The local API, the proxy and the admin endpoints |
@@ -48,6 +49,7 @@ pub mod mask;
 pub mod proposal;
 pub mod replica;
 pub mod runtime;
+mod scheduler;
 pub mod server;
 mod snapshot;
 pub mod telemetry;

@@ -72,6 +72,7 @@ use observers::Observers;
 use schema::{Checkpoint, DeliveryIntent};
 use state::ReplicaState;
 
+pub(crate) use self::core::schedules::ActiveSchedules;
 pub(crate) use self::core::totals::{AppliedTotals, LogTotals};
 pub use config::Config;
 pub use handle::Handle;
@@ -131,6 +132,7 @@ impl Replica {
             checkpoint,
             settings: ActiveSettings::new(settings, &config.class),
             totals: Arc::new(recovered.totals),
+            schedules: Arc::new(recovered.schedules),
         });
         let position = current.as_ref().and_then(|current| current.checkpoint.position());
         let target = recovered.replay_target.filter(|target| position < Some(target.last.position));

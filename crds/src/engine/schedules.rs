@@ -11,7 +11,7 @@ pub struct Schedule {
     /// A DNS label that names the schedule in its commands' IDs.
     #[schemars(length(min = 1, max = 63), pattern(r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
-    /// The due times, as a cron expression such as `*/5 * * * *`.
+    /// The due times, as a cron expression such as `*/5 * * * *`. With six fields, the seconds come first.
     #[schemars(length(min = 1, max = 256))]
     pub cron: String,
     /// The IANA time zone of `cron`, such as `Europe/Paris`. Default: UTC.
@@ -24,6 +24,7 @@ pub struct Schedule {
 
 /// The request of a scheduled command.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct ScheduledRequest {
     /// HTTP method, for example POST.
@@ -32,4 +33,8 @@ pub struct ScheduledRequest {
     /// Path and query. Must begin with `/`.
     #[schemars(length(min = 1, max = 1024), pattern(r"^/"))]
     pub path: String,
+    /// The body, as JSON text of at most 2,048 bytes. Default: no body.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 2048))]
+    pub body_json: Option<String>,
 }

@@ -58,6 +58,8 @@ pub const TYPE_HTTP: &str = "dev.decree.http";
 pub const TYPE_COMMAND: &str = "dev.decree.command";
 /// The `ce_type` of the merged counters and sets. See [`crate::crdt::TotalsRecord`].
 pub const TYPE_TOTALS: &str = "dev.decree.totals";
+/// The `ce_type` of a schedule's trigger, and of the command that replaces it. See [`crate::schedule`].
+pub const TYPE_SCHEDULE: &str = "dev.decree.schedule";
 /// Prefix of a control entry's `ce_type`, followed by its kind.
 pub const TYPE_CONTROL_PREFIX: &str = "dev.decree.control.";
 
@@ -93,6 +95,10 @@ pub mod header {
     pub const COMMAND: &str = "decree-command";
     /// The command's version.
     pub const VERSION: &str = "decree-version";
+    /// In a scheduled command: the schedule's name.
+    pub const SCHEDULE: &str = "decree-schedule";
+    /// In a scheduled command: the due time, as RFC 3339 with milliseconds.
+    pub const DUE_TIME: &str = "decree-due-time";
     /// Read consistency for a proxied request: `barrier` or `local`.
     pub const READ: &str = "decree-read";
     /// Prefix reserved for Decree's headers.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::attributes::{TYPE_TOTALS, name};
+use crate::attributes::{TYPE_SCHEDULE, TYPE_TOTALS, name};
 use crate::position::{EngineName, Incarnation, Position};
 
 /// A proposed command. Only [enrichment](crate::document::enrich) modifies the payload.
@@ -17,7 +17,7 @@ pub struct Command {
     pub id: Option<String>,
     /// The client's `ce_source`. Defaults to the engine.
     pub source: Option<String>,
-    /// The client's `ce_type`. The only reserved type that appears here is [`TYPE_TOTALS`].
+    /// The client's `ce_type`. The only reserved types that appear here are [`TYPE_TOTALS`] and [`TYPE_SCHEDULE`].
     pub kind: Option<String>,
     /// The client's `ce_time`. Forwarded but not interpreted.
     pub time: Option<String>,
@@ -131,6 +131,12 @@ impl Command {
     #[must_use]
     pub fn is_totals(&self) -> bool {
         self.kind.as_deref() == Some(TYPE_TOTALS)
+    }
+
+    /// Returns whether this record of the log is a schedule's trigger.
+    #[must_use]
+    pub fn is_trigger(&self) -> bool {
+        self.kind.as_deref() == Some(TYPE_SCHEDULE)
     }
 
     /// Returns the trace ID in `traceparent`, if that trace is sampled.

@@ -4,7 +4,7 @@
 //! | Path | Modules |
 //! | --- | --- |
 //! | Client to sidecar (HTTP) | [`proposal`], [`command`], [`attributes`], [`path`], [`pattern`], [`json_pointer`] |
-//! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`position`], [`crdt`], [`snapshot`] |
+//! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`position`], [`crdt`], [`schedule`], [`snapshot`] |
 //! | Sidecar to application (HTTP) | [`delivery`], [`hook`], [`entropy`], [`digest_ignore`] |
 //! | Operator to sidecar (Secret, pod spec) | [`document`], [`pod`], [`probe`] |
 //! | Sidecar to operator | [`heartbeat`], [`comparison`], [`issuance`] |
@@ -36,6 +36,7 @@ pub mod position;
 pub mod probe;
 pub mod proposal;
 pub mod record;
+pub mod schedule;
 pub mod settings;
 pub mod shown;
 pub mod snapshot;

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::entropy::EntropyKey;
 use crate::position::{EngineName, Position};
+use crate::schedule::Schedule;
 
 /// Minimum [`crate::PROTOCOL_LEVEL`] that a sidecar needs to read [`Settings::version`].
 pub const VERSION_LEVEL: u32 = 2;
@@ -25,6 +26,8 @@ pub const EVENTS_LEVEL: u32 = 6;
 pub const DETERMINISTIC_LEVEL: u32 = 8;
 /// The protocol level that adds [`ClassExtensions::recorded`].
 pub const RECORDING_LEVEL: u32 = 9;
+/// The protocol level that adds [`ClassExtensions::schedules`] and their triggers.
+pub const SCHEDULES_LEVEL: u32 = 9;
 
 /// The value of a `settings` control entry.
 ///
@@ -69,6 +72,12 @@ impl Settings {
     #[must_use]
     pub fn enabled_totals(&self) -> Option<&TotalsSettings> {
         self.totals.as_ref().filter(|_| self.level() >= TOTALS_LEVEL)
+    }
+
+    /// The engine's schedules with their names, if the log accepts triggers.
+    pub fn schedules(&self) -> impl Iterator<Item = (&String, &Schedule)> {
+        let classes = self.classes.values().filter(|_| self.level() >= SCHEDULES_LEVEL);
+        classes.flat_map(|class| &class.extensions.schedules)
     }
 
     /// These settings as they are appended: with a new entropy key, which all deterministic classes share.
@@ -199,6 +208,10 @@ pub struct ClassExtensions {
     /// The upstreams whose responses to a command's calls are recorded in the log. Needs [`RECORDING_LEVEL`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub recorded: Vec<String>,
+    /// The engine's schedules, by name. They apply to every class, but one class holds them, because [`Settings`]
+    /// cannot grow. Needs [`SCHEDULES_LEVEL`].
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub schedules: BTreeMap<String, Schedule>,
 }
 
 impl ClassExtensions {
@@ -233,6 +246,9 @@ impl ClassSettings {
     pub fn at_level(mut self, level: u32) -> Self {
         if level < RECORDING_LEVEL {
             self.extensions.recorded.clear();
+        }
+        if level < SCHEDULES_LEVEL {
+            self.extensions.schedules.clear();
         }
         if level < DETERMINISTIC_LEVEL {
             self.extensions = ClassExtensions::default();

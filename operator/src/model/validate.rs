@@ -17,6 +17,7 @@ use crate::model::{credentials, pulsar};
 
 mod class;
 pub(crate) mod features;
+mod schedules;
 mod snapshots;
 
 /// Kafka's maximum topic name length.
@@ -47,6 +48,11 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
     unique(classes.iter().map(|class| &class.name), "spec.agents[].class", &mut errors);
     let services = classes.iter().filter_map(|class| class.service.as_ref()).map(|service| &service.name);
     unique(services, "spec.agents[].replicate.service.name", &mut errors);
+    unique(spec.schedules.iter().map(|schedule| &schedule.name), "spec.schedules[].name", &mut errors);
+    let schedules = schedules::schedules(spec, &mut errors);
+    if let Some(first) = classes.first_mut() {
+        first.settings.extensions.schedules = schedules;
+    }
     let heartbeat = Duration::from(spec.failure_detection.heartbeat);
     errors.require(
         !spec.failure_detection.heartbeat.is_negative() && heartbeat >= Duration::from_millis(100),
@@ -236,6 +242,29 @@ agents:
         let log = valid(&format!("{both}, topic: {{name: t}}}}")).unwrap_err();
         assert!(log.message.contains("spec.kafka.topic must not be set"), "{}", log.message);
         assert!(valid("").unwrap_err().message.contains("a backend is required"));
+    }
+
+    #[test]
+    fn schedules_are_validated_and_enter_the_settings_at_their_level() {
+        let with = |schedules: &str| {
+            let agents = "[{class: b, app: {port: 80}, apply: {path: /}}, {class: a, app: {port: 80}, apply: {path: /}}]";
+            validate(&object(&format!(
+                "{{consensusGroup: {{name: g}}, agents: {agents}, schedules: [{schedules}]}}"
+            )))
+        };
+        let expire = "{name: expire, cron: '@daily', request: {method: post, path: /expire, bodyJson: '{}'}}";
+        let engine = with(expire).unwrap();
+        let settings = engine.settings_at("c", Some(9));
+        let requests: Vec<_> =
+            settings.schedules().map(|(name, s)| (&**name, &*s.method, s.body.as_deref())).collect();
+        assert_eq!(requests, [("expire", "POST", Some("{}"))]);
+        assert_eq!(engine.settings_at("c", Some(8)), with("").unwrap().settings_at("c", Some(8)));
+
+        let message =
+            with(&format!("{expire}, {}", expire.replace("@daily", "0 0 30 2 *"))).unwrap_err().message;
+        for part in ["but expire is repeated", "spec.schedules[expire].cron \"0 0 30 2 *\" is never due"] {
+            assert!(message.contains(part), "{part} in {message}");
+        }
     }
 
     #[test]

@@ -102,12 +102,22 @@ impl Round<'_> {
         if context.state.has_warning(reason::STATE_CHANGED) {
             return Err(Error::failed("the application's state changed without a command"));
         }
-        let Current { checkpoint, settings, totals } =
+        let Current { checkpoint, settings, totals, schedules } =
             context.checkpointer.current().ok_or_else(unprocessed)?;
         let Checkpoint { log_time, chain, floor, swept, kept, .. } = checkpoint.clone();
-        let (settings, totals) = (settings.log.clone(), (**totals).clone());
+        let (settings, totals, schedules) = (settings.log.clone(), (**totals).clone(), (**schedules).clone());
         let export = Box::new(ReplicaExport {
-            values: Values { last: self.last, log_time, chain, floor, kept, settings, totals, state_hash },
+            values: Values {
+                last: self.last,
+                log_time,
+                chain,
+                floor,
+                kept,
+                settings,
+                totals,
+                schedules,
+                state_hash,
+            },
             journal: context.state.journal.freeze(),
             swept,
             role: context.config.role(lineage),

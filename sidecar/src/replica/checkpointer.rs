@@ -8,6 +8,7 @@ use super::config::Config;
 use super::core::Core;
 use super::core::applied::Applied;
 use super::core::decision::{ActiveSettings, Decider, LogState, Role};
+use super::core::schedules::ActiveSchedules;
 use super::core::totals::AppliedTotals;
 use super::delivery::Dispatcher;
 use super::halt::Halt;
@@ -21,20 +22,23 @@ use super::snapshot::Values;
 use super::state::ReplicaState;
 use crate::snapshot::manifest::Lineage;
 
-/// The checkpoint, and the settings and totals in effect there.
+/// The checkpoint, and the settings, totals and schedules in effect there.
 #[derive(Debug)]
 pub(super) struct Current {
     pub(super) checkpoint: Checkpoint,
     pub(super) settings: Arc<ActiveSettings>,
     pub(super) totals: Arc<AppliedTotals>,
+    pub(super) schedules: Arc<ActiveSchedules>,
 }
 
 impl Current {
     /// A core that continues from here.
     pub(super) fn core(&self, role: Role) -> Core {
-        let Self { checkpoint: Checkpoint { last, log_time, chain, floor, .. }, settings, totals } = self;
-        let (settings, totals) = (Arc::clone(settings), Arc::clone(totals));
-        let decider = Decider::new(role, LogState { log_time: *log_time, floor: *floor, settings, totals });
+        let Self { checkpoint: Checkpoint { last, log_time, chain, floor, .. }, settings, totals, schedules } =
+            self;
+        let (settings, totals, schedules) = (Arc::clone(settings), Arc::clone(totals), Arc::clone(schedules));
+        let decider =
+            Decider::new(role, LogState { log_time: *log_time, floor: *floor, settings, totals, schedules });
         Core::new(decider, *last, chain.clone())
     }
 }
@@ -104,7 +108,12 @@ impl Checkpointer {
         let checkpoint =
             Checkpoint { rebuilding: self.replay_target.is_some(), ..Checkpoint::new(incarnation) };
         self.state.journal.save_start(&checkpoint, &settings.log)?;
-        Ok(self.current.insert(Current { checkpoint, settings, totals: Arc::default() }))
+        Ok(self.current.insert(Current {
+            checkpoint,
+            settings,
+            totals: Arc::default(),
+            schedules: Arc::default(),
+        }))
     }
 
     /// Records a restored snapshot's values as the replica's own.
@@ -114,7 +123,7 @@ impl Checkpointer {
         (config, lineage): (&Config, &Lineage),
         attempts: &Attempts,
     ) -> Result<&Current, Error> {
-        let LogState { log_time, floor, settings, totals } = values.log_state(&config.class);
+        let LogState { log_time, floor, settings, totals, schedules } = values.log_state(&config.class);
         let mut checkpoint = Checkpoint {
             last: Some(values.last),
             log_time,
@@ -130,7 +139,7 @@ impl Checkpointer {
             self.clear_replay_target()?;
         }
         self.state.journal.finish_restore(&mut checkpoint, values, attempts)?;
-        Ok(self.current.insert(Current { checkpoint, settings, totals }))
+        Ok(self.current.insert(Current { checkpoint, settings, totals, schedules }))
     }
 
     /// Makes the current position the target of the next replay, unless an earlier instance got further.
@@ -171,7 +180,7 @@ impl Checkpointer {
         dispatcher: &Dispatcher,
         history_from: Option<Position>,
     ) -> Result<(usize, Option<DigestMismatch>), Error> {
-        let Some(Current { checkpoint, settings, totals }) = &mut self.current else {
+        let Some(Current { checkpoint, settings, totals, schedules }) = &mut self.current else {
             return Err(Error { attempt: "write", detail: "there is no checkpoint".into() });
         };
         if let Some(instance) = dispatcher.connected()
@@ -197,6 +206,7 @@ impl Checkpointer {
         for Applied { entry, .. } in &entries[..count] {
             entry.new_settings.iter().for_each(|new| *settings = Arc::clone(new));
             entry.totals.iter().for_each(|new| *totals = Arc::clone(new));
+            entry.schedules.iter().for_each(|new| *schedules = Arc::clone(new));
         }
         let passed = self.replay_target.take_if(|target| Some(target.last.position) <= checkpoint.position());
         Ok((count, mismatch.filter(|_| passed.is_some())))

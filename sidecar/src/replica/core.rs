@@ -34,6 +34,7 @@ pub(super) mod identity;
 pub(super) mod policy;
 pub(super) mod restore;
 pub(super) mod run;
+pub(super) mod schedules;
 mod step;
 #[cfg(test)]
 pub(super) mod tests;

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::core::identity::IdentityKey;
+use super::core::schedules::ActiveSchedules;
 use super::core::totals::LogTotals;
 use super::diagnosis;
 use super::journal::Error;
@@ -128,6 +129,11 @@ impl Handle {
     /// The counters and sets in the log, up to the replica's position.
     pub(crate) fn totals(&self) -> LogTotals {
         self.state.totals().clone()
+    }
+
+    /// Subscribes to the schedules in effect at the replica's position.
+    pub(crate) fn schedules(&self) -> watch::Receiver<Arc<ActiveSchedules>> {
+        self.state.schedules.subscribe()
     }
 
     /// Whether the log's protocol level, as far as the replica has read, allows snapshots and seals.

@@ -52,6 +52,8 @@ const REBOOTED: &str = "rebooted";
 const SURVIVOR: &str = "survivor";
 /// Written only once the log is at protocol level 3, at which older sidecars halt.
 const TOTALS: &str = "totals";
+/// Empty until the log is at protocol level 9, at which older sidecars halt.
+const SCHEDULES: &str = "schedules";
 /// The instance that is receiving a snapshot.
 const RESTORING: &str = "restoring";
 
@@ -96,7 +98,7 @@ impl Journal {
     /// only those before its position, and rewrites each one.
     pub(super) fn reset(&self, target: Option<&ReplayTarget>, attempts: &Attempts) -> Result<(), Error> {
         self.write(|batch| {
-            for row in [CHECKPOINT, SETTINGS, TOTALS, RESTORING, SURVIVOR, CONTRADICTIONS] {
+            for row in [CHECKPOINT, SETTINGS, TOTALS, SCHEDULES, RESTORING, SURVIVOR, CONTRADICTIONS] {
                 batch.remove(Table::State, row);
             }
             put(batch, ENDED, &self.intents.number())?;

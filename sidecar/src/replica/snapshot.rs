@@ -10,6 +10,7 @@ use decree_wire::settings::Settings;
 use serde::{Deserialize, Serialize};
 
 use super::core::decision::{ActiveSettings, LogState};
+use super::core::schedules::ActiveSchedules;
 use super::core::totals::AppliedTotals;
 use super::schema::{Chain, LastEntry, Retained};
 use super::state_endpoints::StateEndpoints;
@@ -37,6 +38,8 @@ pub(super) struct Values {
     pub(super) kept: Retained,
     pub(super) settings: Settings,
     pub(super) totals: AppliedTotals,
+    #[serde(default, skip_serializing_if = "ActiveSchedules::is_empty")]
+    pub(super) schedules: ActiveSchedules,
     /// The result of `app.stateCheck` at the snapshot's position, on which a majority agreed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) state_hash: Option<StateHash>,
@@ -51,6 +54,7 @@ impl Values {
             floor: self.floor,
             settings,
             totals: Arc::new(self.totals.clone()),
+            schedules: Arc::new(self.schedules.clone()),
         }
     }
 

@@ -13,6 +13,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
 use super::core::decision::ActiveSettings;
+use super::core::schedules::ActiveSchedules;
 use super::core::totals::{AppliedTotals, LogTotals};
 use super::diagnosis;
 use super::history::History;
@@ -46,6 +47,7 @@ pub(super) struct ReplicaState {
     progress: watch::Sender<Progress>,
     inner: Mutex<Inner>,
     totals: Mutex<LogTotals>,
+    pub(super) schedules: watch::Sender<Arc<ActiveSchedules>>,
     recent: Mutex<RecentResponses>,
     history: Mutex<History>,
     /// Wakes the task that appends history records.
@@ -116,6 +118,7 @@ impl ReplicaState {
             progress,
             inner: Mutex::new(inner),
             totals: Mutex::default(),
+            schedules: watch::Sender::default(),
             recent: Mutex::default(),
             history: Mutex::default(),
             history_changed: Notify::new(),

@@ -31,6 +31,7 @@ use crate::log::Log;
 use crate::proposal::Proposer;
 use crate::proposal::barrier::Barriers;
 use crate::replica::{self, HistoryWriter, Replica, SnapshotAccess, StateChecker, Streams};
+use crate::scheduler::Scheduler;
 use crate::telemetry::metrics::timed::TimedApp;
 use crate::telemetry::traced_app::TracedApp;
 
@@ -162,6 +163,7 @@ pub async fn run(
             class: &class.name,
         };
         let recording = Box::pin(writer.run(|| agent.phase() != Phase::Running, || snapshots.is_outvoted()));
+        let scheduler = Scheduler { engine: &engine.name, replica: &engine.replica, log: &*log };
         #[cfg(feature = "kafka")]
         let emitting = events::run(&agent, stop.clone());
         #[cfg(not(feature = "kafka"))]
@@ -171,6 +173,7 @@ pub async fn run(
             live,
             stop.run_until_cancelled(snapshotting),
             stop.run_until_cancelled(recording),
+            stop.run_until_cancelled(Box::pin(scheduler.run())),
             emitting
         );
         Ok(())

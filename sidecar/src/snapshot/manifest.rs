@@ -34,7 +34,7 @@ pub(crate) struct Manifest {
     pub(crate) agent: String,
     /// The configured skips at that time, none of which the application had received.
     pub(crate) skips: Skips,
-    /// The replica's position, digest, log time, settings and totals.
+    /// The replica's position, digest, log time, settings, totals and schedules.
     pub(crate) values: Part,
     /// The retained outcomes.
     pub(crate) outcomes: Part,

@@ -31,6 +31,7 @@ mod raft;
 mod recorded_calls;
 mod released_paths;
 mod replica;
+mod schedules;
 mod sigkill;
 mod sigkill_both;
 mod snapshots;

@@ -100,13 +100,13 @@ fn one_trace_spans_the_client_and_every_application_and_a_replay_adds_no_span() 
             .find(|span| span.resource.contains(&format!("{:?}", member.pod)));
         let Span { trace, id, parent, .. } = applied.unwrap();
         assert_eq!([&trace, &parent], [TRACE, &appended.id]);
-        assert_eq!(member.application.traceparents(), [format!("00-{TRACE}-{id}-01")]);
+        assert_eq!(member.application.headers("traceparent"), [format!("00-{TRACE}-{id}-01")]);
     }
     assert!(group.all[1].output().contains(&format!(r#""trace_id":"{TRACE}""#)));
 
     group.all[0].restart_application();
     until("the log is replayed", || group.all[0].application.received().len() == 1);
-    assert!(group.all[0].application.traceparents()[0].ends_with("-00"));
+    assert!(group.all[0].application.headers("traceparent")[0].ends_with("-00"));
     group.until_ready();
     propose(&group.all[0], None);
     until("a new trace is exported", || {
@@ -132,7 +132,7 @@ fn the_environment_configures_export_and_sampling() {
     for flags in [None, Some("00"), Some("01")] {
         propose(&group.all[0], flags);
     }
-    let parents = group.all[0].application.traceparents();
+    let parents = group.all[0].application.headers("traceparent");
     assert_eq!(parents.iter().map(|parent| &parent[53..]).collect::<Vec<_>>(), ["00", "00", "01"]);
     // Only the flush at shutdown exports.
     group.all[0].terminate();

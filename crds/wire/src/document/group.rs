@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::group::{Durability, Genesis};
 use crate::position::Incarnation;
-use crate::settings::{DETERMINISTIC_LEVEL, RECORDING_LEVEL, Settings};
+use crate::settings::{DETERMINISTIC_LEVEL, RECORDING_LEVEL, SCHEDULES_LEVEL, Settings};
 
 /// Configuration of the Raft group formed by the engine's sidecars.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -144,6 +144,12 @@ impl Group {
                 settings.totals.as_ref() == settings.enabled_totals(),
                 "group.fixed.settings.totals requires group.fixed.settings.level 3",
             );
+            for (name, schedule) in settings.classes.values().flat_map(|class| &class.extensions.schedules) {
+                check(settings.level() >= SCHEDULES_LEVEL, "schedules require group.fixed.settings.level 9");
+                for error in schedule.validation_errors() {
+                    check(false, &format!("schedule {name}: {error}"));
+                }
+            }
             let has_extensions = settings.classes.values().any(|class| !class.extensions.is_empty());
             check(
                 !has_extensions || settings.level() >= DETERMINISTIC_LEVEL,

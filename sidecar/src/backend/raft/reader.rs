@@ -180,12 +180,15 @@ fn stored(node: &RaftNode, entry: Entry) -> Option<Result<StoredEntry, Error>> {
 
 /// Adapts a record from the proposals topic.
 ///
-/// A command without an ID is identified by its topic and offset. Control entries and totals records become
-/// void, because any proposer can write to that topic.
+/// A command without an ID is identified by its topic and offset. Control entries, totals records and triggers
+/// become void, because any proposer can write to that topic.
 fn proposed(from: &Ingested, body: Body) -> Body {
     match body {
         Body::Command(command) if command.is_totals() => {
             Body::Void("totals records are not accepted from the proposals topic".into())
+        }
+        Body::Command(command) if command.is_trigger() => {
+            Body::Void("a schedule's triggers are not accepted from the proposals topic".into())
         }
         Body::Command(command) if command.id.is_none() => {
             let source = Some(format!("kafka:{}/0", from.topic));
@@ -198,6 +201,7 @@ fn proposed(from: &Ingested, body: Body) -> Body {
 
 #[cfg(test)]
 mod tests {
+    use decree_wire::attributes::{TYPE_SCHEDULE, TYPE_TOTALS};
     use decree_wire::control::{Barrier, Control};
 
     use super::*;
@@ -214,8 +218,9 @@ mod tests {
         assert_eq!(identity(named), ("own".into(), None));
         let control = Control::Barrier(Barrier { agent: "a".into() });
         assert!(matches!(proposed(&from, Body::Control(control)), Body::Void(_)));
-        let totals =
-            Command { kind: Some(decree_wire::attributes::TYPE_TOTALS.into()), ..Command::default() };
-        assert!(matches!(proposed(&from, Body::Command(totals)), Body::Void(_)));
+        for kind in [TYPE_TOTALS, TYPE_SCHEDULE] {
+            let reserved = Command { kind: Some(kind.into()), ..Command::default() };
+            assert!(matches!(proposed(&from, Body::Command(reserved)), Body::Void(_)));
+        }
     }
 }

@@ -12,6 +12,7 @@ use decree_wire::record;
 use decree_wire::settings::{ClassSettings, Settings};
 
 use super::identity::IdentityKey;
+use super::schedules::{ActiveSchedules, Fired};
 use super::step::{self, Action, Context};
 use super::totals::{self, AppliedTotals};
 use crate::app::Delivery;
@@ -53,12 +54,13 @@ pub(crate) struct LogState {
     pub(crate) floor: Position,
     pub(crate) settings: Arc<ActiveSettings>,
     pub(crate) totals: Arc<AppliedTotals>,
+    pub(crate) schedules: Arc<ActiveSchedules>,
 }
 
 impl LogState {
     /// The state before the first entry. The log's first settings apply from its start.
     pub(crate) fn initial(settings: Arc<ActiveSettings>) -> Self {
-        Self { log_time: 0, floor: Position(0), settings, totals: Arc::default() }
+        Self { log_time: 0, floor: Position(0), settings, totals: Arc::default(), schedules: Arc::default() }
     }
 }
 
@@ -81,7 +83,7 @@ impl Input {
 /// An entry, and what every replica of the class does with it.
 #[derive(Debug)]
 pub(crate) struct Decided {
-    /// A command is as this class receives it: a totals record is replaced, and entropy is added.
+    /// A command is as this class receives it: a totals record or a trigger is replaced, and entropy is added.
     input: Input,
     role: Arc<Role>,
     pub(super) action: Action,
@@ -95,6 +97,8 @@ pub(crate) struct Decided {
     pub(crate) new_settings: Option<Arc<ActiveSettings>>,
     /// The merged totals, if it is a new totals record. They advance even if the command is skipped.
     pub(crate) totals: Option<Arc<AppliedTotals>>,
+    /// The schedules, if the entry changes them. They too advance even if the command is skipped.
+    pub(crate) schedules: Option<Arc<ActiveSchedules>>,
 }
 
 impl Decided {
@@ -197,6 +201,8 @@ impl Decider {
         self.state.log_time = self.state.log_time.max(input.entry.log_time);
         self.state.floor =
             self.state.floor.max(Position(position.0.saturating_sub(settings.log.dedup.window)));
+        let earlier_schedules = Arc::clone(&self.state.schedules);
+        let action = self.fire_schedule(&mut input).unwrap_or(action);
         let (action, totals) = self.merge_totals(action, &mut input.entry.body);
         if let (Action::Deliver, Body::Command(command)) = (&action, &mut input.entry.body)
             && let Some(key) =
@@ -208,6 +214,7 @@ impl Decider {
         }
         let (action, new_settings) = match action {
             Action::Settings(adopted) => {
+                self.state.schedules = Arc::new(earlier_schedules.adopt(&adopted, self.state.log_time));
                 self.state.settings = ActiveSettings::new(adopted, &self.role.class);
                 (Action::Pass, Some(Arc::clone(&self.state.settings)))
             }
@@ -223,7 +230,28 @@ impl Decider {
             settings,
             new_settings,
             totals,
+            schedules: (self.state.schedules != earlier_schedules).then(|| Arc::clone(&self.state.schedules)),
         }
+    }
+
+    /// Decides the entry if it is a trigger, and replaces an accepted one with the scheduled command. The trigger's own
+    /// ID has no effect.
+    fn fire_schedule(&mut self, Input { entry, identity: slot, .. }: &mut Input) -> Option<Action> {
+        let record = match &mut entry.body {
+            Body::Command(record) if record.is_trigger() => record,
+            _ => return None,
+        };
+        let LogState { log_time, settings, schedules: active, .. } = &mut self.state;
+        Some(match active.fire(record, &settings.log, *log_time) {
+            Ok(Some(Fired { schedules, identity, command })) => {
+                let key = IdentityKey::of_scheduled(&identity);
+                *slot = Some((identity, key, command.fingerprint()));
+                (*active, *record) = (Arc::new(schedules), command);
+                Action::Deliver
+            }
+            Ok(None) => Action::Pass,
+            Err(why) => Action::Void(why),
+        })
     }
 
     /// If the entry is a new totals record, merges it and replaces it with the command that this class receives.

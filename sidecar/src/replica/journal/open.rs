@@ -14,9 +14,10 @@ use super::owner::{self, JOURNAL_PREFIX};
 use super::storage::{Batch, Storage, Table};
 use super::{
     ATTEMPTS, CHECKPOINT, CONTRADICTIONS, ENDED, Error, Journal, LEGACY_INTENT, MISMATCH, REBOOTED,
-    REPLAY_TARGET, RESTORING, SETTINGS, SURVIVOR, TOTALS, put,
+    REPLAY_TARGET, RESTORING, SCHEDULES, SETTINGS, SURVIVOR, TOTALS, put,
 };
 use crate::app::instance::InstanceId;
+use crate::replica::core::schedules::ActiveSchedules;
 use crate::replica::core::totals::AppliedTotals;
 use crate::replica::schema::{
     Attempts, Checkpoint, Contradiction, DeliveryIntent, DigestMismatch, ReplayTarget,
@@ -40,6 +41,7 @@ pub(crate) struct Recovered {
     /// The instance that may hold the commands of that journal.
     pub(crate) survivor: Option<InstanceId>,
     pub(crate) totals: AppliedTotals,
+    pub(crate) schedules: ActiveSchedules,
     /// The instance that received part of a snapshot, if a restore was interrupted.
     pub(crate) restoring: Option<InstanceId>,
 }
@@ -128,6 +130,7 @@ impl Journal {
             rebooted: journal.row(REBOOTED)?.unwrap_or_default(),
             survivor: journal.row(SURVIVOR)?,
             totals: journal.row(TOTALS)?.unwrap_or_default(),
+            schedules: journal.row(SCHEDULES)?.unwrap_or_default(),
             restoring: journal.row(RESTORING)?,
         };
         Ok((journal, recovered))

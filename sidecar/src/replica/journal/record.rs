@@ -6,7 +6,9 @@ use decree_wire::position::Position;
 use decree_wire::settings::Dedup;
 
 use super::storage::{Batch, Table, key};
-use super::{ATTEMPTS, Error, Journal, MISMATCH, SETTINGS, TOTALS, identity_hash, put, put_checkpoint};
+use super::{
+    ATTEMPTS, Error, Journal, MISMATCH, SCHEDULES, SETTINGS, TOTALS, identity_hash, put, put_checkpoint,
+};
 use crate::replica::core::applied::Applied;
 use crate::replica::core::identity::IdentityKey;
 use crate::replica::schema::{ApplyResult, Attempts, Checkpoint, DeliveryFlags, DigestMismatch, Retained};
@@ -119,6 +121,9 @@ impl Journal {
         }
         if let Some(totals) = &entry.totals {
             put(batch, TOTALS, &**totals)?;
+        }
+        if let Some(schedules) = &entry.schedules {
+            put(batch, SCHEDULES, &**schedules)?;
         }
         match update.mismatch.filter(|mismatch| mismatch.position == position) {
             Some(mismatch) => put(batch, MISMATCH, &mismatch)?,

@@ -13,7 +13,9 @@ use bytes::Bytes;
 use decree_wire::position::Position;
 
 use super::storage::{Batch, Rows, Table, key, scan};
-use super::{ATTEMPTS, Error, Journal, RESTORING, SETTINGS, TOTALS, identity_hash, put, put_checkpoint};
+use super::{
+    ATTEMPTS, Error, Journal, RESTORING, SCHEDULES, SETTINGS, TOTALS, identity_hash, put, put_checkpoint,
+};
 use crate::app::instance::InstanceId;
 use crate::replica::schema::{ApplyResult, Attempts, Checkpoint, DeliveryFlags};
 use crate::replica::snapshot::Values;
@@ -113,6 +115,7 @@ impl Journal {
             put_checkpoint(batch, checkpoint)?;
             put(batch, SETTINGS, &values.settings)?;
             put(batch, TOTALS, &values.totals)?;
+            put(batch, SCHEDULES, &values.schedules)?;
             put(batch, ATTEMPTS, attempts)
         })
     }

@@ -20,7 +20,8 @@ pub(crate) struct Application {
 #[derive(Default)]
 struct Shared {
     received: Mutex<Vec<String>>,
-    traceparents: Mutex<Vec<String>>,
+    /// Lower-case names and their values.
+    headers: Mutex<Vec<(String, String)>>,
     open: Mutex<Vec<TcpStream>>,
     hangs: AtomicBool,
     diverges: AtomicBool,
@@ -59,9 +60,10 @@ impl Application {
         self.shared.received.lock().clone()
     }
 
-    /// Every `traceparent` header received so far.
-    pub(crate) fn traceparents(&self) -> Vec<String> {
-        self.shared.traceparents.lock().clone()
+    /// Every value of this header received so far.
+    pub(crate) fn headers(&self, name: &str) -> Vec<String> {
+        let headers = self.shared.headers.lock();
+        headers.iter().filter(|(header, _)| header == name).map(|(_, value)| value.clone()).collect()
     }
 
     /// Makes the application record further requests without responding.
@@ -94,8 +96,8 @@ fn serve(mut stream: TcpStream, shared: &Shared) -> Option<()> {
             if let Some(value) = lower.strip_prefix("content-length:") {
                 length = value.trim().parse().ok()?;
             }
-            if let Some(value) = lower.strip_prefix("traceparent:") {
-                shared.traceparents.lock().push(value.trim().to_owned());
+            if let Some((name, value)) = line.split_once(':') {
+                shared.headers.lock().push((name.to_ascii_lowercase(), value.trim().to_owned()));
             }
             line.clear();
         }

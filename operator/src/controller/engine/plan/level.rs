@@ -4,7 +4,7 @@ use decree_crds::engine::status::SettingsStatus;
 use decree_wire::heartbeat::Heartbeat;
 use decree_wire::settings::{
     BASE_LEVEL, ClassSettings, DETERMINISTIC_LEVEL, EVENTS_LEVEL, RECORDING_LEVEL, RULES_LEVEL,
-    SNAPSHOT_LEVEL, Settings, TOTALS_LEVEL,
+    SCHEDULES_LEVEL, SNAPSHOT_LEVEL, Settings, TOTALS_LEVEL,
 };
 
 use crate::controller::cache::engines::SettingsScan;
@@ -27,6 +27,7 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
     let is_supported = |level: &u32| heartbeats(fetched).all(|heartbeat| heartbeat.level >= *level);
     let needed = [
         records_calls(engine).then_some(RECORDING_LEVEL),
+        has_schedules(engine).then_some(SCHEDULES_LEVEL),
         uses_deterministic_level(engine).then_some(DETERMINISTIC_LEVEL),
         engine.features.events.as_ref().map(|_| EVENTS_LEVEL),
         uses_rules_level(engine).then_some(RULES_LEVEL),
@@ -55,6 +56,10 @@ fn uses_deterministic_level(engine: &Engine) -> bool {
 
 fn records_calls(engine: &Engine) -> bool {
     engine.classes.iter().any(|class| !class.settings.extensions.recorded.is_empty())
+}
+
+fn has_schedules(engine: &Engine) -> bool {
+    engine.classes.iter().any(|class| !class.settings.extensions.schedules.is_empty())
 }
 
 /// Whether the spec or an annotation asks for something that needs [`RULES_LEVEL`].
@@ -91,6 +96,7 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
             "app.deterministic and digestIgnore do not take effect",
         ),
         (records_calls(engine), RECORDING_LEVEL, "Calls to upstreams with record are not recorded"),
+        (has_schedules(engine), SCHEDULES_LEVEL, "Schedules from spec.schedules do not fire"),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
     let (mut level, mut messages) = (known, Vec::new());
@@ -215,6 +221,17 @@ mod tests {
         assert!(!is_on(&await_hooks(*on.clone(), &some, Some(&off))));
         assert!(is_on(&await_hooks(*on.clone(), &all, Some(&off))));
         assert!(is_on(&await_hooks(*on.clone(), &some, Some(&on))));
+    }
+
+    #[test]
+    fn schedules_wait_for_their_own_level() {
+        let mut engine = example();
+        engine.classes[0].settings.extensions.schedules.insert("expire".into(), Default::default());
+        assert_eq!(next(&engine, &agents(&[9, 9]), None), (Some(9), None));
+        let (level, alert) = next(&engine, &agents(&[9, 8]), None);
+        assert!(level.is_none() && alert.unwrap().message.starts_with("Schedules"));
+        let first = |levels| first_settings(&engine, &agents(levels)).schedules().count();
+        assert_eq!((first(&[]), first(&[8])), (1, 0));
     }
 
     #[test]
