@@ -9,6 +9,7 @@
 //!
 //! The disk, Redis and the log all hold the same structure, [`decree_wire::crdt::Shards`], and each is merged
 //! into the others by maximum. Any of them can therefore repair another, and no repair can count twice.
+//! Each also replaces the fields of removed set members with ranges, which merge in the same way.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -92,7 +93,9 @@ impl Crdts {
 
     /// Problems to report in heartbeats. None of them makes the agent unready.
     pub(crate) fn troubles(&self) -> Vec<Trouble> {
-        let Some(CrdtStatus { redis_trouble, trouble, .. }) = self.status() else { return Vec::new() };
+        let Some(CrdtStatus { redis_trouble, trouble, reclaim_trouble, .. }) = self.status() else {
+            return Vec::new();
+        };
         let redis = redis_trouble.map(|error| Trouble {
             reason: reason::REDIS_UNAVAILABLE.into(),
             message: format!(
@@ -101,7 +104,9 @@ impl Crdts {
             ),
         });
         let stalled = trouble.map(|message| Trouble { reason: reason::TOTALS_STALLED.into(), message });
-        redis.into_iter().chain(stalled).collect()
+        let unreclaimed =
+            reclaim_trouble.map(|message| Trouble { reason: reason::SETS_NOT_RECLAIMED.into(), message });
+        redis.into_iter().chain(stalled).chain(unreclaimed).collect()
     }
 
     pub(crate) fn register_metrics(&self, registry: &mut Registry) {

@@ -8,11 +8,14 @@
 //! | Counter | `SHARD` | The sum of that shard's increments |
 //! | Set | `+SHARD:MEMBER` | How many times that shard has added the member |
 //! | Set | `-SHARD:MEMBER` | How many of those additions a removal has observed |
+//! | Set | `~SHARD#FIRST` | The last of a range of [numbered additions](Fields::insert_numbered) that are removed |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+
+mod reclaim;
 
 /// Maximum length of a counter's or a set's name in bytes.
 pub const MAX_NAME: usize = 128;
@@ -121,6 +124,43 @@ impl Fields {
         self.raised(format!("+{shard}:{member}"), 1)
     }
 
+    /// Like [`Self::insert`], but the fields can be [reclaimed](Self::reclaim) completely. The addition replaces the
+    /// earlier ones of the member. `shard` must not contain `:` or `#`.
+    #[must_use]
+    pub fn insert_numbered(&self, shard: &str, member: &str) -> Self {
+        let mut change = self.remove(member);
+        change.0.insert(format!("+{shard}#{}:{member}", reclaim::next_number(&self.0, shard)), 1);
+        change
+    }
+
+    /// Replaces a set's removed additions with ranges. An addition without a number keeps its `-` field, because
+    /// nothing else could tell its stale copies from a new addition. Needs [`crate::settings::RECLAIM_LEVEL`].
+    pub fn reclaim(&mut self) {
+        reclaim::apply_ranges(&mut self.0, true);
+        for field in self.removed_additions().cloned().collect::<Vec<_>>() {
+            self.0.remove(&field);
+        }
+    }
+
+    /// Drops the fields that a set's ranges cover. Call this or [`Self::reclaim`] after each merge, because the other
+    /// methods do not consult the ranges.
+    pub fn drop_reclaimed(&mut self) {
+        reclaim::apply_ranges(&mut self.0, false);
+    }
+
+    /// The fields that hold a set's ranges, with their values.
+    pub fn ranges(&self) -> impl Iterator<Item = (&String, &u64)> {
+        reclaim::with_prefix(&self.0, "~")
+    }
+
+    /// The `+` fields of a set whose additions are all removed.
+    pub fn removed_additions(&self) -> impl Iterator<Item = &String> {
+        let additions = reclaim::with_prefix(&self.0, "+");
+        additions
+            .filter(|(field, count)| **count <= self.get(&field.replacen('+', "-", 1)))
+            .map(|(field, _)| field)
+    }
+
     /// The change that removes a member from a set. It leaves concurrent additions in place.
     #[must_use]
     pub fn remove(&self, member: &str) -> Self {
@@ -139,7 +179,7 @@ impl Fields {
 
     /// The shard, member and count of each addition that is not removed, optionally for one member only.
     fn live_additions(&self, only: Option<&str>) -> impl Iterator<Item = (&str, &str, u64)> {
-        self.0.iter().filter_map(move |(field, count)| {
+        reclaim::with_prefix(&self.0, "+").filter_map(move |(field, count)| {
             let addition = field.strip_prefix('+')?;
             let (shard, member) =
                 addition.split_once(':').filter(|(_, member)| only.is_none_or(|only| only == *member))?;
@@ -166,6 +206,16 @@ impl Shards {
             Some(own) => own.merge(fields),
             None => _ = self.0.insert(id.clone(), fields.clone()),
         }
+    }
+
+    /// The sets among the objects.
+    pub fn sets(&self) -> impl Iterator<Item = (&ObjectId, &Fields)> {
+        self.0.iter().filter(|(id, _)| id.kind == Kind::Set)
+    }
+
+    /// Calls [`Fields::reclaim`] on every set.
+    pub fn reclaim(&mut self) {
+        self.0.iter_mut().filter(|(id, _)| id.kind == Kind::Set).for_each(|(_, fields)| fields.reclaim());
     }
 
     /// The smallest change that gives `other` everything in this state.
@@ -215,5 +265,7 @@ pub struct TotalsRecord {
     pub shards: Shards,
 }
 
+#[cfg(test)]
+mod reclaim_tests;
 #[cfg(test)]
 mod tests;

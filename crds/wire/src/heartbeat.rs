@@ -262,6 +262,8 @@ pub mod reason {
     pub const REDIS_UNAVAILABLE: &str = "RedisUnavailable";
     /// The merged counters and sets cannot be appended to the log.
     pub const TOTALS_STALLED: &str = "TotalsStalled";
+    /// Removed set members keep their fields. The operator responds by raising the log's protocol level.
+    pub const SETS_NOT_RECLAIMED: &str = "SetsNotReclaimed";
     /// The Pulsar brokers reject the agent's token or its permissions, or their certificate is not trusted.
     pub const PULSAR_REFUSES: &str = "PulsarRefuses";
     /// The class's events cannot be written to Kafka.

@@ -28,6 +28,8 @@ pub const DETERMINISTIC_LEVEL: u32 = 8;
 pub const RECORDING_LEVEL: u32 = 9;
 /// The protocol level that adds [`ClassExtensions::schedules`] and their triggers.
 pub const SCHEDULES_LEVEL: u32 = 9;
+/// The protocol level from which the fields of removed set members are [reclaimed](crate::crdt::Fields::reclaim).
+pub const RECLAIM_LEVEL: u32 = 9;
 
 /// The value of a `settings` control entry.
 ///

@@ -3,12 +3,13 @@
 //! A lease in Redis selects one agent. The lease only avoids redundant records: replicas merge by maximum, so
 //! two aggregators are harmless.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::attributes::TYPE_TOTALS;
 use decree_wire::command::{Command, engine_source};
-use decree_wire::crdt::{Fields, Kind, ObjectId, Shards, TotalsRecord};
+use decree_wire::crdt::{Fields, Shards, Totals, TotalsRecord};
 use decree_wire::heartbeat::State;
 use decree_wire::position::EngineName;
 use tokio::time::{sleep, timeout};
@@ -47,7 +48,7 @@ pub(super) struct Aggregator {
 }
 
 impl Aggregator {
-    /// Appends a record if this agent gets the lease and the log lacks part of `known`. Fails if Redis does.
+    /// Appends records if this agent gets the lease and the log lacks part of `known`. Fails if Redis does.
     pub(super) async fn round(
         &mut self,
         access: &LogAccess,
@@ -63,10 +64,11 @@ impl Aggregator {
         }
         let lease = (settings.interval() * LEASE_INTERVALS).max(MIN_LEASE);
         self.has_lease = redis.lease(shard, lease).await?;
-        if let Some(record) = self.has_lease.then(|| next_record(known, &logged)).flatten() {
-            match command(&settings.engine, &record) {
-                Ok(command) => {
-                    let task = tokio::spawn(append(access.clone(), command, lease));
+        if self.has_lease {
+            let records = next_records(known, &logged);
+            match records.iter().map(|record| command(&settings.engine, record)).collect() {
+                Ok(commands) => {
+                    let task = tokio::spawn(append(access.clone(), commands, lease));
                     self.pending = Some(AbortOnDropHandle::new(task));
                 }
                 Err(trouble) => self.trouble = Some(trouble),
@@ -76,35 +78,45 @@ impl Aggregator {
     }
 }
 
-/// The record that brings the log closer to `known`, or `None` if nothing changed.
-fn next_record(known: &Shards, logged: &LogTotals) -> Option<TotalsRecord> {
+/// The records that give the log everything in `known`. None if nothing changed.
+fn next_records(known: &Shards, logged: &LogTotals) -> Vec<TotalsRecord> {
     let missing = known.missing_from(&logged.applied.shards);
     // With a new `deliver`, the application needs the totals even if they are unchanged.
     let is_redirected = logged.applied.settings.is_some() && logged.applied.settings != logged.enabled;
     if missing.0.is_empty() && !is_redirected {
-        return None;
+        return Vec::new();
     }
-    let (mut totals, shards) = (known.totals(), truncated(missing));
-    // Repeating large, unchanged sets in every record would fill the log.
-    totals.sets.retain(|name, _| shards.0.contains_key(&ObjectId { kind: Kind::Set, name: name.clone() }));
-    Some(TotalsRecord { totals, shards })
+    let all = known.totals();
+    let record = |shards: Shards| {
+        // Repeating large, unchanged sets in every record would fill the log.
+        let sets =
+            shards.sets().filter_map(|(id, _)| Some((id.name.clone(), all.sets.get(&id.name)?.clone())));
+        TotalsRecord { totals: Totals { counters: all.counters.clone(), sets: sets.collect() }, shards }
+    };
+    split(&missing).into_iter().map(record).collect()
 }
 
-fn truncated(changes: Shards) -> Shards {
-    let mut bytes = 0;
-    let mut fits = |size: usize| {
-        let fits_limit = bytes < MAX_CHANGE_BYTES;
-        bytes += size;
-        fits_limit
-    };
-    let objects = changes.0.into_iter().map_while(|(id, fields)| {
-        // In reverse order, a set's removals come before its additions. A partial record then never shows a
-        // member that is already removed.
-        let fields = fields.0.into_iter().rev();
-        fits(id.name.len())
-            .then(|| (id, Fields(fields.take_while(|(f, _)| fits(json_size(f) + 17)).collect())))
-    });
-    Shards(objects.collect())
+/// Splits `changes` into at least one part. Live additions come before removals, and removed additions after them. No
+/// part then shows a member that is already removed, or hides one that was added again.
+fn split(changes: &Shards) -> Vec<Shards> {
+    let (mut parts, mut part, mut bytes) = (Vec::new(), Shards::default(), 0);
+    for (id, fields) in &changes.0 {
+        let removed: BTreeSet<_> = fields.removed_additions().collect();
+        let (late, early): (Vec<_>, Vec<_>) = fields.0.iter().partition(|(field, _)| removed.contains(field));
+        // Even an object without fields must reach the log.
+        part.0.insert(id.clone(), Fields::default());
+        bytes += id.name.len();
+        for (field, value) in early.into_iter().chain(late) {
+            if bytes >= MAX_CHANGE_BYTES {
+                parts.push(std::mem::take(&mut part));
+                bytes = 0;
+            }
+            bytes += json_size(field) + 17;
+            part.0.entry(id.clone()).or_default().0.insert(field.clone(), *value);
+        }
+    }
+    parts.push(part);
+    parts
 }
 
 fn command(engine: &EngineName, record: &TotalsRecord) -> Result<Command, String> {
@@ -124,13 +136,15 @@ fn command(engine: &EngineName, record: &TotalsRecord) -> Result<Command, String
     })
 }
 
-async fn append(LogAccess { log, replica }: LogAccess, command: Command, lease: Duration) {
-    match log.append(&NewEntry::Command(command)).await {
-        Ok(position) => _ = timeout(APPLY_TIMEOUT, replica.resolved(position)).await,
-        Err(error) => {
-            tracing::warn!(%error, "cannot append the totals");
-            // Let the lease expire, because another agent may be able to reach the log.
-            sleep(lease * 2).await;
+async fn append(LogAccess { log, replica }: LogAccess, commands: Vec<Command>, lease: Duration) {
+    for command in commands {
+        match log.append(&NewEntry::Command(command)).await {
+            Ok(position) => _ = timeout(APPLY_TIMEOUT, replica.resolved(position)).await,
+            Err(error) => {
+                tracing::warn!(%error, "cannot append the totals");
+                // Let the lease expire, because another agent may be able to reach the log.
+                return sleep(lease * 2).await;
+            }
         }
     }
 }
@@ -145,7 +159,7 @@ mod tests {
     fn logged(shards: &Shards, enabled: TotalsSettings) -> LogTotals {
         let applied =
             AppliedTotals { shards: shards.clone(), settings: Some(TotalsSettings::default()), log_time: 0 };
-        LogTotals { applied: Arc::new(applied), enabled: Some(enabled) }
+        LogTotals { applied: Arc::new(applied), enabled: Some(enabled), reclaims: false }
     }
 
     #[test]
@@ -156,11 +170,11 @@ mod tests {
             shards(r#"{"counter:n":{"p":1,"q":5},"set:s":{"+p:a":1}}"#),
         );
         let unchanged = logged(&before, TotalsSettings::default());
-        assert_eq!(next_record(&before, &unchanged), None);
-        let record = serde_json::to_string(&next_record(&after, &unchanged).unwrap()).unwrap();
+        assert_eq!(next_records(&before, &unchanged), []);
+        let record = serde_json::to_string(&next_records(&after, &unchanged)[0]).unwrap();
         assert_eq!(record, r#"{"totals":{"counters":{"n":6},"sets":{}},"shards":{"counter:n":{"q":5}}}"#);
         let deliver = Some(Deliver { method: "PUT".into(), path: "/".into() });
-        assert!(next_record(&before, &logged(&before, TotalsSettings { deliver })).is_some());
+        assert_eq!(next_records(&before, &logged(&before, TotalsSettings { deliver })).len(), 1);
     }
 
     #[test]
@@ -168,12 +182,28 @@ mod tests {
         let fields = (0..4000).flat_map(|n| ["+", "-"].map(|sign| (format!("{sign}p:{n:0200}"), 1)));
         let known = Shards([("set:s".to_owned().try_into().unwrap(), Fields(fields.collect()))].into());
         let (mut log, mut records) = (Shards::default(), 0);
-        while let Some(record) = next_record(&known, &logged(&log, TotalsSettings::default())) {
+        for record in next_records(&known, &logged(&log, TotalsSettings::default())) {
             assert!(serde_json::to_vec(&record).unwrap().len() < MAX_CHANGE_BYTES + 1024);
             log.merge(&record.shards);
             assert!(log.totals().sets["s"].is_empty());
             records += 1;
         }
         assert_eq!((log, records), (known, 7));
+    }
+
+    #[test]
+    fn large_changes_are_split_without_hiding_members_that_were_added_again() {
+        let set = |first: u64, range: Option<(String, u64)>| {
+            let fields = (0..2000).map(|n| (format!("+p#{}:{n:0200}", first + n), 1)).chain(range);
+            Shards([("set:s".to_owned().try_into().unwrap(), Fields(fields.collect()))].into())
+        };
+        let (mut log, known) = (set(1, None), set(2001, Some(("~p#1".into(), 2000))));
+        let records = next_records(&known, &logged(&log, TotalsSettings::default()));
+        for record in &records {
+            log.merge(&record.shards);
+            log.reclaim();
+            assert_eq!(log.totals(), known.totals());
+        }
+        assert_eq!((log, records.len()), (known, 2));
     }
 }

@@ -1,4 +1,5 @@
-//! Reads and writes the hashes in Redis. Every write is "set if greater", so repeating one is harmless.
+//! Reads and writes the hashes in Redis. Every write is "set if greater" or "delete unless greater", so repeating one
+//! is harmless.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,6 +20,14 @@ for i = 2, #ARGV, 2 do
   end
 end
 return redis.call('SADD', KEYS[2], ARGV[1])";
+
+/// Key: the hash. Arguments: pairs of field and value.
+const DELETE: &str = "
+for i = 1, #ARGV, 2 do
+  if (tonumber(redis.call('HGET', KEYS[1], ARGV[i])) or 0) <= tonumber(ARGV[i + 1]) then
+    redis.call('HDEL', KEYS[1], ARGV[i])
+  end
+end";
 
 /// Key: the lease. Arguments: the holder and the duration in milliseconds.
 const LEASE: &str = "
@@ -87,6 +96,19 @@ impl RedisStore {
         let replies: Vec<Value> = replies.collect::<Result<_, _>>()?;
         let objects = read.iter().zip(replies.into_iter().skip(writes));
         objects.map(|(id, reply)| Ok((id.clone(), fields(reply)?))).collect::<Result<_, _>>().map(Shards)
+    }
+
+    /// Deletes these fields, except those whose value has grown since.
+    pub(super) async fn delete(&mut self, reclaimed: &Shards) -> Result<(), String> {
+        for (id, fields) in &reclaimed.0 {
+            // In this order, an addition goes before its removal.
+            for chunk in fields.0.iter().collect::<Vec<_>>().chunks(FIELDS_PER_CALL) {
+                let mut script = redis::cmd("EVAL");
+                script.arg(DELETE).arg(1).arg(self.settings.object_key(id)).arg(chunk);
+                script.exec_async(&mut self.connection).await.map_err(|error| error.to_string())?;
+            }
+        }
+        Ok(())
     }
 
     /// Reads every object in the index.

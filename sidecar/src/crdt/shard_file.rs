@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use decree_wire::crdt::Shards;
+use decree_wire::crdt::{Fields, Shards};
 use serde::{Deserialize, Serialize};
 
 use crate::util::file_lock::FileLock;
@@ -24,7 +24,7 @@ struct Header {
     shard: String,
 }
 
-/// All methods block.
+/// The methods that return an I/O result block.
 #[derive(Debug)]
 pub(super) struct ShardFile {
     folder: PathBuf,
@@ -54,7 +54,7 @@ impl ShardFile {
         &self.header.shard
     }
 
-    /// Every change that this disk has stored.
+    /// Every change that this disk has stored, or a range that covers it.
     pub(super) fn own(&self) -> &Shards {
         &self.own
     }
@@ -72,6 +72,16 @@ impl ShardFile {
         self.appended += line.len();
         self.file = Some(file);
         Ok(())
+    }
+
+    /// Replaces the changes that the ranges in `known` cover with those ranges. The file shrinks at its next
+    /// compaction. Unnumbered additions stay, because the next one counts on from them.
+    pub(super) fn reclaim(&mut self, known: &Shards) {
+        for (id, set) in known.sets() {
+            let Some(own) = self.own.0.get_mut(id) else { continue };
+            own.merge(&Fields(set.ranges().map(|(field, last)| (field.clone(), *last)).collect()));
+            own.drop_reclaimed();
+        }
     }
 
     /// Atomically replaces the file with one that has a single line of changes.
@@ -152,6 +162,20 @@ mod tests {
         assert!(fs::read_to_string(folder.path().join(NAME)).unwrap().lines().count() <= 4);
         let file = ShardFile::open(folder.path()).unwrap();
         assert_eq!((file.shard(), file.own()), (shard.as_str(), &count(6)));
+    }
+
+    #[test]
+    fn compaction_replaces_reclaimed_changes_with_their_ranges() {
+        let shards = |text: &str| serde_json::from_str::<Shards>(text).unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let mut file = ShardFile::open(folder.path()).unwrap();
+        file.append(&shards(r#"{"set:s":{"+p#1:a":1,"+p#2:b":1,"+p#3:c":1,"+p:d":1,"-q#1:e":1}}"#)).unwrap();
+        file.reclaim(&shards(r#"{"set:s":{"+q#2:f":1,"~p#2":3,"~q#1":1},"set:t":{"~q#1":1}}"#));
+        file.appended = COMPACT_AFTER;
+        file.append(&Shards::default()).unwrap();
+        drop(file);
+        let expected = shards(r#"{"set:s":{"+p#1:a":1,"+p:d":1,"~p#2":3,"~q#1":1}}"#);
+        assert_eq!(ShardFile::open(folder.path()).unwrap().own(), &expected);
     }
 
     #[test]

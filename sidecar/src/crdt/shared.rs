@@ -51,6 +51,8 @@ pub(crate) struct CrdtStatus {
     pub(super) redis_trouble: Option<String>,
     /// Why the disk is unusable or the totals cannot be appended.
     pub(super) trouble: Option<String>,
+    /// Why removed set members keep their fields.
+    pub(super) reclaim_trouble: Option<String>,
     /// Whether the log's settings enable totals records.
     pub(super) logged: bool,
     pub(super) aggregator: bool,

@@ -1,6 +1,7 @@
 //! Everything that this agent knows about the counters and sets, and the limits on updates to them. No I/O.
 
 use decree_wire::crdt::{Fields, Kind, MAX_COUNT, ObjectId, Shards};
+use decree_wire::settings::RECLAIM_LEVEL;
 
 use super::error::Error;
 
@@ -8,8 +9,10 @@ use super::error::Error;
 const MAX_OBJECTS: usize = 1000;
 /// Maximum JSON size of all sets' members. Every delivery of the totals contains them.
 const MAX_MEMBER_BYTES: usize = 256 << 10;
-/// Maximum number of fields in all sets. A removed member keeps its fields.
+/// Maximum number of fields in all sets, apart from those that reclaiming leaves.
 const MAX_SET_FIELDS: usize = 50_000;
+/// The number of removed additions at which an agent asks for the protocol level that reclaims them.
+const RECLAIM_AFTER: usize = 1000;
 
 /// A change to one object.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +28,8 @@ pub(super) struct View {
     shards: Shards,
     /// An upper bound on the sets' size. `None` after a merge, until it is needed.
     usage: Option<Usage>,
+    /// Whether the log has been seen at a level that allows reclaiming.
+    reclaims: bool,
 }
 
 /// Updates that are not stored yet.
@@ -52,9 +57,39 @@ impl View {
 
     pub(super) fn merge_object(&mut self, id: &ObjectId, fields: &Fields) {
         self.shards.merge_object(id, fields);
-        if id.kind == Kind::Set {
+        if let Some(set) = self.shards.0.get_mut(id).filter(|_| id.kind == Kind::Set) {
+            if self.reclaims {
+                set.reclaim()
+            } else {
+                set.drop_reclaimed()
+            }
             self.usage = None;
         }
+    }
+
+    /// Starts to reclaim the fields of removed members. There is no way back, because an unnumbered addition needs
+    /// the fields of the earlier ones.
+    pub(super) fn start_reclaiming(&mut self) {
+        if !self.reclaims {
+            self.shards.reclaim();
+            (self.reclaims, self.usage) = (true, None);
+        }
+    }
+
+    /// Whether the sets have many removed members, or ranges that a log below the reclaiming level would ignore.
+    pub(super) fn needs_reclaiming(&self) -> bool {
+        let mut removed = self.shards.sets().flat_map(|(_, set)| set.removed_additions());
+        self.shards.sets().any(|(_, set)| has_ranges(set)) || removed.nth(RECLAIM_AFTER - 1).is_some()
+    }
+
+    /// The fields in `merged` that the view has reclaimed. It must have merged all of them.
+    pub(super) fn reclaimed(&self, merged: &Shards) -> Shards {
+        let sets = merged.sets().filter_map(|(id, set)| {
+            let own = self.shards.0.get(id)?;
+            let gone = set.0.iter().filter(|(field, _)| !own.0.contains_key(*field));
+            Some((id.clone(), Fields(gone.map(|(field, value)| (field.clone(), *value)).collect())))
+        });
+        Shards(sets.filter(|(_, gone)| !gone.0.is_empty()).collect())
     }
 
     /// Adds the effect of `update` to `batch`. The view changes only once the caller has stored the batch and
@@ -74,6 +109,10 @@ impl View {
                 return Err(Error::Limit(format!("a counter cannot exceed {MAX_COUNT}")));
             }
             Update::Increment(amount) => fields.increment(shard, *amount),
+            // Ranges show that the log is at that level, even if this agent's replica has not got there yet.
+            Update::Insert(member) if self.reclaims || has_ranges(fields) => {
+                fields.insert_numbered(shard, member)
+            }
             Update::Insert(member) => fields.insert(shard, member),
             Update::Remove(member) => fields.remove(member),
         };
@@ -102,7 +141,7 @@ impl View {
     }
 
     fn reserve(&mut self, added: Usage) -> Result<(), Error> {
-        let usage = self.usage.get_or_insert_with(|| measure(&self.shards));
+        let usage = self.usage.get_or_insert_with(|| measure(&self.shards, self.reclaims));
         if added.member_bytes > 0 && usage.member_bytes + added.member_bytes > MAX_MEMBER_BYTES {
             return Err(Error::Limit(format!(
                 "the members of all sets are limited to {MAX_MEMBER_BYTES} bytes; remove some first"
@@ -110,7 +149,8 @@ impl View {
         }
         if added.fields > 0 && usage.fields + added.fields > MAX_SET_FIELDS {
             return Err(Error::Limit(format!(
-                "the sets have reached their limit of {MAX_SET_FIELDS} fields, which includes removed members"
+                "the sets have reached their limit of {MAX_SET_FIELDS} fields, which includes removed members until \
+                 the log is at protocol level {RECLAIM_LEVEL}"
             )));
         }
         usage.member_bytes += added.member_bytes;
@@ -119,11 +159,17 @@ impl View {
     }
 }
 
-fn measure(shards: &Shards) -> Usage {
-    let sets = || shards.0.iter().filter(|(id, _)| id.kind == Kind::Set).map(|(_, fields)| fields);
+fn has_ranges(set: &Fields) -> bool {
+    set.ranges().next().is_some()
+}
+
+fn measure(shards: &Shards, reclaims: bool) -> Usage {
+    let sets = || shards.sets().map(|(_, fields)| fields);
+    // No update can free what reclaiming leaves, so counting it could block additions for good.
+    let is_counted = |field: &&String| !reclaims || field.starts_with('+');
     Usage {
         member_bytes: sets().flat_map(Fields::members).map(json_size).sum(),
-        fields: sets().map(|fields| fields.0.len()).sum(),
+        fields: sets().flat_map(|fields| fields.0.keys()).filter(is_counted).count(),
     }
 }
 
@@ -191,5 +237,22 @@ mod tests {
             "includes removed members"
         ));
         apply(&mut view, "set:t", &[Update::Insert("x".into()), Update::Remove("x".into())]).unwrap();
+
+        view.start_reclaiming();
+        apply(&mut view, "set:t", &[Update::Insert("x".into()), Update::Insert("y".into())]).unwrap();
+        assert_eq!(view.shards().0[&id("set:t")].members(), ["x", "y"].into());
+    }
+
+    #[test]
+    fn repeated_additions_and_removals_leave_one_range() {
+        let mut view = View::default();
+        view.start_reclaiming();
+        for number in 0..100 {
+            let (kept, member) = (Update::Insert("kept".into()), number.to_string());
+            apply(&mut view, "set:s", &[Update::Insert(member.clone()), kept, Update::Remove(member)])
+                .unwrap();
+        }
+        let fields = serde_json::to_string(view.shards()).unwrap();
+        assert_eq!(fields, r#"{"set:s":{"+p#200:kept":1,"~p#1":199}}"#);
     }
 }

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use decree_wire::crdt::{Fields, Kind, ObjectId, Shards};
+use decree_wire::heartbeat::State;
+use decree_wire::settings::RECLAIM_LEVEL;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
@@ -22,7 +24,7 @@ use super::settings::Settings;
 use super::shard_file::ShardFile;
 use super::shared::{MAX_PENDING, Operation, Reply, Shared, Value};
 use super::view::{Batch, Update, View};
-use crate::replica::AppliedTotals;
+use crate::replica::{AppliedTotals, LogTotals};
 
 /// Delay before reconnecting to Redis or reopening the disk.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -85,6 +87,8 @@ struct Worker {
     /// `None` while Redis is unavailable.
     redis: Option<RedisStore>,
     aggregator: Aggregator,
+    /// Why Redis did not delete the reclaimed fields.
+    delete_error: Option<String>,
 }
 
 impl Worker {
@@ -93,7 +97,17 @@ impl Worker {
         view.merge(file.own());
         shared.status.lock().shard = Some(shard.clone());
         let (file, aggregator) = (Arc::new(Mutex::new(file)), Aggregator::default());
-        Self { shared, file, shard, view, logged: Arc::default(), synced: None, redis: None, aggregator }
+        Self {
+            shared,
+            file,
+            shard,
+            view,
+            logged: Arc::default(),
+            synced: None,
+            redis: None,
+            aggregator,
+            delete_error: None,
+        }
     }
 
     /// Serves operations with one version of the settings, until `changed` completes.
@@ -217,9 +231,11 @@ impl Worker {
     }
 
     fn merge_log(&mut self) {
-        let Some(applied) = self.shared.log.get().map(|access| access.replica.totals().applied) else {
-            return;
-        };
+        let Some(access) = self.shared.log.get() else { return };
+        let LogTotals { applied, reclaims, .. } = access.replica.totals();
+        if reclaims {
+            self.view.start_reclaiming();
+        }
         if !Arc::ptr_eq(&applied, &self.logged) {
             self.view.merge(&applied.shards);
             self.logged = applied;
@@ -232,7 +248,10 @@ impl Worker {
         if let Err(error) = self.repair_and_aggregate(settings).await {
             self.disconnect(error);
         }
+        self.file.lock().reclaim(self.view.shards());
+        let reclaim_trouble = self.reclaim_trouble();
         let mut status = self.shared.status.lock();
+        status.reclaim_trouble = reclaim_trouble;
         status.connected = self.redis.is_some();
         if status.connected && status.redis_trouble.take().is_some() {
             tracing::info!("Redis is available");
@@ -244,14 +263,34 @@ impl Worker {
         status.fields = self.view.shards().0.values().map(|fields| fields.0.len()).sum();
     }
 
-    /// Writes whatever Redis lacks: deferred updates, and anything that it lost in a failover or a restart.
+    fn reclaim_trouble(&self) -> Option<String> {
+        let replica = &self.shared.log.get()?.replica;
+        let is_running = replica.with_progress(|progress| progress.state == State::Running);
+        if is_running && !replica.totals().reclaims && self.view.needs_reclaiming() {
+            return Some(format!(
+                "Removed set members keep their fields until the log is at protocol level {RECLAIM_LEVEL}. The \
+                 operator raises it once no pod runs an older sidecar."
+            ));
+        }
+        let error = self.delete_error.as_ref()?;
+        Some(format!(
+            "Cannot delete removed set members from Redis ({error}). Allow its user the command hdel."
+        ))
+    }
+
+    /// Writes whatever Redis lacks: deferred updates, and anything that it lost in a failover or a restart. Then deletes
+    /// the fields that those make redundant.
     async fn repair_and_aggregate(&mut self, settings: &Settings) -> Result<(), String> {
         let Some(redis) = &mut self.redis else { return Ok(()) };
         let found = redis.read_all().await?;
-        let missing = self.view.shards().missing_from(&found);
-        let repaired = redis.exchange(&missing, &missing.0.keys().cloned().collect()).await?;
+        // First, so that no field is written that the ranges in Redis cover.
         self.view.merge(&found);
+        let missing = self.view.shards().missing_from(&found);
+        let reclaimed = self.view.reclaimed(&found);
+        let repaired = redis.exchange(&missing, &missing.0.keys().cloned().collect()).await?;
         self.view.merge(&repaired);
+        // A user from before reclaiming may lack the permission, and everything else works without it.
+        self.delete_error = redis.delete(&reclaimed).await.err();
         self.synced = Some(SystemTime::now());
         let Some(access) = self.shared.log.get() else { return Ok(()) };
         self.aggregator.round(access, redis, (settings, &self.shard), self.view.shards()).await

@@ -8,6 +8,7 @@ use decree_wire::document::skips::Skips;
 use decree_wire::heartbeat::{CallsFor, Refused, State, Trouble};
 use decree_wire::position::{self, Position};
 use decree_wire::probe::Restart;
+use decree_wire::settings::RECLAIM_LEVEL;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
@@ -195,6 +196,7 @@ impl ReplicaState {
             (progress.version, progress.has_rules) = (settings.version, !class.rules.is_empty());
         });
         self.totals().enabled = settings.enabled_totals().cloned();
+        self.totals().reclaims = settings.level() >= RECLAIM_LEVEL;
         let mut inner = self.inner();
         inner.level = inner.level.max(settings.level());
     }

@@ -3,6 +3,7 @@
 mod connections;
 mod fixture;
 mod load;
+mod reclaim;
 
 use serde_json::json;
 

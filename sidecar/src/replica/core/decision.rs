@@ -261,7 +261,7 @@ impl Decider {
             _ => return (action, None),
         };
         let LogState { log_time, settings, totals, .. } = &mut self.state;
-        match totals::merge(totals, record, settings.log.enabled_totals(), *log_time) {
+        match totals::merge(totals, record, &settings.log, *log_time) {
             Ok(merged) => *totals = Arc::new(merged),
             Err(why) => return (Action::Void(why), None),
         }

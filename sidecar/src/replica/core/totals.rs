@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use decree_wire::command::{Command, Request};
 use decree_wire::crdt::{Shards, TotalsRecord};
-use decree_wire::settings::{Deliver, TotalsSettings};
+use decree_wire::settings::{Deliver, RECLAIM_LEVEL, Settings, TotalsSettings};
 use decree_wire::shown::truncate;
 use serde::{Deserialize, Serialize};
 
@@ -28,20 +28,25 @@ pub(crate) struct LogTotals {
     pub(crate) applied: Arc<AppliedTotals>,
     /// The settings in effect. `None` if the log does not accept totals records.
     pub(crate) enabled: Option<TotalsSettings>,
+    /// Whether the log's protocol level allows reclaiming the fields of removed members.
+    pub(crate) reclaims: bool,
 }
 
 /// The state after `record`, or the reason why the record is void.
 pub(super) fn merge(
     before: &AppliedTotals,
     record: &Command,
-    settings: Option<&TotalsSettings>,
+    log: &Settings,
     log_time: i64,
 ) -> Result<AppliedTotals, String> {
-    let settings = settings.ok_or("the log's settings do not enable totals")?;
+    let settings = log.enabled_totals().ok_or("the log's settings do not enable totals")?;
     let record: TotalsRecord = serde_json::from_slice(&record.payload)
         .map_err(|error| format!("the totals record is invalid: {}", truncate(&error.to_string())))?;
     let mut shards = before.shards.clone();
     shards.merge(&record.shards);
+    if log.level() >= RECLAIM_LEVEL {
+        shards.reclaim();
+    }
     Ok(AppliedTotals { shards, settings: Some(settings.clone()), log_time })
 }
 

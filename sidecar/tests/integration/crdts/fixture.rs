@@ -1,5 +1,8 @@
 //! Agents whose counter `n` is the Redis hash `gcounter`.
 
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+
 use serde_json::{Value, json};
 
 use crate::support::client::{TestResponse, until};
@@ -30,6 +33,23 @@ pub(super) fn until_connected(group: &Members) {
 
 pub(super) fn add(member: &Member, amount: u64) -> TestResponse {
     member.call("POST", "/v1/counters/n", &json!({"add": amount}).to_string())
+}
+
+/// Sends one request over a persistent connection and returns the status.
+pub(super) fn send(
+    connection: &mut BufReader<TcpStream>,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> Option<u16> {
+    let request =
+        format!("{method} {path} HTTP/1.1\r\nhost: test\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    connection.get_mut().write_all(request.as_bytes()).ok()?;
+    let head: Vec<String> =
+        connection.lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+    let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    connection.read_exact(&mut vec![0; length.unwrap_or(0)]).ok()?;
+    head.first()?.get(9..12)?.parse().ok()
 }
 
 pub(super) fn value(member: &Member) -> Option<u64> {

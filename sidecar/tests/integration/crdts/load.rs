@@ -1,13 +1,13 @@
 //! Three agents take 50,000 increments, with and without faults.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::BufReader;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::fixture::{agents, until_connected, until_delivered, value};
+use super::fixture::{agents, send, until_connected, until_delivered, value};
 use crate::support::client::until;
 use crate::support::member::Members;
 use crate::support::redis::Redis;
@@ -23,17 +23,6 @@ struct Counts {
     deferred: AtomicU64,
 }
 
-/// Sends one increment over a persistent connection and returns the status.
-fn increment(connection: &mut BufReader<TcpStream>) -> Option<u16> {
-    let request = "POST /v1/counters/n HTTP/1.1\r\nhost: test\r\ncontent-length: 9\r\n\r\n{\"add\":1}";
-    connection.get_mut().write_all(request.as_bytes()).ok()?;
-    let head: Vec<String> =
-        connection.lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
-    let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok())?;
-    connection.read_exact(&mut vec![0; length]).ok()?;
-    head[0].get(9..12)?.parse().ok()
-}
-
 fn client(api: SocketAddr, counts: &Counts) {
     while counts.attempted.load(SeqCst) < INCREMENTS {
         let Ok(stream) = TcpStream::connect(api) else {
@@ -43,7 +32,10 @@ fn client(api: SocketAddr, counts: &Counts) {
         stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
         let mut connection = BufReader::new(stream);
         while counts.attempted.fetch_update(SeqCst, SeqCst, |n| (n < INCREMENTS).then_some(n + 1)).is_ok() {
-            let Some(status @ (200 | 202)) = increment(&mut connection) else { break };
+            let Some(status @ (200 | 202)) = send(&mut connection, "POST", "/v1/counters/n", r#"{"add":1}"#)
+            else {
+                break;
+            };
             counts.acknowledged.fetch_add(1, SeqCst);
             counts.deferred.fetch_add(u64::from(status == 202), SeqCst);
         }

@@ -72,6 +72,35 @@ async fn totals_never_decrease_and_a_replay_repeats_them() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn ranges_count_from_their_level_on_and_a_stale_record_brings_back_no_member() {
+    let world = World::new().await;
+    enable(&world, None).await;
+    let set = async |fields: &str| {
+        let payload =
+            format!(r#"{{"totals":{{"counters":{{}},"sets":{{}}}},"shards":{{"set:s":{fields}}}}}"#);
+        let command =
+            Command { kind: Some(TYPE_TOTALS.into()), payload: payload.into(), ..Command::default() };
+        world.log.append(&NewEntry::Command(command)).await.unwrap()
+    };
+    let stale = r#"{"+p#1:a":1,"+p#2:b":1,"+q:c":1}"#;
+    set(stale).await;
+    set(r#"{"~p#1":1}"#).await;
+    let totals = Some(TotalsSettings::default());
+    world.control(Control::Settings(Settings { level: Some(9), totals, ..settings() })).await;
+    let agent = world.start();
+    agent.at(set(r#"{"-p#2:b":1,"-q:c":1}"#).await).await;
+    agent.kill().await;
+    let agent = world.start();
+    set(stale).await;
+    agent.at(set(r#"{"+p#3:a":1}"#).await).await;
+
+    let members =
+        |body: &[u8]| serde_json::from_slice::<serde_json::Value>(body).unwrap()["sets"]["s"].to_string();
+    let delivered: Vec<_> = world.app.delivered().iter().map(|(_, body)| members(body)).collect();
+    assert_eq!(delivered, [r#"["a","b","c"]"#, r#"["a","b","c"]"#, "[]", "[]", r#"["a"]"#]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_replicate_class_receives_totals_only_through_deliver() {
     let (world, state) = (World::new().await, tempfile::tempdir().unwrap());
     let agent = world.start_as(true, state.path());

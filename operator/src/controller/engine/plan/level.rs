@@ -1,10 +1,10 @@
 //! Decides the protocol level in the log's settings, and reports the pods that block an increase. No I/O.
 
 use decree_crds::engine::status::SettingsStatus;
-use decree_wire::heartbeat::Heartbeat;
+use decree_wire::heartbeat::{Heartbeat, reason};
 use decree_wire::settings::{
-    BASE_LEVEL, ClassSettings, DETERMINISTIC_LEVEL, EVENTS_LEVEL, RECORDING_LEVEL, RULES_LEVEL,
-    SCHEDULES_LEVEL, SNAPSHOT_LEVEL, Settings, TOTALS_LEVEL,
+    BASE_LEVEL, ClassSettings, DETERMINISTIC_LEVEL, EVENTS_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL,
+    RULES_LEVEL, SCHEDULES_LEVEL, SNAPSHOT_LEVEL, Settings, TOTALS_LEVEL,
 };
 
 use crate::controller::cache::engines::SettingsScan;
@@ -72,6 +72,12 @@ fn uses_rules_level(engine: &Engine) -> bool {
     })
 }
 
+/// An engine whose sets hardly change keeps its level, and with it the option to roll back.
+fn has_unreclaimed_sets(fetched: &Fetched) -> bool {
+    let mut troubles = heartbeats(fetched).flat_map(|heartbeat| &heartbeat.troubles);
+    troubles.any(|trouble| trouble.reason == reason::SETS_NOT_RECLAIMED)
+}
+
 fn heartbeats(fetched: &Fetched) -> impl Iterator<Item = &Heartbeat> {
     fetched.view.agents.values().filter_map(|agent| agent.heartbeat.as_ref())
 }
@@ -97,6 +103,7 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
         ),
         (records_calls(engine), RECORDING_LEVEL, "Calls to upstreams with record are not recorded"),
         (has_schedules(engine), SCHEDULES_LEVEL, "Schedules from spec.schedules do not fire"),
+        (has_unreclaimed_sets(fetched), RECLAIM_LEVEL, "Removed set members keep their fields"),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
     let (mut level, mut messages) = (known, Vec::new());
@@ -131,6 +138,7 @@ mod tests {
     use std::sync::Arc;
 
     use decree_wire::document::snapshots::Snapshots;
+    use decree_wire::heartbeat::Trouble;
     use decree_wire::pod::env::DETERMINISTIC;
     use decree_wire::settings::{HookSettings, TotalsSettings};
 
@@ -232,6 +240,20 @@ mod tests {
         assert!(level.is_none() && alert.unwrap().message.starts_with("Schedules"));
         let first = |levels| first_settings(&engine, &agents(levels)).schedules().count();
         assert_eq!((first(&[]), first(&[8])), (1, 0));
+    }
+
+    #[test]
+    fn the_level_for_reclaiming_is_used_once_an_agent_asks_for_it() {
+        assert_eq!(next(&with_totals(), &agents(&[9, 9]), Some(3)), (Some(3), None));
+        let asked = |levels| {
+            let mut all = agents(levels);
+            let trouble = Trouble { reason: reason::SETS_NOT_RECLAIMED.into(), message: String::new() };
+            all.view.agents.values_mut().next().unwrap().heartbeat.as_mut().unwrap().troubles = vec![trouble];
+            next(&with_totals(), &all, Some(3))
+        };
+        assert_eq!(asked(&[9, 9]), (Some(9), None));
+        let (level, alert) = asked(&[9, 8]);
+        assert_eq!((level, alert.unwrap().reason), (Some(3), "ProtocolLevelPending"));
     }
 
     #[test]

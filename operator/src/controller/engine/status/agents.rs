@@ -16,7 +16,7 @@ use crate::remediation::detector::suspect::{AgentView, Liveness, View};
 use crate::remediation::volumes;
 
 /// Problems that agents report, each of which becomes a warning of the same name.
-const FEATURE_TROUBLES: [&str; 17] = [
+const FEATURE_TROUBLES: [&str; 18] = [
     reason::APPLICATION_USES_TLS,
     reason::HOOK_NOT_LOADED,
     reason::PRE_FORK_SERVER,
@@ -25,6 +25,7 @@ const FEATURE_TROUBLES: [&str; 17] = [
     reason::CREDENTIALS_DROPPED,
     reason::REDIS_UNAVAILABLE,
     reason::TOTALS_STALLED,
+    reason::SETS_NOT_RECLAIMED,
     reason::EVENTS_STALLED,
     reason::SNAPSHOT_STORE_UNAVAILABLE,
     reason::SNAPSHOT_FAILED,
