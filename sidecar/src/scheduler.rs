@@ -56,7 +56,8 @@ impl Scheduler<'_> {
                 continue;
             }
             let due = next.iter().filter(|trigger| trigger.due <= now);
-            if join_all(due.map(|trigger| self.propose(trigger))).await.contains(&true) {
+            let proposals: Vec<_> = due.map(|trigger| self.propose(trigger)).collect();
+            if join_all(proposals).await.contains(&true) {
                 (delay, retry_delay) = (0, MIN_RETRY_DELAY);
                 continue;
             }
