@@ -297,7 +297,7 @@ impl Worker {
     }
 
     fn disconnect(&mut self, error: String) {
-        self.redis = None;
+        (self.redis, self.delete_error) = (None, None);
         let mut status = self.shared.status.lock();
         if status.redis_trouble.is_none() {
             tracing::warn!(error, "Redis is unavailable; keeping updates on the sidecar's disk");

@@ -80,7 +80,7 @@ pub(super) fn apply_ranges(fields: &mut FieldMap, extend: bool) {
     }
     fields.retain(|field, value| match addition(field) {
         Some((shard, number)) => !ranges.contains(shard, number),
-        None => range((field, value)).is_none(),
+        None => range((field, &*value)).is_none(),
     });
     for (shard, ranges) in ranges.0 {
         fields.extend(ranges.into_iter().map(|(first, last)| (format!("~{shard}#{first}"), last)));
