@@ -5,18 +5,21 @@
 //!                         ▲
 //!      monitor, compare ──┘                       report readiness, problems and differing responses
 //! ```
+//!
+//! Each class has its own front and comparison. The sidecars of all classes form one Raft group.
 
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures::future::join_all;
+use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 mod agent;
 mod certificates;
 pub(crate) mod child;
+mod class;
 mod compare;
 mod configuration;
 mod console;
@@ -28,53 +31,60 @@ mod options;
 mod overrides;
 mod ports;
 mod process;
+mod program;
 mod runtime;
 mod settings;
 mod spec;
 mod state;
 mod supervisor;
+mod upstream;
+mod upstream_flags;
 
 use agent::Agent;
+use class::Class;
 use configuration::Configuration;
 pub(crate) use options::Options;
 use ports::Ports;
 use spec::LocalSpec;
 use state::StateDir;
 use supervisor::Supervisor;
+use upstream::LocalUpstream;
 
-/// Runs until a signal arrives or an agent fails to start. No child process survives it.
+/// Runs until a signal arrives or a program fails to start. No child process survives it.
 pub(crate) async fn run(options: Options) -> Result<()> {
-    let spec = LocalSpec::of(&options)?;
-    options.ensure_program_exists()?;
-    let listener = front::listen(&options.listen).await?;
+    let mut spec = LocalSpec::of(&options)?;
+    let mut listeners = Vec::new();
+    for class in &spec.classes {
+        class.program.ensure_exists()?;
+        listeners.push(front::listen(&class.listen).await?);
+    }
+    options.run_upstream.iter().try_for_each(|flag| flag.value.ensure_exists())?;
     let mut ports = Ports::default();
     let state = StateDir::open(&options, &spec, &mut ports)?;
+    spec.rename(&state.saved.id, &state.saved.engine, &state.saved.class);
     // The path of a Unix socket is limited to 108 bytes, which the state directory may exceed.
     let sockets = tempfile::Builder::new()
         .prefix("decree-")
         .tempdir()
         .context("cannot create a temporary directory")?;
     let agents = Agent::create_all(&state, sockets.path(), &mut ports)?;
-    let configuration = Configuration::render(&spec, &state.saved, &agents)?;
+    let upstreams =
+        options.run_upstream.iter().map(|flag| LocalUpstream::new(&flag.name, &flag.value, &mut ports));
+    let upstreams = upstreams.collect::<Result<Vec<_>>>()?;
+    let configuration = Configuration::render(&spec, &state.saved, &agents, &upstreams)?;
     configuration.install(&agents)?;
+    let mut classes = Vec::new();
+    for (launch, listener) in configuration.launches.iter().zip(&listeners) {
+        classes.push(Class::new(launch, &agents, listener.local_addr()?));
+    }
 
+    console::align(agents.iter().map(|agent| &agent.name).chain(upstreams.iter().map(|own| &own.name)));
     spec.notices.iter().chain(&configuration.notice).for_each(|notice| console::announce(notice));
     let verb = if state.is_new { "keeping the log in" } else { "resuming from" };
     console::announce(&format!("starting {} agents, {verb} {}", agents.len(), options.state_dir.display()));
-    let (stop, (report, statuses)) = (CancellationToken::new(), watch::channel(vec![None; agents.len()]));
-    let signaled = signaled()?;
-    let start_timeout = Duration::from_secs(options.start_timeout);
-    let supervise = async |agent| {
-        let supervisor = Supervisor::new(agent, &options, &configuration.launch, start_timeout);
-        // One failed agent stops the others.
-        let _stop_all = stop.clone().drop_guard();
-        supervisor.run(&stop).await
-    };
-    let (address, replicates) = (listener.local_addr()?, configuration.launch.apply_path.is_none());
-    let (reads, queue) = compare::reads::queue();
-    let (reads, compared) =
-        (options.compare_reads.then_some(reads), (&configuration.class, configuration.launch.hook));
-    let serve = async {
+    let (stop, signaled) = (CancellationToken::new(), signaled()?);
+    let fronts = classes.iter().zip(listeners).map(|(class, listener)| serve(class, listener, &options));
+    let observe = async {
         tokio::select! {
             biased;
             () = stop.cancelled() => {}
@@ -82,14 +92,56 @@ pub(crate) async fn run(options: Options) -> Result<()> {
                 console::announce("stopping");
                 monitor::wait_for_history(&agents).await;
             }
-            () = monitor::run(&agents, &state, &configuration, address, report) => {}
-            () = compare::run(&agents, compared, queue, statuses.clone()) => {}
-            () = front::serve(listener, &agents, replicates, reads, statuses.clone()) => {}
+            () = monitor::run(&classes, &upstreams, &state, configuration.settings()) => {}
+            _ = join_all(fronts) => {}
         }
         stop.cancel();
     };
-    let (results, ()) = tokio::join!(Box::pin(join_all(agents.iter().map(supervise))), Box::pin(serve));
-    results.into_iter().collect()
+    tokio::join!(Box::pin(supervise(&classes, &upstreams, &options, &stop)), Box::pin(observe)).0
+}
+
+/// Serves the clients of a class, and compares its copies. Runs until dropped.
+async fn serve(class: &Class<'_>, listener: TcpListener, options: &Options) {
+    let Class { launch, agents, statuses, .. } = class;
+    let ((reads, queue), replicates) = (compare::reads::queue(), launch.apply_path.is_none());
+    let reads = (options.compare_reads && replicates && agents.len() > 1).then_some(reads);
+    tokio::join!(
+        Box::pin(compare::run(agents, (&launch.settings, launch.hook), queue, statuses.subscribe())),
+        front::serve(listener, agents, replicates, reads, statuses.subscribe()),
+    );
+}
+
+/// Keeps all processes running until `stop` is canceled. One that fails to start stops the others.
+///
+/// The upstreams start before the agents and stop after them, so that neither puts a connection error into the log.
+async fn supervise(
+    classes: &[Class<'_>],
+    upstreams: &[LocalUpstream],
+    options: &Options,
+    stop: &CancellationToken,
+) -> Result<()> {
+    let (start_timeout, agents_stopped) =
+        (Duration::from_secs(options.start_timeout), CancellationToken::new());
+    let start = async |upstream: &LocalUpstream| {
+        upstream.start(start_timeout, stop).await.inspect_err(|_| stop.cancel())
+    };
+    let started = join_all(upstreams.iter().map(start)).await;
+    let keep_upstream = async |(upstream, process): (&LocalUpstream, Result<_>)| {
+        let _stop_all = stop.clone().drop_guard();
+        upstream.keep(process?, &agents_stopped).await
+    };
+    let keep_agent = async |(agent, launch)| {
+        let _stop_all = stop.clone().drop_guard();
+        Supervisor::new(agent, launch, start_timeout, options.verbose).run(stop).await
+    };
+    let keep_agents = async {
+        let _stopped = agents_stopped.clone().drop_guard();
+        let agents = classes.iter().flat_map(|class| class.agents.iter().map(|agent| (agent, class.launch)));
+        join_all(agents.map(keep_agent)).await
+    };
+    let (upstreams, agents) =
+        tokio::join!(join_all(upstreams.iter().zip(started).map(keep_upstream)), keep_agents);
+    upstreams.into_iter().chain(agents).collect()
 }
 
 /// Installs the handlers now, and completes at the first signal that should end the program.

@@ -41,6 +41,11 @@ impl Session {
     pub(crate) fn spawn(decree: &Path, state_dir: &Path, arguments: &[&str], echo: bool) -> Result<Self> {
         let mut command = Command::new(decree);
         command.args(["dev", "--listen=0", "--state-dir"]).arg(state_dir).args(arguments);
+        Self::of_command(&mut command, state_dir, echo)
+    }
+
+    /// Runs a command that becomes `decree dev` with this state directory.
+    pub(crate) fn of_command(command: &mut Command, state_dir: &Path, echo: bool) -> Result<Self> {
         let mut process = command.stdout(Stdio::piped()).spawn().context("cannot run decree")?;
         let (lines, output) =
             (BufReader::new(process.stdout.take().context("no output")?).lines(), Arc::default());
@@ -59,17 +64,20 @@ impl Session {
 
     /// Like [`Self::spawn`], and waits until it is ready.
     pub(crate) fn start(decree: &Path, state_dir: &Path, arguments: &[&str], echo: bool) -> Result<Self> {
-        let mut session = Self::spawn(decree, state_dir, arguments, echo)?;
+        Self::spawn(decree, state_dir, arguments, echo)?.ready()
+    }
+
+    pub(crate) fn ready(mut self) -> Result<Self> {
         let started = until("decree dev to be ready", || {
-            let output = session.output();
+            let output = self.output();
             let url = output.split_once("ready on ").and_then(|(_, rest)| rest.split(' ').next());
-            session.url = url.unwrap_or_default().to_owned();
-            Ok((url.is_some() || session.process.try_wait()?.is_some()).then_some(()))
+            self.url = url.unwrap_or_default().to_owned();
+            Ok((url.is_some() || self.process.try_wait()?.is_some()).then_some(()))
         });
-        if started.is_err() || session.url.is_empty() {
-            bail!("decree dev did not become ready:\n{}", session.output());
+        if started.is_err() || self.url.is_empty() {
+            bail!("decree dev did not become ready:\n{}", self.output());
         }
-        Ok(session)
+        Ok(self)
     }
 
     pub(crate) fn output(&self) -> String {
@@ -78,6 +86,22 @@ impl Session {
 
     pub(crate) fn agents(&self) -> Result<Vec<Agent>> {
         Ok(serde_json::from_slice(&std::fs::read(self.state_dir.join("agents.json"))?)?)
+    }
+
+    /// The base URL for the clients of one of several classes.
+    #[allow(dead_code)] // Only the tests use it.
+    pub(crate) fn front(&self, class: &str) -> Result<String> {
+        let output = self.output();
+        let (_, rest) = output.split_once(&format!("class {class} on ")).context("no such class")?;
+        Ok(rest.lines().next().unwrap_or_default().to_owned())
+    }
+
+    /// The process ID of a program that `--run-upstream` started.
+    #[allow(dead_code)] // Only the tests use it.
+    pub(crate) fn upstream_pid(&self, name: &str) -> Result<i32> {
+        let all: Vec<Value> = serde_json::from_slice(&std::fs::read(self.state_dir.join("upstreams.json"))?)?;
+        let upstream = all.iter().find(|upstream| upstream["name"] == name).context("no such upstream")?;
+        Ok(serde_json::from_value(upstream["pid"].clone())?)
     }
 
     /// Sends a write until it gets a response from the application. The ID makes the retries safe.

@@ -15,6 +15,7 @@ use super::state::StateDir;
 #[serde(rename_all = "camelCase")]
 pub(super) struct Agent {
     pub(super) name: String,
+    pub(super) class: String,
     pub(super) application: SocketAddr,
     pub(super) api: SocketAddr,
     pub(super) health: SocketAddr,
@@ -42,8 +43,7 @@ impl Agent {
         };
         let peers = state.saved.peer_ports.iter().map(keep).collect::<Result<Vec<_>>>()?;
         let mut agents = Vec::new();
-        for (index, peers) in peers.into_iter().enumerate() {
-            let (name, root) = state.agent(index);
+        for ((name, class), peers) in state.saved.agents().into_iter().zip(peers) {
             let agent = Self {
                 application: ports.choose()?,
                 api: ports.choose()?,
@@ -54,8 +54,9 @@ impl Agent {
                 sidecar_pid: Cell::default(),
                 is_starting: Cell::new(true),
                 socket_dir: sockets.join(&name),
+                root: state.agent_dir(&name),
+                class: class.to_owned(),
                 name,
-                root,
             };
             for path in [&agent.config_dir(), &agent.log_dir(), &agent.files_dir(), &agent.socket_dir] {
                 std::fs::create_dir_all(path).with_context(|| format!("cannot create {}", path.display()))?;

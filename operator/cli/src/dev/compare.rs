@@ -11,7 +11,7 @@ use decree_wire::settings::ClassSettings;
 use tokio::sync::watch;
 
 use super::agent::Agent;
-use super::monitor::Statuses;
+use super::class::Statuses;
 use super::runtime;
 
 mod advice;

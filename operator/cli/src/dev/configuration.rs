@@ -24,8 +24,10 @@ use decree_wire::settings::{ClassSettings, Settings};
 
 use super::agent::Agent;
 use super::certificates::Authority;
+use super::program::Program;
 use super::spec::LocalSpec;
 use super::state::{Saved, remove_dir};
+use super::upstream::LocalUpstream;
 
 /// The CA certificate, the agent's certificate and its key.
 const IDENTITY_FILES: [&str; 3] = ["peers-ca.crt", "peer.crt", "peer.key"];
@@ -37,13 +39,16 @@ pub(super) struct Configuration {
     /// How the configuration differs from the manifests.
     pub(super) notice: Option<String>,
     files: Data,
-    pub(super) class: ClassSettings,
-    pub(super) launch: Launch,
+    /// One for each of [`LocalSpec::classes`].
+    pub(super) launches: Vec<Launch>,
 }
 
-/// What injection would put in the sidecar's container.
+/// What a pod template and injection would say about the agents of a class.
 #[derive(Debug)]
 pub(super) struct Launch {
+    pub(super) class: String,
+    pub(super) settings: ClassSettings,
+    pub(super) program: Program,
     pub(super) apply_path: Option<String>,
     pub(super) apply_batch: Option<String>,
     /// Whether the application's files are its snapshot.
@@ -54,13 +59,17 @@ pub(super) struct Launch {
 }
 
 impl Configuration {
-    pub(super) fn render(spec: &LocalSpec, saved: &Saved, agents: &[Agent]) -> Result<Self> {
-        let (mut object, mut files) = (spec.engine.clone(), spec.files.clone());
-        (object.metadata.namespace, object.metadata.name) =
-            (Some(saved.id.clone()), Some(saved.engine.clone()));
-        object.spec.agents.iter_mut().for_each(|agent| agent.class.clone_from(&saved.class));
-        if let Some(headers) = files.remove(&document::file::deliver_headers(&spec.class.class)) {
-            files.insert(document::file::deliver_headers(&saved.class), headers);
+    pub(super) fn render(
+        spec: &LocalSpec,
+        saved: &Saved,
+        agents: &[Agent],
+        upstreams: &[LocalUpstream],
+    ) -> Result<Self> {
+        let (mut object, mut files) = (spec.engine.clone(), spec.files()?);
+        for upstream in &mut object.spec.upstreams {
+            if let Some(local) = upstreams.iter().find(|local| local.name == upstream.name) {
+                upstream.url = local.replace_origin(&upstream.url);
+            }
         }
         let engine = validate(&object).map_err(|problem| anyhow!(problem.message))?;
         let log = Log::Group(Box::new(group(spec, &engine, saved, agents)));
@@ -72,19 +81,23 @@ impl Configuration {
         // The annotation's position is one in a cluster's log.
         extensions.accept_replay = saved.accepted_replay.map(Position);
         let notice = keep_snapshots(agents, &mut document, &mut extensions, &mut files)?;
-        let source =
-            document.features.snapshots.as_ref().and_then(|snapshots| snapshots.sources.get(&saved.class));
-        let variables = object.spec.sidecar.env.into_iter();
-        let launch = Launch {
-            apply_path: spec.class.apply.as_ref().map(|apply| apply.path.clone()),
-            apply_batch: engine.classes.first().and_then(|class| Some(class.batch?.to_string())),
-            has_volume: source == Some(&Source::Volume {}),
-            version: engine.version.unwrap_or(1),
-            hook: spec.class.app.deterministic.as_ref().map(|hook| hook.runtime.into()),
-            environment: variables.map(|variable| (variable.name, variable.value)).collect(),
-        };
-        let class = engine.classes.first().map(|class| class.settings.clone()).unwrap_or_default();
-        Ok(Self { document, extensions, notice, files, class, launch })
+        let sources = document.features.snapshots.as_ref().map(|snapshots| &snapshots.sources);
+        let variables = object.spec.sidecar.env.iter();
+        let mut launches = Vec::new();
+        for ((local, class), validated) in spec.classes.iter().zip(&object.spec.agents).zip(&engine.classes) {
+            launches.push(Launch {
+                class: local.name.clone(),
+                settings: validated.settings.clone(),
+                program: local.program.clone(),
+                apply_path: class.apply.as_ref().map(|apply| apply.path.clone()),
+                apply_batch: validated.batch.map(|batch| batch.to_string()),
+                has_volume: sources.and_then(|all| all.get(&local.name)) == Some(&Source::Volume {}),
+                version: engine.version.unwrap_or(1),
+                hook: class.app.deterministic.as_ref().map(|hook| hook.runtime.into()),
+                environment: variables.clone().map(|own| (own.name.clone(), own.value.clone())).collect(),
+            });
+        }
+        Ok(Self { document, extensions, notice, files, launches })
     }
 
     /// The settings that the leader appends to the log, unless it has them.

@@ -1,6 +1,7 @@
 //! Prints lines with the name of their source in front.
 
 use std::io::IsTerminal;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde_json::{Map, Value};
 
@@ -10,6 +11,13 @@ const OWN_NAME: &str = "decree";
 /// ANSI colors, chosen by an agent's number.
 const COLORS: [u8; 5] = [36, 33, 35, 32, 34];
 
+static NAME_WIDTH: AtomicUsize = AtomicUsize::new(OWN_NAME.len());
+
+/// Makes the first column wide enough for these names.
+pub(super) fn align<'a>(sources: impl Iterator<Item = &'a String>) {
+    NAME_WIDTH.fetch_max(sources.map(String::len).max().unwrap_or_default(), Ordering::Relaxed);
+}
+
 /// Prints a message of `decree dev` itself.
 pub(super) fn announce(text: &str) {
     text.lines().for_each(|line| print(OWN_NAME, line));
@@ -18,12 +26,13 @@ pub(super) fn announce(text: &str) {
 pub(super) fn print(source: &str, line: &str) {
     let is_colored =
         std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty());
-    let number = source.bytes().find(u8::is_ascii_digit);
+    let number = source.bytes().rfind(u8::is_ascii_digit);
     let style = number.map_or(1, |digit| COLORS[usize::from(digit - b'0') % COLORS.len()]);
+    let width = NAME_WIDTH.load(Ordering::Relaxed);
     if is_colored {
-        output::line(&format!("\x1b[{style}m{source:7} |\x1b[0m {line}"));
+        output::line(&format!("\x1b[{style}m{source:width$} |\x1b[0m {line}"));
     } else {
-        output::line(&format!("{source:7} | {line}"));
+        output::line(&format!("{source:width$} | {line}"));
     }
 }
 

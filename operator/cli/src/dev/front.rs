@@ -11,8 +11,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::agent::Agent;
+use super::class::Statuses;
 use super::compare::{reads, relay};
-use super::monitor::Statuses;
 
 /// Each connection takes two file descriptors, of usually 1,024. Further clients wait to be accepted.
 const MAX_CONNECTIONS: usize = 400;

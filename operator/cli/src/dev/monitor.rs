@@ -1,18 +1,18 @@
 //! Polls the agents' status, and reports readiness, leader changes and lasting problems.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use decree_wire::heartbeat::reason;
+use decree_wire::settings::Settings;
 use futures::future::join_all;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::agent::Agent;
-use super::configuration::Configuration;
+use super::class::{Class, Statuses};
 use super::console::announce;
 use super::state::StateDir;
+use super::upstream::LocalUpstream;
 use super::{credentials, hook, runtime, settings};
 use crate::sidecar::Connection;
 use crate::sidecar::status::Status;
@@ -33,35 +33,32 @@ const FINAL_PROBLEMS: [&str; 5] = [
 /// How long a shutdown waits for the statuses of the last commands to reach the log.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Each agent's status, or `None` if its sidecar does not respond.
-pub(super) type Statuses = Vec<Option<Status>>;
-
-/// Runs until dropped.
+/// Runs until dropped. `settings` are those of this run.
 pub(super) async fn run(
-    agents: &[Agent],
+    classes: &[Class<'_>],
+    upstreams: &[LocalUpstream],
     state: &StateDir,
-    configuration: &Configuration,
-    front: SocketAddr,
-    report: watch::Sender<Statuses>,
+    settings: Option<&Settings>,
 ) {
+    let agents: Vec<_> = classes.iter().flat_map(|class| class.agents).collect();
     let mut connections: Vec<Option<Connection>> = agents.iter().map(|_| None).collect();
     let mut reporters: Vec<Reporter> = agents.iter().map(|_| Reporter::default()).collect();
     let (mut listed, mut has_started) = (Vec::new(), false);
-    let (mut awaited_settings, mut hook_problem) = (configuration.settings().filter(|_| !state.is_new), None);
-    let mut advised_flags = BTreeSet::new();
+    let (mut awaited_settings, mut advised_flags) = (settings.filter(|_| !state.is_new), BTreeSet::new());
+    let mut hook_reported = vec![false; classes.len()];
     loop {
         let statuses =
             join_all(agents.iter().zip(&mut connections).map(|(agent, open)| poll(agent, open))).await;
-        let pids: Vec<_> =
-            agents.iter().map(|agent| (agent.sidecar_pid.get(), agent.application_pid.get())).collect();
+        let pids = agents.iter().flat_map(|agent| [agent.sidecar_pid.get(), agent.application_pid.get()]);
+        let pids: Vec<_> = pids.chain(upstreams.iter().map(|upstream| upstream.pid.get())).collect();
         if pids != listed {
             listed = pids;
             state
-                .list_agents(&agents)
-                .unwrap_or_else(|error| announce(&format!("cannot write agents.json: {error}")));
+                .list_processes(&agents, &upstreams)
+                .unwrap_or_else(|error| announce(&format!("cannot list the processes: {error}")));
         }
         // Before the statuses are published, so that the front holds back clients too.
-        let ready = |(agent, status): (&Agent, &Option<Status>)| {
+        let ready = |(agent, status): (&&Agent, &Option<Status>)| {
             Some((agent.api, status.as_ref().filter(|status| status.ready)?.position()?))
         };
         if let Some((api, position)) = agents.iter().zip(&statuses).find_map(ready)
@@ -69,34 +66,56 @@ pub(super) async fn run(
         {
             settings::wait_until_current(api, position, wanted).await;
         }
-        // Every agent has the same problem, so it is reported once.
-        let mut troubles = statuses.iter().flatten().flat_map(|status| &status.troubles);
-        if hook_problem.is_none()
-            && let Some(trouble) = troubles.find(|trouble| trouble.reason == reason::HOOK_NOT_LOADED)
-        {
-            let why =
-                hook::explain(&trouble.message, configuration.launch.hook, runtime::detect(agents).await);
-            announce(&format!("{}: {}", trouble.reason, hook_problem.insert(why)));
-        }
         report_dropped_credentials(&statuses, &mut advised_flags);
         for ((agent, reporter), status) in agents.iter().zip(&mut reporters).zip(&statuses) {
             reporter.update(agent, &status.clone().unwrap_or_default(), has_started);
         }
-        let is_ready = statuses.iter().all(|status| status.as_ref().is_some_and(|status| status.ready));
-        hook_problem.take_if(|_| is_ready);
-        if !has_started && is_ready {
+        if !has_started && are_ready(&statuses) {
             has_started = true;
-            for agent in agents {
-                announce(&format!(
-                    "{}: application on {}, sidecar API on {}",
-                    agent.name, agent.application, agent.api
-                ));
-            }
-            announce(&format!("ready on http://{front} (Ctrl-C to stop)"));
+            announce_addresses(classes, upstreams);
         }
-        report.send_replace(statuses);
+        let mut statuses = statuses.into_iter();
+        for (class, is_reported) in classes.iter().zip(&mut hook_reported) {
+            let own = statuses.by_ref().take(class.agents.len()).collect();
+            report_missing_hook(class, &own, is_reported).await;
+            class.statuses.send_replace(own);
+        }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+fn are_ready(statuses: &Statuses) -> bool {
+    statuses.iter().all(|status| status.as_ref().is_some_and(|status| status.ready))
+}
+
+fn announce_addresses(classes: &[Class<'_>], upstreams: &[LocalUpstream]) {
+    for agent in classes.iter().flat_map(|class| class.agents) {
+        announce(&format!(
+            "{}: application on {}, sidecar API on {}",
+            agent.name, agent.application, agent.api
+        ));
+    }
+    for upstream in upstreams {
+        announce(&format!("upstream {} on {}", upstream.name, upstream.address));
+    }
+    for class in classes.iter().filter(|_| classes.len() > 1) {
+        announce(&format!("class {} on http://{}", class.launch.class, class.front));
+    }
+    if let Some(first) = classes.first() {
+        announce(&format!("ready on http://{} (Ctrl-C to stop)", first.front));
+    }
+}
+
+/// Every agent of the class has the same problem, so it is reported once.
+async fn report_missing_hook(class: &Class<'_>, statuses: &Statuses, is_reported: &mut bool) {
+    let mut troubles = statuses.iter().flatten().flat_map(|status| &status.troubles);
+    if !*is_reported && let Some(trouble) = troubles.find(|trouble| trouble.reason == reason::HOOK_NOT_LOADED)
+    {
+        let why = hook::explain(&trouble.message, class.launch.hook, runtime::detect(class.agents).await);
+        announce(&format!("{}: {why}", trouble.reason));
+        *is_reported = true;
+    }
+    *is_reported &= !are_ready(statuses);
 }
 
 /// Waits until the next run can check its replay against every response that a client has received.

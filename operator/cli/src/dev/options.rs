@@ -1,9 +1,10 @@
 //! The command line of `decree dev`.
 
 use std::ffi::OsString;
+use std::fmt::Display;
 use std::path::PathBuf;
+use std::str::FromStr;
 
-use anyhow::{Result, anyhow};
 use decree_crds::engine::agents::Exception;
 use decree_wire::digest_ignore::is_pointer;
 use decree_wire::hook::Runtime;
@@ -11,6 +12,11 @@ use http::HeaderName;
 use http::uri::PathAndQuery;
 use serde::Serialize;
 
+use super::program::Program;
+
+const DEFAULT_AGENTS: u8 = 3;
+const MAX_AGENTS: u8 = 9;
+const DEFAULT_LISTEN: &str = "127.0.0.1:8080";
 const AFTER_HELP: &str = "\
 Each copy of COMMAND gets these values, as placeholders in its arguments and as environment variables:
   {port}   $PORT          The port on which it must listen, on localhost
@@ -21,7 +27,10 @@ Each copy of COMMAND gets these values, as placeholders in its arguments and as 
 Examples:
   decree dev --replicate 'PUT,PATCH,DELETE /v1/' -- opa run --server --addr '127.0.0.1:{port}'
   decree dev --replicate 'POST /' --deterministic python -- python app.py
-  decree dev -f engine.yaml -- python app.py";
+  decree dev -f engine.yaml -- python app.py
+  decree dev -f engine.yaml --run 'rules=python rules.py' --run 'learner=python learner.py'
+  decree dev --replicate 'POST /' --upstream llm=http://127.0.0.1:8000/v1 --record llm \\
+    -- env 'OPENAI_BASE_URL=http://{api}/v1/upstreams/llm' python agent.py";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -38,7 +47,10 @@ pub(crate) struct Options {
     /// The engine to run, if the manifests have several
     #[arg(long, value_name = "NAME", conflicts_with = "replicate")]
     pub(super) engine: Option<String>,
-    /// The agent class to run, if the engine has several
+    /// Run this class with this command line, in place of COMMAND. Repeat it for several classes on one log
+    #[arg(long, value_name = "CLASS=COMMAND", conflicts_with_all = ["replicate", "command"])]
+    pub(super) run: Vec<Named<Program>>,
+    /// The class that COMMAND runs, if the engine has several. With --run, the class whose fields the flags set
     #[arg(long, value_name = "NAME", conflicts_with = "replicate")]
     pub(super) class: Option<String>,
     /// Give each command the same clock and random numbers in every copy: python or node
@@ -60,12 +72,25 @@ pub(crate) struct Options {
     /// Repeat each read on all copies at one position, and compare the responses
     #[arg(long)]
     pub(super) compare_reads: bool,
-    /// The number of copies
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
-    pub(super) agents: u8,
-    /// The address for clients, as HOST:PORT or PORT
-    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8080")]
-    pub(super) listen: String,
+    /// Add an upstream, or replace its URL. Repeat it for several
+    #[arg(long, value_name = "NAME=URL")]
+    pub(super) upstream: Vec<Named<String>>,
+    /// Start one copy of a program as this upstream. It must listen on {port}. Repeat it for several
+    #[arg(long, value_name = "NAME=COMMAND")]
+    pub(super) run_upstream: Vec<Named<Program>>,
+    /// Record the calls to this upstream, so that all copies get one response. Repeat it for several
+    #[arg(long, value_name = "NAME")]
+    pub(super) record: Vec<String>,
+    /// Add a header to an upstream's calls, with values from the environment: 'llm=Authorization: Bearer $KEY'.
+    /// Repeat it for several
+    #[arg(long, value_name = "NAME=HEADER")]
+    pub(super) upstream_header: Vec<Named<Header>>,
+    /// The number of copies, of every class or of one [default: 3]
+    #[arg(long, value_name = "[CLASS=]N", value_parser = parse_agents)]
+    agents: Vec<ForClass<u8>>,
+    /// The address for clients, as HOST:PORT or PORT. Further classes get the following ports [default: 127.0.0.1:8080]
+    #[arg(long, value_name = "[CLASS=]ADDRESS")]
+    listen: Vec<ForClass<String>>,
     /// Where the log is kept across runs
     #[arg(long, value_name = "DIR", default_value = ".decree")]
     pub(super) state_dir: PathBuf,
@@ -78,15 +103,66 @@ pub(crate) struct Options {
     /// Accept that a replay differs from the recorded history up to this position, permanently
     #[arg(long, value_name = "POSITION", conflicts_with = "reset")]
     pub(super) accept_replay: Option<u64>,
-    /// How long the application may take to open its port
+    /// How long a program may take to open its port
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub(super) start_timeout: u64,
     /// Also show the sidecars' logs
     #[arg(short, long)]
     pub(super) verbose: bool,
     /// The application's command line
-    #[arg(required = true, trailing_var_arg = true)]
+    #[arg(required_unless_present = "run", trailing_var_arg = true)]
     pub(super) command: Vec<OsString>,
+}
+
+/// `NAME=VALUE`.
+#[derive(Clone, Debug)]
+pub(super) struct Named<T> {
+    pub(super) name: String,
+    pub(super) value: T,
+}
+
+impl<T: FromStr<Err: Display>> FromStr for Named<T> {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let ForClass { class, value } = text.parse()?;
+        Ok(Self { name: class.ok_or("expected a name and = in front of the value")?, value })
+    }
+}
+
+/// `CLASS=VALUE`, or `VALUE` for every class.
+#[derive(Clone, Debug)]
+struct ForClass<T> {
+    class: Option<String>,
+    value: T,
+}
+
+impl<T: FromStr<Err: Display>> FromStr for ForClass<T> {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let is_name = |name: &str| !name.is_empty() && !name.contains([' ', '/', ':']);
+        let named = text.split_once('=').filter(|(name, _)| is_name(name));
+        let value =
+            named.map_or(text, |(_, value)| value).parse().map_err(|error: T::Err| error.to_string())?;
+        Ok(Self { class: named.map(|(name, _)| name.into()), value })
+    }
+}
+
+/// `NAME: VALUE`. The value may refer to environment variables.
+#[derive(Clone, Debug)]
+pub(super) struct Header {
+    pub(super) name: String,
+    pub(super) value: String,
+}
+
+impl FromStr for Header {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (name, value) = text.split_once(':').ok_or("expected a header, such as 'X-Api-Key: $KEY'")?;
+        Ok(Self { name: parse_header(name)?, value: value.trim().into() })
+    }
 }
 
 /// A rule as in `replicate.rules`.
@@ -119,6 +195,11 @@ fn parse_rule(text: &str) -> Result<Rule, String> {
     Ok(rule)
 }
 
+fn parse_agents(text: &str) -> Result<ForClass<u8>, String> {
+    let agents = text.parse::<ForClass<u8>>().ok().filter(|agents| (1..=MAX_AGENTS).contains(&agents.value));
+    agents.ok_or(format!("expected a number from 1 to {MAX_AGENTS}"))
+}
+
 fn parse_header(text: &str) -> Result<String, &'static str> {
     text.parse::<HeaderName>().map(|_| text.into()).map_err(|_| "expected a header's name, such as Cookie")
 }
@@ -145,25 +226,72 @@ fn parse_exception(text: &str) -> Result<Exception, &'static str> {
 }
 
 impl Options {
-    pub(super) fn program(&self) -> String {
-        self.command.first().map(|program| program.to_string_lossy().into()).unwrap_or_default()
+    pub(super) fn agents(&self, class: &str) -> u8 {
+        last(&self.agents, Some(class)).or(last(&self.agents, None)).copied().unwrap_or(DEFAULT_AGENTS)
     }
 
-    pub(super) fn ensure_program_exists(&self) -> Result<()> {
-        let program = self.program();
-        let hint = match (program.contains(' '), program.contains('/')) {
-            (true, _) => "Pass the program and its arguments as separate words after --",
-            (false, true) => "Check the path and the file's permissions",
-            (false, false) => "Install it, or give its path, such as ./NAME",
-        };
-        let found = self.command.first().and_then(|program| which::which(program).ok());
-        found.map(drop).ok_or_else(|| anyhow!("cannot find an executable program named {program:?}. {hint}."))
+    /// The front address of a class, which is at `index` among those that run.
+    pub(super) fn listen(&self, class: &str, index: usize) -> String {
+        if let Some(own) = last(&self.listen, Some(class)) {
+            return own.clone();
+        }
+        let first = last(&self.listen, None).map_or(DEFAULT_LISTEN, String::as_str);
+        let (host, port) = first.split_at(first.rfind(':').map_or(0, |colon| colon + 1));
+        match port.parse::<u16>() {
+            Ok(port @ 1..) => format!("{host}{}", usize::from(port) + index),
+            _ => first.into(),
+        }
     }
+
+    /// The classes that `--class`, `--agents` and `--listen` name.
+    pub(super) fn named_classes(&self) -> impl Iterator<Item = &String> {
+        let agents = self.agents.iter().map(|flag| &flag.class);
+        agents.chain(self.listen.iter().map(|flag| &flag.class)).chain([&self.class]).flatten()
+    }
+
+    #[cfg(test)]
+    pub(super) fn of(flags: &[&str]) -> Result<Self, clap::Error> {
+        use clap::{Args, FromArgMatches};
+        let command = Self::augment_args(clap::Command::new("dev").no_binary_name(true));
+        Self::from_arg_matches(&command.try_get_matches_from(flags)?)
+    }
+}
+
+fn last<'a, T>(flags: &'a [ForClass<T>], class: Option<&str>) -> Option<&'a T> {
+    flags.iter().rfind(|flag| flag.class.as_deref() == class).map(|flag| &flag.value)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_value_for_one_class_overrides_the_one_for_all() {
+        let options = |flags: &[&str]| Options::of(&[&["-f=x", "--run=a=app"], flags].concat()).unwrap();
+        let given = options(&["--agents=b=1", "--agents=5", "--listen=[::1]:90", "--listen=c=70"]);
+        assert_eq!([given.agents("a"), given.agents("b"), options(&["--agents=b=1"]).agents("a")], [5, 1, 3]);
+        let addresses = [given.listen("a", 0), given.listen("b", 1), given.listen("c", 2)];
+        assert_eq!(addresses, ["[::1]:90", "[::1]:91", "70"]);
+        assert_eq!(
+            [options(&[]).listen("b", 1), options(&["--listen=0"]).listen("b", 1)],
+            ["127.0.0.1:8081", "0"]
+        );
+    }
+
+    #[test]
+    fn malformed_values_for_classes_and_upstreams_are_refused() {
+        for flag in [
+            "--run=app --port=1",
+            "--run=b=",
+            "--agents=0",
+            "--agents=a=10",
+            "--upstream=http://a/?b=c",
+            "--upstream-header=a=value",
+            "another-command",
+        ] {
+            assert!(Options::of(&["-f=x", "--run=a=app", flag]).is_err(), "{flag}");
+        }
+    }
 
     #[test]
     fn a_rule_has_methods_and_one_prefix() {

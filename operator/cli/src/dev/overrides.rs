@@ -11,6 +11,13 @@ use super::options::Options;
 /// The shortest that the CRD allows, so that a report follows its cause closely.
 const STATE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Whether any of these flags is given.
+pub(super) fn are_set(options: &Options) -> bool {
+    let Options { deterministic, state_check, store_header, digest_ignore, except, .. } = options;
+    let extends_lists = !(store_header.is_empty() && digest_ignore.is_empty() && except.is_empty());
+    deterministic.is_some() || state_check.is_some() || extends_lists
+}
+
 /// `class` is a valid entry of `spec.agents`. Lists are extended, and other fields are replaced.
 pub(super) fn apply(options: &Options, class: &mut Value) -> Result<()> {
     if let Some(runtime) = options.deterministic {
@@ -49,18 +56,10 @@ fn extend(list: &mut Value, items: &[impl Serialize]) {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
-
     use super::*;
 
-    #[derive(Parser)]
-    struct Flags {
-        #[command(flatten)]
-        options: Options,
-    }
-
     fn applied(flags: &str, mut class: Value) -> Result<Value> {
-        let Flags { options } = Flags::try_parse_from(format!("dev -f x {flags} app").split(' '))?;
+        let options = Options::of(&format!("-f x {flags} app").split(' ').collect::<Vec<_>>())?;
         apply(&options, &mut class).map(|()| class)
     }
 

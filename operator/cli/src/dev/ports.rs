@@ -4,12 +4,16 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
+use tokio::net::TcpStream;
+use tokio::time::sleep;
 
 /// Below Linux's ephemeral range, from which any outgoing connection could take a port.
 const RANGE: Range<u16> = 20_000..32_000;
 const ATTEMPTS: usize = 1000;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The TCP ports of this run. It holds the UDP port of the same number, which keeps other runs away without
 /// blocking its own processes.
@@ -35,6 +39,13 @@ impl Ports {
         let found =
             candidates.find_map(|port| if self.0.contains_key(&port) { None } else { self.keep(port).ok() });
         found.with_context(|| format!("cannot find a free port between {} and {}", RANGE.start, RANGE.end))
+    }
+}
+
+/// Waits until a process accepts connections on one of the addresses. The caller limits the time.
+pub(super) async fn listening(addresses: &[SocketAddr]) {
+    while TcpStream::connect(addresses).await.is_err() {
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -13,6 +13,8 @@ use tokio::time::{sleep, timeout};
 
 use super::{child, console};
 
+/// How long a user's program may take to exit after SIGTERM.
+pub(super) const TERMINATION_GRACE: Duration = Duration::from_secs(3);
 /// Longer lines are split.
 const MAX_LINE_BYTES: u64 = 64 << 10;
 /// How long to wait for killed processes and their last output.

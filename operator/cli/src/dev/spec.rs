@@ -1,4 +1,4 @@
-//! Turns the flags or the manifests into the spec of an engine with one class and a local Raft group.
+//! Turns the flags or the manifests into the spec of an engine with a local Raft group and the classes that run.
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use decree_crds::engine::agents::{Agent, OnDivergence, OnPoison};
@@ -10,18 +10,28 @@ use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
 
 use super::options::Options;
-use super::overrides;
+use super::program::Program;
+use super::{overrides, upstream_flags};
 use crate::manifest::{self, ENGINE, GROUP, Object, SECRET};
 
 #[derive(Debug)]
 pub(super) struct LocalSpec {
     pub(super) engine: DecisionEngine,
-    pub(super) class: Agent,
+    /// One for each of the engine's classes, in the same order.
+    pub(super) classes: Vec<LocalClass>,
     pub(super) group: ConsensusGroupSpec,
-    /// The files that the sidecar configuration references, made from Secrets.
-    pub(super) files: Data,
+    secrets: Secrets,
     /// How the local run differs from the manifests.
     pub(super) notices: Vec<String>,
+}
+
+/// What the command line says about a class, in place of a Deployment and a Service.
+#[derive(Debug)]
+pub(super) struct LocalClass {
+    pub(super) name: String,
+    pub(super) program: Program,
+    pub(super) agents: u8,
+    pub(super) listen: String,
 }
 
 impl LocalSpec {
@@ -33,7 +43,33 @@ impl LocalSpec {
         };
         let engines = objects.iter().filter(|object| object.kind() == ENGINE).collect();
         let object = choose(engines, |object| object.name(), options.engine.as_deref(), "engine")?;
-        let (mut engine, class) = with_flags(object, options)?;
+        let declared = object.engine().map_err(|errors| invalid(object, &errors))?.spec.agents;
+        let classes = local_classes(&declared, options)?;
+
+        let mut changed =
+            Object { source: format!("{} with the flags", object.source), value: object.value.clone() };
+        if overrides::are_set(options) {
+            let chosen =
+                choose(classes.iter().collect(), |class| &class.name, options.class.as_deref(), "class")
+                    .context("some flags set the fields of one class")?;
+            let index = declared.iter().take_while(|agent| agent.class != chosen.name).count();
+            overrides::apply(options, &mut changed.value["spec"]["agents"][index])?;
+        }
+        let has_secret = |name: &str| find_secret(&objects, name).is_some();
+        let upstream_flags::Effects { secrets, mut notices } =
+            upstream_flags::apply(options, &mut changed.value["spec"], has_secret, |name| {
+                std::env::var(name).ok()
+            })?;
+        let mut engine = changed.engine().map_err(|errors| invalid(&changed, &errors))?;
+        let index_of = |agent: &Agent| classes.iter().position(|class| class.name == agent.class);
+        for agent in engine.spec.agents.extract_if(.., |agent| index_of(agent).is_none()) {
+            notices.push(format!("class {} does not run, because it has no --run", agent.class));
+        }
+        engine.spec.agents.sort_by_key(index_of);
+        if options.compare_reads {
+            ensure_reads_can_be_compared(&engine.spec.agents, &classes)?;
+        }
+
         let group_name = engine.spec.consensus_group.as_ref().map(|group| group.name.as_str());
         let group =
             match objects.iter().find(|object| object.kind() == GROUP && Some(object.name()) == group_name) {
@@ -41,39 +77,99 @@ impl LocalSpec {
                 None => serde_json::from_value(json!({}))?,
             };
 
-        ensure!(
-            !options.compare_reads || class.replicate.is_some(),
-            "--compare-reads needs a class with replicate, and this one has apply. Use --state-check."
-        );
-        ensure!(!options.compare_reads || options.agents > 1, "--compare-reads needs at least two agents");
+        localize(&mut engine, &mut notices);
+        let mut secrets = secrets.into_iter().map(|(name, data)| (name, Some(data))).collect();
+        read_secrets(&engine, &objects, &mut secrets)?;
+        let spec = Self { engine, classes, group, secrets, notices };
+        spec.files()?;
+        Ok(spec)
+    }
 
-        let mut notices = Vec::new();
-        if engine.spec.kafka.take().is_some() {
-            notices.push("spec.kafka is ignored: locally, the sidecars order commands with Raft".into());
+    /// Takes the names that an existing log has recorded. The only class of a run takes the name `class`.
+    pub(super) fn rename(&mut self, namespace: &str, engine: &str, class: &str) {
+        (self.engine.metadata.namespace, self.engine.metadata.name) =
+            (Some(namespace.into()), Some(engine.into()));
+        if let ([local], [agent]) = (self.classes.as_mut_slice(), self.engine.spec.agents.as_mut_slice()) {
+            (local.name, agent.class) = (class.into(), class.into());
         }
-        if engine.spec.pulsar.take().is_some() {
-            notices.push("spec.pulsar is ignored: locally, the sidecars order commands with Raft".into());
+    }
+
+    /// The files that the sidecar configuration references, made from Secrets.
+    pub(super) fn files(&self) -> Result<Data> {
+        let mut resolved = credentials::resolve(&self.engine.spec, &self.secrets);
+        feature_files::resolve(&self.engine.spec, &self.secrets, &mut resolved);
+        match resolved.problems.first() {
+            Some(problem) => bail!("{}", problem.message),
+            None => Ok(resolved.files),
         }
-        if engine.spec.events.take().is_some() {
-            notices.push("spec.events is ignored: locally, there is no Kafka".into());
-        }
-        if class.app.on_poison == OnPoison::Skip {
-            notices.push("onPoison: Skip is ignored: locally, skip a command with --skip".into());
-        }
-        if class.app.on_divergence == Some(OnDivergence::Rebuild) {
-            notices.push("onDivergence: Rebuild is ignored: locally, a divergence is only reported".into());
-        }
-        engine.spec.consensus_group = Some(ConsensusGroupRef { name: "local".into() });
-        engine.spec.agents = vec![class.clone()];
-        engine.spec.snapshots.iter_mut().for_each(|snapshots| snapshots.trim_log = false);
-        // An adopted hash is outside the run's own key prefix, so it may hold production data.
-        for counter in engine.spec.conflict_free.iter_mut().flat_map(|settings| &mut settings.counters) {
-            if let Some(key) = counter.key.take() {
-                notices.push(format!("counter {} does not use the Redis key {key} locally", counter.name));
+    }
+}
+
+/// The classes of `--run` in the flags' order, or else the one that the trailing command runs.
+fn local_classes(declared: &[Agent], options: &Options) -> Result<Vec<LocalClass>> {
+    let mut runs: Vec<_> =
+        options.run.iter().map(|run| (Some(run.name.as_str()), run.value.clone())).collect();
+    if runs.is_empty() {
+        runs.push((options.class.as_deref(), Program(options.command.clone())));
+    }
+    let mut classes: Vec<LocalClass> = Vec::new();
+    for (index, (wanted, program)) in runs.into_iter().enumerate() {
+        let name = match choose(declared.iter().collect(), |agent| &agent.class, wanted, "class") {
+            Err(error) if wanted.is_none() => {
+                bail!("{error}. To run several, pass --run CLASS=COMMAND for each.")
             }
+            chosen => chosen?.class.clone(),
+        };
+        ensure!(classes.iter().all(|class| class.name != name), "class {name} has more than one --run");
+        classes.push(LocalClass {
+            agents: options.agents(&name),
+            listen: options.listen(&name, index),
+            name,
+            program,
+        });
+    }
+    for name in options.named_classes() {
+        choose(classes.iter().collect(), |class| &class.name, Some(name), "running class")?;
+    }
+    Ok(classes)
+}
+
+fn ensure_reads_can_be_compared(agents: &[Agent], classes: &[LocalClass]) -> Result<()> {
+    let mut replicating =
+        agents.iter().zip(classes).filter(|(agent, _)| agent.replicate.is_some()).peekable();
+    ensure!(
+        replicating.peek().is_some(),
+        "--compare-reads needs a class with replicate, and this one has apply. Use --state-check."
+    );
+    ensure!(replicating.any(|(_, class)| class.agents > 1), "--compare-reads needs at least two agents");
+    Ok(())
+}
+
+/// Removes what needs a broker, and what could touch a cluster's data.
+fn localize(engine: &mut DecisionEngine, notices: &mut Vec<String>) {
+    let spec = &mut engine.spec;
+    if spec.kafka.take().is_some() {
+        notices.push("spec.kafka is ignored: locally, the sidecars order commands with Raft".into());
+    }
+    if spec.pulsar.take().is_some() {
+        notices.push("spec.pulsar is ignored: locally, the sidecars order commands with Raft".into());
+    }
+    if spec.events.take().is_some() {
+        notices.push("spec.events is ignored: locally, there is no Kafka".into());
+    }
+    if spec.agents.iter().any(|class| class.app.on_poison == OnPoison::Skip) {
+        notices.push("onPoison: Skip is ignored: locally, skip a command with --skip".into());
+    }
+    if spec.agents.iter().any(|class| class.app.on_divergence == Some(OnDivergence::Rebuild)) {
+        notices.push("onDivergence: Rebuild is ignored: locally, a divergence is only reported".into());
+    }
+    spec.consensus_group = Some(ConsensusGroupRef { name: "local".into() });
+    spec.snapshots.iter_mut().for_each(|snapshots| snapshots.trim_log = false);
+    // An adopted hash is outside the run's own key prefix, so it may hold production data.
+    for counter in spec.conflict_free.iter_mut().flat_map(|settings| &mut settings.counters) {
+        if let Some(key) = counter.key.take() {
+            notices.push(format!("counter {} does not use the Redis key {key} locally", counter.name));
         }
-        let files = secret_files(&engine, &objects)?;
-        Ok(Self { engine, class, group, files, notices })
     }
 }
 
@@ -89,19 +185,6 @@ fn from_flags(options: &Options) -> Object {
         "spec": {"consensusGroup": {"name": "dev"}, "agents": [class]},
     });
     Object { source: "--replicate".into(), value }
-}
-
-/// The engine and the chosen class, with the fields that the flags set.
-fn with_flags(object: &Object, options: &Options) -> Result<(DecisionEngine, Agent)> {
-    let classes = object.engine().map_err(|errors| invalid(object, &errors))?.spec.agents;
-    let chosen = choose(classes.iter().collect(), |agent| &agent.class, options.class.as_deref(), "class")?;
-    let index = classes.iter().take_while(|agent| agent.class != chosen.class).count();
-    let mut changed =
-        Object { source: format!("{} with the flags", object.source), value: object.value.clone() };
-    overrides::apply(options, &mut changed.value["spec"]["agents"][index])?;
-    let engine = changed.engine().map_err(|errors| invalid(&changed, &errors))?;
-    let class = engine.spec.agents[index].clone();
-    Ok((engine, class))
 }
 
 fn invalid(object: &Object, errors: &[String]) -> anyhow::Error {
@@ -120,12 +203,18 @@ fn choose<'a, T>(items: Vec<&'a T>, name: fn(&T) -> &str, wanted: Option<&str>, 
     }
 }
 
-fn secret_files(engine: &DecisionEngine, objects: &[Object]) -> Result<Data> {
-    let mut secrets = Secrets::new();
+fn find_secret<'a>(objects: &'a [Object], name: &str) -> Option<&'a Object> {
+    objects.iter().find(|object| object.kind() == SECRET && object.name() == name)
+}
+
+/// Adds the Secrets that the engine references, unless the flags have provided them.
+fn read_secrets(engine: &DecisionEngine, objects: &[Object], secrets: &mut Secrets) -> Result<()> {
     for name in credentials::names(&engine.spec).into_iter().chain(feature_files::secret_names(&engine.spec))
     {
-        let object = objects.iter().find(|object| object.kind() == SECRET && object.name() == name);
-        let object = object.with_context(|| {
+        if secrets.contains_key(&name) {
+            continue;
+        }
+        let object = find_secret(objects, &name).with_context(|| {
             format!(
                 "the engine references Secret {name}, which is not in the manifests. Add it with another -f."
             )
@@ -136,10 +225,5 @@ fn secret_files(engine: &DecisionEngine, objects: &[Object]) -> Result<Data> {
         let plain = secret.string_data.into_iter().flatten().map(|(key, text)| (key, text.into_bytes()));
         secrets.insert(name, Some(encoded.chain(plain).collect()));
     }
-    let mut resolved = credentials::resolve(&engine.spec, &secrets);
-    feature_files::resolve(&engine.spec, &secrets, &mut resolved);
-    match resolved.problems.first() {
-        Some(problem) => bail!("{}", problem.message),
-        None => Ok(resolved.files),
-    }
+    Ok(())
 }

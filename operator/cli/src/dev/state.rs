@@ -1,12 +1,13 @@
 //! The state directory: its lock, and what must stay the same across runs.
 //!
 //! ```text
-//!   decree.json   the group's identity, peer ports, skipped commands and accepted differences
-//!   agents.json   the running agents' addresses and process IDs
-//!   agent-N/      the sidecar's configuration and log, and the application's files
+//!   decree.json      the group's identity, peer ports, skipped commands and accepted differences
+//!   agents.json      the running agents' addresses and process IDs
+//!   upstreams.json   the same for the programs of --run-upstream
+//!   agent-N/         the sidecar's configuration and log, and the application's files; CLASS-N/ with several classes
 //! ```
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::DirBuilderExt;
@@ -21,9 +22,11 @@ use super::ports::Ports;
 use super::spec::LocalSpec;
 
 const FORMAT: u32 = 1;
+/// Adds [`Saved::classes`], which earlier versions must not ignore.
+const SEVERAL_CLASSES_FORMAT: u32 = 2;
 const SAVED: &str = "decree.json";
 const AGENTS: &str = "agents.json";
-const AGENT_PREFIX: &str = "agent-";
+const UPSTREAMS: &str = "upstreams.json";
 
 #[derive(Debug)]
 pub(super) struct StateDir {
@@ -43,6 +46,9 @@ pub(super) struct Saved {
     /// The log records these two names, so those of the first run stay.
     pub(super) engine: String,
     pub(super) class: String,
+    /// The number of agents of each class, if there are several. `class` is then one of them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    classes: BTreeMap<String, u8>,
     /// One for each agent. The log records them too.
     pub(super) peer_ports: Vec<u16>,
     pub(super) skipped: BTreeSet<u64>,
@@ -62,7 +68,8 @@ impl StateDir {
             );
             let found = read(&root, options.reset)?;
             let is_new = found.is_none();
-            let mut saved = found.map_or_else(|| Saved::new(options, spec, ports), Ok)?;
+            let mut saved = found.map_or_else(|| Saved::new(spec, ports), Ok)?;
+            saved.ensure_same_agents(spec)?;
             saved.update(options, is_new)?;
             write(&root, SAVED, &saved)?;
             fs::write(root.join(".gitignore"), "*\n")?;
@@ -71,43 +78,74 @@ impl StateDir {
         open().with_context(|| format!("cannot use the state directory {}", options.state_dir.display()))
     }
 
-    /// The name and directory of an agent.
-    pub(super) fn agent(&self, index: usize) -> (String, PathBuf) {
-        let name = format!("{AGENT_PREFIX}{index}");
-        (name.clone(), self.root.join(name))
+    pub(super) fn agent_dir(&self, name: &str) -> PathBuf {
+        self.root.join(name)
     }
 
-    pub(super) fn list_agents(&self, agents: &impl Serialize) -> Result<()> {
-        write(&self.root, AGENTS, agents)
+    pub(super) fn list_processes(&self, agents: &impl Serialize, upstreams: &impl Serialize) -> Result<()> {
+        write(&self.root, AGENTS, agents).and_then(|()| write(&self.root, UPSTREAMS, upstreams))
     }
 }
 
 impl Drop for StateDir {
     fn drop(&mut self) {
-        // Its process IDs are no longer valid.
-        let _ = fs::remove_file(self.root.join(AGENTS));
+        // Their process IDs are no longer valid.
+        for name in [AGENTS, UPSTREAMS] {
+            let _ = fs::remove_file(self.root.join(name));
+        }
     }
 }
 
 impl Saved {
-    fn new(options: &Options, spec: &LocalSpec, ports: &mut Ports) -> Result<Self> {
+    fn new(spec: &LocalSpec, ports: &mut Ports) -> Result<Self> {
+        let (classes, agents) =
+            (several_classes(spec), spec.classes.iter().flat_map(|class| 0..class.agents));
         Ok(Self {
-            format: FORMAT,
+            format: if classes.is_empty() { FORMAT } else { SEVERAL_CLASSES_FORMAT },
             id: format!("dev-{:08x}", uuid::Uuid::new_v4().as_fields().0),
             engine: spec.engine.metadata.name.clone().unwrap_or_default(),
-            class: spec.class.class.clone(),
-            peer_ports: (0..options.agents).map(|_| Ok(ports.choose()?.port())).collect::<Result<_>>()?,
+            class: spec.classes.first().map(|class| class.name.clone()).unwrap_or_default(),
+            classes,
+            peer_ports: agents.map(|_| Ok(ports.choose()?.port())).collect::<Result<_>>()?,
             skipped: BTreeSet::new(),
             accepted_replay: None,
         })
     }
 
-    fn update(&mut self, options: &Options, is_new: bool) -> Result<()> {
+    /// The name and class of each agent, in the order of `peer_ports`.
+    pub(super) fn agents(&self) -> Vec<(String, &str)> {
+        if self.classes.is_empty() {
+            return (0..self.peer_ports.len())
+                .map(|index| (format!("agent-{index}"), &*self.class))
+                .collect();
+        }
+        let all = self.classes.iter().flat_map(|(class, count)| (0..*count).map(move |index| (class, index)));
+        all.map(|(class, index)| (format!("{class}-{index}"), class.as_str())).collect()
+    }
+
+    /// The members of a local group never change.
+    fn ensure_same_agents(&self, spec: &LocalSpec) -> Result<()> {
+        const RESET: &str = "or --reset to delete the log";
         let agents = self.peer_ports.len();
-        ensure!(
-            agents == usize::from(options.agents),
-            "its log belongs to {agents} agents. Pass --agents {agents}, or --reset to delete the log."
-        );
+        if !self.classes.is_empty() {
+            let flags = self.classes.iter().map(|(class, count)| format!("--agents {class}={count}"));
+            ensure!(
+                self.classes == several_classes(spec),
+                "its log belongs to other classes or agents. Pass {} with a --run for each, {RESET}.",
+                flags.collect::<Vec<_>>().join(" ")
+            );
+        } else if let [only] = spec.classes.as_slice() {
+            ensure!(
+                agents == usize::from(only.agents),
+                "its log belongs to {agents} agents. Pass --agents {agents}, {RESET}."
+            );
+        } else {
+            bail!("its log belongs to the class {} alone. Pass another --state-dir, {RESET}.", self.class);
+        }
+        Ok(())
+    }
+
+    fn update(&mut self, options: &Options, is_new: bool) -> Result<()> {
         ensure!(!is_new || options.skip.is_empty(), "it has no log, so there is nothing to --skip");
         ensure!(!is_new || options.accept_replay.is_none(), "it has no log, so there is no replay to accept");
         self.accepted_replay = options.accept_replay.or(self.accepted_replay);
@@ -119,6 +157,12 @@ impl Saved {
         );
         Ok(())
     }
+}
+
+/// The value of [`Saved::classes`] for `spec`.
+fn several_classes(spec: &LocalSpec) -> BTreeMap<String, u8> {
+    let classes = spec.classes.iter().filter(|_| spec.classes.len() > 1);
+    classes.map(|class| (class.name.clone(), class.agents)).collect()
 }
 
 /// Returns `None` if the directory is empty or was reset. Nothing is deleted in a directory without [`SAVED`].
@@ -133,13 +177,14 @@ fn read(root: &Path, reset: bool) -> Result<Option<Saved>> {
         }
         bytes => bytes?,
     };
-    let saved = serde_json::from_slice::<Saved>(&bytes).ok().filter(|saved| saved.format == FORMAT);
+    let is_known = |saved: &Saved| [FORMAT, SEVERAL_CLASSES_FORMAT].contains(&saved.format);
+    let saved = serde_json::from_slice(&bytes).ok().filter(is_known);
     let Some(saved) = saved else { bail!("its {SAVED} is not one that this version of decree wrote") };
     if !reset {
         return Ok(Some(saved));
     }
-    for index in 0..saved.peer_ports.len() {
-        remove_dir(&root.join(format!("{AGENT_PREFIX}{index}")))?;
+    for (name, _) in saved.agents() {
+        remove_dir(&root.join(name))?;
     }
     Ok(None)
 }

@@ -9,22 +9,18 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use http::Method;
-use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::agent::Agent;
 use super::configuration::Launch;
-use super::options::Options;
-use super::process::{self, Process};
+use super::process::{self, Process, TERMINATION_GRACE};
 use super::state::remove_dir;
-use super::{console, hook};
+use super::{console, hook, ports};
 use crate::sidecar::{Connection, status_code};
 
-const PORT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-const TERMINATION_GRACE: Duration = Duration::from_secs(3);
 const MIN_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Longer than an election takes by default, so that killing the leader shows a failover.
@@ -36,26 +32,21 @@ const SIDECAR_STARTUP: Duration = Duration::from_secs(5);
 
 pub(super) struct Supervisor<'a> {
     agent: &'a Agent,
-    options: &'a Options,
     launch: &'a Launch,
     start_timeout: Duration,
+    verbose: bool,
     /// Until the application has listened once, its failure ends the run.
     has_listened: Cell<bool>,
     backoff: RefCell<ExponentialBackoff>,
 }
 
 impl<'a> Supervisor<'a> {
-    pub(super) fn new(
-        agent: &'a Agent,
-        options: &'a Options,
-        launch: &'a Launch,
-        start_timeout: Duration,
-    ) -> Self {
+    pub(super) fn new(agent: &'a Agent, launch: &'a Launch, start_timeout: Duration, verbose: bool) -> Self {
         Self {
             agent,
-            options,
             launch,
             start_timeout,
+            verbose,
             has_listened: false.into(),
             backoff: restart_delays().into(),
         }
@@ -141,8 +132,9 @@ impl<'a> Supervisor<'a> {
     /// Waits until the application must be restarted, and returns why.
     async fn watch(&self, application: &mut Process) -> Result<String> {
         let port = self.agent.application.port();
+        let addresses = [self.agent.application, (Ipv6Addr::LOCALHOST, port).into()];
         let unfit = async {
-            if timeout(self.start_timeout, self.listening()).await.is_err() {
+            if timeout(self.start_timeout, ports::listening(&addresses)).await.is_err() {
                 return format!("did not listen on port {port} within {:?}", self.start_timeout);
             }
             self.has_listened.set(true);
@@ -157,20 +149,13 @@ impl<'a> Supervisor<'a> {
         if self.has_listened.get() {
             return Ok(cause);
         }
-        let (name, program) = (&self.agent.name, self.options.program());
+        let (name, program) = (&self.agent.name, &self.launch.program);
         let advice =
             "Each copy must stay in the foreground and listen on localhost, on the port in {port} or $PORT.";
         if has_exited {
             bail!("{program} {cause} before it listened on port {port} ({name}). {advice}");
         }
         bail!("{program} {cause} ({name}). {advice} If it only starts slowly, raise --start-timeout.")
-    }
-
-    async fn listening(&self) {
-        let addresses = [self.agent.application, (Ipv6Addr::LOCALHOST, self.agent.application.port()).into()];
-        while TcpStream::connect(&addresses[..]).await.is_err() {
-            sleep(PORT_POLL_INTERVAL).await;
-        }
     }
 
     /// Waits for two failed probes in a row, because the sidecar may not have noticed a new instance at the first.
@@ -200,12 +185,13 @@ impl<'a> Supervisor<'a> {
         {
             command.env_remove(name);
         }
-        let filter = if self.options.verbose { "info,openraft=error" } else { FATAL_ERRORS };
+        let filter = if self.verbose { "info,openraft=error" } else { FATAL_ERRORS };
         command.env("DECREE_LOG", std::env::var_os("DECREE_LOG").unwrap_or(filter.into()));
         command.envs(launch.environment.iter().cloned()).arg("--");
-        let flags: [(&str, Option<OsString>); 15] = [
+        let flags: [(&str, Option<OsString>); 16] = [
             ("--pod", Some(agent.name.clone().into())),
             ("--pod-uid", Some(uid.into())),
+            ("--class", Some(agent.class.clone().into())),
             ("--restart", Some(if launch.has_volume { "Pod" } else { "Container" }.into())),
             ("--volume", launch.has_volume.then(|| agent.files_dir().into())),
             ("--app-port", Some(agent.application.port().to_string().into())),
@@ -225,24 +211,13 @@ impl<'a> Supervisor<'a> {
     }
 
     fn application_command(&self) -> Command {
-        let values = [
+        self.launch.program.command(&[
             ("{port}", "PORT", self.agent.application.port().to_string()),
             ("{api}", "DECREE_API", self.agent.api.to_string()),
             ("{agent}", "DECREE_AGENT", self.agent.name.clone()),
             // Last, because the path may itself contain a placeholder.
             ("{dir}", "DECREE_DIR", self.agent.files_dir().display().to_string()),
-        ];
-        let fill = |word: &OsString| match word.to_str() {
-            Some(text) => {
-                values.iter().fold(text.to_owned(), |text, (from, _, to)| text.replace(from, to)).into()
-            }
-            None => word.clone(),
-        };
-        let mut command = process::own("exec");
-        command.arg("--").args(self.options.command.iter().map(fill));
-        // Python would hold back its output, because it is not a terminal.
-        command.envs(values.iter().map(|(_, name, value)| (name, value))).env("PYTHONUNBUFFERED", "1");
-        command
+        ])
     }
 }
 

@@ -6,18 +6,12 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::session::{Session, client, until};
-use crate::support::{ENGINE, example, processes, start, wait_output};
+use crate::support::{ENGINE, assert_spent, example, processes, start, wait_output};
 
 const REPLICATE: &str = "--replicate=PUT,POST /";
 
 fn pay(session: &Session, id: &str, amount: u64) -> Value {
     serde_json::from_str(&session.write("POST", "/payments/ann", id, &amount.to_string()).unwrap().1).unwrap()
-}
-
-fn assert_spent(session: &Session, amount: u64) {
-    for (agent, _) in session.settled().unwrap() {
-        assert_eq!(agent.get("/accounts").unwrap()["ann"]["spent"], amount, "{}", agent.name);
-    }
 }
 
 /// Changes one replica behind Decree's back, so that it responds differently to the next payment.

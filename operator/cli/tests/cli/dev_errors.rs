@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::support::{ENGINE, example, processes, run, start};
+use crate::support::{ENGINE, SECOND_CLASS, example, processes, run, start};
 
 const FLAGS: [&str; 3] = ["--listen=0", "--replicate=POST /", "--start-timeout=2"];
 
@@ -56,6 +56,28 @@ fn mistakes_in_the_manifests_are_reported() {
     ] {
         std::fs::write(directory.path().join("engine.yaml"), manifest).unwrap();
         assert_fails(directory.path(), &["-f", "engine.yaml", "true"], expected);
+    }
+}
+
+#[test]
+fn mistakes_in_classes_and_upstreams_are_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("engine.yaml"), format!("{ENGINE}{SECOND_CLASS}")).unwrap();
+    for (flags, expected) in [
+        (&["true"][..], "choose one with --class: credit, audit. To run several, pass --run"),
+        (&["--run=other=true"], "there is no class other"),
+        (&["--run=audit=true", "--run=audit=true"], "more than one --run"),
+        (&["--run=audit=true", "--agents=credit=1"], "there is no running class credit"),
+        (&["--run=audit=true", "--run=credit=true", "--state-check=/"], "choose one with --class"),
+        (&["--run=audit=A=b true"], "begin the command with env"),
+        (&["--run=audit=true", "--upstream=bank=bank:80"], "upstreams[].url must be http://"),
+        (&["--run=audit=true", "--run-upstream=bank=no-such-app"], "program named \"no-such-app\""),
+        (
+            &["--run=audit=true", "--run-upstream=slow=sleep 600", "--run-upstream=bank=false"],
+            "The program of upstream bank must",
+        ),
+    ] {
+        assert_fails(directory.path(), &[&["--listen=0", "-f=engine.yaml"], flags].concat(), expected);
     }
 }
 

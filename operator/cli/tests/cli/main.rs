@@ -7,6 +7,7 @@ mod session;
 
 mod completion;
 mod dev;
+mod dev_classes;
 mod dev_divergence;
 mod dev_errors;
 mod support;

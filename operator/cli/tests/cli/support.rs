@@ -21,6 +21,10 @@ spec:
       - {methods: [PUT, POST], pathPrefix: /}
 ";
 
+/// To append to [`ENGINE`].
+pub(crate) const SECOND_CLASS: &str =
+    "  - {class: audit, app: {port: 8000}, replicate: {rules: [{methods: [POST], pathPrefix: /}]}}\n";
+
 pub(crate) fn example(name: &str) -> String {
     let path = Path::new(DECREE).with_file_name("examples").join(name);
     assert!(path.exists(), "build the examples first: cargo build --workspace --examples");
@@ -42,6 +46,13 @@ pub(crate) fn start(directory: &Path, arguments: &[&str]) -> Session {
 
 pub(crate) fn wait_output(session: &Session, text: &str) {
     until(text, || Ok(session.output().contains(text).then_some(()))).unwrap();
+}
+
+/// Checks that every copy of the `credit` example has approved payments of this sum for `ann`.
+pub(crate) fn assert_spent(session: &Session, amount: u64) {
+    for (agent, _) in session.settled().unwrap() {
+        assert_eq!(agent.get("/accounts").unwrap()["ann"]["spent"], amount, "{}", agent.name);
+    }
 }
 
 /// The command lines of the live processes that have `directory` in their arguments or environment.

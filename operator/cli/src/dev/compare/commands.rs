@@ -19,7 +19,7 @@ use super::difference::{Place, between};
 use super::report::{Finding, Reports, Subject};
 use super::response::Response;
 use crate::dev::agent::Agent;
-use crate::dev::monitor::Statuses;
+use crate::dev::class::Statuses;
 use crate::sidecar::entry::Entry;
 use crate::sidecar::{Connection, status_code};
 

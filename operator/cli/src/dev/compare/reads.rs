@@ -14,7 +14,7 @@ use super::difference::Place;
 use super::report::{Reports, Subject};
 use super::sample::{self, Sample, Sampler};
 use crate::dev::agent::Agent;
-use crate::dev::monitor::Statuses;
+use crate::dev::class::Statuses;
 use crate::output::excerpt;
 
 /// More than the front has connections, each of which adds one read at a time.

@@ -22,7 +22,7 @@ use super::difference::{Difference, Place, between};
 use super::report::Finding;
 use super::response::Response;
 use crate::dev::agent::Agent;
-use crate::dev::monitor::Statuses;
+use crate::dev::class::Statuses;
 use crate::sidecar::Connection;
 
 pub(super) const MAX_RESPONSE_BYTES: usize = 8 << 20;

@@ -15,8 +15,8 @@ use super::difference::{Place, between};
 use super::report::{Reports, Subject};
 use super::sample::{self, Sample, Sampler};
 use crate::dev::agent::Agent;
+use crate::dev::class::Statuses;
 use crate::dev::console::announce;
-use crate::dev::monitor::Statuses;
 use crate::output::excerpt;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
