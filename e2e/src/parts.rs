@@ -161,6 +161,11 @@ impl Parts {
         self.ensure_part(&python::django_recipe(), progress, python::build_django)
     }
 
+    /// Only the packages of the payments example. Returns a directory for `PYTHONPATH`.
+    pub fn ensure_payments(&self, progress: &Progress) -> Result<PathBuf> {
+        self.ensure_part(&python::payments_recipe(), progress, python::build_payments)
+    }
+
     /// Only the tools and libraries that check the Python hook. Returns the interpreter that has them.
     pub fn ensure_python_hook_tools(&self, progress: &Progress) -> Result<PathBuf> {
         Ok(self

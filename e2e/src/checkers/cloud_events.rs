@@ -23,7 +23,8 @@ while consumer.position(topic) < end:
     for record in consumer.poll(1000).get(topic, []):
         headers = dict(record.headers)
         if "decree-proposal" not in headers:
-            event = from_binary(KafkaMessage(headers, record.key, record.value))
+            message = KafkaMessage(headers, record.key, record.value)
+            event = from_binary(message, data_unmarshaller=lambda data: json.loads(data) if data else None)
             assert event["id"] == headers["ce_id"].decode(), record
             data = (record.value or b"").decode(errors="replace")
             print(json.dumps({"data": data, **event.get_attributes()}, default=bytes.decode))

@@ -2,6 +2,7 @@
 
 mod archive;
 mod containerfile;
+mod python;
 mod root;
 
 use std::fs;
@@ -13,6 +14,7 @@ use sha2::{Digest, Sha256};
 use crate::cluster::node;
 use crate::cluster::{NODES, TestCluster, node_name};
 use containerfile::Containerfile;
+use python::Python;
 use root::RootFiles;
 
 /// The user that images of binaries run as.
@@ -47,6 +49,19 @@ impl Image {
             user: USER.to_owned(),
             environment: Vec::new(),
         })
+    }
+
+    /// Builds an image of the installed Python, which is the entry point. `packages` is on its `PYTHONPATH`.
+    pub fn of_python(name: &str, packages: &Path) -> Result<Self> {
+        let Python { interpreter, home, files } = Python::with_packages(packages)?;
+        let mut image = Self::of_binary(name, &interpreter)?;
+        for file in files {
+            let content = fs::read(&file).with_context(|| format!("read {}", file.display()))?;
+            image.files.add(&file.to_string_lossy(), 0o755, content);
+        }
+        Ok(image
+            .with_environment("PYTHONHOME", &home)
+            .with_environment("PYTHONPATH", &packages.to_string_lossy()))
     }
 
     /// Builds the image that a Containerfile describes, from a locally built binary.

@@ -1,4 +1,4 @@
-//! Python packages: a standard Kafka client, Django, and what runs and checks the Python hook and the manual's example.
+//! Python packages: a standard Kafka client, Django, and what runs and checks the Python hook and the manual's examples.
 
 use std::process::Command;
 
@@ -20,6 +20,15 @@ pub(super) fn django_recipe() -> Recipe {
 
 pub(super) fn build_django(context: &BuildContext<'_>) -> Result<()> {
     install(context, &DJANGO)
+}
+
+pub(super) fn payments_recipe() -> Recipe {
+    let files = vec![("requirements.txt", include_str!("../../../docs/examples/payments/requirements.txt"))];
+    Recipe { name: "payments-example", version: "1", files, flags: Vec::new() }
+}
+
+pub(super) fn build_payments(context: &BuildContext<'_>) -> Result<()> {
+    install(context, &["--requirement", &context.source.join("requirements.txt").to_string_lossy()])
 }
 
 pub(super) fn hook_tools_recipe() -> Recipe {

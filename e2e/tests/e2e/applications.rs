@@ -7,13 +7,14 @@ mod hooks;
 mod model_server;
 mod opa;
 mod opa_snapshots;
+mod payments;
 mod pouchdb;
 mod recorded_calls;
 #[allow(dead_code)] // The quickstart uses the rest.
 #[path = "../../../operator/cli/examples/quickstart/session.rs"]
 mod session;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use decree_e2e::client::{Client, Reply, Request};
@@ -32,10 +33,13 @@ fn save(directory: &Path, heading: &str, language: &str) -> Result<String> {
     Ok(path.display().to_string())
 }
 
+/// The folder of the compiled programs. The test binary is in `deps`, below it.
+fn programs() -> Result<PathBuf> {
+    Ok(std::env::current_exe()?.with_file_name(".."))
+}
+
 fn start(directory: &Path, arguments: &[&str]) -> Result<Session> {
-    // The test binary is in `deps`, below the programs.
-    let decree = std::env::current_exe()?.with_file_name("../decree");
-    Session::start(&decree, &directory.join("state"), arguments, true)
+    Session::start(&programs()?.join("decree"), &directory.join("state"), arguments, true)
 }
 
 fn send(

@@ -27,6 +27,7 @@ mod kafka_clients;
 mod large_bodies;
 mod lost_logs;
 mod manifests;
+mod payments;
 mod poison;
 mod probes;
 mod quota;

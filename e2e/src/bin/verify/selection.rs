@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-/// The default tier: one test per backend and major feature, in addition to all local tests.
+/// The default tier: one test per backend and major feature, in addition to the local tests.
 ///
 /// An entry selects every test whose name contains it. Keep the list short; `--full` runs everything else.
 const DEFAULT_TIER: &[&str] = &[
@@ -37,6 +37,9 @@ const DEFAULT_TIER: &[&str] = &[
     "guarantees::cli::a_group_is_inspected",
 ];
 
+/// Local tests that are not in the default tier, because they install packages in every run.
+const SLOW_LOCAL: &[&str] = &["applications::payments::the_script_installs"];
+
 /// Guarantees that cannot be tested on a user's cluster (`--kubeconfig`), with the reason.
 ///
 /// A test that injects faults and is missing here fails on such a cluster.
@@ -54,6 +57,7 @@ const NEED_A_TEST_CLUSTER: &[(&str, &str)] = &[
     ("guarantees::group_odd_members::", "fills a disk, reads keys and loads an image onto the nodes"),
     ("guarantees::group_remediation::a_leader", "kills container processes"),
     ("guarantees::lost_logs::a_log_trimmed", "stops container processes"),
+    ("guarantees::payments::", "loads an image onto the nodes"),
     ("guarantees::quota::", "changes Kafka quotas, users and ACLs"),
     ("guarantees::remediation::a_pod_with_leftover_state", "kills container processes"),
     ("guarantees::sidecar_crash::", "kills container processes"),
@@ -154,9 +158,10 @@ impl Selection {
     pub(crate) fn includes(&self, test: &Test) -> bool {
         let is_local = test.stage == Stage::Local;
         let excluded = if is_local { self.only_cluster } else { self.only_local };
+        let is_in = |list: &[&str]| list.iter().any(|entry| test.name.contains(entry));
         let chosen = match &self.filter {
             Some(filter) => test.name.contains(filter),
-            None => self.full || is_local || DEFAULT_TIER.iter().any(|entry| test.name.contains(entry)),
+            None => self.full || (is_local && !is_in(SLOW_LOCAL)) || is_in(DEFAULT_TIER),
         };
         chosen && !excluded
     }
@@ -223,6 +228,13 @@ mod tests {
         assert_eq!(selected(filtered("drain")), [false, false, true]);
         assert_eq!(selected(Selection { full: true, ..filtered("drain") }), [false, false, true]);
         assert_eq!(selected(filtered("replica")), [true, false, false]);
+    }
+
+    #[test]
+    fn a_slow_local_test_runs_only_on_request() {
+        let test = cluster_test(SLOW_LOCAL[0]);
+        assert!(test.stage == Stage::Local && !Selection::default().includes(&test));
+        assert!(Selection { full: true, only_local: true, ..Selection::default() }.includes(&test));
     }
 
     #[test]

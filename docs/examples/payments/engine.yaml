@@ -1,0 +1,39 @@
+apiVersion: decree.dev/v1alpha1
+kind: ConsensusGroup
+metadata: {name: payments}
+spec: {voters: 3}
+---
+apiVersion: decree.dev/v1alpha1
+kind: DecisionEngine
+metadata: {name: payments}
+spec:
+  consensusGroup: {name: payments}
+  kafka: {bootstrapServers: ["kafka.kafka:9092"]}   # only for the events
+  events: {}
+  upstreams:
+  - {name: fraud, url: "http://fraud", timeout: 1s}
+  - {name: anomaly, url: "http://anomaly", timeout: 1s}
+  schedules:
+  - {name: expire, cron: "* * * * *", request: {method: DELETE, path: /v1/data/confirmed}}
+  agents:
+  - class: rules
+    app:
+      port: 8181
+      health: {path: /health}
+      stateCheck: {path: /v1/data/confirmed}
+    replicate:
+      service: {name: payments}
+      orderForms: false   # OPA has no _method field
+      rules:
+      - methods: [POST]
+        pathPrefix: /v1/data/payments
+        enrich:
+        - {into: /input/id, generate: UUID}
+        - {into: /input/fraud, upstream: fraud, path: /score, defaultJson: "null"}
+        - {into: /input/anomaly, upstream: anomaly, path: /score, defaultJson: "null"}
+      - {methods: [PUT, PATCH, DELETE], pathPrefix: /v1/}
+  - class: learner
+    app:
+      port: 8000
+      stateCheck: {path: /model}
+    apply: {path: /commands}

@@ -1,0 +1,165 @@
+//! The steps of the payments tutorial, for the example under `decree dev` and on a cluster.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+
+use crate::client::{Client, Reply, Request};
+use crate::util::wait;
+
+/// Longer than the interval of the example's schedule.
+const TIMEOUT: Duration = Duration::from_secs(150);
+
+/// Copies the example's files to a new folder `payments` in `directory`, so that tools leave nothing in the work tree.
+pub fn copy_example(directory: &Path) -> Result<PathBuf> {
+    let copy = directory.join("payments");
+    std::fs::create_dir(&copy)?;
+    for entry in Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/examples/payments").read_dir()? {
+        let entry = entry?;
+        if entry.file_type()?.is_file() {
+            std::fs::copy(entry.path(), copy.join(entry.file_name()))?;
+        }
+    }
+    Ok(copy)
+}
+
+/// A client of both classes.
+#[derive(Debug)]
+pub struct Payments {
+    rules: Client,
+    learner: Client,
+    /// Every decision that the client has received, in order.
+    pub decisions: Vec<Value>,
+}
+
+impl Payments {
+    pub fn new(rules: Client, learner: Client) -> Self {
+        Self { rules, learner, decisions: Vec::new() }
+    }
+
+    /// Both models score a payment, the rules decide on the scores, and a client can neither forge nor change them.
+    pub fn check_decisions(&mut self) -> Result<()> {
+        self.expect(&payment("ann", 25, 3, false), "approve", "low risk")?;
+        self.expect(&payment("ann", 5000, 0, false), "challenge", "unusual payment")?;
+        self.expect(&json!({"card": "ann", "amount": "much"}), "decline", "invalid payment")?;
+        let mut forged = payment("ann", 900, 2000, true);
+        (forged["fraud"], forged["id"]) = (json!(0), json!("forged"));
+        let declined = self.expect(&forged, "decline", "likely fraud")?;
+        ensure!(declined["id"] != "forged", "{declined}");
+        let retried = self.decide(&forged, self.decisions.len() - 1)?;
+        ensure!(retried == declined, "{retried} follows {declined}");
+        Ok(())
+    }
+
+    /// A confirmation lets a challenged payment pass, until the schedule removes it.
+    pub fn check_expiry(&mut self) -> Result<()> {
+        let risky = payment("bob", 200, 100, true);
+        self.expect(&risky, "challenge", "possible fraud")?;
+        // The schedule may fire between the two requests.
+        wait::until("a confirmed payment", TIMEOUT, || {
+            ensure!(send(&self.rules, "PUT", "/v1/data/confirmed/bob", None, &json!(200))?.status == 204);
+            Ok((self.pay(&risky)?["reason"] == "confirmed by the cardholder").then_some(()))
+        })?;
+        let headers = vec![("decree-read", "barrier".to_owned())];
+        let read =
+            Request { method: "GET", path: "/v1/data/confirmed".into(), headers, ..Request::default() };
+        wait::until("the expiry", TIMEOUT, || {
+            Ok((self.rules.send(&read)?.json()? == json!({})).then_some(()))
+        })?;
+        self.expect(&risky, "challenge", "possible fraud").map(drop)
+    }
+
+    /// With the anomaly model down, the fraud model still counts, and only small payments pass.
+    pub fn check_without_anomaly_model(&mut self) -> Result<()> {
+        for (payment, outcome, reason) in [
+            (payment("eve", 120, 3, false), "challenge", "a model is unavailable"),
+            (payment("eve", 25, 3, false), "approve", "low risk"),
+            (payment("eve", 900, 2000, true), "decline", "likely fraud"),
+        ] {
+            self.wait_decision(&payment, |decision| {
+                let has_one_score =
+                    decision["scores"]["fraud"].is_number() && decision["scores"]["anomaly"].is_null();
+                has_one_score && decision["outcome"] == outcome && decision["reason"] == reason
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Once both models respond, a payment passes that needs both scores.
+    pub fn check_with_both_models(&mut self) -> Result<()> {
+        self.expect(&payment("eve", 120, 3, false), "approve", "low risk").map(drop)
+    }
+
+    /// Labels each declined payment as fraud and each approved one as genuine. Waits until all `copies` of the learner
+    /// have learned the same from that, and returns it.
+    pub fn check_learning(&self, copies: &[Client]) -> Result<Value> {
+        let mut labels = 0;
+        for decision in &self.decisions {
+            let is_fraud = decision["reason"] == "likely fraud";
+            if is_fraud || decision["outcome"] == "approve" {
+                let path = format!("/labels/{}", decision["id"].as_str().context("find the payment's ID")?);
+                let reply = send(&self.learner, "PUT", &path, None, &json!(is_fraud))?;
+                ensure!(reply.status < 300, "{reply:?}");
+                labels += 1;
+            }
+        }
+        wait::until("equal learners", TIMEOUT, || {
+            let models = copies.iter().map(|copy| copy.get_json("/model")).collect::<Result<Vec<_>>>()?;
+            let first = models.first().context("find a learner")?;
+            ensure!(models.iter().all(|model| model == first) && first["learned"] == labels, "{models:?}");
+            ensure!(first["weights"]["fraud"].as_f64() > Some(0.0), "the score is not a feature: {first}");
+            Ok(Some(first.clone()))
+        })
+    }
+
+    fn expect(&mut self, payment: &Value, outcome: &str, reason: &str) -> Result<Value> {
+        self.wait_decision(payment, |decision| {
+            let has_scores = ["fraud", "anomaly"].iter().all(|model| decision["scores"][model].is_number());
+            (has_scores || reason == "invalid payment")
+                && decision["outcome"] == outcome
+                && decision["reason"] == reason
+        })
+    }
+
+    /// Repeats a payment, because a model can miss its time limit on a busy machine.
+    fn wait_decision(&mut self, payment: &Value, is_expected: impl Fn(&Value) -> bool) -> Result<Value> {
+        wait::until(format!("the expected decision on {payment}"), TIMEOUT, || {
+            let decision = self.pay(payment)?;
+            ensure!(is_expected(&decision), "{decision}");
+            Ok(Some(decision))
+        })
+    }
+
+    fn pay(&mut self, payment: &Value) -> Result<Value> {
+        let decision = self.decide(payment, self.decisions.len())?;
+        self.decisions.push(decision.clone());
+        Ok(decision)
+    }
+
+    fn decide(&self, payment: &Value, number: usize) -> Result<Value> {
+        let (id, body) = (Some(format!("payment-{number}")), json!({"input": payment}));
+        Ok(send(&self.rules, "POST", "/v1/data/payments/decision", id, &body)?.json()?["result"].take())
+    }
+}
+
+fn payment(card: &str, amount: u32, distance: u32, online: bool) -> Value {
+    json!({"card": card, "amount": amount, "distanceKm": distance, "online": online})
+}
+
+fn send(
+    client: &Client,
+    method: &'static str,
+    path: &str,
+    id: Option<String>,
+    body: &Value,
+) -> Result<Reply> {
+    let headers = vec![("content-type", "application/json".to_owned())];
+    client
+        .send_with_retries(
+            &Request { method, path: path.into(), id, headers, body: body.to_string() },
+            TIMEOUT,
+        )
+        .last
+}

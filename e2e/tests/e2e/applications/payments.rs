@@ -1,0 +1,128 @@
+//! The payments example, started with its own script.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use decree_e2e::client::Client;
+use decree_e2e::parts::Parts;
+use decree_e2e::parts::progress::Progress;
+use decree_e2e::workload::payments::{Payments, copy_example};
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::session::Session;
+use super::{programs, send};
+
+/// Runs `run.py` with the compiled `decree` command and these folders on `PATH`.
+fn start(example: &Path, python: &mut Command, folders: &[PathBuf]) -> Result<Session> {
+    let inherited = std::env::var_os("PATH").unwrap_or_default();
+    let path = [programs()?].into_iter().chain(folders.to_vec()).chain(std::env::split_paths(&inherited));
+    python.env("PATH", std::env::join_paths(path)?).arg(example.join("run.py")).arg("--listen=0");
+    Session::of_command(python, &example.join(".decree"), true)?.ready()
+}
+
+fn python(packages: &[&Path]) -> Result<Command> {
+    let mut python = Command::new("python3");
+    python.env("PYTHONPATH", std::env::join_paths(packages)?);
+    Ok(python)
+}
+
+fn client(session: &Session) -> Result<Payments> {
+    Ok(Payments::new(Client::new(session.front("rules")?), Client::new(session.front("learner")?)))
+}
+
+fn learners(session: &Session) -> Result<Vec<Client>> {
+    let agents = session.agents()?.into_iter().filter(|agent| agent.name.starts_with("learner-"));
+    Ok(agents.map(|agent| Client::new(format!("http://{}", agent.application))).collect())
+}
+
+fn run(command: &mut Command) -> Result<String> {
+    let output = command.output()?;
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    ensure!(output.status.success(), "{command:?}: {text}");
+    Ok(text)
+}
+
+#[test]
+#[ignore = "needs OPA, scikit-learn and River: cargo verify"]
+fn payments_are_scored_decided_and_learned_also_with_one_model_down_and_after_a_restart() -> Result<()> {
+    let (parts, directory) = (Parts::locate()?, tempfile::tempdir()?);
+    parts.ensure_opa(&Progress::new())?;
+    let (example, packages) = (copy_example(directory.path())?, parts.ensure_payments(&Progress::new())?);
+    let start = || start(&example, &mut python(&[&packages])?, std::slice::from_ref(&parts.opa));
+    let mut session = start()?;
+    let mut payments = client(&session)?;
+    payments.check_decisions()?;
+
+    let anomaly = Pid::from_raw(session.upstream_pid("anomaly")?).context("find the model")?;
+    kill_process(anomaly, Signal::STOP)?;
+    payments.check_without_anomaly_model()?;
+    kill_process(anomaly, Signal::CONT)?;
+    payments.check_with_both_models()?;
+    payments.check_expiry()?;
+    let learned = payments.check_learning(&learners(&session)?)?;
+    ensure!(!session.output().contains("DIVERGED") && session.interrupt()?, "{}", session.output());
+
+    let session = start()?;
+    session.settled()?;
+    for learner in learners(&session)? {
+        ensure!(learner.get_json("/model")? == learned, "the replay did not learn {learned}");
+    }
+    let fronts =
+        [format!("--rules={}", session.front("rules")?), format!("--learner={}", session.front("learner")?)];
+    let table = run(python(&[])?.arg(example.join("traffic.py")).arg("--count=20").args(fronts))?;
+    ensure!(
+        table.split_whitespace().filter_map(|word| word.parse::<u32>().ok()).sum::<u32>() == 20,
+        "{table}"
+    );
+    let replicas = session.settled()?;
+    for (class, count) in [("learner-", 2), ("rules-", 3)] {
+        let own = replicas.iter().filter(|(agent, _)| agent.name.starts_with(class));
+        let digests: Vec<_> = own.map(|(_, replica)| &replica["digest"]).collect();
+        ensure!(digests == vec![digests[0]; count], "{digests:?}");
+    }
+
+    // The learner's time limit for labels is too long to wait for, so one copy gets a later command directly.
+    let headers = [("ce-type", "dev.decree.schedule"), ("decree-time", "2999-01-01T00:00:00.000Z")];
+    let reply = send(&format!("http://{}", replicas[0].0.application), "POST", "/commands", &headers, "{}")?;
+    ensure!(reply.json()?["expired"] == learned["unlabelled"] && learned["unlabelled"] != 0, "{reply:?}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "installs OPA, scikit-learn and River: cargo verify --full"]
+fn the_script_installs_what_the_example_needs() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    // Without conda, the script builds OPA from this module of the checkout.
+    std::os::unix::fs::symlink(env!("CARGO_MANIFEST_DIR"), directory.path().join("e2e"))?;
+    std::fs::create_dir_all(directory.path().join("docs/examples"))?;
+    let example = copy_example(&directory.path().join("docs/examples"))?;
+    // The installation can take longer than a session waits, so it comes first.
+    let path = format!("{}:{}", programs()?.display(), std::env::var("PATH")?);
+    run(Command::new("timeout")
+        .args(["900", "python3"])
+        .arg(example.join("run.py"))
+        .arg("--help")
+        .env("PATH", path))?;
+    client(&start(&example, &mut Command::new("python3"), &[])?)?.check_decisions()
+}
+
+#[test]
+#[ignore = "needs OPA, ruff and mypy: cargo verify"]
+fn the_example_passes_the_linters_and_the_type_checker() -> Result<()> {
+    let (parts, directory, progress) = (Parts::locate()?, tempfile::tempdir()?, Progress::new());
+    parts.ensure_opa(&progress)?;
+    parts.ensure_python_tools(&progress)?;
+    let (example, packages) = (copy_example(directory.path())?, parts.ensure_payments(&progress)?);
+    let (ruff, opa) = (parts.python_tools.join("bin/ruff"), parts.opa_binary());
+    for check in [
+        Command::new(&ruff).arg("check"),
+        Command::new(&ruff).args(["format", "--check"]),
+        python(&[&parts.python_tools, &packages])?.args(["-m", "mypy"]),
+        Command::new(&opa).args(["check", "--strict", "policy.rego"]),
+        Command::new(&opa).args(["fmt", "--fail", "policy.rego"]),
+    ] {
+        run(check.current_dir(&example))?;
+    }
+    Ok(())
+}
