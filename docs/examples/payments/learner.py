@@ -25,7 +25,7 @@ LABEL_PERIOD = timedelta(minutes=10)
 
 class Learner:
     def __init__(self) -> None:
-        self.regression = linear_model.LogisticRegression(optimizer=optim.SGD(0.1))
+        self.regression = linear_model.LogisticRegression(optimizer=optim.SGD(0.1), intercept_lr=0.3)
         self.model = preprocessing.StandardScaler() | self.regression
         self.unlabelled: dict[str, tuple[datetime, dict[str, float]]] = {}
         self.learned = self.correct = 0

@@ -13,7 +13,7 @@ use crate::cluster::client::{Cluster, engine_conditions, group_conditions, refus
 use crate::cluster::recover;
 
 /// Conditions under which the engine still works. Every other one is a failure, including those of a newer operator.
-const WARNINGS: [&str; 35] = [
+const WARNINGS: [&str; 36] = [
     "AcceptRefused",
     "AdminCredentialsShared",
     "BelowVoters",
@@ -37,6 +37,7 @@ const WARNINGS: [&str; 35] = [
     "RecoverUnknown",
     "ReplicationDrift",
     "ResetRefused",
+    "SetsNotReclaimed",
     "SidecarsOutdated",
     "SkipRefused",
     "SnapshotDamaged",
