@@ -1,7 +1,8 @@
 //! Model benchmark: what it costs to consult a model, in a Raft group of three sidecars on loopback.
 //!
 //! `cargo bench -p decree-e2e --bench models` builds a release sidecar, and prints the rate of commands with and
-//! without `enrich`. Pass `-- --seconds 3` for shorter measurements, or `-- --sidecar PATH` for another binary.
+//! without `enrich`, and the latency of a call with and without `record`.
+//! Pass `-- --seconds 3` for shorter measurements, or `-- --sidecar PATH` for another binary.
 
 #[path = "group/ca.rs"]
 mod ca;
@@ -17,6 +18,8 @@ mod model;
 mod numbers;
 #[path = "order/receiver.rs"]
 mod receiver;
+#[path = "models/recorded.rs"]
+mod recorded;
 #[path = "group/rounds.rs"]
 #[allow(dead_code)] // resource usage is not reported here
 mod rounds;
@@ -69,6 +72,7 @@ fn main() -> Result<()> {
     let seconds = Duration::from_secs(arguments.seconds);
     runtime.block_on(async {
         let model = model::Model::start(Duration::from_millis(arguments.model_ms)).await?;
-        enrich::run(&sidecar, &model, seconds, &arguments.clients).await
+        enrich::run(&sidecar, &model, seconds, &arguments.clients).await?;
+        recorded::run(&sidecar, &model, seconds).await
     })
 }

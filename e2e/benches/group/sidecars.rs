@@ -33,6 +33,8 @@ pub(crate) struct Group {
 
 #[derive(Clone, Copy)]
 struct Endpoints {
+    /// The order in which the member was configured.
+    number: usize,
     api: SocketAddr,
     health: SocketAddr,
     replicate: SocketAddr,
@@ -61,8 +63,9 @@ impl Group {
         edit: impl Fn(Value) -> Value,
     ) -> Result<Self> {
         let (directory, authority) = (tempfile::tempdir()?, CertificateAuthority::new()?);
-        let endpoint = |_| {
+        let endpoint = |number| {
             Ok(Endpoints {
+                number,
                 api: free_address()?,
                 health: free_address()?,
                 replicate: free_address()?,
@@ -93,7 +96,7 @@ impl Group {
             for flag in ["document", "state", "run"] {
                 command.arg(format!("--{flag}")).arg(at.join(flag));
             }
-            let Endpoints { api, health, replicate, peers } = member_endpoints;
+            let Endpoints { api, health, replicate, peers, .. } = member_endpoints;
             for (flag, at) in [("api", api), ("health", health), ("replicate", replicate), ("peers", peers)] {
                 command.arg(format!("--{flag}")).arg(at.to_string());
             }
@@ -176,6 +179,12 @@ impl Group {
         }
         let round = run_clients(&[], round, running).await?;
         Ok(Round { settled: self.settle().await?, ..round })
+    }
+
+    /// The address of the local API of the member that was configured as `number`.
+    #[allow(dead_code)] // only the model benchmark uses it
+    pub(crate) fn api(&self, number: usize) -> Option<SocketAddr> {
+        self.endpoints.iter().find(|endpoints| endpoints.number == number).map(|endpoints| endpoints.api)
     }
 
     /// The process IDs of the leader and of a follower.
