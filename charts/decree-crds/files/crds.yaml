@@ -280,6 +280,54 @@ spec:
                               nullable: true
                               type: integer
                           type: object
+                        enrich:
+                          description: |-
+                            Up to 16 values that are put into the JSON payload of each command that this class proposes over HTTP, before it
+                            is ordered.
+                          items:
+                            description: One value to put into the body. Set exactly one of `generate` and `upstream`.
+                            properties:
+                              defaultJson:
+                                description: |-
+                                  The value to use unless the upstream responds with a 2xx status and JSON, as JSON text. Default: the client gets
+                                  502 or 503, and nothing is ordered.
+                                maxLength: 4096
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              generate:
+                                description: A kind of generated value.
+                                enum:
+                                - UUID
+                                - Time
+                                nullable: true
+                                type: string
+                              into:
+                                description: |-
+                                  JSON pointer to the field that receives the value, such as `/risk`. It replaces any value from the client.
+                                  Missing parent objects are created.
+                                maxLength: 256
+                                minLength: 1
+                                pattern: ^/
+                                type: string
+                              path:
+                                description: 'Path and query below the upstream''s URL. Default: the URL itself.'
+                                maxLength: 1024
+                                minLength: 1
+                                nullable: true
+                                pattern: ^/
+                                type: string
+                              upstream:
+                                description: Name of an entry in `spec.upstreams`. It receives the client's body in a POST, and its JSON response is the value.
+                                maxLength: 63
+                                minLength: 1
+                                nullable: true
+                                type: string
+                            required:
+                            - into
+                            type: object
+                          maxItems: 16
+                          type: array
                         finalStatuses:
                           description: |-
                             Statuses that are ordinary results of a command, such as 429 for an exhausted quota. By default, 408, 429
@@ -480,6 +528,52 @@ spec:
                                   pattern: ^/
                                   type: string
                                 maxItems: 32
+                                type: array
+                              enrich:
+                                description: Up to 16 values that are put into the JSON body of a matching request before it is ordered.
+                                items:
+                                  description: One value to put into the body. Set exactly one of `generate` and `upstream`.
+                                  properties:
+                                    defaultJson:
+                                      description: |-
+                                        The value to use unless the upstream responds with a 2xx status and JSON, as JSON text. Default: the client gets
+                                        502 or 503, and nothing is ordered.
+                                      maxLength: 4096
+                                      minLength: 1
+                                      nullable: true
+                                      type: string
+                                    generate:
+                                      description: A kind of generated value.
+                                      enum:
+                                      - UUID
+                                      - Time
+                                      nullable: true
+                                      type: string
+                                    into:
+                                      description: |-
+                                        JSON pointer to the field that receives the value, such as `/risk`. It replaces any value from the client.
+                                        Missing parent objects are created.
+                                      maxLength: 256
+                                      minLength: 1
+                                      pattern: ^/
+                                      type: string
+                                    path:
+                                      description: 'Path and query below the upstream''s URL. Default: the URL itself.'
+                                      maxLength: 1024
+                                      minLength: 1
+                                      nullable: true
+                                      pattern: ^/
+                                      type: string
+                                    upstream:
+                                      description: Name of an entry in `spec.upstreams`. It receives the client's body in a POST, and its JSON response is the value.
+                                      maxLength: 63
+                                      minLength: 1
+                                      nullable: true
+                                      type: string
+                                  required:
+                                  - into
+                                  type: object
+                                maxItems: 16
                                 type: array
                               except:
                                 description: |-
@@ -1501,6 +1595,63 @@ spec:
                     nullable: true
                     type: integer
                 type: object
+              schedules:
+                description: Commands that are proposed at set times, at most 32. Use them instead of the application's own timers.
+                items:
+                  description: Proposes one command for each due time.
+                  properties:
+                    cron:
+                      description: The due times, as a cron expression such as `*/5 * * * *`. With six fields, the seconds come first.
+                      maxLength: 256
+                      minLength: 1
+                      type: string
+                    name:
+                      description: A DNS label that names the schedule in its commands' IDs.
+                      maxLength: 63
+                      minLength: 1
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    request:
+                      description: The request that the command carries.
+                      properties:
+                        bodyJson:
+                          description: 'The body, as JSON text of at most 2,048 bytes. Default: no body.'
+                          maxLength: 2048
+                          minLength: 1
+                          nullable: true
+                          type: string
+                        method:
+                          description: HTTP method, for example POST.
+                          maxLength: 20
+                          minLength: 1
+                          pattern: ^[A-Za-z][A-Za-z-]*$
+                          type: string
+                        path:
+                          description: Path and query. Must begin with `/`.
+                          maxLength: 1024
+                          minLength: 1
+                          pattern: ^/
+                          type: string
+                      required:
+                      - method
+                      - path
+                      type: object
+                    timeZone:
+                      description: 'The IANA time zone of `cron`, such as `Europe/Paris`. Default: UTC.'
+                      maxLength: 64
+                      minLength: 1
+                      nullable: true
+                      type: string
+                  required:
+                  - cron
+                  - name
+                  - request
+                  type: object
+                maxItems: 32
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
               sidecar:
                 default: {}
                 description: Overrides for the injected sidecar container. Changes apply only to new pods.
@@ -1849,12 +2000,37 @@ spec:
                           - message: upstreams[].breaker.timeout must be a duration from 1ms to 24h, for example 10s
                             rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1ms') && duration(self) <= duration('24h')
                       type: object
+                    headers:
+                      description: Headers to add to each call, such as an API key. Neither the application nor the log sees them.
+                      nullable: true
+                      properties:
+                        secret:
+                          description: Secret in the engine's namespace. Each key is a header name, and its value is the header value.
+                          properties:
+                            name:
+                              description: Name of a Secret in the engine's namespace.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                              type: string
+                          required:
+                          - name
+                          type: object
+                      required:
+                      - secret
+                      type: object
                     name:
                       description: A DNS label that names the upstream in paths and metrics.
                       maxLength: 63
                       minLength: 1
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
+                    record:
+                      description: |-
+                        Records the calls that an application makes while it applies a command. One agent makes each call, and every
+                        replica and every replay gets its response from the log. Changes are recorded in the log and apply from that
+                        position. Default: false.
+                      type: boolean
                     timeout:
                       description: |-
                         Time limit for the response headers, and for each pause in the response body. Exceeding it counts as a
