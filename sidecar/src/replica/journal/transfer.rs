@@ -196,12 +196,13 @@ impl Journal {
         recurred: &HashSet<u64>,
         writer: &mut RowWriter<'_>,
     ) -> Result<(), Error> {
+        // A row can outlive its filter, which is dropped as soon as the window has passed it.
+        self.filter.insert(&record.hash, record.position());
         let (key, row) = (key(record.position()), record.position_row());
         let is_present = self.storage.get(Table::Positions, &key)?.is_some_and(|own| *own == *row);
         if is_present && !recurred.contains(&prefix(&record.hash)) {
             return Ok(());
         }
-        self.filter.insert(&record.hash, record.position());
         writer.batch.insert(Table::Identities, record.hash, record.identity);
         writer.batch.insert(Table::Positions, key, row);
         writer.added(4 * IDENTITY_ROW)
@@ -263,6 +264,21 @@ impl RowWriter<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replica::core::identity::IdentityKey;
+
+    #[test]
+    fn an_imported_identity_is_found_although_an_earlier_instance_has_left_its_rows() {
+        let folder = tempfile::tempdir().unwrap();
+        let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
+        let record = WindowRecord::parse(&[&5_u64.to_be_bytes()[..], &[0; 32], &[7; 32]].concat()).unwrap();
+        for _ in 0..2 {
+            let mut writer = RowWriter { journal: &journal, batch: Batch::default(), bytes: 0 };
+            journal.insert(&record, &HashSet::new(), &mut writer).unwrap();
+            writer.flush().unwrap();
+            assert_eq!(journal.identity(&IdentityKey([7; 32])).unwrap().map(|(at, _)| at), Some(Position(5)));
+            journal.filter.forget_before(Position(6));
+        }
+    }
 
     #[test]
     fn a_repeated_identity_or_position_is_an_error() {
