@@ -408,14 +408,15 @@ impl ReplicaState {
         progress.unknown.clone().or_else(|| progress.rebuild.as_ref().map(diagnosis::rebuilding))
     }
 
-    /// Reports a problem that needs an administrator's judgment but does not halt the replica.
+    /// Reports a problem that needs an administrator's judgment but does not halt the replica. The first one stays,
+    /// because later ones tend to follow from it.
     pub(super) fn report_suspicion(&self, suspicion: Trouble) {
         tracing::error!(
             reason = suspicion.reason,
             message = suspicion.message,
             "the application needs attention"
         );
-        self.progress.send_modify(|progress| progress.suspicion = Some(suspicion));
+        self.progress.send_modify(|progress| _ = progress.suspicion.get_or_insert(suspicion));
     }
 
     /// Halts the replica and fails all waiters with `trouble`. `shared` means that every agent halts alike
