@@ -84,7 +84,9 @@ fn payments_are_scored_decided_and_learned_also_with_one_model_down_and_after_a_
 
     // The learner's time limit for labels is too long to wait for, so one copy gets a later command directly.
     let headers = [("ce-type", "dev.decree.schedule"), ("decree-time", "2999-01-01T00:00:00.000Z")];
-    let reply = send(&format!("http://{}", replicas[0].0.application), "POST", "/commands", &headers, "{}")?;
+    let (learner, _) =
+        replicas.iter().find(|(agent, _)| agent.name == "learner-0").context("find a learner")?;
+    let reply = send(&format!("http://{}", learner.application), "POST", "/commands", &headers, "{}")?;
     ensure!(reply.json()?["expired"] == learned["unlabelled"] && learned["unlabelled"] != 0, "{reply:?}");
     Ok(())
 }

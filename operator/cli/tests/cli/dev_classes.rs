@@ -19,7 +19,7 @@ fn classes_share_one_log_and_each_has_its_own_command_agents_and_front() {
     wait_output(&session, "audit-0  | audit-0 audits\n");
     assert!(session.output().contains("spec.events is ignored"));
     let names: Vec<_> = session.agents().unwrap().into_iter().map(|agent| agent.name).collect();
-    assert_eq!(names, ["audit-0", "credit-0", "credit-1"]);
+    assert_eq!(names, ["credit-0", "credit-1", "audit-0"]);
 
     session.write("POST", "/payments/ann", "a", "100").unwrap();
     session.url = session.front("audit").unwrap();
@@ -30,7 +30,7 @@ fn classes_share_one_log_and_each_has_its_own_command_agents_and_front() {
     assert!(unreplicated.status() == 200 && !unreplicated.headers().contains_key("decree-position"));
     // Classes may respond differently. The copies of one class may not.
     session.write("POST", "/payments/ann", "differs between classes", "1").unwrap();
-    let copy = session.settled().unwrap().remove(2).0;
+    let copy = session.settled().unwrap().remove(1).0;
     client().put(format!("http://{}/limits/ann", copy.application)).send("0").unwrap();
     session.write("POST", "/payments/ann", "differs between copies", "2").unwrap();
     wait_output(&session, "  credit-1: 200 {\"approved\":false");
