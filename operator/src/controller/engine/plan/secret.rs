@@ -37,7 +37,8 @@ pub(super) fn plan(
     let stored_skips = resources::secret::skips(&engine.name.name, fetched.secret.as_ref());
     let log = epoch.as_ref().map(|own| skip::Log { own, ancestors: &ancestors });
     let document = Document { skips: skip::plan(engine, fetched, &stored_skips, log, plan), ..document };
-    let (mut extensions, mut files) = (extensions::render(&fetched.object), files(&document, fetched));
+    let mut extensions = extensions::render(&fetched.object);
+    let mut files = files(document.files().chain(extensions.files()), fetched);
     extensions.previous_buckets.clone_from(&locations.previous);
     files.extend(locations.files.clone());
     plan.alerts.extend(invalid_acceptance(fetched));
@@ -95,13 +96,13 @@ fn invalid_acceptance(fetched: &Fetched) -> Option<Alert> {
 
 /// The files stored next to the sidecar configuration. A file whose source is unavailable keeps its previous
 /// content.
-fn files(document: &Document, fetched: &Fetched) -> Data {
+fn files<'a>(names: impl Iterator<Item = &'a String>, fetched: &Fetched) -> Data {
     let written = fetched.secret.as_ref().and_then(|secret| secret.data.as_ref());
     let file = |name: &String| {
         let kept = || written?.get(name).map(|bytes| bytes.0.clone());
         Some((name.clone(), fetched.credentials.files.get(name).cloned().or_else(kept)?))
     };
-    document.files().filter_map(file).collect()
+    names.filter_map(file).collect()
 }
 
 /// Additional owners of the Secret. They keep it from being garbage collected, so that agents can restart
@@ -126,4 +127,29 @@ fn conflict(name: &str) -> String {
         "Secret {name} exists and does not belong to this engine, so it was not changed. Delete it, or recreate \
          the engine under a different name."
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::tests::{fetched, provisioned};
+    use super::*;
+    use crate::model::spec::example;
+
+    #[test]
+    fn the_secret_has_the_headers_of_an_upstream() {
+        let (mut fetched, file) = (fetched(Some(Ok(provisioned()))), "upstream-llm-headers.json");
+        let upstream = json!({"name": "llm", "url": "http://llm", "headers": {"secret": {"name": "key"}}});
+        fetched.object.spec.upstreams = vec![serde_json::from_value(upstream).unwrap()];
+        fetched.credentials.files.insert(file.into(), b"{}".into());
+        let data =
+            super::super::plan(&example(), &fetched).actions.into_iter().find_map(|action| match action {
+                Action::ApplySecret(secret) => secret.data,
+                _ => None,
+            });
+        let data = data.unwrap();
+        assert_eq!(Extensions::read(&data[FILE].0).unwrap().upstream_headers["llm"], file);
+        assert_eq!(data[file].0, b"{}");
+    }
 }
