@@ -130,6 +130,9 @@ fn fetch_parts(runner: &Runner<'_>) -> Result<()> {
     if selected("applications::recorded_calls::") {
         cluster.parts().ensure_python_hook_tools(progress)?;
     }
+    if ["applications::payments::", "guarantees::payments::"].into_iter().any(selected) {
+        cluster.parts().ensure_payments(progress)?;
+    }
     if selected("applications::django::") {
         cluster.parts().ensure_django(progress)?;
     }
