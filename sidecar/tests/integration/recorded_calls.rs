@@ -77,7 +77,8 @@ fn a_call_is_repeated_with_its_key_after_the_caller_and_the_leader_or_all_agents
 fn a_replay_with_another_request_is_reported_and_does_not_reach_the_upstream() {
     let mut class = Class::start(1);
     let position = class.ask(0, "/random").header("decree-position").unwrap().to_owned();
-    class.ask(0, "/random");
+    // This one shows that the first is finished, although the log may not have either status yet.
+    class.ask(0, "/without-prompt");
     class.prompt = "another version";
     class.restart_app(0);
     until("the replay", || {

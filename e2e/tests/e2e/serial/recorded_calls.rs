@@ -1,4 +1,5 @@
-//! Kills the log's leader and the caller during recorded calls, on each backend. The replicas stay equal.
+//! Kills the log's leader and the caller during recorded calls, on each backend. The replicas stay equal, and a
+//! schedule repeats no due time.
 
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Request};
 use decree_e2e::cluster::images::{self, Image};
 use decree_e2e::cluster::pulsar::{TLS_ADMIN_URL, TLS_SERVICE_URL, TOKEN, Tuning};
+use decree_e2e::fixtures::agents::Agent;
 use decree_e2e::fixtures::guides::{self, Backend};
 use decree_e2e::fixtures::manifests;
 use decree_e2e::parts::Parts;
@@ -31,10 +33,14 @@ require('node:http').createServer((request, response) => {
   held.push(() => response.end(String(Math.random())));
 }).listen(8000, '0.0.0.0');";
 
-/// Sends its state to the model for each POST, and stores the answer.
+/// Sends its state to the model for each POST, and stores the answer. Also stores the due times of the schedule.
 const AGENT: &str = "
-const answers = [];
+const answers = [], ticks = [];
 require('node:http').createServer(async (request, response) => {
+  if (request.url === '/ticks') {
+    if (request.method === 'PUT') ticks.push(request.headers['decree-due-time']);
+    return response.end(JSON.stringify(ticks));
+  }
   if (request.method === 'POST') {
     const answer = await fetch('http://127.0.0.1:7070/v1/upstreams/llm/ask', { method: 'POST', body: answers.join() });
     answers.push(await answer.text());
@@ -96,6 +102,8 @@ fn engine(namespace: &Namespace) -> Result<Value> {
     let mut engine = guides::example(GUIDE)?;
     let upstream = &mut engine["spec"]["upstreams"][0];
     (upstream["url"], upstream["timeout"]) = (json!("http://llm:8000"), json!("5m"));
+    let request = json!({"method": "PUT", "path": "/ticks"});
+    engine["spec"]["schedules"] = json!([{"name": "tick", "cron": "*/2 * * * * *", "request": request}]);
     engine["spec"]["agents"][0]["app"]["deterministic"]["runtime"] = json!("Node");
     Ok(engine)
 }
@@ -132,7 +140,22 @@ fn kill_during_calls(namespace: &Namespace, kill_leader: impl FnOnce() -> Result
         ensure!(state == answers, "{} has {state} instead of {answers}", agent.pod);
     }
     ensure!(before <= 2 && calls()?.len() == before + 2, "{:?}", calls()?);
+    ensure_ticks(namespace, &agents)?;
     namespace.wait_equal_digests(&agents, TIMEOUT).map(drop)
+}
+
+/// Checks that the schedule still fires, and that every agent has received the same due times, each once.
+fn ensure_ticks(namespace: &Namespace, agents: &[Agent]) -> Result<()> {
+    let read = |agent: &Agent| -> Result<Vec<String>> {
+        Ok(serde_json::from_value(agent.read_after_barrier("/ticks")?)?)
+    };
+    let earlier = read(&agents[0])?;
+    for agent in agents {
+        let ticks = namespace
+            .wait("a tick", TIMEOUT, || Ok(Some(read(agent)?).filter(|ticks| ticks.len() > earlier.len())))?;
+        ensure!(ticks.starts_with(&earlier) && ticks.is_sorted_by(|a, b| a < b), "{}: {ticks:?}", agent.pod);
+    }
+    Ok(())
 }
 
 /// Sends a command, runs `fault` while the model holds its call, and returns the response.

@@ -168,7 +168,26 @@ fn next_log_time(now: i64, assigned: i64, in_log: i64) -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use decree_wire::position::Position;
+
     use super::*;
+    use crate::log::note::{CallId, CallNote};
+
+    #[test]
+    fn a_nearly_full_disk_admits_the_notes_of_recorded_calls_and_no_others() {
+        let is_admitted = |content| {
+            let entry = Note { agent: "a-0".into(), class: "a".into(), content }.entry();
+            enables_compaction(&codec::encode_record(&entry.record().unwrap()))
+        };
+        let id = CallId { hash: "h".into(), occurrence: 0 };
+        assert!(is_admitted(Content::Call(CallNote {
+            position: Position(1),
+            id,
+            caller: "c".into(),
+            part: None
+        })));
+        assert!(!is_admitted(Content::Behind {}));
+    }
 
     #[test]
     fn log_time_does_not_decrease_when_the_clock_does() {

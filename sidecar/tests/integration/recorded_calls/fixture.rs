@@ -76,7 +76,8 @@ impl App {
         let apply = async move |path: String| {
             let call = move || {
                 let headers = [("x-agent", &*agent.to_string()), ("authorization", "placeholder")];
-                request(api, "POST", &format!("/v1/upstreams/llm{path}"), &headers, prompt)
+                let body = if path == "/without-prompt" { "" } else { prompt };
+                request(api, "POST", &format!("/v1/upstreams/llm{path}"), &headers, body)
             };
             let TestResponse { status, body, .. } = tokio::task::spawn_blocking(call).await.unwrap();
             let answer = format!("{status} {body:.100} {:x}", Sha256::digest(&body));
