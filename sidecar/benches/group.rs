@@ -33,7 +33,7 @@ async fn appends() {
     for size in [1, 3] {
         let group = Group::of(size).await;
         let leader = group.leader().await;
-        for (role, member) in [("leader", leader), ("another", (leader + 1) % size)] {
+        for (role, member) in [("leader", leader), ("follower", (leader + 1) % size)] {
             for clients in [1, 64, 256] {
                 let started = Instant::now();
                 let tasks = (0..clients).map(|client| {
