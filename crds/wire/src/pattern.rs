@@ -28,7 +28,7 @@ pub fn may_match(pattern: &str, path: &str) -> bool {
     path.starts_with(&segment[..wildcard.unwrap_or(0)])
 }
 
-/// Returns whether `path` is under `pattern` beyond doubt: each segment is equal, or stands for a parameter.
+/// Returns whether `path` is under `pattern` beyond doubt: each segment is equal, or matches a parameter.
 #[must_use]
 pub fn surely_matches(pattern: &str, path: &str) -> bool {
     let mut sent = path.split('/');

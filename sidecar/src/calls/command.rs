@@ -112,7 +112,7 @@ impl CommandCalls {
     }
 
     /// Prepares for another attempt at the command, which gets the same responses again. If the application has
-    /// responded, a call that ended in a failure is made anew instead, or the command could never succeed.
+    /// responded, a call that ended in a failure is made again instead, or the command could never succeed.
     pub(crate) fn prepare_retry(&self, has_responded: bool) {
         let mut state = self.state.lock();
         state.started = 0;

@@ -71,7 +71,7 @@ impl Enricher {
         })
     }
 
-    /// The client's JSON. A request without a body stands for an empty object.
+    /// The client's JSON. A request without a body counts as an empty object.
     fn original(&self, command: &Command) -> Result<Bytes, Problem> {
         if command.payload.is_empty() && (self.is_json || !self.has_content_type) {
             return Ok(Bytes::from_static(b"{}"));

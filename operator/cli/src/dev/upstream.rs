@@ -1,4 +1,4 @@
-//! A local program that stands in for an upstream. It runs once for all agents, and is restarted when it exits.
+//! A local program that replaces an upstream. It runs once for all agents, and is restarted when it exits.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
