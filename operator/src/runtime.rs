@@ -227,7 +227,13 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
     ));
     let sidecar = webhook_config.sidecar(sidecar_image);
     let routes = webhook::admission_routes(sidecar, client, engines, metrics).merge(issuer.routes());
-    let routes = webhook::close_on_shutdown(routes, stop);
+    let requests = tokens.requests.clone();
+    let routes = webhook::close_on_shutdown(routes, stop).layer(axum::middleware::map_request(
+        move |request: axum::extract::Request| {
+            requests.send_replace(());
+            std::future::ready(request)
+        },
+    ));
     let webhook = webhook::run(
         port::wildcard_address(webhook_config.webhook_port),
         routes,

@@ -70,6 +70,8 @@ impl Runner<'_> {
             .args(names)
             .current_dir(&binary.package)
             .env("CARGO_MANIFEST_DIR", &binary.package)
+            // An error's backtrace would push its message out of a truncated CI log.
+            .env("RUST_LIB_BACKTRACE", "0")
             .env("CARGO_TARGET_DIR", install::target_directory(self.cluster)?)
             .envs(self.environment.iter().cloned());
         let timeout = test_run::short_or_long(TIMEOUT, LONG_TIMEOUT);
