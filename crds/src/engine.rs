@@ -8,6 +8,7 @@ pub mod deterministic;
 pub mod enrich;
 pub mod events;
 pub mod failure_detection;
+pub mod import;
 pub mod kafka;
 pub mod pulsar;
 pub mod quota;
@@ -27,6 +28,7 @@ use conflict_free::ConflictFree;
 use consensus_group::ConsensusGroupRef;
 use events::Events;
 use failure_detection::FailureDetection;
+use import::Import;
 use kafka::Kafka;
 use pulsar::Pulsar;
 use quota::Quota;
@@ -84,6 +86,8 @@ use upstreams::Upstream;
         .message("snapshots.s3 is required with the Kafka backend and the Pulsar backend, because their agents have no other shared storage. Set snapshots.s3.bucket."),
     validation = Rule::new("!has(self.snapshots) || !has(self.consensusGroup) || !has(self.snapshots.trimLog) || !self.snapshots.trimLog")
         .message("snapshots.trimLog cannot be combined with consensusGroup, because a Raft log is always purged and its topics are never trimmed. Remove trimLog."),
+    validation = Rule::new("has(self.__import__) == has(oldSelf.__import__)")
+        .message("import cannot be added or removed, because the log's positions depend on it. Create a new DecisionEngine to import an export."),
     validation = Rule::new("!has(self.events) || has(self.kafka)")
         .message("events requires kafka, because events are written to a Kafka topic. Set kafka.bootstrapServers, or remove events."),
     validation = Rule::new("has(self.snapshots) || self.agents.all(a, !has(a.snapshot))")
@@ -151,4 +155,12 @@ pub struct DecisionEngineSpec {
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub schedules: Vec<Schedule>,
+    /// Starts the engine from an export. It accepts no write until the import is complete. Cannot be added or removed
+    /// after creation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub import: Option<Import>,
+    /// Refuses all writes, while reads continue. The condition `ReadOnly` is true once that is in the log. Default:
+    /// false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
 }

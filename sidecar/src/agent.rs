@@ -273,6 +273,8 @@ impl Agent {
         troubles.extend(self.0.features.snapshots.troubles());
         troubles.extend(self.0.features.calls.get().and_then(|calls| calls.trouble()));
         troubles.extend(self.0.features.events.trouble());
+        troubles.extend(self.0.features.import.get().and_then(|import| import.trouble()));
+        troubles.extend(self.0.features.writes_stopped());
         if let Ok(Class { mode: Mode::Replicate { rules, .. }, .. }) = self.class() {
             troubles.extend(self.0.features.traffic.trouble(&rules));
             troubles.extend(self.0.features.traffic.credentials_trouble(&self.0.features.proxy_extensions()));

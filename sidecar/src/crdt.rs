@@ -91,6 +91,11 @@ impl Crdts {
         self.is_enabled().then(|| self.0.status.lock().clone())
     }
 
+    /// Whether the log has every update that this agent has acknowledged or seen in Redis.
+    pub(crate) fn is_flushed(&self) -> bool {
+        self.status().is_none_or(|status| status.is_flushed)
+    }
+
     /// Problems to report in heartbeats. None of them makes the agent unready.
     pub(crate) fn troubles(&self) -> Vec<Trouble> {
         let Some(CrdtStatus { redis_trouble, trouble, reclaim_trouble, .. }) = self.status() else {

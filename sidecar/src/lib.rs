@@ -19,6 +19,7 @@
 //! | `events` | Downstream events: the outbox and the emitter |
 //! | [`backend`] | The Kafka and Raft implementations of the log |
 //! | [`replica`] | The apply loop, delivery, journal and deduplication |
+//! | `backup` | The export file: writing, verifying and importing it |
 //! | [`telemetry`] | Metrics and tracing |
 //! | [`config`] | Flags, the sidecar configuration and credentials |
 //! | [`proposal`] | Proposals, quotas and read barriers |
@@ -39,6 +40,8 @@
 pub mod agent;
 pub mod app;
 pub mod backend;
+#[doc(hidden)]
+pub mod backup;
 mod calls;
 pub mod config;
 mod crdt;

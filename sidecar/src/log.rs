@@ -10,6 +10,7 @@ use decree_wire::ancestor::Ancestor;
 use decree_wire::command::Command;
 use decree_wire::control::Control;
 use decree_wire::entry::Entry;
+use decree_wire::heartbeat::reason;
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::record::{self, Record};
 use sha2::{Digest, Sha256};
@@ -18,6 +19,7 @@ pub mod conformance;
 pub mod failures;
 pub mod memory;
 pub(crate) mod note;
+pub(crate) mod shifted;
 pub mod switch;
 
 #[doc(hidden)]
@@ -219,7 +221,20 @@ pub enum Error {
     Invalid(String),
 }
 
+/// Starts the text of an [`Error::Missing`] that only means that the engine's import is not complete.
+const IMPORT_PENDING: &str = "its import is not complete. ";
+
 impl Error {
+    /// The error of a log whose import is not complete. `message` says what it waits for.
+    pub(crate) fn import_pending(message: &str) -> Self {
+        Self::Missing(format!("{IMPORT_PENDING}{message}"))
+    }
+
+    /// The message of [`Self::import_pending`].
+    pub(crate) fn import_message(&self) -> Option<&str> {
+        if let Self::Missing(text) = self { text.strip_prefix(IMPORT_PENDING) } else { None }
+    }
+
     /// Whether retrying the same call can succeed.
     #[must_use]
     pub fn retryable(&self) -> bool {
@@ -243,6 +258,7 @@ impl Error {
             Self::TooLarge(_) => "TooLarge",
             Self::Trimmed { .. } => "LogTrimmed",
             Self::LostEnd { .. } | Self::Replaced(_) => "LogReplaced",
+            Self::Missing(_) if self.import_message().is_some() => reason::IMPORT_PENDING,
             Self::Missing(_) => "LogMissing",
             Self::Invalid(_) => "LogRefused",
         }

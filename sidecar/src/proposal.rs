@@ -28,6 +28,7 @@ mod pending;
 mod rate_limit;
 mod retry;
 mod spans;
+mod write_gate;
 
 pub(crate) use enrich::{Enrich, Failure};
 pub use error::Error;
@@ -35,6 +36,7 @@ use linger::Linger;
 use pending::PendingCommands;
 pub(crate) use rate_limit::RateLimit;
 use retry::Retry;
+pub(crate) use write_gate::WriteGate;
 
 /// Maximum number of pending proposals. Their total size is limited by [`BodyBudget`](crate::server::body::BodyBudget).
 pub const MAX_PENDING: usize = 512;
@@ -125,6 +127,7 @@ pub struct Proposer {
     tracing: Tracing,
     events: Events,
     live_responses: LiveResponses,
+    gate: WriteGate,
 }
 
 impl Proposer {
@@ -155,6 +158,7 @@ impl Proposer {
             tracing: Tracing::default(),
             events: Events::default(),
             live_responses: LiveResponses::default(),
+            gate: WriteGate::default(),
         }
     }
 
@@ -166,6 +170,11 @@ impl Proposer {
     /// Sets where responses are announced while they are being received.
     pub(crate) fn with_live_responses(self, live_responses: LiveResponses) -> Self {
         Self { live_responses, ..self }
+    }
+
+    /// Makes new commands pass `gate`.
+    pub(crate) fn with_gate(self, gate: WriteGate) -> Self {
+        Self { gate, ..self }
     }
 
     /// The number of pending proposals.
@@ -240,6 +249,10 @@ impl Proposer {
         {
             sleep_until(release.min(deadline)).await;
         }
+        if !self.replica.has_settings() {
+            // The default source is part of the identity, and an import may replace it.
+            self.require_following(deadline).await?;
+        }
         // A generated id cannot be a duplicate.
         let has_client_id = command.id.is_some();
         let identity = self.fill_identity(&mut command);
@@ -259,6 +272,10 @@ impl Proposer {
             Some(position) => (position, true, false),
             None => {
                 // Only new entries count, so a client can always fetch the outcome of a retried command.
+                let _write = self.gate.enter().map_err(Error::NotFollowing)?;
+                if self.replica.is_read_only() {
+                    return Err(Error::NotFollowing(write_gate::read_only()).into());
+                }
                 if self.events.outbox().has_backlog() {
                     return Err(Error::Busy { what: "too many events are waiting for Kafka" }.into());
                 }
@@ -341,7 +358,8 @@ impl Proposer {
         id: String,
         of: Position,
     ) -> Result<ProposalResponse, Error> {
-        let identity = Identity { source: upload.source.clone().unwrap_or_else(|| self.source.clone()), id };
+        let identity =
+            Identity { source: upload.source.clone().unwrap_or_else(|| self.default_source()), id };
         let Ok(known) = timeout(LOOKUP_TIMEOUT, self.replica.known(&identity)).await else {
             return Err(Error::Busy { what: "the journal is slow" });
         };
@@ -364,8 +382,12 @@ impl Proposer {
     /// Fills in a missing id and source.
     fn fill_identity(&self, command: &mut Command) -> Identity {
         let id = command.id.get_or_insert_with(|| uuid::Uuid::now_v7().to_string()).clone();
-        let source = command.source.get_or_insert_with(|| self.source.clone()).clone();
+        let source = command.source.get_or_insert_with(|| self.default_source()).clone();
         Identity { source, id }
+    }
+
+    fn default_source(&self) -> String {
+        self.replica.imported_source().unwrap_or_else(|| self.source.clone())
     }
 
     /// The version to set on proposals, capped at the log's version as seen by the replica. Upgraded agents
@@ -492,6 +514,9 @@ impl Proposer {
             Resolution::Duplicate { of, outcome: None } => Err(Error::Gone { id, of }),
             Resolution::Forgotten => Err(Error::Gone { id, of: position }),
             Resolution::Reused { of } => Err(Error::Reused { id, of }),
+            Resolution::Void(why) if why == replica::READ_ONLY => {
+                Err(Error::NotFollowing(write_gate::read_only()))
+            }
             Resolution::Void(why) => Err(Error::Void { id, position, why }),
             Resolution::Skipped { of } => Err(Error::Skipped { id, of }),
             Resolution::Passed => {
@@ -538,7 +563,7 @@ impl Proposer {
     /// # Errors
     /// Fails if the replica's store cannot be read.
     pub async fn command_state(&self, id: String, source: Option<String>) -> Result<CommandState, Error> {
-        let identity = Identity { source: source.unwrap_or_else(|| self.source.clone()), id };
+        let identity = Identity { source: source.unwrap_or_else(|| self.default_source()), id };
         // Check pending commands first, so that one applied between the two lookups is found by the second.
         let ordered = self.pending.position(&identity);
         Ok(match (self.replica.known(&identity).await?, ordered) {

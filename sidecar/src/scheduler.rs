@@ -24,6 +24,7 @@ const CATCH_UP_MS: i64 = 30_000;
 const STANDBY_MS: i64 = 250;
 /// The longest sleep, which limits the effect of a step in the wall clock.
 const MAX_SLEEP_MS: i64 = 10_000;
+const READ_ONLY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How long an agent waits for its own replica to reach a trigger before it may append another.
@@ -47,6 +48,10 @@ impl Scheduler<'_> {
             // The handle keeps both channels open.
             let _ = schedules.wait_for(|schedules| !schedules.is_empty()).await;
             let _ = progress.wait_for(|progress| progress.state == State::Running).await;
+            if self.replica.is_read_only() {
+                sleep(READ_ONLY_POLL_INTERVAL).await;
+                continue;
+            }
             let now = now_ms() - delay;
             let next = next_triggers(&schedules.borrow_and_update(), now);
             let wait = next.iter().map(|trigger| trigger.due - now).fold(MAX_SLEEP_MS, i64::min);

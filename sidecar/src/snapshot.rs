@@ -199,7 +199,7 @@ impl Snapshots {
         Ok(&self.location()?.staging)
     }
 
-    fn store(&self) -> Result<Arc<dyn Store>, Error> {
+    pub(crate) fn store(&self) -> Result<Arc<dyn Store>, Error> {
         match (self.s3(), &self.0.bucket) {
             (Some(s3), _) => Ok(s3?),
             (None, Some(bucket)) => Ok(bucket.clone()),

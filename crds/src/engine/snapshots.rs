@@ -27,6 +27,13 @@ pub struct Snapshots {
     #[serde(default = "default_keep")]
     #[schemars(range(min = 1, max = 100))]
     pub keep: i32,
+    /// Keeps enough snapshots and log to export the state at any moment of this period, for example `168h`. Minimum:
+    /// 1m. Default: only back to the oldest of the `keep` snapshots.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1m')")
+        .message("snapshots.retain must be a duration of at least 1m, in hours at most, for example 168h"))]
+    pub retain: Option<Duration>,
     /// Deletes the log topic's records behind the oldest kept snapshot of every class. Only for the Kafka
     /// backend, because a Raft log is always purged. Default: false.
     #[serde(default)]
@@ -35,6 +42,13 @@ pub struct Snapshots {
     /// group keep snapshots on their own volumes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub s3: Option<S3>,
+}
+
+impl Default for Snapshots {
+    fn default() -> Self {
+        let (every_commands, every, keep) = (default_every_commands(), default_every(), default_keep());
+        Self { every_commands, every, keep, retain: None, trim_log: false, s3: None }
+    }
 }
 
 fn default_every_commands() -> i64 {

@@ -60,6 +60,8 @@ pub const TYPE_COMMAND: &str = "dev.decree.command";
 pub const TYPE_TOTALS: &str = "dev.decree.totals";
 /// The `ce_type` of a schedule's trigger, and of the command that replaces it. See [`crate::schedule`].
 pub const TYPE_SCHEDULE: &str = "dev.decree.schedule";
+/// Type of a record that holds one frame of an imported export.
+pub const TYPE_IMPORT: &str = "dev.decree.import";
 /// Prefix of a control entry's `ce_type`, followed by its kind.
 pub const TYPE_CONTROL_PREFIX: &str = "dev.decree.control.";
 

@@ -286,6 +286,15 @@ pub mod reason {
     pub const CONDITIONAL_WRITES_UNSUPPORTED: &str = "ConditionalWritesUnsupported";
     /// The group cannot copy its log to S3, or cannot consume its seal.
     pub const ARCHIVE_STALLED: &str = "ArchiveStalled";
+    /// The engine starts from an export, and the import is not complete.
+    pub const IMPORT_PENDING: &str = "ImportPending";
+    /// The agent cannot import the export from S3, or cannot unpack an export.
+    pub const IMPORT_FAILED: &str = "ImportFailed";
+    /// The engine is read-only. Only in responses to clients.
+    pub const READ_ONLY: &str = "ReadOnly";
+    /// The agent accepts no writes, and every write that it has acknowledged is in the log. This is a report to the
+    /// operator, not a problem.
+    pub const WRITES_STOPPED: &str = "WritesStopped";
     /// The group cannot ingest proposals from Kafka.
     pub const INGEST_STALLED: &str = "IngestStalled";
     /// The group cannot publish decisions to Kafka.

@@ -4,7 +4,7 @@
 //! | Path | Modules |
 //! | --- | --- |
 //! | Client to sidecar (HTTP) | [`proposal`], [`command`], [`attributes`], [`path`], [`pattern`], [`json_pointer`] |
-//! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`position`], [`crdt`], [`schedule`], [`snapshot`] |
+//! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`position`], [`crdt`], [`schedule`], [`snapshot`], [`origin`] |
 //! | Sidecar to application (HTTP) | [`delivery`], [`hook`], [`entropy`], [`digest_ignore`] |
 //! | Operator to sidecar (Secret, pod spec) | [`document`], [`pod`], [`probe`] |
 //! | Sidecar to operator | [`heartbeat`], [`comparison`], [`issuance`] |
@@ -29,6 +29,7 @@ pub mod identity;
 pub mod issuance;
 pub mod json_pointer;
 pub mod member;
+pub mod origin;
 pub mod path;
 pub mod pattern;
 pub mod pod;
@@ -45,4 +46,4 @@ pub mod treatment;
 /// The newest format of configurations, records and heartbeats that this build reads and writes.
 ///
 /// Sidecars report their level in heartbeats. Nothing is written above the lowest level of any live agent.
-pub const PROTOCOL_LEVEL: u32 = 9;
+pub const PROTOCOL_LEVEL: u32 = 10;

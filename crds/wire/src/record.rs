@@ -5,13 +5,13 @@ use http::{HeaderName, HeaderValue, Method};
 
 use crate::attributes::{
     CONTENT_TYPE, RECORD_PREFIX, REQUEST_HEADER_PREFIX, SPEC_VERSION, TRACEPARENT, TRACESTATE, TYPE_COMMAND,
-    TYPE_CONTROL_PREFIX, TYPE_HTTP, TYPE_RESERVED, TYPE_SCHEDULE, TYPE_TOTALS, header, name,
+    TYPE_CONTROL_PREFIX, TYPE_HTTP, TYPE_IMPORT, TYPE_RESERVED, TYPE_SCHEDULE, TYPE_TOTALS, header, name,
 };
 use crate::command::{Command, Request};
 use crate::control::Control;
 use crate::entry::Body;
 use crate::position::Position;
-use crate::settings::{SCHEDULES_LEVEL, TOTALS_LEVEL};
+use crate::settings::{IMPORT_LEVEL, SCHEDULES_LEVEL, TOTALS_LEVEL};
 use crate::shown::truncate;
 
 #[doc(hidden)]
@@ -153,6 +153,9 @@ pub fn restrict_to_level(body: &mut Body, level: u32) {
     if level < SCHEDULES_LEVEL && matches!(body, Body::Command(command) if command.is_trigger()) {
         *body = Body::Void(reserved_type(TYPE_SCHEDULE));
     }
+    if level < IMPORT_LEVEL && matches!(body, Body::Command(command) if command.is_import()) {
+        *body = Body::Void(reserved_type(TYPE_IMPORT));
+    }
 }
 
 fn reserved_type(kind: &str) -> String {
@@ -244,7 +247,7 @@ fn read(record: &Record) -> Result<Body, String> {
             if let Some(control) = kind.strip_prefix(TYPE_CONTROL_PREFIX) {
                 return Ok(Body::Control(Control::decode(control, &command.payload)));
             }
-            if kind.starts_with(TYPE_RESERVED) && ![TYPE_TOTALS, TYPE_SCHEDULE].contains(&kind) {
+            if kind.starts_with(TYPE_RESERVED) && ![TYPE_TOTALS, TYPE_SCHEDULE, TYPE_IMPORT].contains(&kind) {
                 return Err(reserved_type(kind));
             }
             command.kind = Some(kind.to_owned());

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::entropy::EntropyKey;
+use crate::origin::Origin;
 use crate::position::{EngineName, Position};
 use crate::schedule::Schedule;
 
@@ -30,6 +31,10 @@ pub const RECORDING_LEVEL: u32 = 9;
 pub const SCHEDULES_LEVEL: u32 = 9;
 /// The protocol level from which the fields of removed set members are [reclaimed](crate::crdt::Fields::reclaim).
 pub const RECLAIM_LEVEL: u32 = 9;
+/// The protocol level that adds the records of an import and [`ClassExtensions::origin`].
+pub const IMPORT_LEVEL: u32 = 10;
+/// The protocol level that adds [`ClassExtensions::read_only`].
+pub const READ_ONLY_LEVEL: u32 = 10;
 
 /// The value of a `settings` control entry.
 ///
@@ -80,6 +85,36 @@ impl Settings {
     pub fn schedules(&self) -> impl Iterator<Item = (&String, &Schedule)> {
         let classes = self.classes.values().filter(|_| self.level() >= SCHEDULES_LEVEL);
         classes.flat_map(|class| &class.extensions.schedules)
+    }
+
+    /// Returns whether every new command is void.
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        self.level() >= READ_ONLY_LEVEL && self.classes.values().any(|class| class.extensions.read_only)
+    }
+
+    /// Where the log's earlier entries came from, if they were imported.
+    #[must_use]
+    pub fn origin(&self) -> Option<&Origin> {
+        self.classes.values().find_map(|class| class.extensions.origin.as_deref())
+    }
+
+    /// Replaces the origin.
+    pub fn set_origin(&mut self, origin: Origin) {
+        if self.classes.is_empty() {
+            self.classes.insert(String::new(), ClassSettings::default());
+        }
+        let mut origin = Some(Box::new(origin));
+        self.classes.values_mut().for_each(|class| class.extensions.origin = origin.take());
+    }
+
+    /// The first position of the deduplication window at `position`.
+    #[must_use]
+    pub fn window_start(&self, position: Position) -> Position {
+        match self.origin() {
+            Some(origin) => origin.count_back(position, self.dedup.window),
+            None => Position(position.0.saturating_sub(self.dedup.window)),
+        }
     }
 
     /// These settings as they are appended: with a new entropy key, which all deterministic classes share.
@@ -214,6 +249,12 @@ pub struct ClassExtensions {
     /// cannot grow. Needs [`SCHEDULES_LEVEL`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub schedules: BTreeMap<String, Schedule>,
+    /// Makes every new command void. Set in any class, it applies to all. Needs [`READ_ONLY_LEVEL`].
+    #[serde(skip_serializing_if = "is_false")]
+    pub read_only: bool,
+    /// See [`Settings::origin`]. One class holds it for all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Box<Origin>>,
 }
 
 impl ClassExtensions {
@@ -246,6 +287,7 @@ impl ClassSettings {
     /// These settings without the fields that the protocol `level` does not have.
     #[must_use]
     pub fn at_level(mut self, level: u32) -> Self {
+        self.extensions.read_only &= level >= READ_ONLY_LEVEL;
         if level < RECORDING_LEVEL {
             self.extensions.recorded.clear();
         }

@@ -4,17 +4,19 @@ use std::sync::{Arc, OnceLock};
 
 use decree_wire::document::Document;
 use decree_wire::document::proxy_extensions::ProxyExtensions;
+use decree_wire::heartbeat::{Trouble, reason};
 use tokio::sync::watch;
 
 use super::traffic::Traffic;
 use crate::app::http::live::LiveResponses;
+use crate::backup::import::Import;
 use crate::calls::Calls;
 use crate::config::Pod;
 use crate::config::credentials::FeatureCredentials;
 use crate::config::watcher::LoadedExtensions;
 use crate::crdt::{self, Crdts};
 use crate::events::Events;
-use crate::proposal::RateLimit;
+use crate::proposal::{RateLimit, WriteGate};
 use crate::snapshot::{self, Snapshots};
 use crate::telemetry::trace::{self, Environment, Tracing};
 use crate::upstream::Upstreams;
@@ -27,6 +29,9 @@ pub(crate) struct Features {
     pub(crate) upstreams: Upstreams,
     /// Set once the log is open.
     pub(crate) calls: OnceLock<Arc<Calls>>,
+    /// Set once the log is open, if the engine starts from an export.
+    pub(crate) import: OnceLock<Import>,
+    pub(crate) write_gate: WriteGate,
     pub(crate) tracing: Tracing,
     pub(crate) quota: RateLimit,
     pub(crate) snapshots: Snapshots,
@@ -52,6 +57,8 @@ impl Features {
     /// Applies a configuration. A feature whose settings are unchanged keeps its state.
     pub(crate) async fn configure(&self, pod: &Pod, document: &Document, credentials: &FeatureCredentials) {
         let features = &document.features;
+        self.write_gate.set_closed(self.extensions().extensions.read_only);
+        self.import.get().into_iter().for_each(|import| import.configure(self.extensions().import));
         self.quota.configure(features.quota.unwrap_or_default());
         self.configure_snapshots(pod, document, credentials);
         self.upstreams.configure(
@@ -73,6 +80,15 @@ impl Features {
             settings.resource = resource(pod, document);
         }
         self.tracing.configure(tracing).await;
+    }
+
+    /// Tells the operator that the log can be made read-only, as far as this agent is concerned.
+    pub(crate) fn writes_stopped(&self) -> Option<Trouble> {
+        // In this order, because a write clears the flag before it leaves the gate.
+        (self.write_gate.is_drained() && self.crdts.is_flushed()).then(|| Trouble {
+            reason: reason::WRITES_STOPPED.into(),
+            message: "This agent accepts no writes, because spec.readOnly is set.".into(),
+        })
     }
 
     pub(crate) fn configure_snapshots(

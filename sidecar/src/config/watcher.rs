@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::credentials::{self, Credentials};
+use crate::backup::import;
 use crate::snapshot::settings::Bucket;
 
 /// Poll interval. The kubelet updates a mounted Secret by swapping its `..data` symlink, so file events are
@@ -40,6 +41,8 @@ pub(crate) struct LoadedExtensions {
     pub(crate) previous_buckets: Vec<Bucket>,
     /// The content of [`Extensions::upstream_headers`].
     pub(crate) upstream_headers: BTreeMap<String, HeaderMap>,
+    /// [`Extensions::import`], with its credentials.
+    pub(crate) import: import::Settings,
     /// This class's entry in [`Extensions::proxies`], shared with the requests that use it.
     pub(crate) proxy: Arc<ProxyExtensions>,
 }
@@ -143,7 +146,14 @@ fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials, L
     }
     let proxy = document.class(class).and_then(|class| extensions.proxies.get(&class.name));
     let proxy = Arc::new(proxy.cloned().unwrap_or_default());
-    Ok((document, credentials, LoadedExtensions { extensions, previous_buckets, upstream_headers, proxy }))
+    let configured = extensions.import.clone().unwrap_or_default();
+    let object = configured.s3.as_ref().map(|s3| credentials::load_bucket(s3, &text)).transpose()?;
+    let import = import::Settings { first_position: configured.first_position, object };
+    Ok((
+        document,
+        credentials,
+        LoadedExtensions { extensions, previous_buckets, upstream_headers, import, proxy },
+    ))
 }
 
 fn read(path: &Path) -> Result<Files, Error> {

@@ -59,7 +59,8 @@ impl Aggregator {
         (self.has_lease, self.trouble) = (false, None);
         let is_busy = self.pending.as_ref().is_some_and(|append| !append.is_finished());
         let logged = access.replica.totals();
-        if is_busy || logged.enabled.is_none() || access.replica.progress().borrow().state != State::Running {
+        let accepts_totals = logged.enabled.is_some() && !access.replica.is_read_only();
+        if is_busy || !accepts_totals || access.replica.progress().borrow().state != State::Running {
             return Ok(());
         }
         let lease = (settings.interval() * LEASE_INTERVALS).max(MIN_LEASE);

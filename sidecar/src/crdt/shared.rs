@@ -55,6 +55,9 @@ pub(crate) struct CrdtStatus {
     pub(super) reclaim_trouble: Option<String>,
     /// Whether the log's settings enable totals records.
     pub(super) logged: bool,
+    /// Whether the log has every update that this agent knows of.
+    #[serde(skip)]
+    pub(super) is_flushed: bool,
     pub(super) aggregator: bool,
     pub(super) objects: usize,
     pub(super) fields: usize,

@@ -191,6 +191,7 @@ impl Worker {
         let written = blocking(move || file.lock().append(&copy));
         written.await.map_err(|error| Error::Disk(error.to_string()))?;
         self.view.merge(changes);
+        self.shared.status.lock().is_flushed = false;
         Ok(())
     }
 
@@ -250,7 +251,9 @@ impl Worker {
         }
         self.file.lock().reclaim(self.view.shards());
         let reclaim_trouble = self.reclaim_trouble();
+        let unlogged = self.view.shards().missing_from(&self.logged.shards);
         let mut status = self.shared.status.lock();
+        status.is_flushed = unlogged.0.values().all(|fields| fields.0.is_empty());
         status.reclaim_trouble = reclaim_trouble;
         status.connected = self.redis.is_some();
         if status.connected && status.redis_trouble.take().is_some() {

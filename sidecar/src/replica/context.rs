@@ -41,6 +41,7 @@ impl Context {
     /// Continues on a verified log.
     pub(super) fn set_lineage(&mut self, lineage: &Lineage) -> Result<(), Halt> {
         self.lineage = Some(lineage.clone());
+        self.state.set_lineage(lineage.clone());
         self.checkpointer.advance_epoch(lineage, &mut self.dispatcher)
     }
 

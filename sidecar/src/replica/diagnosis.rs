@@ -327,7 +327,21 @@ pub(super) fn volume_unusable(why: &dyn std::fmt::Display) -> Trouble {
     trouble("VolumeUnusable", message)
 }
 
+/// Why a command is void while the engine is read-only.
+pub(crate) const READ_ONLY: &str = "the engine is read-only";
+
+pub(super) fn unexpected_import(position: Position) -> Trouble {
+    let message = format!(
+        "The entry at position {position} is part of an import, but this engine has no spec.import. Create the \
+         engine again with the spec.import.firstPosition that its log was started with."
+    );
+    trouble("UnexpectedImport", message)
+}
+
 pub(super) fn unreachable(error: &log::Error) -> Trouble {
+    if let Some(message) = error.import_message() {
+        return trouble(reason::IMPORT_PENDING, message.to_owned());
+    }
     let message = format!(
         "Cannot read the log: {error}. The sidecar keeps retrying. Check the engine's conditions, and that \
          this pod can reach the brokers (Kafka backend) or the other members (Raft backend)."

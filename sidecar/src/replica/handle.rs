@@ -136,6 +136,21 @@ impl Handle {
         self.state.schedules.subscribe()
     }
 
+    /// Whether the replica has found any of the log's settings.
+    pub(crate) fn has_settings(&self) -> bool {
+        self.state.level() > 0
+    }
+
+    /// The default source of commands, if it was imported from another engine.
+    pub(crate) fn imported_source(&self) -> Option<String> {
+        self.state.with_origin(|origin| decree_wire::command::engine_source(&origin.engine))
+    }
+
+    /// Whether the log is read-only at the replica's position.
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.state.is_read_only()
+    }
+
     /// Whether the log's protocol level, as far as the replica has read, allows snapshots and seals.
     pub(crate) fn supports_snapshots(&self) -> bool {
         self.state.level() >= SNAPSHOT_LEVEL

@@ -14,6 +14,7 @@ use super::core::schedules::ActiveSchedules;
 use super::core::totals::AppliedTotals;
 use super::schema::{Chain, LastEntry, Retained};
 use super::state_endpoints::StateEndpoints;
+use crate::log::StoredEntry;
 use crate::snapshot::Snapshots;
 use crate::snapshot::error::Error;
 
@@ -30,13 +31,13 @@ pub(crate) struct SnapshotAccess {
 /// The replicated part of a replica's checkpoint. Stored as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Values {
+pub(crate) struct Values {
     pub(super) last: LastEntry,
-    pub(super) log_time: i64,
+    pub(crate) log_time: i64,
     pub(super) chain: Chain,
     pub(super) floor: Position,
     pub(super) kept: Retained,
-    pub(super) settings: Settings,
+    pub(crate) settings: Settings,
     pub(super) totals: AppliedTotals,
     #[serde(default, skip_serializing_if = "ActiveSchedules::is_empty")]
     pub(super) schedules: ActiveSchedules,
@@ -46,6 +47,21 @@ pub(super) struct Values {
 }
 
 impl Values {
+    /// The values of a replica that has processed only `first`, which holds `settings`.
+    pub(crate) fn initial(first: &StoredEntry, settings: Settings) -> Self {
+        Self {
+            last: LastEntry { position: first.entry.position, mark: first.mark },
+            log_time: first.entry.log_time,
+            chain: Chain::default(),
+            floor: Position(0),
+            kept: Retained::default(),
+            settings,
+            totals: AppliedTotals::default(),
+            schedules: ActiveSchedules::default(),
+            state_hash: None,
+        }
+    }
+
     /// The state from which an agent of `class` decides the entries after the snapshot.
     pub(super) fn log_state(&self, class: &str) -> LogState {
         let settings = ActiveSettings::new(self.settings.clone(), class);
@@ -58,7 +74,7 @@ impl Values {
         }
     }
 
-    pub(super) fn read(from: impl Read) -> Result<Self, Error> {
+    pub(crate) fn read(from: impl Read) -> Result<Self, Error> {
         let values: Self = serde_json::from_reader(from).map_err(|error| {
             Error::Failed(format!("cannot parse its values ({error}); upgrade this sidecar"))
         })?;

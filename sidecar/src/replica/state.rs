@@ -4,8 +4,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::snapshot::manifest::Lineage;
 use decree_wire::document::skips::Skips;
 use decree_wire::heartbeat::{CallsFor, Refused, State, Trouble};
+use decree_wire::origin::Origin;
 use decree_wire::position::{self, Position};
 use decree_wire::probe::Restart;
 use decree_wire::settings::RECLAIM_LEVEL;
@@ -96,6 +98,11 @@ struct Inner {
     end_reported_at: Option<Instant>,
     /// When the first attempt at the current command began.
     delivering: Option<Instant>,
+    /// The log's epochs, once it has been verified.
+    lineage: Option<Lineage>,
+    /// Where the log's earlier entries were imported from.
+    origin: Option<Origin>,
+    is_read_only: bool,
     /// The highest protocol level seen in the log's settings.
     level: u32,
 }
@@ -199,6 +206,19 @@ impl ReplicaState {
         self.totals().reclaims = settings.level() >= RECLAIM_LEVEL;
         let mut inner = self.inner();
         inner.level = inner.level.max(settings.level());
+        (inner.origin, inner.is_read_only) = (settings.origin().cloned(), settings.is_read_only());
+    }
+
+    pub(super) fn set_lineage(&self, lineage: Lineage) {
+        self.inner().lineage = Some(lineage);
+    }
+
+    pub(super) fn with_origin<T>(&self, read: impl FnOnce(&Origin) -> T) -> Option<T> {
+        self.inner().origin.as_ref().map(read)
+    }
+
+    pub(super) fn is_read_only(&self) -> bool {
+        self.inner().is_read_only
     }
 
     pub(super) fn level(&self) -> u32 {

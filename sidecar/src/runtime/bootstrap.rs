@@ -99,6 +99,7 @@ pub async fn run(
     // Opening the backend can take long. Reread the configuration so that newly held commands are not
     // delivered.
     let document = agent.document().unwrap_or(document);
+    let log = features::open_import(&agent, (&document, &class), log);
     let live_responses = agent.features().live_responses.clone();
     let app = Arc::new(HttpApp::new(app_settings(&agent, &class)).with_live_responses(live_responses));
     if let Some(hook) = crate::hook::Installed::find(&locations.run) {
@@ -168,8 +169,13 @@ pub async fn run(
         let emitting = events::run(&agent, stop.clone());
         #[cfg(not(feature = "kafka"))]
         let emitting = async {};
+        let importing = async {
+            let Some(import) = agent.features().import.get() else { return };
+            import.run().await;
+        };
         tokio::join!(
             barriers.run(stop.clone()),
+            stop.run_until_cancelled(Box::pin(importing)),
             live,
             stop.run_until_cancelled(snapshotting),
             stop.run_until_cancelled(recording),
@@ -251,7 +257,8 @@ pub fn open(
             agent.cancel_waits().clone(),
         )
         .with(features.quota.clone(), features.tracing.clone(), features.events.clone())
-        .with_live_responses(features.live_responses.clone()),
+        .with_live_responses(features.live_responses.clone())
+        .with_gate(features.write_gate.clone()),
         name,
         port: class.port,
         log,

@@ -1,9 +1,14 @@
 //! Keeps the optional features in line with the sidecar configuration.
 
+use std::sync::Arc;
+
+use decree_wire::document::{Class, Document};
 use tokio_util::sync::CancellationToken;
 
 use crate::agent::Agent;
+use crate::backup::import::{Import, Target};
 use crate::config::Locations;
+use crate::log::Log;
 
 /// Applies the current configuration, if one is loaded.
 pub(super) async fn configure(agent: &Agent) {
@@ -20,6 +25,33 @@ pub(super) fn open_snapshots(agent: &Agent, locations: &Locations) {
     if let Some(document) = &state.current {
         agent.features().configure_snapshots(agent.pod(), document, &state.credentials.features);
     }
+}
+
+/// Returns the engine's log: `backend`, preceded by the imported entries if the engine starts from an export.
+pub(super) fn open_import(
+    agent: &Agent,
+    (document, class): (&Document, &Class),
+    backend: Arc<dyn Log>,
+) -> Arc<dyn Log> {
+    let (features, loaded) = (agent.features(), agent.features().extensions());
+    // The configuration may be newer than the last one that was applied, and no write may pass meanwhile.
+    features.write_gate.set_closed(loaded.extensions.read_only);
+    if loaded.extensions.import.is_none() {
+        return backend;
+    }
+    let import = features.import.get_or_init(|| {
+        Import::new(Target {
+            engine: document.engine.clone(),
+            agent: agent.pod().name.clone(),
+            class: class.name.clone(),
+            backend,
+            starts_at_zero: document.group.is_none(),
+            snapshots: features.snapshots.clone(),
+            events: features.events.clone(),
+        })
+    });
+    import.configure(loaded.import);
+    import.log()
 }
 
 /// Applies each configuration change until `stop` is canceled, then exports the remaining spans.

@@ -1,5 +1,5 @@
 //! The local API for the application (port 7070 and a Unix socket): commands, decisions, barriers, counters,
-//! sets, upstreams, snapshots and status.
+//! sets, upstreams, snapshots, exports and status.
 
 use axum::routing::{any, get, post, put};
 use axum::{Json, Router};
@@ -10,6 +10,7 @@ use crate::agent::status;
 use crate::server::body::BodyBudget;
 use crate::server::problem::Problem;
 
+mod backup;
 mod barrier;
 mod commands;
 mod crdts;
@@ -46,6 +47,8 @@ fn routes() -> Router<ApiState> {
         .route("/v1/decisions", get(decisions::stream))
         .route("/v1/barrier", post(barrier::wait))
         .route("/v1/snapshots", post(snapshots::request))
+        .route("/v1/export", post(backup::export))
+        .route("/v1/import", put(backup::import))
         .route("/v1/counters/{name}", get(crdts::get_counter).post(crdts::increment))
         .route("/v1/sets/{name}", get(crdts::get_set))
         .route("/v1/sets/{name}/{*member}", put(crdts::insert).delete(crdts::remove))
@@ -65,7 +68,8 @@ fn routes() -> Router<ApiState> {
         .fallback(|| async {
             Problem::not_found(
                 "available endpoints: /v1/commands, /v1/commands/{id}, /v1/decisions, /v1/barrier, \
-                 /v1/counters/{name}, /v1/sets/{name}, /v1/upstreams/{name}, /v1/snapshots, /v1/status",
+                 /v1/counters/{name}, /v1/sets/{name}, /v1/upstreams/{name}, /v1/snapshots, /v1/export, /v1/import, \
+                 /v1/status",
             )
         })
 }

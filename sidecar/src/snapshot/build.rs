@@ -15,12 +15,10 @@ use super::catalog::Catalog;
 use super::command::StoredCommand;
 use super::compaction::Compactor;
 use super::error::{Error, blocking};
-use super::manifest::{AppState, Manifest, Segment, take_mergeable};
+use super::manifest::{AppState, Manifest, Segment, WINDOW_SEGMENT_RECORDS, take_mergeable};
 use super::part::{Part, PartReader, PartWriter};
 use super::store::{Store, fetch_or_mark};
 
-/// Maximum records in a window segment, which a restore sorts in memory.
-const WINDOW_SEGMENT_RECORDS: u64 = 1 << 17;
 /// Segments of commands are not merged beyond this, because compaction keeps a summary of each in memory.
 const COMMAND_SEGMENT_RECORDS: u64 = 1 << 19;
 

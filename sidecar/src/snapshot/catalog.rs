@@ -21,7 +21,7 @@ pub(crate) struct Catalog {
     /// Why snapshots failed their check in a restore, by the name of their manifest.
     pub(crate) rejected: BTreeMap<String, String>,
     /// The commands that are skipped now.
-    pub(super) skips: Skips,
+    pub(crate) skips: Skips,
     pub(super) files: Listing,
     /// Why a manifest cannot be read by this build, if there is such a manifest.
     pub(super) unsupported: Option<String>,

@@ -21,6 +21,8 @@ pub(super) const MANIFEST_SUFFIX: &str = ".manifest";
 pub(crate) const DAMAGED_SUFFIX: &str = ".damaged";
 pub(super) const REJECTED_SUFFIX: &str = ".rejected";
 pub(crate) const ARCHIVE_FOLDER: &str = "_log";
+/// Maximum records in a window segment, which a restore sorts in memory.
+pub(crate) const WINDOW_SEGMENT_RECORDS: u64 = 1 << 17;
 
 /// One snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,6 +115,11 @@ impl SnapshotId {
     /// A new, unique name for a part.
     pub(crate) fn part_name(&self, kind: &str) -> String {
         part_name(&self.stem(), kind)
+    }
+
+    /// The name for a part with this checksum, which is the same in every agent.
+    pub(crate) fn part_name_by_content(&self, kind: &str, sha256: &str) -> String {
+        format!("{}.{kind}-{}.zst", self.stem(), tag(sha256))
     }
 }
 

@@ -10,6 +10,7 @@ use decree_wire::document::snapshots::{AccessKey, S3};
 use decree_wire::position::EngineName;
 use decree_wire::shown::truncate;
 use futures::StreamExt;
+use futures::stream::BoxStream;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::path::Path as Key;
 use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, RetryConfig};
@@ -20,6 +21,7 @@ use tokio::time::timeout;
 
 use super::error::Error;
 use super::part::Part;
+use super::settings::Bucket;
 use super::store::{Files, Listing, Store};
 
 mod conditional;
@@ -48,7 +50,7 @@ pub(crate) struct S3Store {
 
 impl S3Store {
     /// Creates the client, which connects on first use.
-    pub(super) fn new(
+    pub(crate) fn new(
         s3: &S3,
         engine: &EngineName,
         key: Option<&AccessKey>,
@@ -90,6 +92,22 @@ impl S3Store {
 
     pub(crate) fn url(&self) -> &str {
         &self.url
+    }
+
+    /// Streams the object whose key is the bucket's prefix.
+    pub(crate) async fn stream_object(
+        Bucket { s3, access_key, tls }: &Bucket,
+    ) -> Result<BoxStream<'static, Result<Bytes, Error>>, Error> {
+        let nameless = EngineName { namespace: String::new(), name: String::new() };
+        let store = Self::new(s3, &nameless, access_key.as_ref(), tls)?;
+        let chunks =
+            store.call(&store.url, REQUEST_TIMEOUT, store.bucket.get(&store.root)).await?.into_stream();
+        let stream = futures::stream::try_unfold((store, chunks), |(store, mut chunks)| async move {
+            let chunk =
+                store.call(&store.url, REQUEST_TIMEOUT, async { chunks.next().await.transpose() }).await?;
+            Ok(chunk.map(|chunk| (chunk, (store, chunks))))
+        });
+        Ok(stream.boxed())
     }
 
     /// Reads a small object and its version. Returns `None` if it does not exist.

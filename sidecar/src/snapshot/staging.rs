@@ -63,7 +63,7 @@ impl Staging {
     }
 
     /// Fails unless `bytes` more fit on the volume. The kubelet evicts a pod that exceeds its limit.
-    pub(super) fn check_space(&self, bytes: u64) -> io::Result<()> {
+    pub(crate) fn check_space(&self, bytes: u64) -> io::Result<()> {
         let space = self.area.space()?;
         if (Space { free: space.free.saturating_sub(bytes), ..space }).exceeds(RESERVE, RESERVE_DIVISOR) {
             return Ok(());

@@ -17,6 +17,7 @@ use crate::util::file_lock::FileLock;
 
 mod archive;
 
+pub(crate) use archive::check as check_archive;
 use archive::{IGNORED, MARKER};
 
 const COPY_ATTEMPTS: u32 = 5;
@@ -99,20 +100,25 @@ impl Volume {
         self.marker.sync_all()
     }
 
-    /// Copies the files into a new part, retrying while they change.
+    /// Copies the files into a new part.
     pub(crate) fn capture(&self, staging: &Staging, name: &str) -> Result<Part, Error> {
-        for _ in 0..COPY_ATTEMPTS {
-            let mut out = PartWriter::create(staging, name.to_owned())?;
-            if archive::write_if_stable(&self.root, &mut out)? {
-                return Ok(out.finish()?);
-            }
-            std::thread::sleep(RETRY_DELAY);
-        }
-        Err(Error::Failed(format!(
-            "the volume's files changed during each of {COPY_ATTEMPTS} copies; keep logs and other files that \
-             change between commands on another volume"
-        )))
+        copy_files(&self.root, staging, name)
     }
+}
+
+/// Copies the files under `root` into a new part, retrying while they change.
+pub(crate) fn copy_files(root: &Path, staging: &Staging, name: &str) -> Result<Part, Error> {
+    for _ in 0..COPY_ATTEMPTS {
+        let mut out = PartWriter::create(staging, name.to_owned())?;
+        if archive::write_if_stable(root, &mut out)? {
+            return Ok(out.finish()?);
+        }
+        std::thread::sleep(RETRY_DELAY);
+    }
+    Err(Error::Failed(format!(
+        "the volume's files changed during each of {COPY_ATTEMPTS} copies; keep logs and other files that \
+         change between commands on another volume"
+    )))
 }
 
 /// Blocks until the sidecar of this pod has released the volume. The pod's conditions explain a long wait.

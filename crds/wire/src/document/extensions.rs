@@ -13,6 +13,7 @@ use super::proxy_extensions::ProxyExtensions;
 use super::snapshots::S3;
 use super::{Document, Error, enrich};
 use crate::position::Position;
+use crate::settings::IMPORT_LEVEL;
 
 /// The additional keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +35,29 @@ pub struct Extensions {
     /// By upstream name, the file with the headers to add to each call, as a JSON object.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub upstream_headers: BTreeMap<String, String>,
+    /// Set if the engine starts from an export. It must never be added or removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub import: Option<Import>,
+    /// Makes the agent refuse writes, in preparation for the settings entry that makes the log read-only.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
+    /// For how many milliseconds every moment stays restorable.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retain_ms: Option<u64>,
+}
+
+/// How an engine starts from an export.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct Import {
+    /// The position of the log's first entry, which is added to a topic's offsets. Agents wait until it is set. It must
+    /// never change afterward.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_position: Option<Position>,
+    /// The export in S3, whose key is [`S3::prefix`]. Without it, a client sends the export.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub s3: Option<S3>,
 }
 
 /// When the sidecars stop reading a streamed response to a command.
@@ -121,12 +145,15 @@ impl Extensions {
 
     /// The level of a sidecar that does not ignore any key that it must not ignore.
     fn level(&self) -> u32 {
-        if self.proxies.values().any(ProxyExtensions::enriches) { enrich::LEVEL } else { 0 }
+        let enriches = self.proxies.values().any(ProxyExtensions::enriches);
+        let needed = [self.import.as_ref().map(|_| IMPORT_LEVEL), enriches.then_some(enrich::LEVEL)];
+        needed.into_iter().flatten().max().unwrap_or(0)
     }
 
     /// Returns the names of all files that these keys reference.
     pub fn files(&self) -> impl Iterator<Item = &String> {
-        self.previous_buckets.iter().flat_map(S3::files).chain(self.upstream_headers.values())
+        let buckets = self.previous_buckets.iter().chain(self.import.iter().flat_map(|import| &import.s3));
+        buckets.flat_map(S3::files).chain(self.upstream_headers.values())
     }
 }
 

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::group::{Durability, Genesis};
 use crate::position::Incarnation;
-use crate::settings::{DETERMINISTIC_LEVEL, RECORDING_LEVEL, SCHEDULES_LEVEL, Settings};
+use crate::settings::{DETERMINISTIC_LEVEL, READ_ONLY_LEVEL, RECORDING_LEVEL, SCHEDULES_LEVEL, Settings};
 
 /// Configuration of the Raft group formed by the engine's sidecars.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -154,6 +154,11 @@ impl Group {
             check(
                 !has_extensions || settings.level() >= DETERMINISTIC_LEVEL,
                 "a class's extensions require group.fixed.settings.level 8",
+            );
+            check(
+                settings.level() >= READ_ONLY_LEVEL
+                    || settings.classes.values().all(|class| !class.extensions.read_only),
+                "readOnly requires group.fixed.settings.level 10",
             );
             check(
                 settings.level() >= RECORDING_LEVEL

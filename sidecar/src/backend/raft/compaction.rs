@@ -205,6 +205,8 @@ impl Compaction {
     /// The members that could replace this one as the holder of every class's state. `None` if the log suffices.
     fn holders(&self, own: &[Manifest], inventories: &Inventories) -> Option<BTreeSet<MemberId>> {
         let first = self.log.node.position(self.log.node.store.first());
+        // An imported snapshot lies before the log's start. Every member can unpack it from the log.
+        let own: Vec<_> = own.iter().filter(|own| own.id.position >= self.log.node.position(0)).collect();
         let covers = |inventory: &Inventory, class: &str| {
             inventory
                 .snapshots

@@ -180,7 +180,7 @@ fn stored(node: &RaftNode, entry: Entry) -> Option<Result<StoredEntry, Error>> {
 
 /// Adapts a record from the proposals topic.
 ///
-/// A command without an ID is identified by its topic and offset. Control entries, totals records and triggers
+/// A command without an ID is identified by its topic and offset. Control entries and Decree's own records
 /// become void, because any proposer can write to that topic.
 fn proposed(from: &Ingested, body: Body) -> Body {
     match body {
@@ -189,6 +189,9 @@ fn proposed(from: &Ingested, body: Body) -> Body {
         }
         Body::Command(command) if command.is_trigger() => {
             Body::Void("a schedule's triggers are not accepted from the proposals topic".into())
+        }
+        Body::Command(command) if command.is_import() => {
+            Body::Void("the records of an import are not accepted from the proposals topic".into())
         }
         Body::Command(command) if command.id.is_none() => {
             let source = Some(format!("kafka:{}/0", from.topic));

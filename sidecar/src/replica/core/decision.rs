@@ -6,10 +6,11 @@ use std::sync::Arc;
 use decree_wire::attributes::name;
 use decree_wire::command::{Command, Fingerprint, Identity};
 use decree_wire::delivery::Place;
+use decree_wire::document::skips::Skips;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::position::{EngineName, Incarnation, Position};
-use decree_wire::record;
 use decree_wire::settings::{ClassSettings, Settings};
+use decree_wire::{ancestor, record};
 
 use super::identity::IdentityKey;
 use super::schedules::{ActiveSchedules, Fired};
@@ -30,6 +31,16 @@ pub(crate) struct Role {
     /// The class accepts only replicated HTTP requests.
     pub(crate) replicates: bool,
     pub(crate) lineage: Lineage,
+}
+
+/// The epoch in which `position` was ordered, even in another engine, so that a replay gets the original seed.
+pub(super) fn original_epoch<'a>(
+    lineage: &'a Lineage,
+    settings: &'a Settings,
+    position: Position,
+) -> &'a Incarnation {
+    let imported = settings.origin().map_or(&[][..], |origin| &origin.epochs);
+    ancestor::epoch_at(lineage.epoch_of(position), imported, position)
 }
 
 /// The log's settings, with those of the agent's class.
@@ -119,9 +130,11 @@ impl Decided {
         &self.input.entry.body
     }
 
-    /// The epoch in which the entry was ordered, so that a replay gets the original seed.
-    pub(super) fn epoch(&self) -> &Incarnation {
-        self.role.lineage.epoch_of(self.position())
+    /// Whether the entry's command is skipped, in this engine or in one from which it was imported.
+    pub(super) fn is_skipped(&self, skips: &Skips) -> bool {
+        let position = self.position();
+        skips.skips(self.role.lineage.epoch_of(position), position)
+            || self.settings.log.origin().is_some_and(|origin| origin.skipped.contains(&position))
     }
 
     /// Whether the application receives the entry, unless it is skipped.
@@ -132,7 +145,8 @@ impl Decided {
     /// What the application receives, if anything.
     pub(crate) fn delivery(&self) -> Option<Delivery<'_>> {
         let (command, (identity, ..)) = self.command().zip(self.input.identity.as_ref())?;
-        let place = Place { incarnation: self.epoch(), position: self.position(), log_time: self.log_time };
+        let incarnation = original_epoch(&self.role.lineage, &self.settings.log, self.position());
+        let place = Place { incarnation, position: self.position(), log_time: self.log_time };
         Some(Delivery { command, identity, place })
     }
 
@@ -199,8 +213,7 @@ impl Decider {
 
         let settings = Arc::clone(&self.state.settings);
         self.state.log_time = self.state.log_time.max(input.entry.log_time);
-        self.state.floor =
-            self.state.floor.max(Position(position.0.saturating_sub(settings.log.dedup.window)));
+        self.state.floor = self.state.floor.max(settings.log.window_start(position));
         let earlier_schedules = Arc::clone(&self.state.schedules);
         let action = self.fire_schedule(&mut input).unwrap_or(action);
         let (action, totals) = self.merge_totals(action, &mut input.entry.body);
@@ -209,7 +222,7 @@ impl Decider {
                 settings.class.extensions.deterministic.as_ref().and_then(|hook| hook.key.as_ref())
         {
             // As part of the command it reaches a snapshot's stored commands, whose restore then needs no key.
-            let entropy = key.entropy(self.role.lineage.epoch_of(position), position);
+            let entropy = key.entropy(original_epoch(&self.role.lineage, &settings.log, position), position);
             command.extensions.insert(name::ENTROPY.to_owned(), entropy);
         }
         let (action, new_settings) = match action {
@@ -242,6 +255,9 @@ impl Decider {
             _ => return None,
         };
         let LogState { log_time, settings, schedules: active, .. } = &mut self.state;
+        if step::refusal(&settings.log, entry.position).is_some() {
+            return Some(Action::Pass);
+        }
         Some(match active.fire(record, &settings.log, *log_time) {
             Ok(Some(Fired { schedules, identity, command })) => {
                 let key = IdentityKey::of_scheduled(&identity);
@@ -276,7 +292,7 @@ impl Decider {
         Context {
             engine: &self.role.engine,
             version: self.role.version,
-            incarnation: self.role.lineage.epoch_of(position),
+            incarnation: original_epoch(&self.role.lineage, &self.state.settings.log, position),
             replicates: self.role.replicates,
             floor: self.state.floor,
             settings: &self.state.settings.log,

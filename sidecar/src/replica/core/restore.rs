@@ -4,8 +4,9 @@ use std::ops::RangeInclusive;
 
 use decree_wire::delivery::Place;
 use decree_wire::position::Position;
-use decree_wire::settings::{ClassSettings, DigestOf};
+use decree_wire::settings::{ClassSettings, DigestOf, Settings};
 
+use super::decision::original_epoch;
 use super::idempotent::idempotent;
 use super::policy::RetryPolicy;
 use crate::app::Delivery;
@@ -20,11 +21,15 @@ const MAX_LOOKUPS: usize = 4096;
 /// The delivery of a stored command. It has no deduplication, digest or outcome.
 pub(crate) fn delivery<'a>(
     stored: &'a StoredCommand,
-    lineage: &'a Lineage,
+    (lineage, settings): (&'a Lineage, &'a Settings),
     class: &'a ClassSettings,
 ) -> (Delivery<'a>, RetryPolicy<'a>) {
     let StoredCommand { position, log_time, identity, succeeded, command, .. } = stored;
-    let place = Place { incarnation: lineage.epoch_of(*position), position: *position, log_time: *log_time };
+    let place = Place {
+        incarnation: original_epoch(lineage, settings, *position),
+        position: *position,
+        log_time: *log_time,
+    };
     let live = RetryPolicy::of(command, class);
     // A command that succeeded before must not be dropped because of a rejection now.
     let final_statuses = if *succeeded == Some(true) { &[] } else { live.final_statuses };

@@ -34,7 +34,7 @@ impl Conditions<'_> {
     }
 
     pub(super) fn is_skipped(&self, entry: &Decided) -> bool {
-        self.skips.skips(entry.epoch(), entry.position())
+        entry.is_skipped(self.skips)
     }
 
     /// Whether the current instance may have processed the next command, which is at `position`.

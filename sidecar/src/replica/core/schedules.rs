@@ -66,10 +66,9 @@ impl ActiveSchedules {
             return Err(format!("the schedule's {error}"));
         }
         let time = format_time(due);
-        let identity = Identity {
-            source: format!("{}/schedules", engine_source(&settings.engine)),
-            id: format!("{name}@{time}"),
-        };
+        let engine = settings.origin().map_or(&settings.engine, |origin| &origin.engine);
+        let identity =
+            Identity { source: format!("{}/schedules", engine_source(engine)), id: format!("{name}@{time}") };
         let headers = [(header::SCHEDULE, &name), (header::DUE_TIME, &time)];
         let headers = headers.map(|(header, value)| (header.to_owned(), value.clone().into())).into();
         let command = Command {

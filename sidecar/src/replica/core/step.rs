@@ -49,7 +49,8 @@ pub(super) struct Context<'a> {
 pub(super) fn identity(entry: &Entry, context: Context<'_>) -> Option<(Identity, Fingerprint)> {
     match &entry.body {
         Body::Command(command) => {
-            let identity = command.identity(context.engine, context.incarnation, entry.position);
+            let engine = context.settings.origin().map_or(context.engine, |origin| &origin.engine);
+            let identity = command.identity(engine, context.incarnation, entry.position);
             Some((identity, command.fingerprint()))
         }
         Body::Control(_) | Body::Void(_) => None,
@@ -67,6 +68,7 @@ pub(super) fn step(
         Body::Command(command) => match found {
             Some((of, earlier)) if Some(earlier) == fingerprint => Action::Duplicate(of),
             Some((of, _)) => Action::Reused(of),
+            None if command.is_import() => Action::HaltAll(diagnosis::unexpected_import(entry.position)),
             None => admit_command(command, entry.position, context),
         },
         Body::Control(Control::Settings(settings)) if owns(settings, context) => {
@@ -109,7 +111,7 @@ fn owns(settings: &Settings, context: Context<'_>) -> bool {
 }
 
 /// Adopts new settings. The log's version, protocol level and digest generations never decrease, even if the
-/// operator wrote the settings unaware of the last increase.
+/// operator wrote the settings unaware of the last increase. The origin stays.
 fn adopt_settings(settings: &Settings, position: Position, context: Context<'_>) -> Action {
     let version = settings.version.max(context.settings.version);
     let level = settings.level.max(context.settings.level);
@@ -125,12 +127,24 @@ fn adopt_settings(settings: &Settings, position: Position, context: Context<'_>)
                 let before = context.settings.classes.get(name).map_or(0, |before| before.digest_generation);
                 class.digest_generation = class.digest_generation.max(before);
             }
+            context.settings.origin().into_iter().for_each(|origin| adopted.set_origin(origin.clone()));
             Action::Settings(adopted)
         }
     }
 }
 
+/// Why the log accepts no command at `position`, if it accepts none.
+pub(super) fn refusal(settings: &Settings, position: Position) -> Option<&'static str> {
+    if settings.origin().is_some_and(|origin| origin.is_in_gap(position)) {
+        return Some("the command was ordered before the import was complete; send it again");
+    }
+    settings.is_read_only().then_some(diagnosis::READ_ONLY)
+}
+
 fn admit_command(command: &Command, position: Position, context: Context<'_>) -> Action {
+    if let Some(why) = refusal(context.settings, position) {
+        return Action::Void(why.to_owned());
+    }
     let window = context.settings.dedup.window;
     let command_version = command.version.unwrap_or(1);
     if let Some(version) = context.settings.version.filter(|version| command_version > *version) {
@@ -146,7 +160,7 @@ fn admit_command(command: &Command, position: Position, context: Context<'_>) ->
         ));
     }
     if let Some(head) = command.head
-        && (head < context.floor || head.0.saturating_add(window) < position.0)
+        && (head < context.floor || head < context.settings.window_start(position))
     {
         return Action::Void(format!(
             "the command was accepted at head {head} but ordered more than {window} positions later, \

@@ -103,7 +103,8 @@ impl ReplayCheck {
 
     /// Whether an administrator has accepted any difference at `position`.
     pub(crate) fn is_accepted(&self, position: Position) -> bool {
-        Some(position) <= *self.accepted.borrow()
+        let imported = self.state.with_origin(|origin| origin.accepted_replay).flatten();
+        Some(position) <= imported.max(*self.accepted.borrow())
     }
 
     fn add_to_history(&self, applied: &Applied, status: u16, request: impl FnOnce() -> String) {

@@ -189,7 +189,7 @@ impl Installation<'_> {
                     .streams
                     .iter()
                     .for_each(|streams| streams.follow_snapshot(stored.stream_stop));
-                let (delivery, policy) = restore::delivery(&stored, self.lineage, &class);
+                let (delivery, policy) = restore::delivery(&stored, (self.lineage, &values.settings), &class);
                 let outcome =
                     dispatcher.deliver(&delivery, policy, stored.calls.recording(), self.stop).await?;
                 // Until this is recorded, the open delivery intent marks the instance.

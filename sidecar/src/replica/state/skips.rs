@@ -14,9 +14,11 @@ impl ReplicaState {
     /// known not to have been applied.
     pub(in super::super) fn may_deliver(&self, deliveries: &[Delivery<'_>]) -> bool {
         let (mut inner, skips) = (self.inner(), self.skips.borrow());
-        let is_allowed = !deliveries
-            .iter()
-            .any(|Delivery { place, .. }| skips.holds_back(place.incarnation, place.position));
+        let is_allowed = !deliveries.iter().any(|Delivery { place, .. }| {
+            // An imported command is delivered with another engine's epoch, but held by this one's.
+            let epoch = inner.lineage.as_ref().map_or(place.incarnation, |own| own.epoch_of(place.position));
+            skips.holds_back(epoch, place.position)
+        });
         let ends = deliveries.first().zip(deliveries.last()).filter(|_| is_allowed);
         inner.in_flight = ends.map(|(first, last)| first.place.position..=last.place.position);
         is_allowed
@@ -44,7 +46,9 @@ impl ReplicaState {
 
     /// The number of skipped commands up to `position`.
     pub(in super::super) fn skips_up_to(&self, position: Position) -> usize {
-        self.skips.borrow().skipped.iter().filter(|place| place.position <= position).count()
+        let imported = self.with_origin(|origin| origin.skipped.iter().filter(|at| **at <= position).count());
+        imported.unwrap_or(0)
+            + self.skips.borrow().skipped.iter().filter(|place| place.position <= position).count()
     }
 
     /// Records that the command at `position` has used up its attempts.

@@ -103,7 +103,10 @@ async fn execute(
         return Err(Problem::bad_request(format!("a name must be 1 to {MAX_NAME} letters, digits or ._:-")));
     }
     let (id, is_update) = (ObjectId { kind, name: name.clone() }, update.is_some());
-    let Reply { value, is_shared, age } = state.agent.features().crdts.execute(id, update).await?;
+    let features = state.agent.features();
+    let write = is_update.then(|| features.write_gate.enter()).transpose();
+    let _write = write.map_err(|trouble| Problem::from_trouble(&trouble))?;
+    let Reply { value, is_shared, age } = features.crdts.execute(id, update).await?;
     let is_deferred = is_update && !is_shared;
     let (value, members) = match value {
         Some(Value::Count(count)) => (Some(count), None),

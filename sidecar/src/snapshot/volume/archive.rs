@@ -1,10 +1,11 @@
 //! Copies a volume's files into a tar stream and back. Sparse files stay sparse.
 
+use std::cell::Cell;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, openat, readlinkat, statat};
 use tar::{Archive, Builder, EntryType, Header};
@@ -15,6 +16,8 @@ pub(super) const MARKER: &str = ".decree";
 pub(super) const IGNORED: [&str; 2] = [MARKER, "lost+found"];
 /// Maximum directory depth, which bounds the recursion.
 const MAX_DEPTH: usize = 128;
+/// Limit on the names and the sparse map of one file.
+const MAX_HEADER_BYTES: u64 = 16 << 20;
 
 /// Writes the archive, then reads the files again. Returns `false` if they changed in the meantime.
 ///
@@ -30,6 +33,49 @@ pub(super) fn write_if_stable(root: &Path, out: impl Write) -> io::Result<bool> 
 /// Extracts an archive into an emptied volume. The `tar` crate refuses entries that would end up outside it.
 pub(super) fn extract(from: impl Read, root: &Path) -> io::Result<()> {
     Archive::new(from).unpack(root)
+}
+
+/// Checks that an archive from elsewhere holds only what [`write`] could have put in it, and nothing outside the volume.
+pub(crate) fn check(from: impl Read) -> io::Result<()> {
+    let invalid = |why: String| io::Error::new(ErrorKind::InvalidData, why);
+    let (budget, mut folder) = (Cell::new(MAX_HEADER_BYTES), PathBuf::new());
+    let mut archive = Archive::new(Budgeted(from, &budget));
+    for entry in archive.entries()? {
+        let mut entry = entry?;
+        let (path, kind) = (entry.path()?.into_owned(), entry.header().entry_type());
+        let is_plain = path.components().all(|component| matches!(component, Component::Normal(_)));
+        // Every entry follows its directory, so none can be reached through a link.
+        let parent = path.parent().filter(|parent| is_plain && folder.starts_with(parent));
+        let Some(parent) = parent.filter(|_| !path.starts_with(MARKER)) else {
+            return Err(invalid(format!("the path {path:?} leaves the volume")));
+        };
+        folder = match kind {
+            EntryType::Directory => path.clone(),
+            EntryType::Regular | EntryType::GNUSparse | EntryType::Symlink => parent.to_owned(),
+            _ => return Err(invalid(format!("{path:?} is not a file, a directory or a symbolic link"))),
+        };
+        // Leave the content to the next iteration, which skips it without filling the holes of a sparse file.
+        let stored = entry.header().entry_size()?;
+        budget.set(stored.saturating_add(MAX_HEADER_BYTES));
+        if kind != EntryType::GNUSparse {
+            io::copy(&mut entry, &mut io::sink())?;
+        }
+    }
+    Ok(())
+}
+
+/// Fails once more is read than the budget allows. The `tar` crate holds long names in memory.
+struct Budgeted<'a, R>(R, &'a Cell<u64>);
+
+impl<R: Read> Read for Budgeted<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.0.read(buffer)?;
+        let left = self.1.get().checked_sub(read as u64);
+        let too_long =
+            || io::Error::other(format!("a file's header expands beyond {MAX_HEADER_BYTES} bytes"));
+        self.1.set(left.ok_or_else(too_long)?);
+        Ok(read)
+    }
 }
 
 /// Writes the archive and returns its hash.

@@ -4,6 +4,7 @@
 use decree_wire::document::group::{Fixed, Group};
 use decree_wire::group;
 use decree_wire::heartbeat::Trouble;
+use decree_wire::position::Position;
 
 use crate::agent::Agent;
 use crate::backend::raft::member::LocalMember;
@@ -22,7 +23,8 @@ pub(super) async fn wait_for_group(agent: &Agent, member: &LocalMember) -> Resul
         let _ = assigned.borrow_and_update();
         if let Some(group) = config.and_then(|config| config.group.clone()) {
             if let Some(fixed) = &group.fixed {
-                join_fixed(member, fixed).await?;
+                let base = agent.features().extensions().import.first_position.unwrap_or_default();
+                join_fixed(member, fixed, base).await?;
                 return Ok(Some(group));
             }
             let trouble = wait_reason(&group, member.genesis());
@@ -41,11 +43,11 @@ pub(super) async fn wait_for_group(agent: &Agent, member: &LocalMember) -> Resul
     }
 }
 
-async fn join_fixed(member: &LocalMember, fixed: &Fixed) -> Result<(), Error> {
+async fn join_fixed(member: &LocalMember, fixed: &Fixed, base: Position) -> Result<(), Error> {
     if !fixed.members.iter().any(|listed| listed.pod == member.pod()) {
         return Err(Error::Stranger(member.pod().to_owned()));
     }
-    let genesis = Genesis { durability: fixed.durability, ..Genesis::fixed(fixed.incarnation.clone()) };
+    let genesis = Genesis { base, durability: fixed.durability, ..Genesis::fixed(fixed.incarnation.clone()) };
     Ok(member.assign(genesis).await?)
 }
 

@@ -1,0 +1,58 @@
+//! `spec.import`: starts an engine from an export.
+
+use kube::KubeSchema;
+use serde::{Deserialize, Serialize};
+
+use super::kafka::SecretName;
+use super::tls::ClientTls;
+
+/// The export that an engine starts from. If this is empty, the engine waits for `decree import`.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[x_kube(
+    validation = Rule::new("!has(oldSelf.firstPosition) || (has(self.firstPosition) && self.firstPosition == oldSelf.firstPosition)")
+        .message("import.firstPosition cannot be changed or removed, because the log's positions depend on it. Create a new DecisionEngine to use another."),
+    validation = Rule::new("!has(self.s3) || has(self.firstPosition)")
+        .message("import.s3 requires import.firstPosition. Use the number that decree export or decree inspect prints, or a larger one.")
+)]
+#[non_exhaustive]
+pub struct Import {
+    /// The position at which this engine's own log starts. It must be at least the number that `decree export` prints,
+    /// so that positions never go back. `decree import` sets it if it is missing. Cannot be changed once it is set.
+    /// Range: 1 to 4503599627370496.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 4_503_599_627_370_496_i64))]
+    pub first_position: Option<i64>,
+    /// The export as an object in S3, which the sidecars download. Can be removed once the import is complete.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub s3: Option<S3Object>,
+}
+
+/// An object in Amazon S3 or on a compatible server.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct S3Object {
+    /// URL of an S3-compatible server, for example `http://minio:9000`. Default: Amazon S3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 512))]
+    #[x_kube(validation = Rule::new("self.matches('^https?://[^/@?# ]+(/[^?# ]*)?$')")
+        .message("import.s3.endpoint must be http://HOST[:PORT] or https://HOST[:PORT], without credentials. Put the access key in import.s3.secret."))]
+    pub endpoint: Option<String>,
+    /// The bucket's region. Default: the sidecar's `AWS_REGION`, or else `us-east-1`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 64), pattern(r"^[a-zA-Z0-9][-._a-zA-Z0-9]*$"))]
+    pub region: Option<String>,
+    /// Name of the bucket, without `s3://` or a path.
+    #[schemars(length(min = 1, max = 255), pattern(r"^[a-zA-Z0-9][-._a-zA-Z0-9]*$"))]
+    pub bucket: String,
+    /// The object's key, for example `backups/policy.decree`.
+    #[schemars(length(min = 1, max = 1024))]
+    pub key: String,
+    /// Secret with the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`.
+    /// Default: the pod's workload identity.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret: Option<SecretName>,
+    /// Certificates for an `https://` endpoint.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls: Option<ClientTls>,
+}

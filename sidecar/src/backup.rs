@@ -1,0 +1,22 @@
+//! Exports: one file with an engine's history, from which a new engine starts. For `decree`; not a stable API.
+//!
+//! ```text
+//!   log + snapshots ── export ─┐                  ┌─ verify ─▶ the new log, one record for each frame
+//!   files, state, requests ─ seed ─▶ export file ─┘                        │
+//!                                     replica ◀─ imported entries ◀─ unpack ┘─▶ the snapshot store
+//! ```
+//!
+//! The new log stores the file itself, so an import is as durable as any command, on every backend.
+
+mod error;
+pub(crate) mod export;
+mod format;
+pub(crate) mod import;
+pub(crate) mod pipe;
+mod seed;
+
+pub use error::Error;
+pub use export::request::{Point, Request};
+pub use format::summary::{SnapshotSummary, Summary};
+pub use format::verify::{inspect, verify};
+pub use seed::{seed_from_files, seed_from_requests, seed_from_state};

@@ -1,0 +1,124 @@
+//! Exports an engine's history while its log keeps growing.
+
+use std::io::Write;
+use std::sync::Arc;
+
+use decree_wire::ancestor::{Ancestor, MARGIN};
+use decree_wire::origin::Origin;
+use decree_wire::position::Position;
+use decree_wire::settings::Settings;
+use tokio::runtime::Handle;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::error::Error;
+use super::format::header::{Content, Header, History, Trailer};
+use super::format::writer::Writer;
+use crate::snapshot::manifest::Lineage;
+use crate::snapshot::staging::Staging;
+use crate::snapshot::store::{Store, fetch_or_mark};
+use crate::util::ambient::{now_ms, random_id};
+
+mod base;
+pub(super) mod request;
+mod selection;
+pub(crate) mod source;
+
+use base::Base;
+use request::{Point, Request};
+use selection::Selection;
+use source::Source;
+
+/// A new engine's first position is a multiple of this.
+const ROUNDING: u64 = 100_000;
+
+/// An export whose start has been chosen.
+#[derive(Debug)]
+pub(crate) struct Export {
+    header: Header,
+    selection: Selection,
+    /// Copies the snapshots at once, because they may be pruned before the entries are written.
+    staged: Option<AbortOnDropHandle<Result<Staging, Error>>>,
+}
+
+impl Export {
+    /// Fails if the history that `request` asks for is not available.
+    pub(crate) async fn plan(source: Source, request: Request) -> Result<Self, Error> {
+        let log = &source.log;
+        let lineage = Lineage { incarnation: log.incarnation().await?, ancestors: log.ancestors().await? };
+        // The committed entries of a group that lost its quorum are still worth a backup.
+        let head = log.head().await.or_else(|error| log.own_end().ok_or(error))?;
+        if let Some(Point::Position(until)) = request.until
+            && until >= head
+        {
+            return Err(Error::Refused(format!(
+                "position {until} does not exist yet; the log's next position is {head}"
+            )));
+        }
+        let Base { snapshots, settings, start } = Base::choose(&source, &request, &lineage, head).await?;
+        let first_position = Position(head.0.saturating_add(MARGIN).next_multiple_of(ROUNDING));
+        let history = History {
+            engine: source.engine.clone(),
+            level: decree_wire::PROTOCOL_LEVEL,
+            origin: origin(&source, &settings, lineage, first_position),
+            classes: settings.classes.keys().cloned().collect(),
+            snapshots,
+            cursors: request.cursors,
+            spec: request.spec,
+        };
+        let classes = history.classes.clone();
+        let content = Content::History(Box::new(history));
+        let header = Header { id: random_id().to_string(), created: now_ms(), first_position, content };
+        let staged = match &source.snapshots {
+            Some((store, area)) if !header.snapshots().is_empty() => Some(AbortOnDropHandle::new(
+                tokio::spawn(stage(header.clone(), Arc::clone(store), area.create()?)),
+            )),
+            Some(_) | None => None,
+        };
+        let reader = log.read(header.start()).await?;
+        let selection =
+            Selection::new(reader, start, (request.until, head..first_position), (classes, source.is_live));
+        Ok(Self { header, selection, staged })
+    }
+
+    /// Writes the file. After an error, it ends in that error's message. Call this on a blocking thread.
+    pub(crate) fn write(mut self, out: impl Write) -> Result<(), Error> {
+        let mut writer = Writer::new(out, &self.header)?;
+        let written = self.write_content(&mut writer);
+        writer.finish(written)
+    }
+
+    fn write_content(&mut self, writer: &mut Writer<impl Write>) -> Result<Trailer, Error> {
+        let runtime = Handle::current();
+        writer.entries(|| runtime.block_on(self.selection.next()))?;
+        if let Some(staged) = self.staged.take() {
+            let staging =
+                runtime.block_on(staged).map_err(|error| Error::Unavailable(error.to_string()))??;
+            writer.parts(&self.header, &staging)?;
+        }
+        Ok(self.selection.trailer())
+    }
+}
+
+async fn stage(header: Header, store: Arc<dyn Store>, staging: Staging) -> Result<Staging, Error> {
+    for (part, _) in header.parts() {
+        let fetched = fetch_or_mark(&*store, part, &staging).await;
+        fetched.map_err(|error| {
+            Error::Unavailable(format!("cannot read the snapshot: {error}; export again"))
+        })?;
+    }
+    Ok(staging)
+}
+
+/// What the exported log adds to the origin that its `settings` may already have.
+fn origin(source: &Source, settings: &Settings, lineage: Lineage, first_position: Position) -> Origin {
+    let mut origin = settings.origin().cloned().unwrap_or_else(|| Origin::new(source.engine.clone()));
+    let skipped = source.skips.skipped.iter().filter(|place| *lineage.epoch_of(place.position) == place.log);
+    origin.skipped.extend(skipped.map(|place| place.position));
+    origin.skipped.sort_unstable();
+    origin.skipped.dedup();
+    origin.accepted_replay = origin.accepted_replay.max(source.accepted_replay);
+    let fork = Some(Position(first_position.0 - 1));
+    origin.epochs.extend(lineage.ancestors.into_iter().filter(|epoch| epoch.fork.is_some()));
+    origin.epochs.push(Ancestor { incarnation: lineage.incarnation, base: Position(0), fork });
+    origin
+}

@@ -1,0 +1,151 @@
+//! Adapts an export to the engine that imports it. The result depends only on the log, so it is the same in all agents.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use decree_wire::control::Control;
+use decree_wire::document::snapshots::Source;
+use decree_wire::entry::{Body, Entry};
+use decree_wire::origin::Origin;
+use decree_wire::position::Position;
+use decree_wire::settings::Settings;
+
+use crate::backup::error::Error;
+use crate::backup::format::entry::fingerprint;
+use crate::backup::format::header::{Content, Header};
+use crate::log::note::Note;
+use crate::log::{NewEntry, StoredEntry};
+use crate::snapshot::manifest::AppState;
+
+/// Makes imported entries and settings the new engine's own.
+#[derive(Clone, Debug)]
+pub(super) struct Adapter {
+    /// The new log's first settings.
+    pub(super) own: Settings,
+    origin: Origin,
+    /// The old and the new name of the only class, if they differ.
+    renamed: Option<(String, String)>,
+}
+
+impl Adapter {
+    pub(super) fn new(header: &Header, own: Settings, gap: Range<Position>) -> Self {
+        let mut origin = header
+            .history()
+            .map_or_else(|| Origin::new(own.engine.clone()), |history| history.origin.clone());
+        origin.add_gap(gap);
+        let renamed = renamed(header, &own.classes.keys().cloned().collect::<Vec<_>>());
+        Self { own, origin, renamed }
+    }
+
+    /// The name that the export's class `class` has in the new engine.
+    pub(super) fn class(&self, class: &str) -> String {
+        self.renamed.as_ref().filter(|(old, _)| old == class).map_or(class, |(_, new)| new).to_owned()
+    }
+
+    pub(super) fn settings(&self, settings: &mut Settings) {
+        (settings.engine, settings.cluster) = (self.own.engine.clone(), self.own.cluster.clone());
+        let classes = std::mem::take(&mut settings.classes);
+        settings.classes = classes.into_iter().map(|(name, class)| (self.class(&name), class)).collect();
+        settings.set_origin(self.origin.clone());
+    }
+
+    pub(super) fn entry(&self, body: &mut Body) {
+        if self.renamed.is_some()
+            && let Some(note) = Note::of_any_class(body)
+            && let NewEntry::Control(control) = (Note { class: self.class(&note.class), ..note }).entry()
+        {
+            *body = Body::Control(control);
+        }
+        match body {
+            Body::Control(Control::Settings(settings)) => self.settings(settings),
+            Body::Control(Control::Snapshot(entry)) => entry.class = self.class(&entry.class),
+            Body::Control(_) | Body::Command(_) | Body::Void(_) => {}
+        }
+    }
+
+    /// The entry at position 0 of a seed that was created at `log_time`, and the settings in it.
+    pub(super) fn seed_settings(&self, log_time: i64) -> (StoredEntry, Settings) {
+        let mut settings = self.own.clone();
+        for class in settings.classes.values_mut() {
+            // Schedules start with the engine, and the seed's requests must not be void.
+            (class.extensions.schedules, class.extensions.read_only) = (BTreeMap::new(), false);
+        }
+        self.settings(&mut settings);
+        let entry = Entry {
+            position: Position(0),
+            log_time,
+            body: Body::Control(Control::Settings(settings.clone())),
+        };
+        (StoredEntry { entry, mark: fingerprint(Bytes::new(), log_time) }, settings)
+    }
+}
+
+fn renamed(header: &Header, classes: &[String]) -> Option<(String, String)> {
+    match (header.history()?.classes.as_slice(), classes) {
+        ([old], [new]) if old != new => Some((old.clone(), new.clone())),
+        _ => None,
+    }
+}
+
+/// Checks that an engine with these `classes` can start from the export. `sources` is `None` if its snapshots are off.
+pub(super) fn check_fit(
+    header: &Header,
+    first_position: Position,
+    classes: &[String],
+    sources: Option<&BTreeMap<String, Source>>,
+) -> Result<(), Error> {
+    let refuse = |why: String| Err(Error::Refused(why));
+    if first_position < header.first_position {
+        return refuse(format!(
+            "the export needs a spec.import.firstPosition of at least {}, but the engine has {first_position}; create \
+             the engine again",
+            header.first_position
+        ));
+    }
+    let states: Vec<(&String, &AppState)> = match (&header.content, classes) {
+        (_, []) => return refuse("the log's settings list no class".into()),
+        (Content::Seed { state: None, .. }, _) => Vec::new(),
+        (Content::Seed { class: None, state: Some(state) }, [only]) => vec![(only, state)],
+        (Content::Seed { class: Some(class), state: Some(state) }, _) if classes.contains(class) => {
+            vec![(class, state)]
+        }
+        (Content::Seed { .. }, _) => {
+            return refuse(format!(
+                "the export must be for one of the classes {}; create it again with --class",
+                classes.join(", ")
+            ));
+        }
+        (Content::History(history), _) if history.snapshots.is_empty() => Vec::new(),
+        (Content::History(history), _) => {
+            let is_renamed = renamed(header, classes).is_some();
+            let mut states = Vec::new();
+            for class in classes {
+                let Some(manifest) =
+                    history.snapshots.iter().find(|own| is_renamed || own.id.class == *class)
+                else {
+                    return refuse(format!(
+                        "the export has no snapshot of class {class}, only of {}; create the engine again with those classes",
+                        history.classes.join(", ")
+                    ));
+                };
+                states.push((class, &manifest.state));
+            }
+            states
+        }
+    };
+    for (class, state) in states {
+        let needed = match (state, sources.map(|sources| sources.get(class))) {
+            (AppState::Commands { .. }, Some(_))
+            | (AppState::Http { .. }, Some(Some(Source::Http { .. })))
+            | (AppState::Volume { .. }, Some(Some(Source::Volume {}))) => continue,
+            (AppState::Commands { .. }, None) => "spec.snapshots",
+            (AppState::Http { .. }, _) => "spec.snapshots and the class's snapshot.http",
+            (AppState::Volume { .. }, _) => "spec.snapshots and the class's snapshot.volume",
+        };
+        return refuse(format!(
+            "the export has a snapshot of class {class}, which the engine cannot restore; set {needed}"
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,163 @@
+//! Reads the new log from its start until it holds a whole export, and unpacks that.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use decree_wire::control::Control;
+use decree_wire::entry::{Body, Entry};
+use decree_wire::position::Position;
+use decree_wire::settings::Settings;
+use tokio::time::{Instant, sleep};
+
+use super::adapt::Adapter;
+use super::content::ImportedContent;
+use super::snapshots;
+use super::state::{Progress, Shared, State, Target};
+use super::unpack::Unpacked;
+use crate::backup::error::Error;
+use crate::backup::format::frame::{Chain, Kind};
+use crate::backup::format::header::{Header, Trailer};
+use crate::log::{self, Batch};
+
+const READ_TIMEOUT: Duration = Duration::from_millis(500);
+const LOG_RETRY_DELAY: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Interval between checks of whether the unpacked entries are still needed.
+const TRIM_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Unpacks the import once it is needed, and keeps it until the log is trimmed.
+pub(super) async fn run(shared: &Shared) {
+    // The sender is in `shared`.
+    let _ = shared.state.subscribe().wait_for(|state| !matches!(state, State::Unneeded)).await;
+    let content = loop {
+        match unpack(shared).await {
+            Ok(content) => break content,
+            Err(error) => shared.set_failure(format!("Cannot unpack the imported export: {error}.")),
+        }
+        shared.state.send_replace(State::Scanning(Progress::default()));
+        sleep(RETRY_DELAY).await;
+    };
+    if let (Some(content), Ok((log, _))) = (content, shared.own_log()) {
+        let end = content.end;
+        tracing::info!(%end, "unpacked the import");
+        shared.state.send_replace(State::Complete(Arc::new(content)));
+        while !log.earliest().await.is_ok_and(|earliest| earliest > end) {
+            sleep(TRIM_CHECK_INTERVAL).await;
+        }
+    }
+    shared.state.send_replace(State::Trimmed);
+}
+
+/// Returns `None` if the log's start was trimmed.
+async fn unpack(shared: &Shared) -> Result<Option<ImportedContent>, Error> {
+    let mut scan = Scan { shared, next: None, settings: None, unpacked: None };
+    let (settings, unpacked, Trailer { last, .. }, end) = loop {
+        match scan.read().await? {
+            Err(log::Error::Trimmed { .. }) => return Ok(None),
+            // An unavailable log is reported elsewhere.
+            Err(_) => sleep(LOG_RETRY_DELAY).await,
+            Ok(()) => {
+                let ended = scan.unpacked.take().and_then(|unpacked| Some((unpacked.end?, unpacked)));
+                if let (Some(settings), Some(((trailer, end), unpacked))) = (scan.settings.take(), ended) {
+                    break (settings, unpacked, trailer, end);
+                }
+            }
+        }
+    };
+    let Unpacked { id, header, staging, sections, .. } = unpacked;
+    let adapter = Adapter::new(&header, settings, last.next()..end);
+    snapshots::store(shared, &header, &adapter, &staging).await?;
+    let Target { class, events, .. } = &shared.target;
+    // A seed's requests were made before the engine existed.
+    let cursor = header.history().map_or(Some(last.next()), |history| {
+        history.cursors.iter().find(|(own, _)| adapter.class(own) == *class).map(|(_, cursor)| *cursor)
+    });
+    events.outbox().advance(cursor.unwrap_or_default().min(last.next()));
+    Ok(Some(ImportedContent { id, header, adapter, staging, sections, end }))
+}
+
+struct Scan<'a> {
+    shared: &'a Shared,
+    next: Option<Position>,
+    /// The log's first settings.
+    settings: Option<Settings>,
+    unpacked: Option<Unpacked>,
+}
+
+impl Scan<'_> {
+    /// Reads until the settings and a whole export are found. After an error of the log, it can continue.
+    async fn read(&mut self) -> Result<Result<(), log::Error>, Error> {
+        let opened = async {
+            let (log, first) = self.shared.own_log()?;
+            log.read(self.next.unwrap_or(first)).await
+        };
+        let mut reader = match opened.await {
+            Ok(reader) => reader,
+            Err(error) => return Ok(Err(error)),
+        };
+        while self.settings.is_none() || !self.is_ended() {
+            let Batch { entries, next, end } = match reader.next(READ_TIMEOUT).await {
+                Ok(batch) => batch,
+                Err(error) => return Ok(Err(error)),
+            };
+            for stored in entries {
+                self.observe(stored.entry).await?;
+            }
+            self.next = Some(next);
+            if let Some(settings) =
+                self.settings.as_ref().filter(|_| end.is_some_and(|end| next >= end) || self.is_ended())
+            {
+                self.update(|progress| {
+                    progress.classes.replace(settings.classes.keys().cloned().collect()).is_none()
+                });
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    fn is_ended(&self) -> bool {
+        self.unpacked.as_ref().is_some_and(|unpacked| unpacked.end.is_some())
+    }
+
+    /// Any frame but the next one is a duplicate, or is from an export that was abandoned.
+    async fn observe(&mut self, Entry { position, body, .. }: Entry) -> Result<(), Error> {
+        let record = match body {
+            Body::Command(record) if record.is_import() && !self.is_ended() => record,
+            Body::Control(Control::Settings(settings)) => {
+                self.settings.get_or_insert(settings);
+                return Ok(());
+            }
+            _ => return Ok(()),
+        };
+        let next = self
+            .unpacked
+            .as_mut()
+            .and_then(|unpacked| Some((unpacked.chain.accept(&record.payload)?, unpacked)));
+        let mut id = Chain::new();
+        if let Some((frame, unpacked)) = next {
+            unpacked.add(&frame, position).await?;
+        } else if let Some(frame) = id.accept(&record.payload).filter(|frame| frame.kind == Kind::Header)
+            && self.unpacked.as_ref().is_none_or(|unpacked| unpacked.id != id)
+        {
+            let header: Header = frame.json()?;
+            header.validate()?;
+            self.unpacked =
+                Some(Unpacked::new(id, header, self.shared.target.snapshots.staging()?.create()?));
+        } else {
+            return Ok(());
+        }
+        self.update(|progress| {
+            progress.export = self.unpacked.as_ref().map(|unpacked| (unpacked.id, unpacked.frames));
+            (progress.writer, progress.is_ended) =
+                (record.source.map(|writer| (writer, Instant::now())), self.is_ended());
+            true
+        });
+        Ok(())
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Progress) -> bool) {
+        self.shared.state.send_if_modified(|state| {
+            if let State::Scanning(progress) = state { change(progress) } else { false }
+        });
+    }
+}

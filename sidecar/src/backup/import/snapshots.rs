@@ -1,0 +1,148 @@
+//! Puts an export's snapshots into the new engine's store, under names of its own log.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use decree_wire::document::skips::Skips;
+use decree_wire::position::Position;
+use tokio::time::sleep;
+
+use super::adapt::Adapter;
+use super::state::Shared;
+use crate::backup::error::{Error, blocking};
+use crate::backup::format::header::{Content, Header};
+use crate::replica::Values;
+use crate::snapshot::Snapshots;
+use crate::snapshot::error::Error as SnapshotError;
+use crate::snapshot::manifest::{AppState, Lineage, Manifest, SnapshotId};
+use crate::snapshot::part::{Part, PartReader, PartWriter};
+use crate::snapshot::staging::Staging;
+use crate::snapshot::store::Files;
+
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// Moves the staged snapshots into the store, and retries until it has them. Every agent stores the same files.
+pub(super) async fn store(
+    shared: &Shared,
+    header: &Header,
+    adapter: &Adapter,
+    staging: &Staging,
+) -> Result<(), Error> {
+    let backend = &shared.target.backend;
+    let lineage =
+        Lineage { incarnation: backend.incarnation().await?, ancestors: backend.ancestors().await? };
+    let (header, adapter, staged) = (header.clone(), adapter.clone(), staging.clone());
+    let (manifests, original) =
+        blocking(move || Ok((adapt_all(&header, &adapter, &lineage, &staged)?, header))).await?;
+    for manifest in &manifests {
+        while let Err(error) = store_one(&shared.target.snapshots, manifest, staging).await {
+            shared.set_failure(format!("Cannot store the imported snapshot: {error}."));
+            sleep(RETRY_DELAY).await;
+        }
+    }
+    let original = original.parts().into_iter().map(|(part, _)| part);
+    for part in manifests.iter().flat_map(Manifest::parts).chain(original) {
+        // Most of the originals were renamed. Any leftover only wastes space.
+        let _ = tokio::fs::remove_file(staging.path(&part.name)).await;
+    }
+    Ok(())
+}
+
+async fn store_one(
+    snapshots: &Snapshots,
+    manifest: &Manifest,
+    staging: &Staging,
+) -> Result<(), SnapshotError> {
+    if snapshots.settings().is_none() {
+        return Err(SnapshotError::failed("spec.snapshots is not set"));
+    }
+    let catalog = snapshots.refresh().await?;
+    let SnapshotId { class, position, .. } = &manifest.id;
+    if catalog.of(class).any(|own| own.id.position >= *position && catalog.is_trusted(own)) {
+        return Ok(());
+    }
+    snapshots.import(manifest, &StagedFiles(staging.clone())).await
+}
+
+#[derive(Debug)]
+struct StagedFiles(Staging);
+
+#[async_trait]
+impl Files for StagedFiles {
+    async fn download(&self, part: &Part, to: &Path) -> Result<(), SnapshotError> {
+        Ok(tokio::fs::hard_link(self.0.path(&part.name), to).await?)
+    }
+
+    fn is_remote(&self) -> bool {
+        false
+    }
+}
+
+/// The snapshots of the new engine's classes, with their files staged.
+fn adapt_all(
+    header: &Header,
+    adapter: &Adapter,
+    lineage: &Lineage,
+    staging: &Staging,
+) -> Result<Vec<Manifest>, Error> {
+    let id =
+        |class: String, position| SnapshotId { class, log: lineage.epoch_of(position).clone(), position };
+    let mut manifests = Vec::new();
+    for original in header.snapshots() {
+        let id = id(adapter.class(&original.id.class), original.id.position);
+        if adapter.own.classes.contains_key(&id.class) {
+            let mut values = Values::read(PartReader::open(staging, &original.values)?)?;
+            adapter.settings(&mut values.settings);
+            let values = write_values(&values, staging)?;
+            manifests
+                .push(rename(Manifest { id, values, skips: Skips::default(), ..original.clone() }, staging)?);
+        }
+    }
+    let Content::Seed { class: seeded, state: Some(state) } = &header.content else { return Ok(manifests) };
+    let (first, settings) = adapter.seed_settings(header.created);
+    let values = Values::initial(&first, settings);
+    // The log starts after the snapshot, so every other class needs an empty one.
+    let mut state = Some(state.clone());
+    for class in adapter.own.classes.keys() {
+        let state = state.take_if(|_| seeded.as_ref().is_none_or(|seeded| seeded == class));
+        let manifest = Manifest {
+            id: id(class.clone(), Position(0)),
+            time: header.created,
+            agent: String::new(),
+            skips: Skips::default(),
+            values: write_values(&values, staging)?,
+            outcomes: PartWriter::create(staging, "outcomes".into())?.finish()?,
+            window: Vec::new(),
+            state: state.unwrap_or(AppState::Commands { segments: Vec::new() }),
+        };
+        manifests.push(rename(manifest, staging)?);
+    }
+    Ok(manifests)
+}
+
+fn write_values(values: &Values, staging: &Staging) -> Result<Part, Error> {
+    let mut out = PartWriter::create(staging, "values".into())?;
+    serde_json::to_writer(&mut out, values).map_err(std::io::Error::from)?;
+    Ok(out.finish()?)
+}
+
+/// Names the staged files after the snapshot, because the store deletes those of other logs.
+fn rename(mut manifest: Manifest, staging: &Staging) -> Result<Manifest, Error> {
+    let Manifest { id, values, outcomes, window, state, .. } = &mut manifest;
+    let mut parts = vec![("values", values), ("outcomes", outcomes)];
+    parts.extend(window.iter_mut().map(|segment| ("window", &mut segment.part)));
+    match state {
+        AppState::Http { part, .. } | AppState::Volume { part } => parts.push(("state", part)),
+        AppState::Commands { segments } => {
+            parts.extend(segments.iter_mut().map(|segment| ("commands", &mut segment.part)))
+        }
+    }
+    for (kind, part) in parts {
+        let name = id.part_name_by_content(kind, &part.sha256);
+        fs::rename(staging.path(&part.name), staging.path(&name))?;
+        part.name = name;
+    }
+    Ok(manifest)
+}

@@ -1,0 +1,149 @@
+//! What the tasks of an import share.
+
+use std::sync::{Arc, OnceLock};
+
+use decree_wire::position::{EngineName, Position};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::content::ImportedContent;
+use crate::backup::format::frame::Chain;
+use crate::events::Events;
+use crate::log::shifted::ShiftedLog;
+use crate::log::{self, Log};
+use crate::snapshot::Snapshots;
+use crate::snapshot::settings::Bucket;
+
+/// The import's part of the sidecar configuration.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Settings {
+    pub(crate) first_position: Option<Position>,
+    /// The export in S3.
+    pub(crate) object: Option<Bucket>,
+}
+
+/// The engine that imports.
+#[derive(Debug)]
+pub(crate) struct Target {
+    pub(crate) engine: EngineName,
+    /// The pod's name.
+    pub(crate) agent: String,
+    pub(crate) class: String,
+    pub(crate) backend: Arc<dyn Log>,
+    /// Whether the backend is a topic. A group's log starts at the first position by itself.
+    pub(crate) starts_at_zero: bool,
+    pub(crate) snapshots: Snapshots,
+    pub(crate) events: Events,
+}
+
+/// What this agent knows about the import.
+#[derive(Clone, Debug, Default)]
+pub(super) enum State {
+    /// Nothing, because it has not needed the imported history.
+    #[default]
+    Unneeded,
+    Scanning(Progress),
+    Complete(Arc<ImportedContent>),
+    /// The import was complete, and snapshots have since replaced it.
+    Trimmed,
+}
+
+/// What the log holds, as far as this agent has read it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Progress {
+    /// The engine's classes, once the scan has found the settings and reached the log's end.
+    pub(super) classes: Option<Vec<String>>,
+    /// The export that was started last, and the number of its frames.
+    pub(super) export: Option<(Chain, u64)>,
+    /// Who appended the last of them, and when it was read.
+    pub(super) writer: Option<(String, Instant)>,
+    /// Whether that was the export's last frame.
+    pub(super) is_ended: bool,
+}
+
+impl State {
+    pub(super) fn awaits_frames(&self) -> bool {
+        matches!(self, Self::Scanning(Progress { classes: Some(_), is_ended: false, .. }))
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) target: Target,
+    pub(super) state: watch::Sender<State>,
+    /// The engine's own log and its first position, once that is configured.
+    own: OnceLock<(Arc<dyn Log>, Position)>,
+    object: Mutex<Option<Bucket>>,
+    failure: Mutex<Option<String>>,
+}
+
+impl Shared {
+    pub(super) fn new(target: Target) -> Self {
+        Self {
+            target,
+            state: watch::Sender::default(),
+            own: OnceLock::new(),
+            object: Mutex::default(),
+            failure: Mutex::default(),
+        }
+    }
+
+    pub(super) fn configure(&self, Settings { first_position, object }: Settings) {
+        *self.object.lock() = object;
+        if let Some(first) = first_position {
+            let Target { backend, starts_at_zero, .. } = &self.target;
+            let backend = Arc::clone(backend);
+            self.own.get_or_init(|| {
+                (if *starts_at_zero { Arc::new(ShiftedLog::new(backend, first)) } else { backend }, first)
+            });
+        }
+    }
+
+    pub(super) fn own_log(&self) -> Result<(&Arc<dyn Log>, Position), log::Error> {
+        self.own.get().map(|(log, first)| (log, *first)).ok_or_else(|| self.pending())
+    }
+
+    pub(super) fn object(&self) -> Option<Bucket> {
+        self.object.lock().clone()
+    }
+
+    /// Starts the scan if it has not started. Returns the state.
+    pub(super) fn need(&self) -> State {
+        self.state.send_if_modified(|state| {
+            let starts = matches!(state, State::Unneeded);
+            if starts {
+                *state = State::Scanning(Progress::default());
+            }
+            starts
+        });
+        self.state.borrow().clone()
+    }
+
+    /// The error for reading the log before the import is complete.
+    pub(super) fn pending(&self) -> log::Error {
+        let EngineName { namespace, name } = &self.target.engine;
+        let is_ended = matches!(&*self.state.borrow(), State::Scanning(Progress { is_ended: true, .. }));
+        log::Error::import_pending(&match self.object() {
+            _ if is_ended => "The agent is unpacking the imported export.".to_owned(),
+            Some(object) => {
+                format!("The engine accepts no writes until it has imported {}.", object.s3.location())
+            }
+            None => format!(
+                "The engine accepts no writes until its import is complete. If none is running, run: decree import \
+                 {name} -n {namespace} -f FILE"
+            ),
+        })
+    }
+
+    pub(super) fn set_failure(&self, message: String) {
+        if self.failure.lock().replace(message.clone()).as_ref() != Some(&message) {
+            tracing::warn!("{message}");
+        }
+    }
+
+    /// The last failure, until the import is complete.
+    pub(super) fn failure(&self) -> Option<String> {
+        self.failure.lock().clone().filter(|_| matches!(*self.state.borrow(), State::Scanning(_)))
+    }
+}

@@ -1,0 +1,70 @@
+//! Writes the frames of one export to files, as they are read from the log.
+
+use decree_wire::position::Position;
+use tokio::fs::File;
+use tokio::io::AsyncWriteExt;
+
+use crate::backup::error::{Error, blocking};
+use crate::backup::format::frame::{Chain, Frame, Kind, MAX_PAYLOAD};
+use crate::backup::format::header::{Header, Section, Trailer};
+use crate::snapshot::staging::Staging;
+
+/// The number of frames between two checks of the free disk space.
+const SPACE_CHECK_FRAMES: u64 = 8;
+
+/// An export whose first frames have been unpacked. Each section is a staged file.
+#[derive(Debug)]
+pub(super) struct Unpacked {
+    /// The chain after the header.
+    pub(super) id: Chain,
+    pub(super) chain: Chain,
+    pub(super) frames: u64,
+    pub(super) header: Header,
+    pub(super) staging: Staging,
+    /// The first position of each section of entries.
+    pub(super) sections: Vec<Position>,
+    /// Set by the last frame, with that frame's position in the new log.
+    pub(super) end: Option<(Trailer, Position)>,
+    file: Option<File>,
+}
+
+/// The staged name of the section of entries that starts at `first`. No part has such a name.
+pub(super) fn section_name(first: Position) -> String {
+    format!("entries-{first}")
+}
+
+impl Unpacked {
+    pub(super) fn new(id: Chain, header: Header, staging: Staging) -> Self {
+        Self { id, chain: id, frames: 1, header, staging, sections: Vec::new(), end: None, file: None }
+    }
+
+    /// Adds the next frame, which is at `position`. The agent that appended it has verified it.
+    pub(super) async fn add(&mut self, frame: &Frame, position: Position) -> Result<(), Error> {
+        if self.frames.is_multiple_of(SPACE_CHECK_FRAMES) {
+            let staging = self.staging.clone();
+            blocking(move || Ok(staging.check_space(SPACE_CHECK_FRAMES * MAX_PAYLOAD as u64)?)).await?;
+        }
+        self.frames += 1;
+        match (frame.kind, &mut self.file) {
+            (Kind::Data, Some(file)) => {
+                file.write_all(&frame.payload()).await?;
+                file.flush().await?;
+            }
+            (Kind::Section, _) => {
+                let name = match frame.json()? {
+                    Section::Part(name) => name,
+                    Section::Entries(first) => {
+                        self.sections.push(first);
+                        section_name(first)
+                    }
+                };
+                self.file = Some(File::create(self.staging.path(&name)).await?);
+            }
+            (Kind::End, _) => (self.end, self.file) = (Some((frame.json()?, position)), None),
+            (Kind::Header | Kind::Data | Kind::Abort, _) => {
+                return Err(Error::malformed("its frames are out of order"));
+            }
+        }
+        Ok(())
+    }
+}

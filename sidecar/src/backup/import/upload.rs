@@ -1,0 +1,164 @@
+//! Verifies an export and appends its frames to the log. Frames that the log already has are left out, so an
+//! interrupted import resumes, and agents that import the same export together do not store it twice.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use decree_wire::attributes::TYPE_IMPORT;
+use decree_wire::command::Command;
+use futures::stream::BoxStream;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::adapt::check_fit;
+use super::state::{Progress, Shared, State};
+use crate::backup::error::{Error, blocking};
+use crate::backup::format::frame::{Chain, Frame, FrameReader};
+use crate::backup::format::summary::Summary;
+use crate::backup::format::verify::{read_header, verify_rest};
+use crate::backup::pipe::StreamReader;
+use crate::log::NewEntry;
+use crate::util::ambient::random_id;
+
+/// How long the scan of the log may make no progress.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long to leave the next frame to another writer that has just appended one.
+const YIELD_DELAY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How many frames may be appended before this agent has read them back.
+const MAX_AHEAD: u64 = 4;
+
+pub(super) async fn run(
+    shared: Arc<Shared>,
+    export: BoxStream<'static, io::Result<Bytes>>,
+) -> Result<Summary, Error> {
+    let (_, first_position) = shared.own_log()?;
+    shared.need();
+    blocking(move || {
+        let (runtime, mut frames) = (Handle::current(), FrameReader::open(StreamReader::new(export))?);
+        let (header, first) = read_header(&mut frames)?;
+        let writer = format!("/decree/import/{}/{}", shared.target.agent, random_id().simple());
+        let mut upload = Upload { shared: &shared, id: frames.chain(), writer, sent: 0, is_started: false };
+        if let Some(Progress { classes: Some(classes), .. }) =
+            runtime.block_on(upload.wait(|progress| progress.classes.is_some()))?
+        {
+            let snapshots = shared.target.snapshots.settings();
+            check_fit(
+                &header,
+                first_position,
+                &classes,
+                snapshots.as_ref().map(|own| &own.configured.sources),
+            )?;
+        }
+        runtime.block_on(upload.append(&first))?;
+        let (summary, last) =
+            verify_rest(frames, &header, |frame| runtime.block_on(upload.append(frame)), |_| {})?;
+        runtime.block_on(upload.append(&last))?;
+        runtime.block_on(upload.wait(|_| false))?;
+        Ok(summary)
+    })
+    .await
+}
+
+struct Upload<'a> {
+    shared: &'a Shared,
+    id: Chain,
+    /// Unique to this upload.
+    writer: String,
+    /// The number of frames that have been appended or left out.
+    sent: u64,
+    /// Whether the log has shown this export's header.
+    is_started: bool,
+}
+
+impl Upload<'_> {
+    /// Waits until `is_ready` holds. Returns `None` if the log has all of this export by then.
+    async fn wait(&mut self, is_ready: impl Fn(&Progress) -> bool) -> Result<Option<Progress>, Error> {
+        let (mut states, mut changed) = (self.shared.state.subscribe(), Instant::now());
+        loop {
+            let state = states.borrow_and_update().clone();
+            let progress = match state {
+                State::Complete(content) if content.id == self.id => return Ok(None),
+                State::Complete(_) | State::Trimmed => return Err(already_imported()),
+                State::Unneeded => Progress::default(),
+                State::Scanning(progress) => progress,
+            };
+            let is_own = progress.export.is_some_and(|(id, _)| id == self.id);
+            // Before the scan has reached the log's end, it may show an export that was abandoned.
+            let is_current = progress.classes.is_some();
+            match (progress.is_ended, is_own) {
+                (true, true) => return Ok(None),
+                (true, false) => return Err(already_imported()),
+                (false, false) if self.is_started && is_current => {
+                    return Err(Error::Refused("the import of another export has replaced this one".into()));
+                }
+                (false, _) => self.is_started |= is_own && is_current,
+            }
+            if is_ready(&progress) {
+                return Ok(Some(progress));
+            }
+            if timeout(POLL_INTERVAL, states.changed()).await.is_ok() {
+                changed = Instant::now();
+            }
+            if let Some(failure) =
+                self.shared.failure().filter(|_| !is_current && changed.elapsed() > YIELD_DELAY)
+            {
+                return Err(Error::Unavailable(failure));
+            }
+            if changed.elapsed() > STALL_TIMEOUT {
+                return Err(Error::Unavailable(format!(
+                    "the log has made no progress for {STALL_TIMEOUT:?}"
+                )));
+            }
+        }
+    }
+
+    async fn append(&mut self, frame: &Frame) -> Result<(), Error> {
+        let (id, index, own) = (self.id, self.sent, self.writer.clone());
+        self.sent += 1;
+        let stored = |progress: &Progress| {
+            progress.export.filter(|(other, _)| *other == id).map_or(0, |(_, frames)| frames)
+        };
+        let is_turn = |progress: &Progress| {
+            let is_taken = progress
+                .writer
+                .as_ref()
+                .is_some_and(|(writer, at)| *writer != own && at.elapsed() < YIELD_DELAY);
+            stored(progress) > index
+                || stored(progress) + MAX_AHEAD > index && (!is_taken || stored(progress) == 0)
+        };
+        if self.wait(is_turn).await?.is_none_or(|progress| stored(&progress) > index) {
+            return Ok(());
+        }
+        let record = NewEntry::Command(Command {
+            id: Some(index.to_string()),
+            source: Some(own),
+            kind: Some(TYPE_IMPORT.into()),
+            content_type: Some("application/octet-stream".into()),
+            payload: frame.bytes.clone(),
+            ..Command::default()
+        });
+        let ((log, _), started) = (self.shared.own_log()?, Instant::now());
+        loop {
+            // A duplicate is harmless.
+            match log.append(&record).await {
+                Ok(_) => return Ok(()),
+                Err(error) if error.retryable() && started.elapsed() < STALL_TIMEOUT => {
+                    sleep(POLL_INTERVAL).await
+                }
+                Err(error) => {
+                    return Err(Error::Unavailable(format!("cannot append the export to the log: {error}")));
+                }
+            }
+        }
+    }
+}
+
+fn already_imported() -> Error {
+    Error::Refused(
+        "the engine has already imported another export, and may have commands; import into a new engine"
+            .into(),
+    )
+}

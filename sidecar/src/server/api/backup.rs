@@ -1,0 +1,73 @@
+//! `POST /v1/export` and `PUT /v1/import`.
+
+use std::convert::Infallible;
+use std::io;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::response::{IntoResponse, Response};
+use futures::{StreamExt, TryStreamExt};
+use http::{StatusCode, header};
+
+use super::state::ApiState;
+use crate::backup::export::Export;
+use crate::backup::export::source::Source;
+use crate::backup::{self, Error, Summary, pipe};
+use crate::server::problem::Problem;
+
+pub(super) async fn export(State(state): State<ApiState>, request: Request) -> Result<Response, Problem> {
+    let (engine, slot) = (state.agent.require_engine()?, state.stream()?);
+    let body = state.budget.read(request.into_body()).await?;
+    let request = match body.bytes.is_empty() {
+        true => backup::Request::default(),
+        false => serde_json::from_slice(&body.bytes)
+            .map_err(|error| Problem::bad_request(format!("cannot parse the export request: {error}")))?,
+    };
+    let features = state.agent.features();
+    let store = || Ok::<_, Error>((features.snapshots.store()?, features.snapshots.staging()?.clone()));
+    let source = Source {
+        engine: engine.name.clone(),
+        log: engine.log.clone(),
+        snapshots: features.snapshots.settings().map(|_| store()).transpose()?,
+        skips: state.agent.document().map(|document| document.skips.clone()).unwrap_or_default(),
+        accepted_replay: features.extensions().extensions.accept_replay,
+        is_live: true,
+    };
+    let export = Box::pin(Export::plan(source, request)).await?;
+    let chunks = pipe::stream_of(move |out| {
+        let _slot = slot;
+        // The file ends in the same message, unless the client has left.
+        if let Err(error) = export.write(out) {
+            tracing::warn!(%error, "cannot complete an export");
+        }
+    });
+    let headers = [(header::CONTENT_TYPE, "application/octet-stream"), (header::CACHE_CONTROL, "no-store")];
+    Ok((headers, Body::from_stream(chunks.map(Ok::<_, Infallible>))).into_response())
+}
+
+pub(super) async fn import(
+    State(state): State<ApiState>,
+    request: Request,
+) -> Result<Json<Summary>, Problem> {
+    let (_, _slot) = (state.agent.require_engine()?, state.stream()?);
+    let import = state.agent.features().import.get().ok_or_else(|| {
+        Error::Refused(
+            "this engine has its own history; import into a new engine that has spec.import".into(),
+        )
+    })?;
+    let export = request.into_body().into_data_stream().map_err(io::Error::other);
+    Ok(Json(import.upload(export.boxed()).await?))
+}
+
+impl From<Error> for Problem {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Invalid(detail) => Self::bad_request(detail),
+            Error::Refused(detail) => {
+                Self::new(StatusCode::CONFLICT, "refused", "the request was refused", detail)
+            }
+            Error::Unavailable(detail) => Self::unavailable(detail),
+        }
+    }
+}
