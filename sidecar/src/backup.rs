@@ -11,9 +11,12 @@
 mod error;
 pub(crate) mod export;
 mod format;
+pub(crate) mod fuzz;
 pub(crate) mod import;
 pub(crate) mod pipe;
 mod seed;
+#[cfg(test)]
+mod tests;
 
 pub use error::Error;
 pub use export::request::{Point, Request};

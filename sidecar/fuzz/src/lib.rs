@@ -3,6 +3,7 @@
 //! No input may cause a panic or an allocation beyond the memory limit. Where a format has an encoder, a decoded
 //! value must survive a round trip. The binaries in `src/bin/` only connect a [`Target`] to libFuzzer.
 
+pub mod export;
 pub mod kafka_record;
 pub mod peer_frame;
 mod round_trip;

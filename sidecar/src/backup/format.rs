@@ -14,7 +14,5 @@ pub(super) mod entry;
 pub(super) mod frame;
 pub(super) mod header;
 pub(super) mod summary;
-#[cfg(test)]
-pub(super) mod tests;
 pub(super) mod verify;
 pub(super) mod writer;

@@ -98,3 +98,33 @@ impl Reader for ShiftedReader {
         self.inner.commit(self.shift.subtract(next)).await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use decree_wire::command::Command;
+
+    use super::*;
+    use crate::log::memory::MemoryLog;
+
+    #[tokio::test]
+    async fn every_position_is_shifted_including_those_in_errors() {
+        let (topic, command) = (MemoryLog::new(), NewEntry::Command(Command::default()));
+        let log = ShiftedLog::new(Arc::new(topic.clone()), Position(100));
+        for expected in 100..103 {
+            assert_eq!(log.append(&command).await, Ok(Position(expected)));
+        }
+        let read = async |from| log.read(Position(from)).await?.next(Duration::ZERO).await;
+        let Batch { entries, next, end } = read(101).await.unwrap();
+        assert_eq!(
+            (entries[0].entry.position, next, end),
+            (Position(101), Position(103), Some(Position(103)))
+        );
+        log.trim(Position(102)).await.unwrap();
+        assert_eq!(
+            [topic.earliest().await, log.earliest().await, log.head().await],
+            [2, 102, 103].map(|at| Ok(Position(at)))
+        );
+        assert_eq!(read(100).await, Err(Error::Trimmed { asked: Position(100), earliest: Position(102) }));
+        assert_eq!(read(104).await, Err(Error::LostEnd { asked: Position(104), end: Position(103) }));
+    }
+}

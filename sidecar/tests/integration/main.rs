@@ -10,6 +10,7 @@ mod support;
 
 mod app_http;
 mod app_tls;
+mod backup;
 mod crdts;
 mod enrich;
 mod events;

@@ -291,3 +291,96 @@ fn ignored_fields_do_not_change_the_digest_but_others_do() {
     assert_eq!(digest(r#"{"fee": 1, "elapsed": 5}"#), digest(r#"{"fee": 1, "elapsed": 7}"#));
     assert_ne!(digest(r#"{"fee": 1, "elapsed": 5}"#), digest(r#"{"fee": 2, "elapsed": 5}"#));
 }
+
+/// The settings of [`decider`] at level 10, with one class.
+fn settings_entry(position: u64, change: impl FnOnce(&mut Settings)) -> StoredEntry {
+    let mut settings = Settings {
+        engine: EngineName { namespace: "shop".into(), name: "policy".into() },
+        cluster: "c".into(),
+        version: None,
+        level: Some(10),
+        totals: None,
+        events: None,
+        dedup: Dedup { window: 8, ..Dedup::default() },
+        classes: [("a".into(), Default::default())].into(),
+    };
+    change(&mut settings);
+    entry(position, Body::Control(Control::Settings(settings)))
+}
+
+fn actions(entries: impl IntoIterator<Item = StoredEntry>) -> Vec<Action> {
+    let queue = Fixture::new(entries).core.queue;
+    queue
+        .iter()
+        .filter(|entry| matches!(entry.body(), Body::Command(_)))
+        .map(|entry| entry.action.clone())
+        .collect()
+}
+
+#[test]
+fn a_read_only_log_voids_new_commands_without_using_up_their_ids() {
+    let fence =
+        settings_entry(1, |settings| settings.classes.get_mut("a").unwrap().extensions.read_only = true);
+    assert_eq!(
+        actions([
+            command(0, 1),
+            fence,
+            command(2, 1),
+            command(3, 2),
+            settings_entry(4, |_| {}),
+            command(5, 2)
+        ]),
+        [
+            Action::Deliver,
+            Action::Duplicate(Position(0)),
+            Action::Void(diagnosis::READ_ONLY.into()),
+            Action::Deliver
+        ]
+    );
+}
+
+#[test]
+fn an_import_keeps_the_default_source_and_the_window_and_voids_earlier_commands() {
+    let mut origin =
+        decree_wire::origin::Origin::new(EngineName { namespace: "old".into(), name: "name".into() });
+    origin.add_gap(Position(2)..Position(1005));
+    let with_source = |position, id: &str, source: Option<&str>| {
+        entry(
+            position,
+            Body::Command(Command {
+                id: Some(id.into()),
+                source: source.map(Into::into),
+                ..Command::default()
+            }),
+        )
+    };
+    let found = actions([
+        settings_entry(0, |settings| settings.set_origin(origin)),
+        with_source(1, "imported", Some("/decree/old/name")),
+        settings_entry(1000, |_| {}),
+        with_source(1001, "early", None),
+        with_source(1006, "imported", None),
+        with_source(1007, "early", None),
+    ]);
+    assert!(
+        matches!(
+            found[..],
+            [Action::Deliver, Action::Void(_), Action::Duplicate(Position(1)), Action::Deliver]
+        ),
+        "{found:?}"
+    );
+}
+
+#[test]
+fn the_records_of_an_import_halt_an_engine_that_expects_none() {
+    let record = Command { kind: Some(decree_wire::attributes::TYPE_IMPORT.into()), ..Command::default() };
+    let found = actions([
+        entry(0, Body::Command(record.clone())),
+        settings_entry(1, |_| {}),
+        entry(2, Body::Command(record)),
+    ]);
+    assert!(
+        matches!(&found[..], [Action::HaltAll(trouble)] if trouble.reason == "UnexpectedImport"),
+        "{found:?}"
+    );
+}
