@@ -47,6 +47,8 @@ pub struct S3Object {
     pub bucket: String,
     /// The object's key, for example `backups/policy.decree`.
     #[schemars(length(min = 1, max = 1024))]
+    #[x_kube(validation = Rule::new("!self.matches('(^|/)[.]{0,2}(/|$)')")
+        .message("import.s3.key must not have empty or dot segments. Write it like backups/policy.decree, without a slash at either end."))]
     pub key: String,
     /// Secret with the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`.
     /// Default: the pod's workload identity.

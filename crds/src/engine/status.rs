@@ -120,7 +120,7 @@ pub struct TopicStatus {
     /// Latest settings entry in the log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<SettingsStatus>,
-    /// Snapshots replace the records before this position, so the topic may start anywhere up to it. Recorded
+    /// Snapshots replace the records before this offset, so the topic may start anywhere up to it. Recorded
     /// before the operator deletes records.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trimmed: Option<i64>,
@@ -141,7 +141,7 @@ pub struct LogStatus {
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SettingsStatus {
-    /// Position of the entry.
+    /// Position of the entry. In a topic, this is its offset, without `spec.import.firstPosition`.
     pub position: i64,
     /// Hash of the settings. Empty while it is unknown whether a newer settings entry follows.
     pub hash: String,

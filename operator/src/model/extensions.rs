@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
+use decree_crds::engine::DecisionEngineSpec;
 use decree_crds::engine::agents::App;
 use decree_crds::engine::upstreams::Upstream;
 use decree_crds::{DecisionEngine, labels};
-use decree_wire::document::extensions::{Extensions, StreamLimits};
+use decree_wire::document::extensions::{Extensions, Import, StreamLimits};
 use decree_wire::document::proxy_extensions::ProxyExtensions;
 use decree_wire::document::snapshots::{S3, Snapshots};
 use decree_wire::document::{ClientCertificate, FILE, Tls};
@@ -15,7 +16,8 @@ use kube::ResourceExt;
 use serde::Deserialize;
 
 use crate::model::credentials::Data;
-use crate::model::{feature_files, rules};
+use crate::model::feature_files::{self, Server};
+use crate::model::rules;
 
 /// A longer list means that most of these buckets never worked. The oldest one is kept, because it did.
 const MAX_PREVIOUS_BUCKETS: usize = 4;
@@ -33,15 +35,38 @@ pub fn render(object: &DecisionEngine) -> Extensions {
         extensions.upstream_headers.insert(name.clone(), feature_files::upstream_headers(name));
     }
     extensions.accept_replay = accepted_replay(object).and_then(Result::ok);
+    extensions.import = import(&object.spec);
+    extensions.read_only = object.spec.read_only;
+    extensions.retain_ms =
+        object.spec.snapshots.as_ref().and_then(|snapshots| snapshots.retain).map(milliseconds);
     extensions
 }
 
+/// `spec.import` as the sidecars read it.
+pub(crate) fn import(spec: &DecisionEngineSpec) -> Option<Import> {
+    let source = spec.import.as_ref()?;
+    let mut import = Import::default();
+    import.first_position = source.first_position.and_then(|first| u64::try_from(first).ok()).map(Position);
+    import.s3 = source.s3.as_ref().map(|object| S3 {
+        endpoint: object.endpoint.clone(),
+        region: object.region.clone(),
+        bucket: object.bucket.clone(),
+        prefix: object.key.clone(),
+        access_key: object.secret.as_ref().map(|_| feature_files::IMPORT_ACCESS_KEY.into()),
+        tls: object.tls.as_ref().map(|tls| Server::Import.tls_files(tls)),
+    });
+    Some(import)
+}
+
 /// A negative duration becomes 0, which validation rejects.
-pub(crate) fn stream_limits(app: &App) -> StreamLimits {
-    let milliseconds = |limit: kube::core::Duration| match limit.is_negative() {
+pub(crate) fn milliseconds(duration: kube::core::Duration) -> u64 {
+    match duration.is_negative() {
         true => 0,
-        false => u64::try_from(Duration::from(limit).as_millis()).unwrap_or(u64::MAX),
-    };
+        false => u64::try_from(Duration::from(duration).as_millis()).unwrap_or(u64::MAX),
+    }
+}
+
+pub(crate) fn stream_limits(app: &App) -> StreamLimits {
     let mut limits = StreamLimits::default();
     limits.idle_timeout_ms = app.stream_idle_timeout.map_or(limits.idle_timeout_ms, milliseconds);
     limits.timeout_ms = app.stream_timeout.map_or(limits.timeout_ms, milliseconds);
@@ -60,6 +85,7 @@ pub(crate) fn accepted_replay(object: &DecisionEngine) -> Option<Result<Position
 pub struct StoredLocations {
     snapshots: Option<Snapshots>,
     previous_buckets: Vec<S3>,
+    retain_ms: Option<u64>,
     #[serde(skip)]
     files: Data,
 }
@@ -77,6 +103,12 @@ impl StoredLocations {
         let names = self.snapshots.iter().flat_map(|snapshots| &snapshots.s3).flat_map(S3::files);
         files.extend(names.filter_map(|name| Some((name.clone(), self.files.get(name)?.clone()))));
         self.snapshots.clone()
+    }
+
+    /// The stored `spec.snapshots.retain`, in milliseconds.
+    #[must_use]
+    pub fn retain_ms(&self) -> Option<u64> {
+        self.retain_ms
     }
 
     /// Forgets the previous buckets if `current` is the stored location and has replaced them.

@@ -17,6 +17,7 @@ pub(crate) const REDIS_LOGIN: &str = "redis-login.json";
 pub(crate) const SENTINEL_LOGIN: &str = "sentinel-login.json";
 pub(crate) const OTLP_HEADERS: &str = "otlp-headers.json";
 pub(crate) const S3_ACCESS_KEY: &str = "s3-access-key.json";
+pub(crate) const IMPORT_ACCESS_KEY: &str = "import-s3-access-key.json";
 
 /// The name of the file with an upstream's headers.
 pub(crate) fn upstream_headers(upstream: &str) -> String {
@@ -29,6 +30,8 @@ pub(crate) enum Server<'a> {
     Redis,
     Otlp,
     S3,
+    /// The S3 server with the export that the engine imports.
+    Import,
     Upstream(&'a str),
     /// The forward-auth endpoint of a class.
     Authorize(&'a str),
@@ -41,6 +44,7 @@ impl Server<'_> {
             Self::Redis => "redis".to_owned(),
             Self::Otlp => "otlp".to_owned(),
             Self::S3 => "s3".to_owned(),
+            Self::Import => "import-s3".to_owned(),
             Self::Upstream(name) => format!("upstream-{name}"),
             Self::Authorize(class) => format!("authorize-{class}"),
         };
@@ -56,6 +60,7 @@ impl Server<'_> {
             Self::Redis => "spec.conflictFree.redis".to_owned(),
             Self::Otlp => "spec.telemetry.otlp".to_owned(),
             Self::S3 => "spec.snapshots.s3".to_owned(),
+            Self::Import => "spec.import.s3".to_owned(),
             Self::Upstream(name) => format!("spec.upstreams[{name}]"),
             Self::Authorize(class) => format!("spec.agents[{class}].replicate.authorize"),
         }
@@ -124,15 +129,25 @@ fn sources(spec: &DecisionEngineSpec) -> Vec<Source<'_>> {
         add_tls(&mut sources, Server::Otlp, otlp.tls.as_ref());
     }
     if let Some(s3) = spec.snapshots.as_ref().and_then(|snapshots| snapshots.s3.as_ref()) {
-        sources.extend(s3.secret.as_ref().map(|secret| Source {
-            file: S3_ACCESS_KEY.into(),
-            field: format!("{}.secret", Server::S3.field()),
-            secret: &secret.name,
-            content: Content::AccessKey,
-        }));
+        sources.extend(s3.secret.as_ref().map(|secret| access_key(S3_ACCESS_KEY, Server::S3, &secret.name)));
         add_tls(&mut sources, Server::S3, s3.tls.as_ref());
     }
+    if let Some(s3) = spec.import.as_ref().and_then(|import| import.s3.as_ref()) {
+        sources.extend(
+            s3.secret.as_ref().map(|secret| access_key(IMPORT_ACCESS_KEY, Server::Import, &secret.name)),
+        );
+        add_tls(&mut sources, Server::Import, s3.tls.as_ref());
+    }
     sources
+}
+
+fn access_key<'a>(file: &str, server: Server<'_>, secret: &'a str) -> Source<'a> {
+    Source {
+        file: file.into(),
+        field: format!("{}.secret", server.field()),
+        secret,
+        content: Content::AccessKey,
+    }
 }
 
 fn login<'a>(file: &str, field: &str, secret: &'a LoginSecret) -> Source<'a> {

@@ -17,6 +17,7 @@ use crate::model::{credentials, pulsar};
 
 mod class;
 pub(crate) mod features;
+mod import;
 mod schedules;
 mod snapshots;
 
@@ -43,6 +44,7 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
     let recorded =
         spec.upstreams.iter().filter(|upstream| upstream.record).map(|upstream| upstream.name.clone());
     classes.iter_mut().for_each(|class| class.settings.extensions.recorded = recorded.clone().collect());
+    classes.iter_mut().for_each(|class| class.settings.extensions.read_only = spec.read_only);
     class::check_enrichments(spec, &mut errors);
     errors.require(!spec.agents.is_empty(), "spec.agents must have at least one class");
     unique(classes.iter().map(|class| &class.name), "spec.agents[].class", &mut errors);
@@ -76,6 +78,7 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
         max_lag: snapshots::max_lag(spec, &mut errors),
     };
     snapshots::check(spec, &mut errors);
+    import::check(spec, &mut errors);
     errors.into_message().map_or(Ok(engine), |errors| Err(Problem::needs_action("InvalidSpec", errors)))
 }
 
@@ -265,6 +268,14 @@ agents:
         for part in ["but expire is repeated", "spec.schedules[expire].cron \"0 0 30 2 *\" is never due"] {
             assert!(message.contains(part), "{part} in {message}");
         }
+    }
+
+    #[test]
+    fn read_only_enters_the_settings_at_its_level() {
+        let spec = "{consensusGroup: {name: g}, readOnly: true, agents: [{class: a, app: {port: 80}, apply: {path: /}}]}";
+        let engine = validate(&object(spec)).unwrap();
+        assert!(engine.settings_at("c", Some(10)).is_read_only());
+        assert!(engine.settings_at("c", Some(9)).classes["a"].extensions.is_empty());
     }
 
     #[test]

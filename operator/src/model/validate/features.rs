@@ -12,10 +12,10 @@ use decree_wire::document::features::{
 use decree_wire::document::snapshots::{CompactRule, S3, Snapshots, Source};
 use decree_wire::settings::{Deliver, TotalsSettings};
 use kube::ResourceExt;
-use kube::core::Duration;
 
 use super::class;
 use crate::model::conditions::ValidationErrors;
+use crate::model::extensions::milliseconds;
 use crate::model::feature_files::{self, Server};
 use crate::model::{quantity, rules};
 
@@ -152,13 +152,6 @@ fn snapshot_source(agent: &Agent) -> Source {
 
 fn count(number: i32) -> u32 {
     u32::try_from(number).unwrap_or(0)
-}
-
-fn milliseconds(duration: Duration) -> u64 {
-    if duration.is_negative() {
-        return 0;
-    }
-    u64::try_from(std::time::Duration::from(duration).as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

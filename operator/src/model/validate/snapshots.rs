@@ -6,6 +6,7 @@ use decree_crds::engine::DecisionEngineSpec;
 use decree_crds::engine::agents::Agent;
 
 use crate::model::conditions::ValidationErrors;
+use crate::model::extensions::milliseconds;
 
 /// The default of `maxLag` with snapshots. Without them a restart replays the whole log, so it is off.
 const DEFAULT_MAX_LAG: Duration = Duration::from_secs(5);
@@ -22,6 +23,10 @@ pub(super) fn check(spec: &DecisionEngineSpec, errors: &mut ValidationErrors) {
             !(raft && snapshots.trim_log),
             "spec.snapshots.trimLog must not be set with spec.consensusGroup, because a Raft log is always \
              purged and its topics are never trimmed",
+        );
+        errors.require(
+            snapshots.retain.is_none_or(|retain| milliseconds(retain) >= 60_000),
+            "spec.snapshots.retain must be at least 1m",
         );
     }
     for agent in &spec.agents {
@@ -91,6 +96,7 @@ mod tests {
         for (errors, expected) in [
             (errors_of(KAFKA, on, APPLY), "s3 is required"),
             (errors_of(RAFT, "snapshots: {trimLog: true}", APPLY), "trimLog must not be set"),
+            (errors_of(RAFT, "snapshots: {retain: 59s}", APPLY), "retain must be at least 1m"),
             (errors_of(RAFT, "", &format!("{APPLY}, {volume}")), "requires spec.snapshots"),
             (errors_of(RAFT, on, &format!("{APPLY}, snapshot: {{}}")), "exactly one of http and volume"),
             (errors_of(RAFT, on, &format!("{COMPACT}, {volume}")), "must not be set with snapshot"),
