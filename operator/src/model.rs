@@ -6,6 +6,8 @@ pub mod conditions;
 pub mod credentials;
 pub mod extensions;
 pub mod feature_files;
+#[cfg(feature = "controller")]
+pub(crate) mod import;
 pub mod pulsar;
 pub(crate) mod quantity;
 mod released_names;

@@ -8,6 +8,8 @@ use crate::model::conditions::{Alert, Problem, Resolution};
 pub(super) const READY: &str = "Ready";
 pub(super) const RECONCILING: &str = "Reconciling";
 pub(super) const STALLED: &str = "Stalled";
+/// The reason of `ReadOnly=False`. Planners report it as a warning.
+pub(super) const READ_ONLY_PENDING: &str = "ReadOnlyPending";
 
 /// The condition of this type, if its status is `True`.
 pub(super) fn find_true<'a>(conditions: &'a [Condition], type_: &str) -> Option<&'a Condition> {

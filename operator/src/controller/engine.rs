@@ -145,6 +145,7 @@ async fn round(name: &EngineName, context: &Context) -> Result<Next, Error> {
             (invalid_spec_plan(&fetched, problem), apply::Applied::default())
         }
     };
+    plan::read_only::keep_condition(&fetched, &mut plan.alerts);
     plan.alerts.append(&mut remediation.alerts);
     plan.alerts.extend(quotas.alert.take());
     let problems = [plan.problems.as_slice(), &applied.problems].concat();

@@ -28,13 +28,14 @@ use decree_wire::position::EngineName;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::runtime::controller::Action;
+use kube::runtime::reflector::ObjectRef;
 
 use self::apply::Applied;
 use self::fetch::Fetched;
 use self::validate::Valid;
 use crate::backend::raft::deletion_cost;
 use crate::backend::raft::name::GroupName;
-use crate::backend::raft::plan;
+use crate::backend::raft::plan::{self, import};
 use crate::backend::raft::step::Plan;
 use crate::backend::raft::view::View;
 use crate::controller::conditions::is_true;
@@ -111,7 +112,14 @@ async fn round(name: &GroupName, context: &Context) -> Result<Next, Error> {
     let (valid, plan, applied) = match validate::validate(&fetched) {
         Err(problem) => (None, problem_plan(problem), Applied::default()),
         Ok(valid) if is_bound(&valid, &fetched) => {
-            let mut plan = plan::plan(&valid.facts);
+            let engine =
+                context.stores.engines.get(&ObjectRef::new(&valid.engine.name).within(&name.namespace));
+            // The engine may have been deleted since the fetch.
+            let Some(engine) = engine.filter(|engine| engine.uid().as_ref() == Some(&valid.engine.uid))
+            else {
+                return Ok(Next::Repeat);
+            };
+            let mut plan = import::start_at_first_position(&engine, &valid.facts, plan::plan(&valid.facts));
             plan.alerts.extend(valid.alerts.clone());
             let view = view(&valid);
             if view.is_some() {

@@ -5,6 +5,7 @@ mod archive;
 pub mod bootstrap;
 pub mod change;
 pub mod gates;
+pub(crate) mod import;
 #[cfg(test)]
 mod model;
 mod published;

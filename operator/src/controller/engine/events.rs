@@ -6,7 +6,7 @@ use std::time::Duration;
 use decree_crds::DecisionEngine;
 use decree_crds::engine::status::DecisionEngineStatus;
 use decree_wire::heartbeat::Trouble;
-use decree_wire::heartbeat::reason::RESTORING;
+use decree_wire::heartbeat::reason::{IMPORT_PENDING, READ_ONLY, RESTORING};
 use decree_wire::pod;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
@@ -19,8 +19,8 @@ use crate::remediation::detector::suspect::{AgentView, View};
 
 /// How long an agent may take to send its first heartbeat.
 const FIRST_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(30);
-/// Troubles that are normal during a restore. An application with a snapshot volume starts only afterward.
-const EXPECTED_WHILE_RESTORING: [&str; 2] = [RESTORING, "ApplicationUnreachable"];
+/// Troubles that are normal during a restore or an import. An application with a snapshot volume starts only afterward.
+const EXPECTED_WHILE_RESTORING: [&str; 3] = [RESTORING, IMPORT_PENDING, "ApplicationUnreachable"];
 
 /// Events for conditions that became true and for newly skipped commands.
 #[must_use]
@@ -34,7 +34,7 @@ pub fn changes(
     let new = status.conditions.iter().filter(|c| c.status == "True" && !is_true(conditions, &c.type_));
     let of_conditions = new.filter_map(|condition| {
         let type_ = match condition.type_.as_str() {
-            READY => Normal,
+            READY | READ_ONLY | IMPORT_PENDING => Normal,
             RECONCILING | STALLED => return None,
             _ => Warning,
         };
@@ -99,14 +99,16 @@ fn pod_troubles(
         );
     }
     let heartbeat = agent.and_then(|agent| agent.heartbeat.as_ref());
+    let is_restoring = |trouble: &Trouble| [RESTORING, IMPORT_PENDING].contains(&trouble.reason.as_str());
     match (agent, heartbeat) {
-        (Some(agent), Some(heartbeat)) if heartbeat.troubles.iter().any(|t| t.reason == RESTORING) => {
+        (Some(agent), Some(heartbeat)) if heartbeat.troubles.iter().any(is_restoring) => {
             let unexpected =
                 |trouble: &&Trouble| !EXPECTED_WHILE_RESTORING.contains(&trouble.reason.as_str());
             agent.lasting.iter().filter(unexpected).cloned().collect()
         }
         // Report these for ready agents too: an agent stays ready while its application is overdue.
         (Some(agent), Some(_)) => agent.lasting.clone(),
+        _ if engine.is_some_and(group_awaits_import) => vec![],
         _ if waited.is_some_and(|time| *time > FIRST_HEARTBEAT_TIMEOUT) => trouble(
             "NotHeard",
             format!(
@@ -119,6 +121,12 @@ fn pod_troubles(
         ),
         _ => vec![],
     }
+}
+
+/// Whether the engine's group may not have started yet. It sends no heartbeats until then.
+fn group_awaits_import(engine: &DecisionEngine) -> bool {
+    engine.spec.consensus_group.is_some()
+        && engine.status.as_ref().is_some_and(|status| is_true(&status.conditions, IMPORT_PENDING))
 }
 
 /// Describes what an agent must be able to reach for its heartbeats to arrive.
@@ -244,6 +252,7 @@ mod tests {
                 .collect::<Vec<_>>()
         };
         assert_eq!(warnings(&["Restoring", "ApplicationUnreachable", "SnapshotFailed"]), ["SnapshotFailed"]);
+        assert_eq!(warnings(&["ImportPending", "ApplicationUnreachable", "ImportFailed"]), ["ImportFailed"]);
         assert_eq!(warnings(&["ApplicationUnreachable"]), ["ApplicationUnreachable"]);
     }
 }

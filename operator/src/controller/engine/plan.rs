@@ -4,9 +4,11 @@ pub mod acls;
 pub(super) mod action;
 pub(super) mod events;
 pub mod group;
+mod import;
 pub(super) mod level;
 pub mod log;
 pub mod mirror;
+pub(super) mod read_only;
 mod secret;
 mod services;
 pub mod settings;
@@ -35,6 +37,7 @@ pub fn plan(engine: &Engine, fetched: &Fetched) -> Plan {
     let log_actions = std::mem::take(&mut plan.actions);
     plan.follow = heartbeat_settings(engine, &log);
     report_credentials(fetched, &mut plan);
+    plan.alerts.extend(import::pending(fetched));
     secret::plan(engine, fetched, (backend.as_ref(), log), &locations, &mut plan);
     services::plan(engine, fetched, &mut plan);
     plan.actions.extend(log_actions);
@@ -94,6 +97,11 @@ mod tests {
         });
         let read = Some(SettingsScan { end: true, next: 1, ..SettingsScan::default() });
         Fetched { topics, read, ..Fetched::empty(serde_json::from_value(object).unwrap()) }
+    }
+
+    pub(super) fn importing(first_position: Option<i64>, mut fetched: Fetched) -> Fetched {
+        fetched.object.spec.import.get_or_insert_default().first_position = first_position;
+        fetched
     }
 
     pub(super) fn provisioned() -> ObservedTopics {

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use decree_crds::engine::status::{
     AttemptsStatus, DecisionEngineStatus, LogStatus, PlaceStatus, TopicStatus,
 };
-use decree_wire::heartbeat::Trouble;
+use decree_wire::heartbeat::{Trouble, reason};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
 
-use crate::controller::conditions::{Conditions, READY, RECONCILING, find_true, is_true};
+use crate::controller::conditions::{Conditions, READ_ONLY_PENDING, READY, RECONCILING, find_true, is_true};
 use crate::model::conditions::{Alert, Problem};
 use crate::remediation::detector::suspect::View;
 
@@ -122,8 +122,13 @@ fn conditions(
         let message = "The log, its settings, the sidecar configuration and the Services are ready.";
         conditions.push(READY, true, PROVISIONED, message.into());
     }
+    let is_pending = |alert: &&Alert| alert.reason == READ_ONLY_PENDING;
+    if let Some(pending) = inputs.alerts.iter().find(is_pending) {
+        conditions.push(reason::READ_ONLY, false, pending.reason, pending.message.clone());
+    }
+    let planned = inputs.alerts.iter().filter(|alert| !is_pending(alert));
     // What the agents report comes before the commands that remedy it.
-    conditions.finish(inputs.problems, reported.iter().chain(inputs.alerts), separator)
+    conditions.finish(inputs.problems, reported.iter().chain(planned), separator)
 }
 
 /// A semicolon follows a message unless it ends in a full stop, so that a trailing command stays distinct from
@@ -191,6 +196,18 @@ mod tests {
         assert_eq!(status.conditions.len(), 3);
         for condition in &status.conditions {
             assert_eq!(condition.message, "First. Run: kubectl get pods; Last.");
+        }
+    }
+
+    #[test]
+    fn read_only_is_false_while_it_is_pending_and_the_engine_stays_ready() {
+        for (reason, expected) in [(READ_ONLY_PENDING, "False"), (reason::READ_ONLY, "True")] {
+            let alerts = [Alert { reason, message: String::new() }];
+            let status = status(&StatusInputs { alerts: &alerts, ..inputs(None, &View::default()) });
+            assert_eq!(
+                summary(&status.conditions),
+                [("ReadOnly", expected, reason), (READY, "True", PROVISIONED)]
+            );
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use decree_wire::heartbeat::{CallsFor, Heartbeat, State, Trouble, Withheld};
+use decree_wire::heartbeat::{CallsFor, Heartbeat, State, Trouble, Withheld, reason};
 
 use super::digests::{Agreement, History, compare, compare_responses, outvoted};
 use super::lag_window::{LagWindow, SustainedLag};
@@ -90,6 +90,12 @@ impl AgentView {
         let heartbeat = self.heartbeat.as_ref().filter(|heartbeat| heartbeat.state == State::Halted)?;
         Some(heartbeat.troubles.first())
     }
+
+    /// Whether the agent is live, refuses writes and has all earlier ones in the log.
+    pub(crate) fn has_stopped_writes(&self) -> bool {
+        let mut troubles = self.heartbeat.iter().flat_map(|heartbeat| &heartbeat.troubles);
+        self.liveness == Liveness::Live && troubles.any(|trouble| trouble.reason == reason::WRITES_STOPPED)
+    }
 }
 
 /// The current state of an engine's agents.
@@ -125,6 +131,8 @@ pub struct Summary {
     refused: BTreeSet<String>,
     /// Agents that wait for the log's settings to have the rules.
     needs_rules: BTreeSet<String>,
+    /// Agents that no longer keep the log from becoming read-only.
+    writes_stopped: BTreeSet<String>,
     /// Classes that have a snapshot.
     snapshots: BTreeSet<String>,
     /// The protocol levels that agents report, which decide when the log's level can be raised.
@@ -344,7 +352,8 @@ impl Detector {
                 .is_some_and(|since| now.saturating_duration_since(*since) >= MIN_TROUBLE_DURATION)
         };
         let troubles = heartbeat.iter().flat_map(|heartbeat| &heartbeat.troubles);
-        let persistent = troubles.filter(has_persisted).cloned().collect();
+        let problems = troubles.filter(|trouble| trouble.reason != reason::WRITES_STOPPED);
+        let persistent = problems.filter(has_persisted).cloned().collect();
         let ExpectedPod { pod, class, .. } = agent.expected.clone();
         AgentView { pod, class, liveness, heartbeat, lasting: persistent }
     }
@@ -437,6 +446,9 @@ impl View {
             }
             if agent.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.needs_rules) {
                 summary.needs_rules.insert(uid.clone());
+            }
+            if agent.has_stopped_writes() {
+                summary.writes_stopped.insert(uid.clone());
             }
             summary.levels.extend(agent.heartbeat.as_ref().map(|heartbeat| heartbeat.level));
             let lasting = agent.lasting.iter().map(|trouble| (uid.clone(), trouble.reason.clone()));
@@ -694,6 +706,20 @@ mod tests {
         assert_ne!(view.summary(), before, "the change triggers a status update");
         detector.record_heartbeat(heartbeat("a"), start + SECOND * 6);
         assert!(detector.view(start + SECOND * 6).agents["a"].lasting.is_empty());
+    }
+
+    #[test]
+    fn stopped_writes_trigger_a_reconcile_at_once_and_never_count_as_a_problem() {
+        let start = Instant::now();
+        let mut detector = detector(&["a"], start);
+        detector.record_heartbeat(heartbeat("a"), start);
+        let before = detector.view(start).summary();
+        let troubles = vec![Trouble { reason: reason::WRITES_STOPPED.into(), message: String::new() }];
+        for now in (1..10).map(|second| start + SECOND * second) {
+            detector.record_heartbeat(Heartbeat { troubles: troubles.clone(), ..heartbeat("a") }, now);
+            let view = detector.view(now);
+            assert!(view.summary() != before && view.agents["a"].lasting.is_empty());
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Planner unit tests and their shared fixtures.
 
 mod archive;
+mod import;
 mod published;
 mod recovery;
 mod recreate;

@@ -3,10 +3,11 @@
 use decree_crds::engine::status::SettingsStatus;
 use decree_wire::heartbeat::{Heartbeat, reason};
 use decree_wire::settings::{
-    BASE_LEVEL, ClassSettings, DETERMINISTIC_LEVEL, EVENTS_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL,
-    RULES_LEVEL, SCHEDULES_LEVEL, SNAPSHOT_LEVEL, Settings, TOTALS_LEVEL,
+    BASE_LEVEL, ClassSettings, DETERMINISTIC_LEVEL, EVENTS_LEVEL, IMPORT_LEVEL, READ_ONLY_LEVEL,
+    RECLAIM_LEVEL, RECORDING_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL, SNAPSHOT_LEVEL, Settings, TOTALS_LEVEL,
 };
 
+use super::read_only;
 use crate::controller::cache::engines::SettingsScan;
 use crate::controller::engine::observed::Fetched;
 use crate::kubernetes::pods;
@@ -22,7 +23,7 @@ pub(super) fn known(recorded: Option<&SettingsStatus>, scan: Option<&SettingsSca
 }
 
 /// The first settings entry of a new log. It applies from the log's start, so it has the spec's `finalStatuses`, its
-/// per-rule digests and its events at once, unless an agent is known not to support them.
+/// per-rule digests and its events at once, unless an agent is known not to support them. It is never read-only.
 pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings> {
     let is_supported = |level: &u32| heartbeats(fetched).all(|heartbeat| heartbeat.level >= *level);
     let needed = [
@@ -32,8 +33,10 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
         engine.features.events.as_ref().map(|_| EVENTS_LEVEL),
         uses_rules_level(engine).then_some(RULES_LEVEL),
     ];
-    let level = needed.into_iter().flatten().find(is_supported);
-    Box::new(await_hooks(engine.settings_at(&fetched.cluster, level), fetched, None))
+    // An older sidecar cannot even read the configuration of an engine that imports.
+    let required = fetched.object.spec.import.as_ref().map(|_| IMPORT_LEVEL);
+    let level = required.or_else(|| needed.into_iter().flatten().find(is_supported));
+    Box::new(await_hooks(read_only::writable(engine.settings_at(&fetched.cluster, level)), fetched, None))
 }
 
 /// Postpones `deterministic` for each class that still has a pod without the hook, because that pod would stop at the
@@ -104,6 +107,7 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
         (records_calls(engine), RECORDING_LEVEL, "Calls to upstreams with record are not recorded"),
         (has_schedules(engine), SCHEDULES_LEVEL, "Schedules from spec.schedules do not fire"),
         (has_unreclaimed_sets(fetched), RECLAIM_LEVEL, "Removed set members keep their fields"),
+        (fetched.object.spec.read_only, READ_ONLY_LEVEL, "spec.readOnly does not take effect"),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
     let (mut level, mut messages) = (known, Vec::new());
@@ -111,7 +115,8 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
         if !enabled || level.unwrap_or(BASE_LEVEL) >= needed {
             continue;
         }
-        if supported >= needed {
+        // An engine that was scaled to zero can still be made read-only.
+        if supported >= needed || needed == READ_ONLY_LEVEL && read_only::running(fetched).next().is_none() {
             level = Some(needed);
             continue;
         }

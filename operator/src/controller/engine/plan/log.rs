@@ -41,7 +41,7 @@ pub struct Evidence<'a> {
     pub remembered: Option<&'a TopicStatus>,
     /// The topic that was found, and its settings scan.
     pub found: Option<&'a (Topic, Scan)>,
-    /// The earliest position that the log retains.
+    /// The earliest offset that the log retains.
     pub start: u64,
     /// The topic ID or cluster UID whose loss an administrator accepted by annotation.
     pub accepted: Option<&'a str>,
@@ -49,7 +49,7 @@ pub struct Evidence<'a> {
     pub asked: bool,
     /// Whether the engine has `spec.snapshots`.
     pub snapshots: bool,
-    /// The position before which the snapshots of every class replace the log, if there is one.
+    /// The offset before which the snapshots of every class replace the log, if there is one.
     pub covered: Option<u64>,
 }
 
@@ -276,7 +276,7 @@ fn trimmed(name: &str, start: u64) -> Problem {
     Problem::needs_action(
         "LogTrimmed",
         format!(
-            "Topic {name} was trimmed and now starts at position {start}. Agents past that position keep \
+            "Topic {name} was trimmed and now starts at offset {start}. Agents past that offset keep \
              running, but new agents cannot replay the log. Find what trimmed it (retention settings or \
              kafka-delete-records), then create a new engine."
         ),
@@ -288,7 +288,7 @@ fn trimmed_without_snapshots(name: &str, start: u64) -> Problem {
     Problem::needs_action(
         "LogTrimmed",
         format!(
-            "Topic {name} starts at position {start}, so new agents need a snapshot of the earlier commands. \
+            "Topic {name} starts at offset {start}, so new agents need a snapshot of the earlier commands. \
              Set spec.snapshots again, with the same bucket and prefix."
         ),
     )
@@ -299,7 +299,7 @@ fn trimmed_before_adoption(name: &str, start: u64) -> Problem {
     Problem::needs_action(
         "LogTrimmed",
         format!(
-            "Topic {name} cannot become the log because it was trimmed and starts at position {start}. Copy \
+            "Topic {name} cannot become the log because it was trimmed and starts at offset {start}. Copy \
              the records to a new topic and set spec.kafka.topic.name to it in a new engine, or let a new \
              engine create an empty topic."
         ),

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use decree_crds::labels;
 use decree_wire::document::extensions::Extensions;
 use decree_wire::document::{Document, FILE};
-use decree_wire::position::Position;
 use decree_wire::shown::truncate;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
@@ -40,6 +39,7 @@ pub(super) fn plan(
     let mut extensions = extensions::render(&fetched.object);
     let mut files = files(document.files().chain(extensions.files()), fetched);
     extensions.previous_buckets.clone_from(&locations.previous);
+    extensions.retain_ms = extensions.retain_ms.or(locations.retain_ms);
     files.extend(locations.files.clone());
     plan.alerts.extend(invalid_acceptance(fetched));
     let mut desired =
@@ -70,17 +70,20 @@ pub(super) fn plan(
         Some(existing) if resources::is_up_to_date(&desired, existing) => {}
         Some(_) | None => {
             plan.actions.push(Action::ApplySecret(Box::new(desired)));
-            // Agents are blocked until they see the new skip state or an accepted replay.
+            // Agents are blocked until they see these changes, or accept writes that they should refuse.
+            let stored = stored_extensions(fetched).unwrap_or_default();
             let is_urgent = document.skips != stored_skips
-                || extensions.accept_replay != stored_acceptance(fetched)
+                || extensions.accept_replay != stored.accept_replay
+                || extensions.import != stored.import
+                || extensions.read_only != stored.read_only
                 || backend.needs_refresh(&document, fetched.secret.as_ref());
             plan.actions.extend(is_urgent.then_some(Action::Hurry));
         }
     }
 }
 
-fn stored_acceptance(fetched: &Fetched) -> Option<Position> {
-    Extensions::read(&fetched.secret.as_ref()?.data.as_ref()?.get(FILE)?.0).ok()?.accept_replay
+fn stored_extensions(fetched: &Fetched) -> Option<Extensions> {
+    Extensions::read(&fetched.secret.as_ref()?.data.as_ref()?.get(FILE)?.0).ok()
 }
 
 fn invalid_acceptance(fetched: &Fetched) -> Option<Alert> {
@@ -131,10 +134,12 @@ fn conflict(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use decree_wire::position::Position;
     use serde_json::json;
 
-    use super::super::tests::{fetched, provisioned};
+    use super::super::tests::{action_names, fetched, importing, provisioned};
     use super::*;
+    use crate::model::feature_files;
     use crate::model::spec::example;
 
     #[test]
@@ -151,5 +156,50 @@ mod tests {
         let data = data.unwrap();
         assert_eq!(Extensions::read(&data[FILE].0).unwrap().upstream_headers["llm"], file);
         assert_eq!(data[file].0, b"{}");
+    }
+
+    /// Stores the planned Secret, and returns whether the change is urgent.
+    fn reconcile(fetched: &mut Fetched) -> bool {
+        let plan = super::super::plan(&example(), fetched);
+        let Some(Action::ApplySecret(secret)) = plan.actions.first() else { panic!("{plan:?}") };
+        fetched.secret = Some(secret.as_ref().clone());
+        action_names(&plan).contains(&"hurry")
+    }
+
+    #[test]
+    fn the_secret_has_the_object_to_import_and_its_credentials() {
+        let mut fetched = fetched(None);
+        let (secret, tls) = (json!({"name": "s3"}), json!({"caSecret": {"name": "s3"}}));
+        let import =
+            json!({"firstPosition": 700, "s3": {"bucket": "b", "key": "a/k", "secret": secret, "tls": tls}});
+        fetched.object.spec.import = Some(serde_json::from_value(import).unwrap());
+        let data = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "key"), ("ca.crt", "-----BEGIN ")];
+        let data: Data = data.map(|(key, value)| (key.to_owned(), value.as_bytes().to_vec())).into();
+        let secrets = BTreeMap::from([("s3".to_owned(), Some(data))]);
+        feature_files::resolve(&fetched.object.spec, &secrets, &mut fetched.credentials);
+        reconcile(&mut fetched);
+
+        let import = stored_extensions(&fetched).unwrap().import.unwrap();
+        let object = import.s3.unwrap();
+        assert_eq!((import.first_position, object.location().as_str()), (Some(Position(700)), "s3://b/a/k"));
+        let written = fetched.secret.unwrap().data.unwrap();
+        let files: Vec<_> = object.files().filter(|file| written.contains_key(*file)).collect();
+        assert_eq!(files, ["import-s3-access-key.json", "import-s3-ca.crt"]);
+    }
+
+    #[test]
+    fn changes_of_import_and_read_only_are_urgent_but_those_of_retain_are_not() {
+        let mut fetched = importing(None, fetched(None));
+        reconcile(&mut fetched);
+        let mut fetched = importing(Some(700), fetched);
+        assert!(reconcile(&mut fetched));
+        for read_only in [true, false] {
+            fetched.object.spec.read_only = read_only;
+            assert!(reconcile(&mut fetched));
+            assert_eq!(stored_extensions(&fetched).unwrap().read_only, read_only);
+        }
+        fetched.object.spec.snapshots = Some(serde_json::from_value(json!({"retain": "1h"})).unwrap());
+        assert!(!reconcile(&mut fetched));
+        assert_eq!(stored_extensions(&fetched).unwrap().retain_ms, Some(3_600_000));
     }
 }

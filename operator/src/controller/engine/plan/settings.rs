@@ -3,13 +3,14 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use decree_crds::engine::status::{SettingsStatus, TopicStatus};
-use decree_wire::settings::{Settings, TOTALS_LEVEL, VERSION_LEVEL};
+use decree_wire::settings::{IMPORT_LEVEL, Settings, TOTALS_LEVEL, VERSION_LEVEL};
 
 use super::action::{Action, Plan};
-use super::{level, version};
+use super::{level, read_only, version};
 use crate::controller::cache::engines::SettingsScan;
 use crate::controller::engine::observed::Fetched;
 use crate::model::conditions::Problem;
+use crate::model::import;
 use crate::model::spec::Engine;
 use crate::remediation::outdated;
 
@@ -58,6 +59,12 @@ pub(crate) fn plan(
     (id, recorded): (&str, &mut Option<SettingsStatus>),
     plan: &mut Plan,
 ) -> Option<Settings> {
+    // The log of an importing engine has this level from its start, so another log has other positions.
+    let initial_level = level::known(recorded.as_ref(), None).max(first.1.level);
+    if fetched.object.spec.import.is_some() && initial_level < Some(IMPORT_LEVEL) {
+        plan.problems.push(import::conflict());
+        return None;
+    }
     let scan = fetched.read.as_ref();
     // In a trimmed log, the first entry can be the only one that has the version and the level.
     let known = version::known(recorded.as_ref(), scan).max(first.1.version);
@@ -70,6 +77,8 @@ pub(crate) fn plan(
     let wanted = Settings { version, totals, ..engine.settings_at(&first.1.cluster, level) };
     let scanned = scan.and_then(|scan| scan.last.as_ref()).map(|(_, settings)| &**settings);
     let wanted = level::await_hooks(wanted, fetched, scanned.or(recorded.is_none().then_some(first.1)));
+    let is_in_effect = is_read_only(&wanted, first.1, recorded.as_ref(), fetched);
+    let wanted = read_only::await_agents(wanted, fetched, is_in_effect, &mut plan.alerts);
     let step = step(&wanted, first, recorded.as_ref(), scan);
     // The log's version and level are unknown until the scan finishes.
     if !matches!(step, Step::Read(_)) {
@@ -89,6 +98,27 @@ pub(crate) fn plan(
         Step::Refused(problem) => plan.problems.push(problem),
     }
     None
+}
+
+/// Whether the effective settings are read-only. Returns `None` while [`step`] still has to scan for them.
+fn is_read_only(
+    wanted: &Settings,
+    first: &Settings,
+    recorded: Option<&SettingsStatus>,
+    fetched: &Fetched,
+) -> Option<bool> {
+    let is_recorded = |settings: &Settings| recorded.is_some_and(|recorded| recorded.hash == hash(settings));
+    if is_recorded(wanted) {
+        return Some(wanted.is_read_only());
+    }
+    if is_recorded(&read_only::writable(wanted.clone())) {
+        return Some(false);
+    }
+    Some(match &fetched.read.as_ref().filter(|scan| scan.end)?.last {
+        Some((_, last)) => last.is_read_only(),
+        // Someone may have deleted the recorded entry.
+        None => first.is_read_only() || recorded.is_some() && read_only::was_in_effect(fetched),
+    })
 }
 
 /// Chooses the next step. `first` is the log's first settings entry, `recorded` is the effective entry

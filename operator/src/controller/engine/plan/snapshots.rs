@@ -10,6 +10,7 @@ use crate::controller::engine::observed::Fetched;
 use crate::model::conditions::Alert;
 use crate::model::credentials::Data;
 use crate::model::extensions::StoredLocations;
+use crate::model::import;
 use crate::model::spec::{Backend, Engine};
 use crate::remediation::detector::suspect::Liveness;
 use crate::resources;
@@ -24,6 +25,8 @@ pub(super) struct Locations<'a> {
     pub(super) previous: Vec<S3>,
     /// The credentials that are no longer in the spec.
     pub(super) files: Data,
+    /// The retention period among those earlier settings.
+    pub(super) retain_ms: Option<u64>,
 }
 
 pub(super) fn locations<'a>(engine: &'a Engine, fetched: &Fetched, alerts: &mut Vec<Alert>) -> Locations<'a> {
@@ -32,7 +35,12 @@ pub(super) fn locations<'a>(engine: &'a Engine, fetched: &Fetched, alerts: &mut 
     let data = secret.flat_map(|secret| secret.data.iter().flatten());
     let mut stored =
         StoredLocations::read(data.map(|(name, bytes)| (name.clone(), bytes.0.clone())).collect());
-    let mut locations = Locations { engine: Cow::Borrowed(engine), previous: Vec::new(), files: Data::new() };
+    let mut locations = Locations {
+        engine: Cow::Borrowed(engine),
+        previous: Vec::new(),
+        files: Data::new(),
+        retain_ms: None,
+    };
     // After a recovery, the status has no snapshots until an agent reports them again.
     let mut conditions = fetched.object.status.iter().flat_map(|status| &status.conditions);
     if engine.features.snapshots.is_none()
@@ -46,6 +54,7 @@ pub(super) fn locations<'a>(engine: &'a Engine, fetched: &Fetched, alerts: &mut 
         );
         alerts.push(Alert { reason: RETAINED, message });
         locations.engine.to_mut().features.snapshots = Some(snapshots);
+        locations.retain_ms = stored.retain_ms();
     }
     if let Some(current) = &locations.engine.features.snapshots {
         if has_moved(current, fetched) {
@@ -99,8 +108,10 @@ pub(super) fn stranded_by_skip<'a>(
         let oldest = reports.filter_map(|heartbeat| heartbeat.snapshot?.trim_before).max();
         oldest.is_some_and(|oldest| oldest < position)
     };
-    let classes =
-        engine.classes.iter().map(|class| class.name.as_str()).filter(|_| may_be_trimmed(engine, fetched));
+    // An export may start at a snapshot.
+    let is_imported = import::first_position(&fetched.object.spec) > Some(position);
+    let may_lack_start = is_imported || may_be_trimmed(engine, fetched);
+    let classes = engine.classes.iter().map(|class| class.name.as_str()).filter(|_| may_lack_start);
     classes.filter(|class| newest(class, fetched) >= Some(position) && !has_earlier(class)).collect()
 }
 
@@ -152,9 +163,13 @@ mod tests {
             let mut fetched = fetched(Some(Ok(provisioned())));
             let topic = plan(&example(), &fetched).topic.unwrap();
             fetched.object.status.get_or_insert_default().topic = Some(TopicStatus { trimmed, ..topic });
+            fetched.object.spec.snapshots = Some(serde_yaml::from_str("retain: 1m").unwrap());
             reconcile(&mut fetched, Some("old"));
+            fetched.object.spec.snapshots = None;
             for _ in 0..2 {
                 let alerts = reconcile(&mut fetched, None);
+                let data = fetched.secret.as_ref().unwrap().data.as_ref().unwrap();
+                assert_eq!(Extensions::read(&data[FILE].0).unwrap().retain_ms, trimmed.map(|_| 60_000));
                 let is_named =
                     alerts.iter().any(|alert| alert.reason == RETAINED && alert.message.contains("s3://old"));
                 assert_eq!(keys(fetched.secret.as_ref()), expected);

@@ -5,6 +5,9 @@
 //! 1. Append the effective settings again if they would be deleted. Ownership and settings scans need them.
 //! 2. Record the new start in `status.topic.trimmed`, which tells the operator's own trim from damage.
 //! 3. Delete the records before the recorded position.
+//!
+//! The topic and `status.topic` count in offsets. The positions that agents report are higher by
+//! `spec.import.firstPosition`, if the engine has one.
 
 use std::time::Duration;
 
@@ -17,22 +20,23 @@ use crate::backend::log::Error;
 use crate::controller::cache::engines::TrimAttempts;
 use crate::controller::engine::observed::Fetched;
 use crate::model::conditions::Alert;
+use crate::model::import;
 use crate::model::spec::{Class, Engine};
 use crate::remediation::detector::suspect::{Liveness, View};
 
 /// Minimum interval between two deletions, and between two renewals of the settings entry.
 const TRIM_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The positions that a trim depends on.
+/// The offsets that a trim depends on.
 #[derive(Clone, Copy, Debug)]
-struct Positions {
-    /// The topic's first retained position.
+struct Offsets {
+    /// The topic's first retained offset.
     start: u64,
     /// `status.topic.trimmed` as stored by the API server, or 0.
     recorded: u64,
-    /// The position of the effective settings entry.
+    /// The offset of the effective settings entry.
     settings: u64,
-    /// The result of [`bound`].
+    /// The result of [`bound`], as an offset.
     bound: Option<u64>,
 }
 
@@ -41,9 +45,9 @@ struct Positions {
 enum Step {
     /// Append the effective settings again.
     RenewSettings,
-    /// Record this position in the status.
+    /// Record this offset in the status.
     Record(u64),
-    /// Delete the records before this position.
+    /// Delete the records before this offset.
     Delete(u64),
 }
 
@@ -63,9 +67,9 @@ pub(crate) fn plan(
     let failure = fetched.trims.failure.as_ref().filter(|_| engine.trim_log && recorded > start);
     plan.alerts.extend(failure.map(|error| warning(&topic.name, error)));
     let (Some(effective), Some(entry)) = (effective, &topic.settings) else { return };
-    let bound = bound(engine, &fetched.view, &topic.id);
-    let positions = Positions { start, recorded, settings: position(entry.position), bound };
-    match step(positions, &fetched.trims) {
+    let bound = bound(engine, &fetched.view, &topic.id).and_then(|bound| offset(bound, fetched));
+    let offsets = Offsets { start, recorded, settings: position(entry.position), bound };
+    match step(offsets, &fetched.trims) {
         None => {}
         Some(Step::RenewSettings) => {
             plan.actions.push(Action::AppendSettings(Box::new(effective)));
@@ -77,9 +81,20 @@ pub(crate) fn plan(
     }
 }
 
+/// The offset of the record at `position`. Returns `None` for an imported entry, which is stored in the topic's first
+/// records.
+fn offset(position: u64, fetched: &Fetched) -> Option<u64> {
+    position.checked_sub(import::first_position(&fetched.object.spec)?.0)
+}
+
+/// The result of [`covered`], as an offset.
+pub(crate) fn covered_offset(engine: &Engine, fetched: &Fetched, log: &str) -> Option<u64> {
+    offset(covered(engine, &fetched.view, log)?, fetched)
+}
+
 /// The position before which the snapshots of every class replace the log with the incarnation `log`. Returns
 /// `None` if any class still needs the log's start, or has no live agent that reports a snapshot.
-pub(crate) fn covered(engine: &Engine, view: &View, log: &str) -> Option<u64> {
+fn covered(engine: &Engine, view: &View, log: &str) -> Option<u64> {
     engine.features.snapshots.as_ref()?;
     let of_class = |class: &Class| {
         let agents = view.live_in(log).filter(|(_, heartbeat)| heartbeat.class == class.name);
@@ -96,11 +111,13 @@ pub(crate) fn covered(engine: &Engine, view: &View, log: &str) -> Option<u64> {
 /// because a replica reads it again when it resumes.
 fn bound(engine: &Engine, view: &View, log: &str) -> Option<u64> {
     let covered = covered(engine, view, log).filter(|_| engine.trim_log)?;
-    // An agent that restores a snapshot needs the log after it, however long that takes.
+    // An agent that restores a snapshot needs the log after it, however long that takes. One that unpacks
+    // an import needs the log's start.
     let live = view.agents.values().filter(|agent| agent.liveness == Liveness::Live);
     let mut troubles =
         live.filter_map(|agent| agent.heartbeat.as_ref()).flat_map(|heartbeat| &heartbeat.troubles);
-    if troubles.any(|trouble| trouble.reason == reason::RESTORING) {
+    if troubles.any(|trouble| [reason::RESTORING, reason::IMPORT_PENDING].contains(&trouble.reason.as_str()))
+    {
         return None;
     }
     let applying = view.live_in(log).filter(|(_, heartbeat)| match heartbeat.state {
@@ -112,8 +129,8 @@ fn bound(engine: &Engine, view: &View, log: &str) -> Option<u64> {
 }
 
 /// The next step, if one is due. Call it only while the effective settings are known and equal the spec.
-fn step(positions: Positions, attempts: &TrimAttempts) -> Option<Step> {
-    let Positions { start, recorded, settings, bound } = positions;
+fn step(offsets: Offsets, attempts: &TrimAttempts) -> Option<Step> {
+    let Offsets { start, recorded, settings, bound } = offsets;
     let due = |since: Option<Duration>| since.is_none_or(|since| since >= TRIM_INTERVAL);
     let may_renew = due(attempts.since_renewal);
     if settings < start {
@@ -153,7 +170,7 @@ mod tests {
     use decree_wire::snapshot::SnapshotReport;
 
     use super::super::plan;
-    use super::super::tests::{action_names, fetched, provisioned};
+    use super::super::tests::{action_names, fetched, importing, provisioned};
     use super::*;
     use crate::backend::kafka::topics::memory::MemoryTopics;
     use crate::backend::kafka::topics::{NewTopic, Scan, Topics};
@@ -217,14 +234,14 @@ mod tests {
     #[test]
     fn records_are_deleted_only_behind_the_settings_and_the_recorded_position() {
         let (idle, recently) = (TrimAttempts::default(), Some(Duration::from_secs(1)));
-        let at = |start, recorded, settings| Positions { start, recorded, settings, bound: Some(50) };
+        let at = |start, recorded, settings| Offsets { start, recorded, settings, bound: Some(50) };
         assert_eq!(step(at(0, 0, 10), &idle), Some(Step::RenewSettings));
         assert_eq!(step(at(0, 0, 60), &idle), Some(Step::Record(50)));
         assert_eq!(step(at(0, 40, 45), &idle), Some(Step::Delete(40)), "an unfinished trim comes first");
         assert_eq!(step(at(0, 55, 60), &idle), Some(Step::Delete(50)), "the bound has decreased");
         assert_eq!(step(at(50, 50, 60), &idle), None);
-        assert_eq!(step(Positions { bound: None, ..at(0, 50, 60) }, &idle), None);
-        assert_eq!(step(Positions { bound: None, ..at(20, 20, 10) }, &idle), Some(Step::RenewSettings));
+        assert_eq!(step(Offsets { bound: None, ..at(0, 50, 60) }, &idle), None);
+        assert_eq!(step(Offsets { bound: None, ..at(20, 20, 10) }, &idle), Some(Step::RenewSettings));
         assert_eq!(step(at(0, 50, 60), &TrimAttempts { since_deletion: recently, ..idle.clone() }), None);
         assert_eq!(
             step(at(0, 0, 10), &TrimAttempts { since_renewal: recently, ..idle }),
@@ -299,6 +316,73 @@ mod tests {
         for restart in 0..10 {
             assert_eq!(trim_with_restart(restart).await, (vec![101], 70), "restart before round {restart}");
         }
+    }
+
+    /// Plans for an engine whose own log starts at `first_position`. The topic starts at offset `start`, has its settings
+    /// at offset 5000, and the status records the trim `trimmed`.
+    fn plan_imported(
+        first_position: Option<i64>,
+        (start, trimmed): (u64, Option<i64>),
+        heartbeats: Vec<Heartbeat>,
+    ) -> Plan {
+        let mut topics = provisioned();
+        let (topic, first) = topics.log.as_mut().unwrap();
+        let settings = Box::new(trimming().settings_at("cluster", Some(10)));
+        (topic.id, *first) = ("id-1".into(), Scan::Settings { position: 5000, settings });
+        topics.start = start;
+        let mut fetched = importing(first_position, fetched(Some(Ok(topics))));
+        let settings = Some(SettingsStatus { position: 5000, level: Some(10), ..SettingsStatus::default() });
+        let topic = TopicStatus { id: "id-1".into(), trimmed, settings, ..TopicStatus::default() };
+        fetched.object.status.get_or_insert_default().topic = Some(topic);
+        let last = Some((5000, Box::new(trimming().settings_at("cluster", Some(10)))));
+        fetched.read.as_mut().unwrap().last = last;
+        fetched.view = example_view(heartbeats);
+        plan(&trimming(), &fetched)
+    }
+
+    /// An agent at `position` whose oldest kept snapshot needs the log from `trim_before`.
+    fn agent_at(uid: &str, position: u64, trim_before: u64) -> Heartbeat {
+        let (position, trim_before) = (Position(position), Some(Position(trim_before)));
+        let snapshot = Some(SnapshotReport { position: Position(1090), bytes: 1, time: 0, trim_before });
+        Heartbeat { position: Some(position), snapshot, ..agent(uid, None) }
+    }
+
+    #[test]
+    fn the_topic_of_an_imported_engine_is_trimmed_by_offsets() {
+        let agents = || vec![agent_at("a", 1100, 1070)];
+        assert_eq!(plan_imported(Some(1000), (0, None), agents()).topic.unwrap().trimmed, Some(70));
+        for (recorded, before) in [(70, 70), (40, 40), (1070, 70)] {
+            let planned = plan_imported(Some(1000), (0, Some(recorded)), agents());
+            assert_eq!(planned.actions.last(), Some(&Action::TrimLog { id: "id-1".into(), before }));
+        }
+        let slow = vec![agent_at("a", 1100, 1070), agent_at("b", 1020, 1070)];
+        assert_eq!(plan_imported(Some(1000), (0, None), slow).topic.unwrap().trimmed, Some(20));
+    }
+
+    #[test]
+    fn nothing_is_trimmed_while_the_imported_entries_are_needed() {
+        let troubles = vec![Trouble { reason: reason::IMPORT_PENDING.into(), message: String::new() }];
+        let unpacking = Heartbeat { troubles, state: State::Waiting, ..suspect::example("b") };
+        for (why, first_position, agents) in [
+            ("an imported snapshot is kept", Some(1000), vec![agent_at("a", 1100, 600)]),
+            ("an agent replays them", Some(1000), vec![agent_at("a", 1100, 1070), agent_at("b", 600, 1070)]),
+            ("an agent unpacks them", Some(1000), vec![agent_at("a", 1100, 1070), unpacking]),
+            ("the first position is unknown", None, vec![agent_at("a", 1100, 1070)]),
+        ] {
+            let planned = plan_imported(first_position, (0, Some(10)), agents);
+            assert_eq!(action_names(&planned), ["secret", "hurry", "service"], "{why}");
+            assert_eq!((planned.problems, planned.topic.unwrap().trimmed), (vec![], Some(10)), "{why}");
+        }
+    }
+
+    #[test]
+    fn records_that_an_imported_engine_lost_are_compared_with_its_snapshots_by_offsets() {
+        let problem = |start, trim_before| {
+            let planned = plan_imported(Some(1000), (start, None), vec![agent_at("a", 1100, trim_before)]);
+            planned.problems.first().map(|problem| problem.reason)
+        };
+        let problems = [problem(70, 1070), problem(71, 1070), problem(1, 600)];
+        assert_eq!(problems, [None, Some("LogTrimmed"), Some("LogTrimmed")]);
     }
 
     /// A topic without agents that starts at position 70, and whose first scan has this result.

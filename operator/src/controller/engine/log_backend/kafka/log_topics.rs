@@ -21,7 +21,7 @@ pub(super) fn plan(
     plan: &mut Plan,
 ) {
     let log = topics.log.as_ref().map(|(log, _)| log);
-    let covered = log.and_then(|log| trim::covered(engine, &fetched.view, &log.id));
+    let covered = log.and_then(|log| trim::covered_offset(engine, fetched, &log.id));
     let evidence = Evidence { covered, ..Evidence::of(engine, fetched, topics) };
     let verdict = log::classify(&engine.name, kafka, &fetched.cluster, &evidence);
     let lacks_topic = matches!(verdict, Verdict::Absent) || topics.heartbeats.is_none();

@@ -63,7 +63,7 @@ pub(crate) async fn execute(
             // A failure becomes a warning in the next plan. It does not affect readiness.
             let result = cluster.trim(log, id, *before).await;
             if result.is_ok() {
-                let message = format!("Deleted the records of topic {log} before position {before}.");
+                let message = format!("Deleted the records of topic {log} before offset {before}.");
                 applied.told.push(("TopicTrimmed", message));
             }
             cache.record_trim(engine, result.map(|()| *before), Instant::now());

@@ -1,0 +1,220 @@
+//! Decides when the log's settings become read-only, and reports that. No I/O.
+//!
+//! A client that waits only for the commit could be acknowledged for a command that the settings make void. They are
+//! therefore appended only after every agent has stopped its writes.
+
+use std::sync::Arc;
+
+use decree_wire::heartbeat::reason::READ_ONLY;
+use decree_wire::settings::Settings;
+use k8s_openapi::api::core::v1::Pod;
+
+use crate::controller::conditions::{READ_ONLY_PENDING, is_true};
+use crate::controller::engine::observed::Fetched;
+use crate::kubernetes::pods;
+use crate::model::conditions::Alert;
+use crate::remediation::detector::suspect::AgentView;
+
+/// The settings with writes allowed.
+pub(super) fn writable(mut settings: Settings) -> Settings {
+    settings.classes.values_mut().for_each(|class| class.extensions.read_only = false);
+    settings
+}
+
+/// Postpones `read_only` while an agent may still write. It stays on once the effective settings have it, which
+/// `is_in_effect` tells if they are known.
+pub(super) fn await_agents(
+    wanted: Settings,
+    fetched: &Fetched,
+    is_in_effect: Option<bool>,
+    alerts: &mut Vec<Alert>,
+) -> Settings {
+    if !fetched.object.spec.read_only || is_in_effect == Some(true) {
+        alerts.extend(fetched.object.spec.read_only.then(in_effect));
+        return wanted;
+    }
+    let obstacle = obstacle(fetched);
+    let wanted = if obstacle.is_some() { writable(wanted) } else { wanted };
+    alerts.extend(is_in_effect.map(|_| pending(obstacle)));
+    wanted
+}
+
+/// Reports the condition if this round has not found the effective settings. It stays true if it was.
+pub(crate) fn keep_condition(fetched: &Fetched, alerts: &mut Vec<Alert>) {
+    let is_reported = alerts.iter().any(|alert| [READ_ONLY, READ_ONLY_PENDING].contains(&alert.reason));
+    if fetched.object.spec.read_only && !is_reported {
+        alerts.push(if was_in_effect(fetched) { in_effect() } else { pending(obstacle(fetched)) });
+    }
+}
+
+/// Whether the stored status has the condition `ReadOnly=True`.
+pub(super) fn was_in_effect(fetched: &Fetched) -> bool {
+    fetched.object.status.as_ref().is_some_and(|status| is_true(&status.conditions, READ_ONLY))
+}
+
+/// The pods whose sidecar may be running. Terminating ones count. Unscheduled ones will start with the new
+/// configuration.
+pub(super) fn running(fetched: &Fetched) -> impl Iterator<Item = &Pod> {
+    let all = fetched.pods.iter().map(Arc::as_ref);
+    all.filter(|pod| pods::is_injected(pod) && !pods::is_terminal(pod) && !pods::is_unscheduled(pod))
+}
+
+/// Says what the settings wait for, if anything.
+fn obstacle(fetched: &Fetched) -> Option<String> {
+    if fetched.object.spec.conflict_free.is_some() && running(fetched).next().is_none() {
+        return Some("Redis may hold updates that are not in the log. Start a pod to append them.".into());
+    }
+    let has_stopped = |pod: &Pod| {
+        let agent = pod.metadata.uid.as_ref().and_then(|uid| fetched.view.agents.get(uid));
+        agent.is_some_and(AgentView::has_stopped_writes)
+    };
+    let writing = running(fetched).filter(|pod| !has_stopped(pod));
+    let names: Vec<&str> = writing.map(|pod| pod.metadata.name.as_deref().unwrap_or_default()).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "Waiting for {} to stop writing. If this persists, check these pods and the other conditions.",
+            pods::format_names(names)
+        )
+    })
+}
+
+fn in_effect() -> Alert {
+    let message = "The log accepts no new commands. Remove spec.readOnly to accept writes again.";
+    Alert { reason: READ_ONLY, message: message.into() }
+}
+
+fn pending(obstacle: Option<String>) -> Alert {
+    let message = obstacle.unwrap_or_else(|| "Waiting for the read-only settings to be in the log.".into());
+    Alert { reason: READ_ONLY_PENDING, message }
+}
+
+#[cfg(test)]
+mod tests {
+    use decree_crds::engine::status::SettingsStatus;
+    use decree_wire::heartbeat::{Heartbeat, Trouble, reason};
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+    use k8s_openapi::jiff::Timestamp;
+    use serde_json::json;
+
+    use super::super::tests::{action_names, fetched, provisioned};
+    use super::super::{Action, Plan, level, plan};
+    use super::*;
+    use crate::controller::cache::engines::SettingsScan;
+    use crate::controller::conditions;
+    use crate::model::spec::{Engine, example};
+    use crate::remediation::detector::suspect::{self, Liveness, example_view};
+
+    fn engine() -> Engine {
+        let mut engine = example();
+        engine.classes[0].settings.extensions.read_only = true;
+        engine
+    }
+
+    fn read_only() -> Settings {
+        engine().settings_at("cluster", Some(10))
+    }
+
+    /// A log whose last settings are `effective`, and agents with these names that have stopped writing or not.
+    fn observed(effective: Settings, agents: &[(&str, bool)]) -> Fetched {
+        let mut state = fetched(Some(Ok(provisioned())));
+        state.object.spec.read_only = true;
+        let last = Some((5, Box::new(effective)));
+        state.read = Some(SettingsScan { last, next: 6, end: true, unreadable: None });
+        state.pods = agents.iter().map(|(name, _)| Arc::new(pods::example(name, true))).collect();
+        state.view = example_view(agents.iter().map(|(name, has_stopped)| {
+            let report = || Trouble { reason: reason::WRITES_STOPPED.into(), message: String::new() };
+            let troubles = has_stopped.then(report).into_iter().collect();
+            Heartbeat { level: 10, troubles, ..suspect::example(&format!("uid-{name}")) }
+        }));
+        state
+    }
+
+    fn appended(plan: &Plan) -> Option<Settings> {
+        plan.actions.iter().find_map(|action| match action {
+            Action::AppendSettings(settings) => Some(Settings::clone(settings)),
+            _ => None,
+        })
+    }
+
+    fn condition(mut plan: Plan, state: &Fetched) -> Alert {
+        keep_condition(state, &mut plan.alerts);
+        let [alert] = &plan.alerts[..] else { panic!("{plan:?}") };
+        alert.clone()
+    }
+
+    #[test]
+    fn the_settings_become_read_only_once_every_running_pod_has_stopped_writing() {
+        let waiting = observed(example().settings("cluster"), &[("a", true), ("b", false)]);
+        assert_eq!(appended(&plan(&engine(), &waiting)), Some(writable(read_only())), "only the level rises");
+
+        let stopped = || observed(writable(read_only()), &[("a", true), ("b", true)]);
+        let (mut silent, mut terminating) = (stopped(), stopped());
+        silent.view.agents.get_mut("uid-b").unwrap().liveness = Liveness::Suspect;
+        terminating.view.agents.remove("uid-b");
+        Arc::make_mut(&mut terminating.pods[1]).metadata.deletion_timestamp =
+            Some(Time(Timestamp::UNIX_EPOCH));
+        for state in [observed(writable(read_only()), &[("a", true), ("b", false)]), silent, terminating] {
+            let planned = plan(&engine(), &state);
+            assert_eq!(appended(&planned), None);
+            let alert = condition(planned, &state);
+            assert!(
+                alert.reason == READ_ONLY_PENDING && alert.message.starts_with("Waiting for b to"),
+                "{alert:?}"
+            );
+        }
+        let planned = plan(&engine(), &stopped());
+        assert_eq!(appended(&planned), Some(read_only()));
+        assert_eq!(condition(planned, &stopped()).reason, READ_ONLY_PENDING, "not read back yet");
+    }
+
+    #[test]
+    fn an_engine_without_pods_becomes_read_only_unless_it_has_counters() {
+        let mut state = observed(example().settings("cluster"), &[]);
+        assert_eq!(appended(&plan(&engine(), &state)), Some(read_only()));
+        state.object.spec.conflict_free =
+            Some(serde_json::from_value(json!({"redis": {"url": "redis://redis"}})).unwrap());
+        assert_eq!(appended(&plan(&engine(), &state)), Some(writable(read_only())));
+    }
+
+    #[test]
+    fn read_only_settings_stay_whatever_the_agents_report_until_the_spec_changes() {
+        let mut state = observed(read_only(), &[("a", false)]);
+        let found = plan(&engine(), &state);
+        assert_eq!(appended(&found), None);
+        state.object.status.get_or_insert_default().topic.clone_from(&found.topic);
+        assert_eq!(condition(found, &state), in_effect());
+
+        let mut changed = engine();
+        changed.classes[0].settings.max_attempts = 3;
+        assert_eq!(appended(&plan(&changed, &state)), Some(changed.settings_at("cluster", Some(10))));
+
+        // The operator restarts.
+        let scan = state.read.take();
+        let restarted = plan(&engine(), &state);
+        assert_eq!(action_names(&restarted), ["secret", "hurry", "service"]);
+        assert_eq!(condition(restarted, &state), in_effect());
+
+        // It renews the settings for a trim, and restarts again.
+        let status = state.object.status.as_mut().unwrap();
+        status.conditions = conditions::example(&[(READ_ONLY, "True")]);
+        let topic = status.topic.as_mut().unwrap();
+        topic.settings = topic.settings.take().map(SettingsStatus::invalidated);
+        let scanning = plan(&engine(), &state);
+        assert_eq!(action_names(&scanning).last(), Some(&"read"));
+        assert_eq!(condition(scanning, &state), in_effect());
+        state.read = scan;
+        assert_eq!(appended(&plan(&engine(), &state)), None);
+
+        state.object.spec.read_only = false;
+        let mut released = plan(&example(), &state);
+        keep_condition(&state, &mut released.alerts);
+        assert_eq!((appended(&released), released.alerts), (Some(writable(read_only())), vec![]));
+    }
+
+    #[test]
+    fn the_first_settings_are_never_read_only() {
+        let mut state = observed(read_only(), &[("a", true)]);
+        state.object.spec.import = Some(Default::default());
+        assert_eq!(*level::first_settings(&engine(), &state), writable(read_only()));
+    }
+}

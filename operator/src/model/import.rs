@@ -1,0 +1,39 @@
+//! Where the log of an engine with `spec.import` starts, and what to tell the user about it. No I/O.
+
+use decree_crds::DecisionEngine;
+use decree_crds::engine::DecisionEngineSpec;
+use decree_wire::position::Position;
+use kube::ResourceExt;
+
+use crate::model::conditions::Problem;
+use crate::model::extensions;
+
+/// The position at which the engine's own log starts, or `None` until `spec.import.firstPosition` is set. Agents add it
+/// to a topic's offsets, and it is the base of a group's first epoch.
+pub(crate) fn first_position(spec: &DecisionEngineSpec) -> Option<Position> {
+    extensions::import(spec).map_or(Some(Position(0)), |import| import.first_position)
+}
+
+/// Says what an engine waits for until its import is complete.
+pub(crate) fn pending_message(engine: &DecisionEngine) -> String {
+    match extensions::import(&engine.spec).and_then(|import| import.s3) {
+        Some(object) => format!("The engine accepts no writes until it has imported {}.", object.location()),
+        None => format!(
+            "The engine accepts no writes until its import is complete. If none is running, run: decree import {} -n \
+             {} -f FILE",
+            engine.name_any(),
+            engine.namespace().unwrap_or_default()
+        ),
+    }
+}
+
+/// The problem of an importing engine that finds the log of an earlier engine with its name.
+pub(crate) fn conflict() -> Problem {
+    Problem::needs_action(
+        "ImportConflict",
+        "An earlier engine with this name left a log that was not started for this spec.import. Import into an \
+         engine with another name. To continue the earlier log instead, create this engine again with its earlier \
+         spec."
+            .into(),
+    )
+}
