@@ -118,6 +118,13 @@ impl Client {
         }
     }
 
+    /// Like [`Self::send_with_retries`], but fails unless the request is acknowledged.
+    pub fn send_acknowledged(&self, request: &Request, timeout: Duration) -> Result<Reply> {
+        let outcome = self.send_with_retries(request, timeout);
+        ensure!(outcome.result() == ClientResult::Acknowledged, "{request:?} got {:?}", outcome.last);
+        outcome.last
+    }
+
     /// Gets JSON. Any status other than 200 is an error.
     pub fn get_json(&self, path: &str) -> Result<Value> {
         self.send(&Request { method: "GET", path: path.to_owned(), ..Request::default() })?.json()
@@ -145,6 +152,12 @@ impl Reply {
 
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
+    }
+
+    /// The command's position in the log.
+    pub fn position(&self) -> Result<u64> {
+        let position = self.header("decree-position").and_then(|text| text.parse().ok());
+        position.with_context(|| format!("find the position in {self:?}"))
     }
 
     /// The body of a 200 as JSON.

@@ -5,7 +5,7 @@
 //! - `POST /restore` appends the tokens in a response of `GET /tokens`.
 //!
 //! For an engine with `apply.batch`, `POST /propose` passes a token to the sidecar, and `POST /batch` increments once
-//! for each event.
+//! for each event. `/propose` also passes on `Prefer`, and adds the command's `position` to the response.
 //!
 //! Fault injection:
 //!
@@ -215,17 +215,25 @@ impl Counter {
 /// Proposes the request's token under its idempotency key, and returns the sidecar's response.
 fn propose(request: &mut Request, query: &str) -> Result<(u16, Value)> {
     let token = std::io::read_to_string(request.as_reader().take(MAX_BODY_BYTES))?;
-    let id = request.headers().iter().find(|header| header.field.equiv("idempotency-key"));
-    let mut response = ureq::post(format!("http://127.0.0.1:{}/v1/commands", port::API))
+    let header = |name: &'static str| request.headers().iter().find(|header| header.field.equiv(name));
+    let mut proposal = ureq::post(format!("http://127.0.0.1:{}/v1/commands", port::API))
         .config()
         .http_status_as_error(false)
         .timeout_global(Some(PROPOSAL_TIMEOUT))
         .build()
-        .header("ce-id", id.context("find the idempotency key")?.value.as_str())
+        .header("ce-id", header("idempotency-key").context("find the idempotency key")?.value.as_str())
         .header("ce-query", query)
-        .content_type("text/plain")
-        .send(token)?;
-    Ok((response.status().as_u16(), response.body_mut().read_json()?))
+        .content_type("text/plain");
+    if let Some(prefer) = header("prefer") {
+        proposal = proposal.header("prefer", prefer.value.as_str());
+    }
+    let mut response = proposal.send(token)?;
+    let mut body: Value = response.body_mut().read_json()?;
+    if let (Some(fields), Some(position)) = (body.as_object_mut(), response.headers().get("decree-position"))
+    {
+        fields.insert("position".into(), position.to_str()?.parse::<u64>()?.into());
+    }
+    Ok((response.status().as_u16(), body))
 }
 
 /// Remaining response delay. Zero once the requested time has passed, so that replay is fast.

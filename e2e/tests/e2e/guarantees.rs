@@ -7,6 +7,7 @@ mod load;
 mod acls;
 mod admission;
 mod apply;
+mod backup;
 mod cli;
 mod conflict_free;
 mod credentials;

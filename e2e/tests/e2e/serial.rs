@@ -5,6 +5,7 @@
 mod operator;
 mod repair;
 
+mod backup;
 mod brokers;
 mod cli;
 mod drain;

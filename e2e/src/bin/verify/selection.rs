@@ -45,6 +45,7 @@ const SLOW_LOCAL: &[&str] = &["applications::payments::the_script_installs"];
 /// A test that injects faults and is missing here fails on such a cluster.
 const NEED_A_TEST_CLUSTER: &[(&str, &str)] = &[
     ("guarantees::acls::", "changes the ACLs of a Kafka user"),
+    ("guarantees::backup::", "needs the compiled decree command"),
     ("guarantees::cli::", "needs the compiled decree command"),
     ("guarantees::conflict_free::", "loads an image onto the nodes"),
     ("guarantees::credentials::", "needs TLS and SASL listeners, and changes Kafka users"),

@@ -2,6 +2,8 @@
 //!
 //! Its SQLite database holds session keys, password salts and timestamps.
 
+mod backup;
+
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;

@@ -199,7 +199,7 @@ fn with_persistent_volumes_a_restart_removes_no_voter_and_one_lost_disk_is_toler
             println!("lost: {claim}");
             namespace.kubectl(&["delete", "persistentvolumeclaim", &claim])?;
             scale(namespace, VOTERS)?;
-            make_volumes_writable(namespace)?;
+            namespace.make_volumes_writable(VOTERS)?;
             progress.wait(20)?;
             wait_healthy(namespace, VOTERS, &BTreeSet::new())
         })?);
@@ -222,7 +222,7 @@ fn start_persistent(namespace: &Namespace) -> Result<Client> {
     engine["spec"]["sidecar"] = json!({"volume": {"name": VOLUME}});
     namespace.apply(&engine.to_string())?;
     namespace.apply(&manifests::persistent_counters(ENGINE, VOTERS, VOLUME).to_string())?;
-    make_volumes_writable(namespace)?;
+    namespace.make_volumes_writable(VOTERS)?;
     namespace.wait_agents(ENGINE, VOTERS, GROUP_TIMEOUT)?;
     wait_healthy(namespace, VOTERS, &BTreeSet::new())?;
     namespace.service_client(ENGINE)
@@ -244,17 +244,6 @@ fn ensure_no_voter_removed(namespace: &Namespace) -> Result<()> {
         events.iter().find(|event| event["reason"] == "MemberRemoved" || event["reason"] == "MemberDemoted");
     ensure!(removal.is_none(), "{removal:?}");
     Ok(())
-}
-
-/// Makes the volumes writable, because Kubernetes does not apply `fsGroup` to host directories.
-fn make_volumes_writable(namespace: &Namespace) -> Result<()> {
-    let volumes = namespace.wait("a volume for each pod", DETECTION_TIMEOUT, || {
-        let claims = namespace.list_json("persistentvolumeclaims", "")?;
-        let volumes =
-            claims.iter().filter_map(|claim| claim["spec"]["volumeName"].as_str().map(str::to_owned));
-        Ok(Some(volumes.collect::<Vec<_>>()).filter(|volumes| volumes.len() == VOTERS))
-    })?;
-    volumes.iter().try_for_each(|volume| namespace.cluster().make_volume_writable(volume))
 }
 
 fn pods(namespace: &Namespace) -> Result<Vec<String>> {

@@ -1,0 +1,6 @@
+//! The guides for restoring, migrating and adopting work as written, and lose nothing that was acknowledged.
+
+mod adoption;
+mod cutover;
+mod point_in_time;
+mod volumes;
