@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::command::{Command, Fingerprint, Identity, engine_source};
-use decree_wire::heartbeat::{State, Trouble};
+use decree_wire::heartbeat::{State, Trouble, reason};
 use decree_wire::position::{EngineName, Position};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -619,6 +619,7 @@ fn metric_result(result: &Result<ProposalResponse, Error>) -> ProposalResult {
         Ok(ProposalResponse { outcome: None, .. }) => ProposalResult::Ordered,
         Err(Error::NotOrdered { .. } | Error::NotApplied { .. }) => ProposalResult::Unknown,
         Err(Error::Busy { .. } | Error::OverQuota { .. }) => ProposalResult::OverQuota,
+        Err(Error::NotFollowing(trouble)) if trouble.reason == reason::READ_ONLY => ProposalResult::Refused,
         Err(Error::Draining | Error::NotFollowing(_) | Error::Log { .. } | Error::Replica(_)) => {
             ProposalResult::Unavailable
         }

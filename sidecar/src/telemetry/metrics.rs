@@ -39,7 +39,7 @@ pub enum ProposalResult {
     OverQuota,
     /// Rejected because this agent or the log is unavailable.
     Unavailable,
-    /// Rejected because of the command itself.
+    /// Rejected because of the command itself, or because the engine is read-only.
     Refused,
 }
 
