@@ -10,6 +10,8 @@ mod agents;
 mod approval;
 mod check;
 mod client;
+pub(crate) mod export;
+pub(crate) mod import;
 mod log;
 mod recover;
 mod skip;
@@ -17,7 +19,7 @@ mod snapshot;
 mod status;
 
 use client::Cluster;
-pub(crate) use client::Target;
+pub(crate) use client::{Target, name};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {

@@ -2,10 +2,11 @@
 //!
 //! | Module | Role |
 //! | --- | --- |
-//! | `output` | Printing, tables and escaping |
+//! | `output`, `progress` | Printing, tables and escaping, and the progress line |
 //! | `sidecar` | A client for the sidecar's HTTP API |
 //! | `manifest` | Reads manifests and validates them as the cluster would |
-//! | `validate`, `dev`, `cluster`, `completion` | The subcommands |
+//! | `requests` | Reads requests in JSON Lines |
+//! | `validate`, `dev`, `cluster`, `export`, `inspect`, `completion` | The subcommands |
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -16,8 +17,12 @@ use clap::{CommandFactory, Parser, Subcommand};
 mod cluster;
 mod completion;
 mod dev;
+mod export;
+mod inspect;
 mod manifest;
 mod output;
+mod progress;
+mod requests;
 mod sidecar;
 mod validate;
 
@@ -40,6 +45,12 @@ enum Command {
     Validate(validate::Options),
     #[command(flatten)]
     Cluster(cluster::Command),
+    /// Write an engine's history, or an application's existing data, to a file
+    Export(Box<export::Options>),
+    /// Verify an export and show what it holds
+    Inspect(inspect::Options),
+    /// Start a new engine from an export
+    Import(cluster::import::Options),
     /// Print a shell completion script
     Completion { shell: clap_complete::Shell },
     /// Started by `decree dev`
@@ -64,6 +75,11 @@ fn run(Arguments { command, target }: Arguments) -> Result<ExitCode> {
         Command::Dev(options) => block_on(dev::run(*options)).map(|()| ExitCode::SUCCESS),
         Command::Validate(options) => validate::run(&options),
         Command::Cluster(command) => block_on(cluster::run(&target, command)),
+        Command::Export(options) => block_on(export::run(&target, &options)).map(|()| ExitCode::SUCCESS),
+        Command::Inspect(options) => inspect::run(&options).map(|()| ExitCode::SUCCESS),
+        Command::Import(options) => {
+            block_on(cluster::import::run(&target, &options)).map(|()| ExitCode::SUCCESS)
+        }
         Command::Completion { shell } => {
             completion::print_script(shell, Arguments::command());
             Ok(ExitCode::SUCCESS)

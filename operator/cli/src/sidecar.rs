@@ -1,12 +1,15 @@
 //! A client for the sidecar's HTTP API, over a local socket or a port forward.
 
+use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
+use http::request::Builder;
 use http::{Method, Request, Response, header};
-use http_body_util::{BodyExt, Empty, Limited};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
@@ -16,11 +19,14 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+pub(crate) mod backup;
 pub(crate) mod entry;
 pub(crate) mod status;
+mod stream;
 
 use entry::Entries;
 use status::Status;
+use stream::ReadErrorsOnly;
 
 /// Longer than the sidecar's own timeouts, so that its error is the one shown.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(35);
@@ -48,12 +54,14 @@ pub(crate) fn status_code(error: &anyhow::Error) -> Option<u16> {
     error.downcast_ref::<Problem>().map(|problem| problem.status)
 }
 
+type Body = UnsyncBoxBody<Bytes, io::Error>;
+
 #[derive(Debug)]
-pub(crate) struct Connection(SendRequest<Empty<Bytes>>);
+pub(crate) struct Connection(SendRequest<Body>);
 
 impl Connection {
     pub(crate) async fn over(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Result<Self> {
-        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+        let (sender, connection) = http1::handshake(TokioIo::new(ReadErrorsOnly(stream))).await?;
         // Its errors also reach the request. It ends once the sender and the last response are dropped.
         tokio::spawn(connection);
         Ok(Self(sender))
@@ -82,14 +90,20 @@ impl Connection {
 
     /// Sends a request. An unsuccessful response becomes a [`Problem`].
     pub(crate) async fn send(&mut self, method: Method, path: &str) -> Result<Response<Incoming>> {
-        let request = Request::builder().method(method).uri(path).header(header::HOST, "localhost");
-        let request = request.header(header::ACCEPT, "application/x-ndjson, */*").body(Empty::new())?;
+        let head =
+            Request::builder().method(method).uri(path).header(header::ACCEPT, "application/x-ndjson, */*");
+        let response = timeout(REQUEST_TIMEOUT, self.exchange(head, full(Vec::new()))).await;
+        response.map_err(|_| no_response(REQUEST_TIMEOUT))?
+    }
+
+    /// Like [`Self::send`], with a body and without a timeout.
+    async fn exchange(&mut self, head: Builder, body: Body) -> Result<Response<Incoming>> {
+        let request = head.header(header::HOST, "localhost").body(body)?;
         let exchange = async {
             self.0.ready().await?;
             self.0.send_request(request).await
         };
-        let response = timeout(REQUEST_TIMEOUT, exchange).await.map_err(|_| no_response(REQUEST_TIMEOUT))?;
-        let response = response.context("the sidecar does not respond")?;
+        let response = exchange.await.context("the sidecar does not respond")?;
         if response.status().is_success() {
             return Ok(response);
         }
@@ -98,6 +112,10 @@ impl Connection {
             .map_or_else(|_| String::from_utf8_lossy(&body).trim().to_owned(), |problem| problem.detail);
         Err(Problem { status, detail }.into())
     }
+}
+
+fn full(bytes: Vec<u8>) -> Body {
+    Full::new(Bytes::from(bytes)).map_err(io::Error::other).boxed_unsync()
 }
 
 async fn read(response: Response<Incoming>) -> Result<Bytes> {

@@ -1,4 +1,4 @@
-//! What `skip` and `recover` share: ask the user, set an annotation, and wait for the operator.
+//! What the subcommands that change an object share: ask the user, patch it, and wait for the operator.
 
 use std::fmt::Debug;
 use std::io::Write;
@@ -9,7 +9,7 @@ use k8s_openapi::NamespaceResourceScope;
 use kube::api::{Patch, PatchParams};
 use kube::{Resource, ResourceExt};
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::client::Cluster;
@@ -82,9 +82,17 @@ pub(super) async fn annotate<K>(cluster: &Cluster, object: &K, key: &str, value:
 where
     K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + Debug + DeserializeOwned,
 {
+    patch(cluster, object, json!({"metadata": {"uid": object.uid(), "annotations": {key: value}}})).await
+}
+
+/// Applies a merge patch.
+pub(super) async fn patch<K>(cluster: &Cluster, object: &K, changes: Value) -> Result<()>
+where
+    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + Debug + DeserializeOwned,
+{
     let manager = if object.labels().contains_key(FLUX_LABEL) { FLUX_FIELD_MANAGER } else { "decree-cli" };
     let params = PatchParams { field_manager: Some(manager.into()), ..PatchParams::default() };
-    let patch = Patch::Merge(json!({"metadata": {"uid": object.uid(), "annotations": {key: value}}}));
+    let patch = Patch::Merge(changes);
     cluster
         .call(cluster.api::<K>(&cluster.namespace).patch(&object.name_any(), &params, &patch))
         .await

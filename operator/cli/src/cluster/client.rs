@@ -27,8 +27,15 @@ pub(crate) struct Target {
     kubeconfig: Option<PathBuf>,
 }
 
+impl Target {
+    /// The value of `--namespace`.
+    pub(crate) fn namespace(&self) -> Option<&str> {
+        self.namespace.as_deref()
+    }
+}
+
 /// Parses an object's name. It becomes part of paths and label selectors.
-pub(super) fn name(text: &str) -> Result<String, &'static str> {
+pub(crate) fn name(text: &str) -> Result<String, &'static str> {
     let is_name =
         !text.is_empty() && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
     is_name.then(|| text.to_owned()).ok_or("expected a name of lower-case letters, digits and hyphens")

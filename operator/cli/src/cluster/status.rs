@@ -6,13 +6,13 @@ use std::time::Duration;
 use anyhow::Result;
 use decree_crds::DecisionEngine;
 use decree_crds::engine::status::Digests;
-use decree_wire::heartbeat::Trouble;
+use decree_wire::heartbeat::{Trouble, reason};
 use jiff::Timestamp;
 use serde::Serialize;
 use tokio::time::sleep;
 
 use super::agents::{self, Agent};
-use super::client::{self, Cluster};
+use super::client::{self, Cluster, engine_conditions};
 use crate::output::{self, Output, table};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
@@ -32,6 +32,7 @@ pub(crate) struct Options {
 }
 
 #[derive(PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
 struct Report {
     namespace: String,
     engine: String,
@@ -39,6 +40,11 @@ struct Report {
     digests: Digests,
     agents: Vec<AgentReport>,
     snapshots: Vec<Snapshot>,
+    /// The earliest time that every agent can export. `None` if none has reported a limit.
+    restorable_from: Option<Timestamp>,
+    read_only: bool,
+    /// The engine's conditions that explain why it refuses writes.
+    conditions: Vec<Trouble>,
 }
 
 #[derive(PartialEq, Serialize)]
@@ -108,12 +114,31 @@ async fn fetch(cluster: &Cluster, name: &str) -> Result<Report> {
             .iter()
             .filter_map(|class| snapshot(&class.class, &engine, &agents))
             .collect(),
+        restorable_from: (agents.iter())
+            .filter_map(|agent| agent.status.as_ref().ok()?.snapshots.as_ref()?.restorable_from)
+            .max()
+            .and_then(|time| Timestamp::from_millisecond(time).ok()),
+        read_only: client::message(engine_conditions(&engine), reason::READ_ONLY).is_some(),
+        conditions: write_conditions(&engine),
     })
+}
+
+fn write_conditions(engine: &DecisionEngine) -> Vec<Trouble> {
+    let shown = engine_conditions(engine).iter().filter(|condition| match condition.type_.as_str() {
+        reason::IMPORT_PENDING | reason::IMPORT_FAILED => condition.status == "True",
+        // It is false while the operator waits for the agents.
+        reason::READ_ONLY => true,
+        _ => false,
+    });
+    shown
+        .map(|condition| Trouble { reason: condition.reason.clone(), message: condition.message.clone() })
+        .collect()
 }
 
 fn agent_report(agent: &Agent) -> AgentReport {
     let no_status = |why: &String| vec![Trouble { reason: "NoStatus".into(), message: why.clone() }];
-    let status = agent.status.clone().unwrap_or_default();
+    let mut status = agent.status.clone().unwrap_or_default();
+    status.troubles.retain(|trouble| trouble.reason != reason::WRITES_STOPPED);
     let replica = status.replica.as_ref();
     AgentReport {
         pod: agent.name.clone(),
@@ -125,7 +150,7 @@ fn agent_report(agent: &Agent) -> AgentReport {
         lag: replica.and_then(|replica| replica.lag),
         lag_ms: replica.and_then(|replica| replica.lag_ms),
         digest: replica.and_then(|replica| Some(replica.digest.as_ref()?.hash.clone())),
-        troubles: agent.status.as_ref().map_or_else(no_status, |status| status.troubles.clone()),
+        troubles: agent.status.as_ref().map_or_else(no_status, |_| status.troubles.clone()),
     }
 }
 
@@ -144,11 +169,13 @@ fn snapshot(class: &str, engine: &DecisionEngine, agents: &[Agent]) -> Option<Sn
     Some(Snapshot { class: class.to_owned(), position, bytes, time })
 }
 
-fn describe(Report { namespace, engine, backend, digests, agents, snapshots }: &Report) -> String {
+fn describe(report: &Report) -> String {
+    let Report { namespace, engine, backend, digests, agents, snapshots, .. } = report;
+    let mode = if report.read_only { ", read-only" } else { "" };
     let ready = agents.iter().filter(|agent| agent.ready).count();
     let digests = format!("{digests:?}").to_lowercase();
     let mut text = format!(
-        "Engine {namespace}/{engine} on {backend}: {ready}/{} agents ready, digests {digests}\n\n",
+        "Engine {namespace}/{engine} on {backend}: {ready}/{} agents ready, digests {digests}{mode}\n\n",
         agents.len()
     );
     let heading = ["POD", "CLASS", "ROLE", "STATE", "READY", "POSITION", "LAG", "DIGEST"].map(String::from);
@@ -156,6 +183,14 @@ fn describe(Report { namespace, engine, backend, digests, agents, snapshots }: &
     text += if snapshots.is_empty() { "\nLast snapshot: none\n" } else { "\n" };
     for Snapshot { class, position, bytes, time } in snapshots {
         text += &format!("Last snapshot of {class}: position {position}, {bytes} bytes, taken at {time}\n");
+    }
+    if let Some(time) = report.restorable_from {
+        text += &format!("Restorable from: {time}\n");
+    } else if agents.iter().any(|agent| agent.position.is_some()) {
+        text += "Restorable from: the log's start\n";
+    }
+    for Trouble { reason, message } in &report.conditions {
+        text += &format!("{reason}: {message}\n");
     }
     for (pod, trouble) in
         agents.iter().flat_map(|agent| agent.troubles.iter().map(|trouble| (&agent.pod, trouble)))

@@ -3,6 +3,7 @@
 
 use decree_wire::comparison::StateHash;
 use decree_wire::heartbeat::{Digest, Refused, Trouble, reason};
+use decree_wire::position::Position;
 use decree_wire::snapshot::SnapshotReport;
 use serde::Deserialize;
 
@@ -17,6 +18,13 @@ pub(crate) struct Status {
     pub(crate) replica: Option<Replica>,
     pub(crate) proposals: Option<Proposals>,
     pub(crate) snapshots: Option<Snapshots>,
+    pub(crate) events: Option<Events>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Events {
+    cursor: Option<Position>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -47,10 +55,12 @@ pub(crate) struct Replica {
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 pub(crate) struct Snapshots {
     pub(crate) newest: Option<SnapshotReport>,
     pub(crate) failed: u64,
+    /// The earliest log time that can be exported, in milliseconds. `None` while the log has its start.
+    pub(crate) restorable_from: Option<i64>,
 }
 
 impl Status {
@@ -65,6 +75,11 @@ impl Status {
 
     pub(crate) fn newest_snapshot(&self) -> Option<SnapshotReport> {
         self.snapshots.as_ref()?.newest
+    }
+
+    /// The first position whose events the class has not emitted, if that is known.
+    pub(crate) fn events_cursor(&self) -> Option<Position> {
+        self.events.as_ref()?.cursor
     }
 
     /// The replica, if it has halted.

@@ -10,5 +10,6 @@ mod dev;
 mod dev_classes;
 mod dev_divergence;
 mod dev_errors;
+mod export;
 mod support;
 mod validate;

@@ -13,7 +13,7 @@ use crate::cluster::client::{Cluster, engine_conditions, group_conditions, refus
 use crate::cluster::recover;
 
 /// Conditions under which the engine still works. Every other one is a failure, including those of a newer operator.
-const WARNINGS: [&str; 36] = [
+const WARNINGS: [&str; 37] = [
     "AcceptRefused",
     "AdminCredentialsShared",
     "BelowVoters",
@@ -25,6 +25,7 @@ const WARNINGS: [&str; 36] = [
     "Deleting",
     "DrainsBlocked",
     "DurabilityFixed",
+    "ImportPending",
     "IsolationMissing",
     "LogEphemeral",
     "OtherDisruptionBudget",
@@ -162,6 +163,15 @@ impl Subject {
         is_idle: bool,
     ) -> Option<Finding> {
         let Condition { type_, status, reason, message, .. } = condition;
+        let Self { namespace, name } = self;
+        // It is false while the operator waits for the agents, which already refuse writes.
+        if type_ == "ReadOnly" {
+            let fix = format!(
+                "To accept writes again, run `kubectl -n {namespace} patch decisionengine {name} --type merge -p \
+                 '{{\"spec\":{{\"readOnly\":false}}}}'`."
+            );
+            return Some(Finding::warning(reason, message, fix));
+        }
         let is_problem = match type_.as_str() {
             // These repeat other conditions.
             "Stalled" | "Reconciling" => false,
@@ -170,7 +180,6 @@ impl Subject {
             "Quorum" => status != "True" && reason != "QuorumLost" && !(is_idle && reason == "NoMembers"),
             _ => status == "True",
         };
-        let Self { namespace, name } = self;
         let fix = match group.and_then(recover::offer) {
             Some(offer) if offer == message => {
                 format!(

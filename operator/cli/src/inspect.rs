@@ -1,0 +1,68 @@
+//! `decree inspect`: verifies an export and describes it.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use decree_sidecar::backup::{self, SnapshotSummary, Summary};
+use decree_wire::delivery::format_time;
+
+use crate::output::{Output, excerpt, size, table};
+use crate::progress::Progress;
+
+/// The number of characters shown of a value, which comes from the file.
+const VALUE_LENGTH: usize = 200;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    /// The export, or - for standard input
+    file: PathBuf,
+    #[command(flatten)]
+    output: Output,
+}
+
+pub(crate) fn run(Options { file, output }: &Options) -> Result<()> {
+    let summary = match file.as_os_str() == "-" {
+        true => backup::verify(std::io::stdin().lock()).context("cannot read standard input")?,
+        false => verify(file)?,
+    };
+    output.print(&summary, describe);
+    Ok(())
+}
+
+/// Reads a whole export and checks it.
+pub(crate) fn verify(path: &Path) -> Result<Summary> {
+    let read = || -> Result<Summary> {
+        let file = File::open(path)?;
+        Ok(backup::verify(Progress::new("Verifying", Some(file.metadata()?.len())).reader(file))?)
+    };
+    read().with_context(|| format!("cannot read {}", path.display()))
+}
+
+pub(crate) fn describe(summary: &Summary) -> String {
+    let mut rows = vec![("Created", format_time(summary.created)), ("Size", size(summary.bytes))];
+    match &summary.engine {
+        Some(engine) => rows.extend([
+            ("Engine", engine.to_string()),
+            ("Classes", summary.classes.join(", ")),
+            ("Last position", format!("{} at {}", summary.last, format_time(summary.time))),
+            ("Read-only", String::from(if summary.read_only { "yes" } else { "no" })),
+        ]),
+        None => rows.push(("Engine", "none; built from an application's data".into())),
+    }
+    rows.push(("Commands", summary.commands.to_string()));
+    if summary.snapshots.is_empty() {
+        rows.push(("Snapshot", "none".into()));
+    }
+    for SnapshotSummary { class, position, source, .. } in &summary.snapshots {
+        let class = class.as_deref().unwrap_or("the only class");
+        rows.push(("Snapshot", format!("{class} at position {position} ({source})")));
+    }
+    for (class, cursor) in &summary.cursors {
+        rows.push(("Events", format!("{class} continues at position {cursor}")));
+    }
+    rows.push(("spec.import.firstPosition", summary.first_position.to_string()));
+    let rows: Vec<_> =
+        rows.iter().map(|(name, value)| [format!("{name}:"), excerpt(value, VALUE_LENGTH)]).collect();
+    table(&rows)
+}
