@@ -17,9 +17,11 @@ pub(crate) mod pipe;
 mod seed;
 #[cfg(test)]
 mod tests;
+mod statuses;
 
 pub use error::Error;
 pub use export::request::{Point, Request};
 pub use format::summary::{SnapshotSummary, Summary};
 pub use format::verify::{inspect, verify};
 pub use seed::{seed_from_files, seed_from_requests, seed_from_state};
+pub use statuses::RecordedStatuses;

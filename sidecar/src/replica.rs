@@ -10,6 +10,7 @@
 
 use std::sync::Arc;
 
+use decree_wire::document::backtest::Backtest;
 use decree_wire::document::batch::BatchLimits;
 use decree_wire::position::Position;
 use decree_wire::probe::Restart;
@@ -206,6 +207,12 @@ impl Replica {
             .into_iter()
             .for_each(|current| events.reset(Reset::Resumed(current)));
         self.context.observers.events = events;
+        self
+    }
+
+    /// Makes the replica write its outcomes to a file, if `decree replay` asks for that.
+    pub(crate) fn with_backtest(mut self, backtest: Option<Backtest>) -> Self {
+        self.context.observers.outcome_file.backtest = backtest;
         self
     }
 

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::position::EngineName;
 use crate::settings::{EVENTS_LEVEL, SNAPSHOT_LEVEL, Settings};
 
+#[doc(hidden)]
+pub mod backtest;
 pub mod batch;
 pub mod enrich;
 pub mod extensions;

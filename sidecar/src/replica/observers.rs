@@ -11,12 +11,14 @@ use crate::events::Events;
 
 mod events;
 mod log_state;
+pub(super) mod outcome_file;
 pub(super) mod replay_check;
 pub(super) mod snapshots;
 pub(super) mod state_checks;
 mod streams;
 
 use log_state::LogStatePublisher;
+use outcome_file::OutcomeFile;
 use replay_check::ReplayCheck;
 use snapshots::SnapshotRounds;
 use state_checks::StateChecks;
@@ -27,6 +29,7 @@ use streams::StreamReports;
 pub(super) struct Observers {
     log_state: LogStatePublisher,
     pub(super) events: Events,
+    pub(super) outcome_file: OutcomeFile,
     pub(super) replay_check: ReplayCheck,
     pub(super) snapshots: SnapshotRounds,
     pub(super) state_checks: StateChecks,
@@ -38,6 +41,7 @@ impl Observers {
         Self {
             log_state: LogStatePublisher(Arc::clone(state)),
             events: Events::default(),
+            outcome_file: OutcomeFile::default(),
             replay_check: ReplayCheck::new(config, Arc::clone(state)),
             snapshots: SnapshotRounds::new(config.class.clone(), Arc::clone(state)),
             state_checks: StateChecks::new(config.restart, Arc::clone(state)),
@@ -45,9 +49,9 @@ impl Observers {
         }
     }
 
-    fn all(&mut self) -> [&mut dyn Observer; 6] {
-        let Self { log_state, events, replay_check, snapshots, state_checks, streams } = self;
-        [log_state, events, replay_check, snapshots, state_checks, streams]
+    fn all(&mut self) -> [&mut dyn Observer; 7] {
+        let Self { log_state, events, outcome_file, replay_check, snapshots, state_checks, streams } = self;
+        [log_state, events, outcome_file, replay_check, snapshots, state_checks, streams]
     }
 
     pub(super) fn delivering(&mut self) {

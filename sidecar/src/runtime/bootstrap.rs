@@ -129,6 +129,7 @@ pub async fn run(
         .with_state_checker(StateChecker::new(app.clone(), checks.state_check.subscribe()))
         .with_history(agent.pod().name.clone(), checks.accepted.subscribe())
         .with_streams(streams)
+        .with_backtest(agent.features().extensions().extensions.backtest.clone())
         .with_calls(calls);
 
     // These tasks stop together, since no read barrier can complete without the replica. If the replica or

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::backtest::Backtest;
 use super::features::Upstream;
 use super::proxy_extensions::ProxyExtensions;
 use super::snapshots::S3;
@@ -44,6 +45,10 @@ pub struct Extensions {
     /// For how many milliseconds every moment stays restorable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retain_ms: Option<u64>,
+    /// Set only by `decree replay`.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backtest: Option<Backtest>,
 }
 
 /// How an engine starts from an export.

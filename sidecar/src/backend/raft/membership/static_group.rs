@@ -161,7 +161,10 @@ async fn ensure_settings(
             Scanned::Nothing { .. } => break,
         };
     }
-    let position = log.append(&NewEntry::Control(Control::Settings(settings.clone().with_new_key()))).await?;
+    // `decree replay` gives two logs the same entropy key.
+    let has_key = *settings != settings.clone().without_key();
+    let keyed = if has_key { settings.clone() } else { settings.clone().with_new_key() };
+    let position = log.append(&NewEntry::Control(Control::Settings(keyed))).await?;
     tracing::info!(%position, "appended the settings to the log");
     Ok(())
 }

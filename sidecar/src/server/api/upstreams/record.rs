@@ -70,7 +70,10 @@ async fn call_upstream(destination: Destination, mut request: Request, key: Stri
             sleep(CONFIGURATION_POLL_INTERVAL).await;
         }
     };
-    let _ = timeout(CONFIGURATION_TIMEOUT, configured).await;
+    // A backtest never gets any upstreams.
+    if destination.agent.features().extensions().extensions.backtest.is_none() {
+        let _ = timeout(CONFIGURATION_TIMEOUT, configured).await;
+    }
     let limit = upstreams.timeout(&destination.name).unwrap_or_default().max(CALL_TIMEOUT);
     let problem = match timeout(limit, exchange(&destination, request)).await {
         Ok(Ok(response)) => return response,

@@ -1,0 +1,50 @@
+//! How `decree replay` configures its sidecar, and the file that it reads from it. Not a stable API.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use crate::command::Command;
+use crate::position::Position;
+use crate::settings::ClassSettings;
+
+/// How much of a request target and of a payload is kept to describe a command.
+const EXCERPT_BYTES: usize = 200;
+
+/// Makes a sidecar write each command's outcome to a file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backtest {
+    /// Gets one [`CommandOutcome`] for each command, as JSON Lines. It is created just before the first delivery.
+    pub file: PathBuf,
+    /// What these settings leave out of the digest is not compared, like what the log's settings leave out.
+    pub class: ClassSettings,
+}
+
+/// A command, and the part of the application's response that is compared.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CommandOutcome {
+    /// The command's position.
+    pub position: Position,
+    /// The method and the target, or else the type.
+    pub request: String,
+    /// The start of the payload.
+    pub payload: String,
+    /// `None` if the command was not delivered, or its response is not compared.
+    pub status: Option<u16>,
+    /// Without the ignored fields. A large or binary body is replaced by its length and hash.
+    pub body: String,
+}
+
+impl CommandOutcome {
+    /// Describes a command that has no response yet.
+    #[must_use]
+    pub fn new(position: Position, command: &Command) -> Self {
+        let excerpt =
+            |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(EXCERPT_BYTES)]).into_owned();
+        let request = match &command.request {
+            Some(request) => format!("{} {}", request.method, excerpt(request.target.as_bytes())),
+            None => excerpt(command.kind.as_deref().unwrap_or("(no type)").as_bytes()),
+        };
+        Self { position, request, payload: excerpt(&command.payload), ..Self::default() }
+    }
+}

@@ -1,0 +1,91 @@
+//! Collects the statuses that an export's history records hold.
+
+use std::collections::BTreeMap;
+
+use decree_wire::entry::Entry;
+use decree_wire::position::Position;
+
+use crate::log::note::{Content, HistoryRecord, Note};
+
+/// The status with which each class first responded to each command. Its size grows with the changes of status.
+#[derive(Debug, Default)]
+pub struct RecordedStatuses(BTreeMap<String, ClassStatuses>);
+
+#[derive(Debug, Default)]
+struct ClassStatuses {
+    /// By its first position, the position after each run and its status. Runs do not overlap.
+    runs: BTreeMap<Position, (Position, u16)>,
+    corrections: BTreeMap<Position, u16>,
+}
+
+impl RecordedStatuses {
+    /// Adds the entry, if it is a history record.
+    pub fn observe(&mut self, entry: &Entry) {
+        if let Some(Note { class, content: Content::History(record), .. }) = Note::of_any_class(&entry.body) {
+            self.0.entry(class).or_default().add(&record);
+        }
+    }
+
+    /// The recorded status of the command at `position`, if `class` has one that may be compared.
+    #[must_use]
+    pub fn get(&self, class: &str, position: Position) -> Option<u16> {
+        self.0.get(class)?.get(position)
+    }
+}
+
+impl ClassStatuses {
+    fn add(&mut self, record: &HistoryRecord) {
+        let ends = record.statuses.iter().skip(1).map(|(next, _)| *next).chain([record.last.next()]);
+        for ((first, status), end) in record.statuses.iter().zip(ends).filter(|((_, status), _)| *status != 0)
+        {
+            self.fill(*first, end, *status);
+        }
+        for (position, status) in &record.corrections {
+            let known = self.corrections.entry(*position).or_insert(*status);
+            // If clients saw both results, the success counts.
+            if !(200..400).contains(&*known) {
+                *known = *status;
+            }
+        }
+    }
+
+    /// Sets the status of the positions that have none yet, because the first record counts.
+    fn fill(&mut self, first: Position, end: Position, status: u16) {
+        let before = self.runs.range(..=first).next_back();
+        let mut next = before.map_or(first, |(_, (end, _))| first.max(*end));
+        while next < end {
+            let known = self.runs.range(next..end).next();
+            let (stop, resume) = known.map_or((end, end), |(first, (end, _))| (*first, *end));
+            if next < stop {
+                self.runs.insert(next, (stop, status));
+            }
+            next = resume;
+        }
+    }
+
+    fn get(&self, position: Position) -> Option<u16> {
+        let run = self.runs.range(..=position).next_back().filter(|(_, (end, _))| position < *end);
+        self.corrections.get(&position).or(run.map(|(_, (_, status))| status)).copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_first_record_counts_unless_it_is_corrected() {
+        let mut class = ClassStatuses::default();
+        for record in [
+            json!({"statuses": [[2, 200], [3, 0], [4, 500], [6, 0]], "last": 6}),
+            json!({"statuses": [[1, 201]], "last": 4}),
+            json!({"corrections": [[5, 204], [5, 409]]}),
+        ] {
+            class.add(&serde_json::from_value(record).unwrap());
+        }
+        let statuses: Vec<_> = (0..8).map(|position| class.get(Position(position)).unwrap_or(0)).collect();
+        assert_eq!(statuses, [0, 201, 200, 201, 500, 204, 0, 0]);
+    }
+}

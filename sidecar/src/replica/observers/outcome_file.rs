@@ -1,0 +1,111 @@
+//! Writes each command's outcome to a file for `decree replay`, because the journal keeps only the latest ones.
+
+use std::fs::File;
+use std::io::{self, Write};
+
+use decree_wire::command::Command;
+use decree_wire::digest_ignore;
+use decree_wire::document::backtest::{Backtest, CommandOutcome};
+use decree_wire::entry::Body;
+use decree_wire::position::Position;
+use decree_wire::settings::{ClassSettings, DigestOf};
+use sha2::{Digest, Sha256};
+
+use crate::app::Outcome;
+use crate::replica::core::applied::Applied;
+use crate::replica::journal::Error;
+use crate::replica::observer::Observer;
+
+/// A larger body is replaced by its hash.
+const MAX_BODY_BYTES: usize = 64 << 10;
+
+#[derive(Debug, Default)]
+pub(crate) struct OutcomeFile {
+    pub(crate) backtest: Option<Backtest>,
+    file: Option<File>,
+    /// A rebuild applies the entries up to here again. Their first outcomes count.
+    last: Option<Position>,
+}
+
+impl Observer for OutcomeFile {
+    fn delivering(&mut self) {
+        if let Some(backtest) = self.backtest.as_ref().filter(|_| self.file.is_none()) {
+            // The first write tries again, and reports the error.
+            self.file = File::create(&backtest.file).ok();
+        }
+    }
+
+    fn applied(&mut self, applied: &Applied) -> Result<(), Error> {
+        let Some(backtest) = &self.backtest else { return Ok(()) };
+        let (entry, position) = (&applied.entry, applied.entry.position());
+        let Body::Command(command) = entry.body() else { return Ok(()) };
+        if Some(position) <= self.last {
+            return Ok(());
+        }
+        self.last = Some(position);
+        let mut line = CommandOutcome::new(position, command);
+        if let Some((_, outcome)) = applied.exchange() {
+            (line.status, line.body) = compared(command, outcome, [&entry.settings.class, &backtest.class]);
+        }
+        let mut append = || -> io::Result<()> {
+            let file = self.file.take().map_or_else(|| File::create(&backtest.file), Ok)?;
+            let mut bytes = serde_json::to_vec(&line)?;
+            bytes.push(b'\n');
+            self.file.insert(file).write_all(&bytes)
+        };
+        let written = append();
+        written.map_err(|error| Error {
+            attempt: "write",
+            detail: format!("{}: {error}", backtest.file.display()),
+        })
+    }
+}
+
+/// The status and the body, as far as the digest covers them under both `settings`.
+fn compared(command: &Command, outcome: &Outcome, settings: [&ClassSettings; 2]) -> (Option<u16>, String) {
+    let coverage = settings.map(|class| class.treatment(command).digest);
+    if coverage.contains(&DigestOf::None) {
+        return (None, String::new());
+    }
+    let ignored = settings.map(|class| class.ignored_fields(command)).concat();
+    let hashed = |bytes: u64, hash: &[u8]| format!("({bytes} bytes, SHA-256 {})", hex::encode(hash));
+    let body = match &outcome.omitted {
+        _ if coverage.contains(&DigestOf::Status) || outcome.is_stopped_stream() => String::new(),
+        // The hash of such a body includes the ignored fields.
+        Some(_) if !ignored.is_empty() => String::new(),
+        Some(omitted) => hashed(omitted.bytes, &omitted.sha256),
+        None => {
+            let body = digest_ignore::remove(&outcome.body, &ignored);
+            match std::str::from_utf8(&body) {
+                Ok(text) if text.len() <= MAX_BODY_BYTES => text.to_owned(),
+                _ => hashed(body.len() as u64, &Sha256::digest(&body)),
+            }
+        }
+    };
+    (Some(outcome.status), body)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn compare(body: String, digest: DigestOf) -> (Option<u16>, String) {
+        let outcome = Outcome { status: 200, headers: Vec::new(), body: body.into(), omitted: None };
+        let own = ClassSettings { digest, ..ClassSettings::default() };
+        compared(&Command::default(), &outcome, [&ClassSettings::default(), &own])
+    }
+
+    #[test]
+    fn only_what_both_digests_cover_is_kept() {
+        assert_eq!(compare("a".into(), DigestOf::Outcome), (Some(200), "a".into()));
+        assert_eq!(compare("a".into(), DigestOf::Status), (Some(200), String::new()));
+        assert_eq!(compare("a".into(), DigestOf::None), (None, String::new()));
+    }
+
+    #[test]
+    fn large_bodies_stay_comparable_by_their_hashes() {
+        let [(_, one), (_, other)] =
+            ["1", "2"].map(|end| compare("x".repeat(MAX_BODY_BYTES) + end, DigestOf::Outcome));
+        assert!(one != other && one.starts_with("(65537 bytes, SHA-256 "), "{one}");
+    }
+}
