@@ -6,14 +6,14 @@
 //!      monitor, compare ──┘                       report readiness, problems and differing responses
 //! ```
 //!
-//! Each class has its own front and comparison. The sidecars of all classes form one Raft group.
+//! Each class has its own front and comparison. The sidecars of all classes form one Raft group. `replay` uses the same
+//! parts for `decree replay`.
 
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures::future::join_all;
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 mod agent;
@@ -26,14 +26,18 @@ mod console;
 mod credentials;
 mod front;
 mod hook;
+mod implied;
+mod import;
 mod monitor;
 mod options;
 mod overrides;
 mod ports;
 mod process;
 mod program;
+pub(crate) mod replay;
 mod runtime;
 mod settings;
+mod signals;
 mod spec;
 mod state;
 mod supervisor;
@@ -43,8 +47,10 @@ mod upstream_flags;
 use agent::Agent;
 use class::Class;
 use configuration::Configuration;
+use import::Export;
 pub(crate) use options::Options;
 use ports::Ports;
+use signals::signaled;
 use spec::LocalSpec;
 use state::StateDir;
 use supervisor::Supervisor;
@@ -52,7 +58,8 @@ use upstream::LocalUpstream;
 
 /// Runs until a signal arrives or a program fails to start. No child process survives it.
 pub(crate) async fn run(options: Options) -> Result<()> {
-    let mut spec = LocalSpec::of(&options)?;
+    let export = options.from.as_deref().map(|path| Export::open(path, drop)).transpose()?;
+    let mut spec = LocalSpec::of(&options, export.as_ref(), |_| {})?;
     let mut listeners = Vec::new();
     for class in &spec.classes {
         class.program.ensure_exists()?;
@@ -60,8 +67,9 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     }
     options.run_upstream.iter().try_for_each(|flag| flag.value.ensure_exists())?;
     let mut ports = Ports::default();
-    let state = StateDir::open(&options, &spec, &mut ports)?;
+    let state = StateDir::open(&options, &spec, export.as_ref().map(|export| &export.summary), &mut ports)?;
     spec.rename(&state.saved.id, &state.saved.engine, &state.saved.class);
+    state.save_spec(&crate::export::spec::portable(&spec.engine.spec))?;
     // The path of a Unix socket is limited to 108 bytes, which the state directory may exceed.
     let sockets = tempfile::Builder::new()
         .prefix("decree-")
@@ -84,7 +92,17 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     console::announce(&format!("starting {} agents, {verb} {}", agents.len(), options.state_dir.display()));
     let (stop, signaled) = (CancellationToken::new(), signaled()?);
     let fronts = classes.iter().zip(listeners).map(|(class, listener)| serve(class, listener, &options));
+    let start = async {
+        if let Some((export, agent)) = export.as_ref().filter(|_| state.is_importing()).zip(agents.first()) {
+            console::announce(&format!("importing {}", export.path.display()));
+            export.upload(agent.api).await?;
+            state.finish_import()?;
+        }
+        monitor::run(&classes, &upstreams, &state, configuration.settings()).await;
+        anyhow::Ok(())
+    };
     let observe = async {
+        let _stop_all = stop.clone().drop_guard();
         tokio::select! {
             biased;
             () = stop.cancelled() => {}
@@ -92,12 +110,14 @@ pub(crate) async fn run(options: Options) -> Result<()> {
                 console::announce("stopping");
                 monitor::wait_for_history(&agents).await;
             }
-            () = monitor::run(&classes, &upstreams, &state, configuration.settings()) => {}
+            result = Box::pin(start) => result?,
             _ = join_all(fronts) => {}
         }
-        stop.cancel();
+        anyhow::Ok(())
     };
-    tokio::join!(Box::pin(supervise(&classes, &upstreams, &options, &stop)), Box::pin(observe)).0
+    let (supervised, observed) =
+        tokio::join!(Box::pin(supervise(&classes, &upstreams, &options, &stop)), Box::pin(observe));
+    supervised.and(observed)
 }
 
 /// Serves the clients of a class, and compares its copies. Runs until dropped.
@@ -142,13 +162,4 @@ async fn supervise(
     let (upstreams, agents) =
         tokio::join!(join_all(upstreams.iter().zip(started).map(keep_upstream)), keep_agents);
     upstreams.into_iter().chain(agents).collect()
-}
-
-/// Installs the handlers now, and completes at the first signal that should end the program.
-fn signaled() -> Result<impl Future<Output = ()>> {
-    let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup(), SignalKind::quit()];
-    let mut signals = kinds.into_iter().map(signal).collect::<Result<Vec<_>, _>>()?;
-    Ok(async move {
-        futures::future::select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv()))).await;
-    })
 }

@@ -41,6 +41,8 @@ struct Arguments {
 enum Command {
     /// Run copies of an application on this machine and keep them in sync
     Dev(Box<dev::Options>),
+    /// Deliver an export's history to a program, and report which outcomes differ
+    Replay(Box<dev::replay::Options>),
     /// Check manifests without a cluster
     Validate(validate::Options),
     #[command(flatten)]
@@ -73,6 +75,7 @@ fn main() -> ExitCode {
 fn run(Arguments { command, target }: Arguments) -> Result<ExitCode> {
     match command {
         Command::Dev(options) => block_on(dev::run(*options)).map(|()| ExitCode::SUCCESS),
+        Command::Replay(options) => block_on(async { Ok(dev::replay::run(*options).await) }),
         Command::Validate(options) => validate::run(&options),
         Command::Cluster(command) => block_on(cluster::run(&target, command)),
         Command::Export(options) => block_on(export::run(&target, &options)).map(|()| ExitCode::SUCCESS),

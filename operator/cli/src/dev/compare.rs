@@ -16,11 +16,11 @@ use super::runtime;
 
 mod advice;
 mod commands;
-mod difference;
+pub(super) mod difference;
 pub(super) mod reads;
 pub(super) mod relay;
 mod report;
-mod response;
+pub(super) mod response;
 mod sample;
 mod state;
 

@@ -3,6 +3,7 @@
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
@@ -11,11 +12,13 @@ use decree_operator::model::extensions::{self, StoredLocations};
 use decree_operator::model::sidecar_config::{self, Log};
 use decree_operator::model::spec::Engine;
 use decree_operator::model::validate::validate;
-use decree_wire::document::extensions::Extensions;
+use decree_wire::document::backtest::Backtest;
+use decree_wire::document::extensions::{Extensions, Import};
 use decree_wire::document::group::{Fixed, FixedMember, Group, IdentityFiles};
 use decree_wire::document::skips::Place;
 use decree_wire::document::snapshots::Source;
 use decree_wire::document::{self, Document};
+use decree_wire::entropy::EntropyKey;
 use decree_wire::group::Durability;
 use decree_wire::hook::Runtime;
 use decree_wire::identity::Peer;
@@ -80,6 +83,11 @@ impl Configuration {
         let mut extensions = extensions::render(&object);
         // The annotation's position is one in a cluster's log.
         extensions.accept_replay = saved.accepted_replay.map(Position);
+        extensions.import = saved.import.as_ref().map(|saved| {
+            let mut import = Import::default();
+            import.first_position = Some(saved.first_position);
+            import
+        });
         let notice = keep_snapshots(agents, &mut document, &mut extensions, &mut files)?;
         let sources = document.features.snapshots.as_ref().map(|snapshots| &snapshots.sources);
         let variables = object.spec.sidecar.env.iter();
@@ -98,6 +106,20 @@ impl Configuration {
             });
         }
         Ok(Self { document, extensions, notice, files, launches })
+    }
+
+    /// Makes the sidecar write its outcomes to `file`, and accept any difference from the imported history. `key` is
+    /// for an export that has no entropy key of its own.
+    pub(super) fn set_backtest(&mut self, file: &Path, key: &EntropyKey) {
+        let backtest = |launch: &Launch| Backtest { file: file.into(), class: launch.settings.clone() };
+        self.extensions.backtest = self.launches.first().map(backtest);
+        self.extensions.accept_replay =
+            self.extensions.import.as_ref().and_then(|import| import.first_position);
+        let fixed = self.document.group.iter_mut().flat_map(|group| &mut group.fixed);
+        let classes = fixed.flat_map(|fixed| fixed.settings.classes.values_mut());
+        for hook in classes.filter_map(|class| class.extensions.deterministic.as_mut()) {
+            hook.key = Some(key.clone());
+        }
     }
 
     /// The settings that the leader appends to the log, unless it has them.

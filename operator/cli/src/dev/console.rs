@@ -1,7 +1,9 @@
 //! Prints lines with the name of their source in front.
 
+use std::collections::VecDeque;
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, OnceLock};
 
 use serde_json::{Map, Value};
 
@@ -10,8 +12,30 @@ use crate::output;
 const OWN_NAME: &str = "decree";
 /// ANSI colors, chosen by an agent's number.
 const COLORS: [u8; 5] = [36, 33, 35, 32, 34];
+const CAPTURED_LINES: usize = 30;
 
 static NAME_WIDTH: AtomicUsize = AtomicUsize::new(OWN_NAME.len());
+static CAPTURE: OnceLock<Capture> = OnceLock::new();
+
+/// Where lines go instead of standard output.
+enum Capture {
+    StandardError,
+    Latest(Mutex<VecDeque<String>>),
+}
+
+/// Keeps standard output free for a report. Lines go to standard error if `verbose`, or else only the latest are kept.
+pub(super) fn capture(verbose: bool) {
+    CAPTURE.get_or_init(|| if verbose { Capture::StandardError } else { Capture::Latest(Mutex::default()) });
+}
+
+/// Prints the kept lines to standard error.
+pub(super) fn print_captured() {
+    if let Some(Capture::Latest(lines)) = CAPTURE.get()
+        && let Ok(mut lines) = lines.lock()
+    {
+        lines.drain(..).for_each(|line| output::note(&line));
+    }
+}
 
 /// Makes the first column wide enough for these names.
 pub(super) fn align<'a>(sources: impl Iterator<Item = &'a String>) {
@@ -24,6 +48,20 @@ pub(super) fn announce(text: &str) {
 }
 
 pub(super) fn print(source: &str, line: &str) {
+    match CAPTURE.get() {
+        None => print_aligned(source, line),
+        Some(Capture::StandardError) => output::note(&format!("{source} | {line}")),
+        Some(Capture::Latest(lines)) => {
+            let Ok(mut lines) = lines.lock() else { return };
+            if lines.len() == CAPTURED_LINES {
+                lines.pop_front();
+            }
+            lines.push_back(format!("{source} | {line}"));
+        }
+    }
+}
+
+fn print_aligned(source: &str, line: &str) {
     let is_colored =
         std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty());
     let number = source.bytes().rfind(u8::is_ascii_digit);

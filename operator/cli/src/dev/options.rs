@@ -28,22 +28,26 @@ Examples:
   decree dev --replicate 'PUT,PATCH,DELETE /v1/' -- opa run --server --addr '127.0.0.1:{port}'
   decree dev --replicate 'POST /' --deterministic python -- python app.py
   decree dev -f engine.yaml -- python app.py
+  decree dev --from policy.decree -- python app.py
   decree dev -f engine.yaml --run 'rules=python rules.py' --run 'learner=python learner.py'
   decree dev --replicate 'POST /' --upstream llm=http://127.0.0.1:8000/v1 --record llm \\
     -- env 'OPENAI_BASE_URL=http://{api}/v1/upstreams/llm' python agent.py";
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct Options {
     /// Requests that change state, as methods and a path prefix: 'PUT,DELETE /v1/'. Repeat it for several rules
-    #[arg(long, value_name = "RULE", value_parser = parse_rule, required_unless_present = "filename")]
+    #[arg(long, value_name = "RULE", value_parser = parse_rule, required_unless_present_any = ["filename", "from"])]
     pub(super) replicate: Vec<Rule>,
-    /// With --replicate, what to compare between the copies' responses [default: Outcome]
+    /// Without manifests, what to compare between the copies' responses [default: Outcome]
     #[arg(long, value_enum, ignore_case = true)]
     pub(super) digest: Option<Digest>,
     /// Manifests with a DecisionEngine and its Secrets: a file, a directory, or - for standard input
     #[arg(short, long, value_name = "FILE", conflicts_with_all = ["replicate", "digest"])]
     pub(super) filename: Vec<PathBuf>,
+    /// Start from this export. Without manifests, the classes are those that it describes
+    #[arg(long, value_name = "FILE")]
+    pub(super) from: Option<PathBuf>,
     /// The engine to run, if the manifests have several
     #[arg(long, value_name = "NAME", conflicts_with = "replicate")]
     pub(super) engine: Option<String>,
@@ -51,7 +55,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "CLASS=COMMAND", conflicts_with_all = ["replicate", "command"])]
     pub(super) run: Vec<Named<Program>>,
     /// The class that COMMAND runs, if the engine has several. With --run, the class whose fields the flags set
-    #[arg(long, value_name = "NAME", conflicts_with = "replicate")]
+    #[arg(long, value_name = "NAME")]
     pub(super) class: Option<String>,
     /// Give each command the same clock and random numbers in every copy: python or node
     #[arg(long, value_name = "RUNTIME")]
@@ -184,7 +188,7 @@ pub(super) enum Digest {
     None,
 }
 
-fn parse_rule(text: &str) -> Result<Rule, String> {
+pub(super) fn parse_rule(text: &str) -> Result<Rule, String> {
     let (methods, path) = text.split_at(text.find('/').unwrap_or(text.len()));
     let methods = methods.split([',', ' ']).filter(|method| !method.is_empty());
     let rule =
@@ -204,7 +208,7 @@ fn parse_header(text: &str) -> Result<String, &'static str> {
     text.parse::<HeaderName>().map(|_| text.into()).map_err(|_| "expected a header's name, such as Cookie")
 }
 
-fn parse_pointer(text: &str) -> Result<String, &'static str> {
+pub(super) fn parse_pointer(text: &str) -> Result<String, &'static str> {
     is_pointer(text).then(|| text.into()).ok_or("expected a JSON pointer, such as /elapsed or '/rows/*/ms'")
 }
 
@@ -226,6 +230,11 @@ fn parse_exception(text: &str) -> Result<Exception, &'static str> {
 }
 
 impl Options {
+    /// Options with one agent and nothing else set, not even the flags' defaults.
+    pub(super) fn for_one_agent() -> Self {
+        Self { agents: vec![ForClass { class: None, value: 1 }], ..Self::default() }
+    }
+
     pub(super) fn agents(&self, class: &str) -> u8 {
         last(&self.agents, Some(class)).or(last(&self.agents, None)).copied().unwrap_or(DEFAULT_AGENTS)
     }

@@ -3,15 +3,16 @@
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use decree_crds::engine::agents::{Agent, OnDivergence, OnPoison};
 use decree_crds::engine::consensus_group::ConsensusGroupRef;
-use decree_crds::{ConsensusGroupSpec, DecisionEngine};
+use decree_crds::{ConsensusGroupSpec, DecisionEngine, DecisionEngineSpec};
 use decree_operator::model::credentials::{self, Data, Secrets};
 use decree_operator::model::feature_files;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
 
+use super::import::Export;
 use super::options::Options;
 use super::program::Program;
-use super::{overrides, upstream_flags};
+use super::{implied, overrides, upstream_flags};
 use crate::manifest::{self, ENGINE, GROUP, Object, SECRET};
 
 #[derive(Debug)]
@@ -35,9 +36,14 @@ pub(super) struct LocalClass {
 }
 
 impl LocalSpec {
-    pub(super) fn of(options: &Options) -> Result<Self> {
+    /// `adjust` changes the spec before its Secrets are read.
+    pub(super) fn of(
+        options: &Options,
+        export: Option<&Export>,
+        adjust: fn(&mut DecisionEngineSpec),
+    ) -> Result<Self> {
         let objects = if options.filename.is_empty() {
-            vec![from_flags(options)]
+            vec![implied::engine(options, export)?]
         } else {
             manifest::load(&options.filename)?
         };
@@ -45,6 +51,7 @@ impl LocalSpec {
         let object = choose(engines, |object| object.name(), options.engine.as_deref(), "engine")?;
         let declared = object.engine().map_err(|errors| invalid(object, &errors))?.spec.agents;
         let classes = local_classes(&declared, options)?;
+        export.map_or(Ok(()), |export| ensure_exported(&classes, export))?;
 
         let mut changed =
             Object { source: format!("{} with the flags", object.source), value: object.value.clone() };
@@ -77,7 +84,15 @@ impl LocalSpec {
                 None => serde_json::from_value(json!({}))?,
             };
 
+        for name in engine.spec.upstreams.iter().map(|upstream| &upstream.name) {
+            let has_url = options.upstream.iter().any(|flag| flag.name == *name)
+                || options.run_upstream.iter().any(|flag| flag.name == *name);
+            if options.filename.is_empty() && !has_url {
+                notices.push(format!("new calls to upstream {name} fail without --upstream {name}=URL"));
+            }
+        }
         localize(&mut engine, &mut notices);
+        adjust(&mut engine.spec);
         let mut secrets = secrets.into_iter().map(|(name, data)| (name, Some(data))).collect();
         read_secrets(&engine, &objects, &mut secrets)?;
         let spec = Self { engine, classes, group, secrets, notices };
@@ -154,6 +169,9 @@ fn localize(engine: &mut DecisionEngine, notices: &mut Vec<String>) {
     if spec.pulsar.take().is_some() {
         notices.push("spec.pulsar is ignored: locally, the sidecars order commands with Raft".into());
     }
+    if spec.import.take().is_some() {
+        notices.push("spec.import is ignored: locally, start from an export with --from".into());
+    }
     if spec.events.take().is_some() {
         notices.push("spec.events is ignored: locally, there is no Kafka".into());
     }
@@ -173,18 +191,17 @@ fn localize(engine: &mut DecisionEngine, notices: &mut Vec<String>) {
     }
 }
 
-fn from_flags(options: &Options) -> Object {
-    // The port is replaced for each agent.
-    let class = json!({
-        "class": "app", "app": {"port": 80}, "digest": options.digest, "replicate": {"rules": options.replicate},
-    });
-    let value = json!({
-        "apiVersion": "decree.dev/v1alpha1",
-        "kind": ENGINE,
-        "metadata": {"name": "dev"},
-        "spec": {"consensusGroup": {"name": "dev"}, "agents": [class]},
-    });
-    Object { source: "--replicate".into(), value }
+/// An only class takes the place of the export's only class. Otherwise the names must match.
+fn ensure_exported(classes: &[LocalClass], export: &Export) -> Result<()> {
+    let exported = &export.summary.classes;
+    for LocalClass { name, .. } in classes.iter().filter(|_| exported.len() > 1) {
+        ensure!(
+            exported.contains(name),
+            "the export has no class {name}. Choose one with --class: {}",
+            exported.join(", ")
+        );
+    }
+    Ok(())
 }
 
 fn invalid(object: &Object, errors: &[String]) -> anyhow::Error {

@@ -1,12 +1,14 @@
 //! The state directory: its lock, and what must stay the same across runs.
 //!
 //! ```text
-//!   decree.json      the group's identity, peer ports, skipped commands and accepted differences
+//!   decree.json      the group's identity, peer ports, export, skipped commands and accepted differences
+//!   spec.json        the part of the engine's spec that an export carries
 //!   agents.json      the running agents' addresses and process IDs
 //!   upstreams.json   the same for the programs of --run-upstream
 //!   agent-N/         the sidecar's configuration and log, and the application's files; CLASS-N/ with several classes
 //! ```
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};
 use std::io::{ErrorKind, Write};
@@ -14,7 +16,9 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
+use decree_sidecar::backup::Summary;
 use decree_wire::document::skips;
+use decree_wire::position::Position;
 use serde::{Deserialize, Serialize};
 
 use super::options::Options;
@@ -24,7 +28,10 @@ use super::spec::LocalSpec;
 const FORMAT: u32 = 1;
 /// Adds [`Saved::classes`], which earlier versions must not ignore.
 const SEVERAL_CLASSES_FORMAT: u32 = 2;
+/// Adds [`Saved::import`], without which the log cannot be read.
+const IMPORT_FORMAT: u32 = 3;
 const SAVED: &str = "decree.json";
+const SPEC: &str = "spec.json";
 const AGENTS: &str = "agents.json";
 const UPSTREAMS: &str = "upstreams.json";
 
@@ -54,10 +61,27 @@ pub(super) struct Saved {
     pub(super) skipped: BTreeSet<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) accepted_replay: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) import: Option<SavedImport>,
+}
+
+/// The export from which the log starts.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct SavedImport {
+    id: String,
+    pub(super) first_position: Position,
+    /// Whether all of it is in the log.
+    complete: Cell<bool>,
 }
 
 impl StateDir {
-    pub(super) fn open(options: &Options, spec: &LocalSpec, ports: &mut Ports) -> Result<Self> {
+    pub(super) fn open(
+        options: &Options,
+        spec: &LocalSpec,
+        export: Option<&Summary>,
+        ports: &mut Ports,
+    ) -> Result<Self> {
         let mut open = || {
             DirBuilder::new().recursive(true).mode(0o700).create(&options.state_dir)?;
             let root = options.state_dir.canonicalize()?;
@@ -68,7 +92,8 @@ impl StateDir {
             );
             let found = read(&root, options.reset)?;
             let is_new = found.is_none();
-            let mut saved = found.map_or_else(|| Saved::new(spec, ports), Ok)?;
+            let mut saved = found.map_or_else(|| Saved::new(spec, export, ports), Ok)?;
+            saved.ensure_same_export(export)?;
             saved.ensure_same_agents(spec)?;
             saved.update(options, is_new)?;
             write(&root, SAVED, &saved)?;
@@ -80,6 +105,20 @@ impl StateDir {
 
     pub(super) fn agent_dir(&self, name: &str) -> PathBuf {
         self.root.join(name)
+    }
+
+    pub(super) fn save_spec(&self, spec: &impl Serialize) -> Result<()> {
+        write(&self.root, SPEC, spec).with_context(|| format!("cannot write {SPEC}"))
+    }
+
+    /// Whether the log still lacks a part of its export.
+    pub(super) fn is_importing(&self) -> bool {
+        self.saved.import.as_ref().is_some_and(|import| !import.complete.get())
+    }
+
+    pub(super) fn finish_import(&self) -> Result<()> {
+        self.saved.import.iter().for_each(|import| import.complete.set(true));
+        write(&self.root, SAVED, &self.saved).with_context(|| format!("cannot write {SAVED}"))
     }
 
     pub(super) fn list_processes(&self, agents: &impl Serialize, upstreams: &impl Serialize) -> Result<()> {
@@ -97,11 +136,15 @@ impl Drop for StateDir {
 }
 
 impl Saved {
-    fn new(spec: &LocalSpec, ports: &mut Ports) -> Result<Self> {
+    fn new(spec: &LocalSpec, export: Option<&Summary>, ports: &mut Ports) -> Result<Self> {
         let (classes, agents) =
             (several_classes(spec), spec.classes.iter().flat_map(|class| 0..class.agents));
         Ok(Self {
-            format: if classes.is_empty() { FORMAT } else { SEVERAL_CLASSES_FORMAT },
+            format: match export {
+                Some(_) => IMPORT_FORMAT,
+                None if classes.is_empty() => FORMAT,
+                None => SEVERAL_CLASSES_FORMAT,
+            },
             id: format!("dev-{:08x}", uuid::Uuid::new_v4().as_fields().0),
             engine: spec.engine.metadata.name.clone().unwrap_or_default(),
             class: spec.classes.first().map(|class| class.name.clone()).unwrap_or_default(),
@@ -109,6 +152,11 @@ impl Saved {
             peer_ports: agents.map(|_| Ok(ports.choose()?.port())).collect::<Result<_>>()?,
             skipped: BTreeSet::new(),
             accepted_replay: None,
+            import: export.map(|export| SavedImport {
+                id: export.id.clone(),
+                first_position: export.first_position,
+                complete: Cell::new(false),
+            }),
         })
     }
 
@@ -121,6 +169,21 @@ impl Saved {
         }
         let all = self.classes.iter().flat_map(|(class, count)| (0..*count).map(move |index| (class, index)));
         all.map(|(class, index)| (format!("{class}-{index}"), class.as_str())).collect()
+    }
+
+    fn ensure_same_export(&self, export: Option<&Summary>) -> Result<()> {
+        match (&self.import, export) {
+            (None, None) => {}
+            (Some(own), None) => ensure!(
+                own.complete.get(),
+                "its import is not complete. Pass the same --from again, or --reset to delete the log."
+            ),
+            (own, Some(export)) => ensure!(
+                own.as_ref().is_some_and(|own| own.id == export.id),
+                "its log does not start from this export. Pass another --state-dir, or --reset to delete the log."
+            ),
+        }
+        Ok(())
     }
 
     /// The members of a local group never change.
@@ -177,7 +240,7 @@ fn read(root: &Path, reset: bool) -> Result<Option<Saved>> {
         }
         bytes => bytes?,
     };
-    let is_known = |saved: &Saved| [FORMAT, SEVERAL_CLASSES_FORMAT].contains(&saved.format);
+    let is_known = |saved: &Saved| [FORMAT, SEVERAL_CLASSES_FORMAT, IMPORT_FORMAT].contains(&saved.format);
     let saved = serde_json::from_slice(&bytes).ok().filter(is_known);
     let Some(saved) = saved else { bail!("its {SAVED} is not one that this version of decree wrote") };
     if !reset {

@@ -1,7 +1,7 @@
 //! Does for one agent what the kubelet and the operator do: starts both processes and restarts them when they exit
 //! or the application's state is in doubt.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::ffi::OsString;
 use std::net::Ipv6Addr;
 use std::time::Duration;
@@ -38,6 +38,8 @@ pub(super) struct Supervisor<'a> {
     /// Until the application has listened once, its failure ends the run.
     has_listened: Cell<bool>,
     backoff: RefCell<ExponentialBackoff>,
+    /// If set, nothing is restarted, and this gets the reason why the application ended.
+    exit: Option<&'a OnceCell<String>>,
 }
 
 impl<'a> Supervisor<'a> {
@@ -49,7 +51,13 @@ impl<'a> Supervisor<'a> {
             verbose,
             has_listened: false.into(),
             backoff: restart_delays().into(),
+            exit: None,
         }
+    }
+
+    /// When the application ends, its sidecar keeps running and `exit` says why. The sidecar's exit is an error.
+    pub(super) fn without_restarts(self, exit: &'a OnceCell<String>) -> Self {
+        Self { exit: Some(exit), ..self }
     }
 
     /// Each round corresponds to a pod. The Raft log outlives it, but the replica's journal does not.
@@ -81,7 +89,9 @@ impl<'a> Supervisor<'a> {
             sidecar.stop(Duration::ZERO).await;
             let Some(status) = exit.transpose()? else { break };
             let exit = process::describe(status);
-            if status.code().is_some_and(|code| code != 0) && started.elapsed() < SIDECAR_STARTUP {
+            let is_misconfigured =
+                status.code().is_some_and(|code| code != 0) && started.elapsed() < SIDECAR_STARTUP;
+            if is_misconfigured || self.exit.is_some() {
                 bail!("the sidecar of {name} {exit}. See its message above.");
             }
             console::announce(&format!("{name}: the sidecar {exit}; restarting it"));
@@ -114,6 +124,11 @@ impl<'a> Supervisor<'a> {
             self.agent.is_starting.set(true);
             application.stop(if cause.is_none() { TERMINATION_GRACE } else { Duration::ZERO }).await;
             let Some(cause) = cause.transpose()? else { break };
+            if let Some(exit) = self.exit {
+                exit.get_or_init(|| cause);
+                pod.cancelled().await;
+                break;
+            }
             console::announce(&format!("{name}: the application {cause}; restarting and rebuilding it"));
             if started.elapsed() > MAX_BACKOFF {
                 self.backoff.replace(restart_delays());

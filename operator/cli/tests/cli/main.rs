@@ -11,5 +11,6 @@ mod dev_classes;
 mod dev_divergence;
 mod dev_errors;
 mod export;
+mod replay;
 mod support;
 mod validate;

@@ -15,7 +15,7 @@ const NOISY_HEADERS: &str = "allow cache connection content-length correlation d
     expires keep-alive latency limit modified policy request retry server span time timing took trace transfer vary via";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Place {
+pub(crate) enum Place {
     Status,
     /// By its JSON pointer. In an event stream or JSON Lines, the pointer is within one line.
     Field(String),
@@ -29,15 +29,15 @@ pub(super) enum Place {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Difference {
-    pub(super) place: Place,
+pub(crate) struct Difference {
+    pub(crate) place: Place,
     /// One for each response. Credentials in headers and fields are hidden.
-    pub(super) values: Vec<String>,
+    pub(crate) values: Vec<String>,
 }
 
 impl Place {
     /// The same place in any response of this shape: indexes and IDs in a pointer become `*`.
-    pub(super) fn generalized(&self) -> Self {
+    pub(crate) fn generalized(&self) -> Self {
         match self {
             Self::Field(pointer) => Self::Field(with_wildcards(pointer)),
             other => other.clone(),
@@ -71,7 +71,7 @@ impl fmt::Display for Place {
 }
 
 /// Replaces the segments of a path or a pointer that are numbers or IDs with `*`.
-pub(super) fn with_wildcards(path: &str) -> String {
+pub(crate) fn with_wildcards(path: &str) -> String {
     let varies = |segment: &str| {
         let digits = segment.bytes().filter(u8::is_ascii_digit).count();
         digits > 0 && digits == segment.len() || digits >= 3 && segment.len() >= 12
@@ -80,7 +80,7 @@ pub(super) fn with_wildcards(path: &str) -> String {
 }
 
 /// If the statuses differ, that is the only difference.
-pub(super) fn between(responses: &[Response]) -> Vec<Difference> {
+pub(crate) fn between(responses: &[Response]) -> Vec<Difference> {
     let statuses = responses.iter().map(|response| response.status.to_string()).collect();
     if let Some(status) = difference(Place::Status, statuses) {
         return vec![status];

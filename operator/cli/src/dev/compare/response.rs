@@ -13,17 +13,17 @@ use crate::output::excerpt;
 /// Deserializes from the outcome of `GET /v1/commands/{id}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Response {
-    pub(super) status: u16,
+pub(crate) struct Response {
+    pub(crate) status: u16,
     /// Names in lower case, and values as [`mask::header_value`] returns them.
-    pub(super) headers: Vec<(String, String)>,
+    pub(crate) headers: Vec<(String, String)>,
     #[serde(alias = "data_base64")]
-    pub(super) data: String,
-    pub(super) omitted_bytes: Option<u64>,
+    pub(crate) data: String,
+    pub(crate) omitted_bytes: Option<u64>,
 }
 
 impl Response {
-    pub(super) fn new(head: &http::response::Parts, body: &[u8]) -> Self {
+    pub(crate) fn new(head: &http::response::Parts, body: &[u8]) -> Self {
         let masked = |(name, value): (&http::HeaderName, &http::HeaderValue)| {
             (name.to_string(), mask::header_value(name.as_str(), value.as_bytes()))
         };
@@ -38,7 +38,7 @@ impl Response {
     }
 
     /// This response without the parts of its body that the digest leaves out.
-    pub(super) fn without(self, ignored: &[String]) -> Self {
+    pub(crate) fn without(self, ignored: &[String]) -> Self {
         let is_stopped = self.header(STREAM_STOPPED).is_some();
         if is_stopped || self.omitted_bytes.is_some() && !ignored.is_empty() {
             return Self { data: String::new(), omitted_bytes: None, ..self };
@@ -56,13 +56,13 @@ impl Response {
         (!values.is_empty()).then(|| values.join(", "))
     }
 
-    pub(super) fn body(&self) -> String {
+    pub(crate) fn body(&self) -> String {
         self.omitted_bytes.map_or_else(|| self.data.trim_end().to_owned(), |bytes| format!("({bytes} bytes)"))
     }
 }
 
 /// Hides the values of JSON members, query parameters and form fields whose names suggest credentials.
-pub(super) fn hide_credentials(text: &str) -> String {
+pub(crate) fn hide_credentials(text: &str) -> String {
     static PAIR: LazyLock<Option<Regex>> = LazyLock::new(|| {
         let name =
             format!(r#"(?i-u:{})[A-Za-z0-9_-]*\\?"?(?: value)? *[:=] *"#, mask::CREDENTIAL_WORDS.join("|"));
@@ -73,7 +73,7 @@ pub(super) fn hide_credentials(text: &str) -> String {
 }
 
 /// At most `length` characters of each text. Long ones are shown from shortly before their first difference.
-pub(super) fn excerpts(texts: impl Iterator<Item = String>, length: usize) -> Vec<String> {
+pub(crate) fn excerpts(texts: impl Iterator<Item = String>, length: usize) -> Vec<String> {
     let (texts, lead): (Vec<_>, _) = (texts.map(|text| hide_credentials(&text)).collect(), length * 2 / 5);
     let common = |pair: &[String]| pair[0].chars().zip(pair[1].chars()).take_while(|(a, b)| a == b).count();
     let common = texts.windows(2).filter(|pair| pair[0] != pair[1]).map(common).min().unwrap_or(0);

@@ -1,0 +1,114 @@
+//! `decree replay`: delivers an export's history to a program, and reports which outcomes differ.
+//!
+//! ```text
+//!   export ─┬─▶ sidecar ─▶ program  ─▶ outcome file ─┐
+//!           ├─▶ sidecar ─▶ baseline ─▶ outcome file ─┼─▶ outcomes, queries ─▶ report
+//!           └─▶ recorded statuses ───────────────────┘
+//! ```
+//!
+//! Each program runs as the only agent of a `decree dev` in a temporary directory.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use decree_sidecar::backup::RecordedStatuses;
+use decree_wire::entropy::EntropyKey;
+use futures::future::{join_all, try_join_all};
+use tokio_util::sync::CancellationToken;
+
+mod isolation;
+mod options;
+mod outcomes;
+mod progress;
+mod queries;
+mod report;
+mod subject;
+
+use super::console;
+use super::import::Export;
+use super::ports::Ports;
+use super::program::Program;
+use super::signals::signaled;
+use super::spec::LocalSpec;
+use crate::output;
+pub(crate) use options::Options;
+use report::Report;
+use subject::Subject;
+
+/// The exit status after an error, which a script must be able to tell from a difference.
+const ERROR: u8 = 2;
+const INTERRUPTED: u8 = 130;
+
+/// No child process survives it.
+pub(crate) async fn run(options: Options) -> ExitCode {
+    console::capture(options.verbose);
+    match Box::pin(replay(&options)).await {
+        Ok(Some(report)) => {
+            if report.has_failure() {
+                console::print_captured();
+            }
+            options.output.print(&report, Report::describe);
+            if report.differs() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+        }
+        Ok(None) => INTERRUPTED.into(),
+        Err(error) => {
+            console::print_captured();
+            output::note(&format!("error: {error:#}"));
+            ERROR.into()
+        }
+    }
+}
+
+/// Returns `None` after a signal.
+async fn replay(options: &Options) -> Result<Option<Report>> {
+    options.queries.as_deref().map_or(Ok(()), queries::check)?;
+    let mut recorded = RecordedStatuses::default();
+    let export = Export::open(&options.file, |entry| {
+        if options.baseline.is_none() {
+            recorded.observe(&entry);
+        }
+    })?;
+    let mut local = options.for_local_run(&export.summary);
+    let mut spec = LocalSpec::of(&local, Some(&export), isolation::isolate)?;
+
+    let (stop, signaled) = (CancellationToken::new(), signaled()?);
+    let (mut ports, key, mut subjects) = (Ports::default(), EntropyKey::random(), Vec::new());
+    let baseline = options.baseline.clone().map(|program| ("baseline", program));
+    for program in [("program", Program(options.command.clone()))].into_iter().chain(baseline) {
+        subjects.push(Subject::prepare(program, (&mut local, &mut spec), (&export, &key), &mut ports)?);
+    }
+    let supervise = subjects.iter().map(|subject| Box::pin(subject.supervise(&local, &stop)));
+    let work = async {
+        let _stop_all = stop.clone().drop_guard();
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => Ok(None),
+            () = signaled => Ok(None),
+            report = Box::pin(compare(&subjects, &export, &recorded, options)) => report.map(Some),
+        }
+    };
+    let (supervised, report) = tokio::join!(join_all(supervise), work);
+    supervised.into_iter().collect::<Result<()>>().and(report)
+}
+
+/// `subjects` are the program and, if there is one, the baseline.
+async fn compare(
+    subjects: &[Subject],
+    export: &Export,
+    recorded: &RecordedStatuses,
+    options: &Options,
+) -> Result<Report> {
+    let timeout = Duration::from_secs(options.command_timeout);
+    let replays = try_join_all(subjects.iter().map(|subject| Box::pin(subject.replay(export, timeout))));
+    let failures = tokio::select! {
+        failures = replays => failures?,
+        never = progress::show(subjects, export, options.verbose) => match never {},
+    };
+    let mut report = outcomes::compare(subjects, &failures, export, recorded).await?;
+    if let (Some(path), [program, baseline], false) = (&options.queries, subjects, report.has_failure()) {
+        Box::pin(queries::compare(path, [baseline, program], timeout, &mut report)).await?;
+    }
+    ensure!(!report.is_empty(), "there is nothing to compare. {}", report.caveats().join(" "));
+    Ok(report)
+}

@@ -1,0 +1,89 @@
+//! The command line of `decree replay`.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use decree_sidecar::backup::Summary;
+use decree_wire::hook::Runtime;
+
+use crate::dev::options::{Digest, Options as DevOptions, Rule, parse_pointer, parse_rule};
+use crate::dev::program::Program;
+use crate::output::Output;
+
+/// For an export without a spec. In a replay, rules only say which commands `--digest-ignore` applies to.
+const DEFAULT_RULE: &str = "POST,PUT,PATCH,DELETE /";
+const AFTER_HELP: &str = "\
+The commands get {port}, {dir}, {api} and {agent}, as with decree dev.
+
+Exit status: 0 if nothing differs, 1 on a difference, 2 on an error.
+
+Examples:
+  decree replay policy.decree -- python new.py
+  decree replay policy.decree --baseline 'python old.py' --queries reads.jsonl -- python new.py";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = AFTER_HELP)]
+pub(crate) struct Options {
+    /// An export, from decree export
+    pub(super) file: PathBuf,
+    /// Compare statuses and bodies with this command line's, instead of with the recorded statuses
+    #[arg(long, value_name = "COMMAND")]
+    pub(super) baseline: Option<Program>,
+    /// Afterward, send the requests in this JSON Lines file to both programs, and compare the responses
+    #[arg(long, value_name = "FILE", requires = "baseline")]
+    pub(super) queries: Option<PathBuf>,
+    /// Manifests with a DecisionEngine and its Secrets, in place of the export's description
+    #[arg(short, long, value_name = "FILE", conflicts_with_all = ["replicate", "digest"])]
+    filename: Vec<PathBuf>,
+    /// The engine to use, if the manifests have several
+    #[arg(long, value_name = "NAME", requires = "filename")]
+    engine: Option<String>,
+    /// The class that the programs run, if there are several
+    #[arg(long, value_name = "NAME")]
+    class: Option<String>,
+    /// Replace the class's rules: 'PUT,DELETE /v1/'. Repeat it for several
+    #[arg(long, value_name = "RULE", value_parser = parse_rule)]
+    replicate: Vec<Rule>,
+    /// Compare at most this much of each response
+    #[arg(long, value_enum, ignore_case = true)]
+    digest: Option<Digest>,
+    /// Do not compare this JSON field of responses: /elapsed. Repeat it for several
+    #[arg(long, value_name = "POINTER", value_parser = parse_pointer)]
+    digest_ignore: Vec<String>,
+    /// Load the hook that gives each command its original clock and random numbers: python or node
+    #[arg(long, value_name = "RUNTIME")]
+    deterministic: Option<Runtime>,
+    /// How long a program may take to open its port
+    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    start_timeout: u64,
+    /// How long a program may take for one command or query, including retries
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    pub(super) command_timeout: u64,
+    /// Show the output of the programs and the sidecars, on standard error
+    #[arg(short, long)]
+    pub(super) verbose: bool,
+    #[command(flatten)]
+    pub(super) output: Output,
+    /// The program's command line
+    #[arg(last = true, required = true)]
+    pub(super) command: Vec<OsString>,
+}
+
+impl Options {
+    /// The equivalent options of `decree dev`, without a state directory.
+    pub(super) fn for_local_run(&self, export: &Summary) -> DevOptions {
+        let mut local = DevOptions::for_one_agent();
+        local.filename.clone_from(&self.filename);
+        local.engine.clone_from(&self.engine);
+        local.class.clone_from(&self.class);
+        local.replicate.clone_from(&self.replicate);
+        local.digest_ignore.clone_from(&self.digest_ignore);
+        local.command.clone_from(&self.command);
+        (local.digest, local.deterministic) = (self.digest, self.deterministic);
+        (local.start_timeout, local.verbose) = (self.start_timeout, self.verbose);
+        if self.filename.is_empty() && self.replicate.is_empty() && export.spec.is_none() {
+            local.replicate.extend(parse_rule(DEFAULT_RULE));
+        }
+        local
+    }
+}

@@ -1,0 +1,302 @@
+//! The result of a replay: the first difference in full, and counts of all of them. No I/O.
+
+use std::collections::BTreeSet;
+
+use decree_wire::document::backtest::CommandOutcome;
+use decree_wire::position::Position;
+use serde::Serialize;
+
+use crate::dev::compare::difference::{Place, between, with_wildcards};
+use crate::dev::compare::response::{Response, excerpts, hide_credentials};
+use crate::output::{excerpt, table};
+
+/// Further combinations of a route and a kind are counted together.
+const MAX_COUNTS: usize = 1000;
+const MAX_SHOWN_COUNTS: usize = 20;
+const MAX_SHOWN_FIELDS: usize = 8;
+/// Later segments of a path usually name single resources.
+const ROUTE_SEGMENTS: usize = 3;
+/// Characters shown of each body, and of each value or pointer.
+const BODY_LENGTH: usize = 200;
+const VALUE_LENGTH: usize = 80;
+
+/// What the program is compared with.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Reference {
+    #[default]
+    Recorded,
+    Baseline,
+}
+
+/// Where a request comes from.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Origin {
+    Position(Position),
+    /// Counted from 1.
+    Query(u64),
+}
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Report {
+    against: Reference,
+    /// The commands up to this position are inside the snapshot.
+    snapshot: Option<Position>,
+    /// The commands that were replayed.
+    pub(super) commands: u64,
+    /// Those among them without a recorded status.
+    pub(super) unrecorded: u64,
+    /// Those that are duplicates, void, skipped or left out of the digest.
+    pub(super) excluded: u64,
+    pub(super) queries: u64,
+    /// The number of commands and queries that differ.
+    differences: u64,
+    first: Option<Finding>,
+    /// The difference that ended the replay early.
+    failure: Option<Finding>,
+    counts: Vec<Count>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+struct Finding {
+    #[serde(flatten)]
+    origin: Origin,
+    request: String,
+    #[serde(flatten)]
+    detail: Detail,
+}
+
+#[derive(Clone, Debug, Serialize)]
+#[serde(untagged)]
+enum Detail {
+    Responses { expected: Shown, actual: Shown, fields: Vec<Field> },
+    Failure { error: String },
+}
+
+#[derive(Clone, Debug, Serialize)]
+struct Shown {
+    status: u16,
+    body: String,
+}
+
+#[derive(Clone, Debug, Serialize)]
+struct Field {
+    pointer: String,
+    /// The expected and the actual one.
+    values: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Count {
+    route: String,
+    kind: String,
+    count: u64,
+}
+
+impl Report {
+    pub(super) fn new(against: Reference, snapshot: Option<Position>) -> Self {
+        Self { against, snapshot, ..Self::default() }
+    }
+
+    pub(super) fn differs(&self) -> bool {
+        self.differences > 0
+    }
+
+    pub(super) fn has_failure(&self) -> bool {
+        self.failure.is_some()
+    }
+
+    /// Whether nothing was compared.
+    pub(super) fn is_empty(&self) -> bool {
+        self.commands + self.queries == self.unrecorded + self.excluded && !self.differs()
+    }
+
+    /// Compares the expected and the actual response to a request.
+    pub(super) fn compare(&mut self, (origin, request): (Origin, &CommandOutcome), responses: [Response; 2]) {
+        let statuses = [responses[0].status, responses[1].status];
+        if self.against == Reference::Recorded && statuses[0] == statuses[1] {
+            return;
+        }
+        let differences = between(&responses);
+        if differences.is_empty() {
+            return;
+        }
+        let kind = |place: &Place| match place {
+            Place::Status => format!("status {} -> {}", statuses[0], statuses[1]),
+            place => excerpt(&place.generalized().to_string(), VALUE_LENGTH),
+        };
+        self.count(request, differences.iter().map(|found| kind(&found.place)).collect());
+        self.first.get_or_insert_with(|| {
+            let mut bodies = excerpts(responses.iter().map(Response::body), BODY_LENGTH).into_iter();
+            let [expected, actual] =
+                statuses.map(|status| Shown { status, body: bodies.next().unwrap_or_default() });
+            let fields = differences.into_iter().filter_map(|found| match found.place {
+                Place::Field(pointer) => Some(Field {
+                    pointer: excerpt(&pointer, VALUE_LENGTH),
+                    values: excerpts(found.values.into_iter(), VALUE_LENGTH),
+                }),
+                _ => None,
+            });
+            let fields = fields.take(MAX_SHOWN_FIELDS).collect();
+            Finding::new(origin, request, Detail::Responses { expected, actual, fields })
+        });
+    }
+
+    /// Adds the request at which the program or the baseline, as `name` says, did `what` instead of responding.
+    pub(super) fn add_failure(
+        &mut self,
+        (origin, request): (Origin, &CommandOutcome),
+        name: &str,
+        what: &str,
+    ) {
+        self.count(request, [format!("the {name} failed")].into());
+        let error = excerpt(&format!("the {name} {what}"), 2 * BODY_LENGTH);
+        let finding = Finding::new(origin, request, Detail::Failure { error });
+        self.first.get_or_insert_with(|| finding.clone());
+        self.failure = Some(finding);
+    }
+
+    /// Keeps the counts in descending order.
+    fn count(&mut self, request: &CommandOutcome, kinds: BTreeSet<String>) {
+        self.differences += 1;
+        let path = request.request.split('?').next().unwrap_or_default();
+        let route = path.split('/').take(ROUTE_SEGMENTS + 1).collect::<Vec<_>>().join("/");
+        let route = excerpt(&with_wildcards(&route), VALUE_LENGTH);
+        for kind in kinds {
+            let find = |route: &str, kind: &str| {
+                self.counts.iter().position(|own| own.route == route && own.kind == kind)
+            };
+            let is_tracked = self.counts.len() < MAX_COUNTS || find(&route, &kind).is_some();
+            let (route, kind) = if is_tracked { (route.as_str(), kind.as_str()) } else { ("(other)", "") };
+            match find(route, kind) {
+                Some(index) => {
+                    let count = self.counts[index].count;
+                    self.counts[index].count += 1;
+                    let target = self.counts[..index].partition_point(|own| own.count > count);
+                    self.counts.swap(target, index);
+                }
+                None => self.counts.push(Count { route: route.into(), kind: kind.into(), count: 1 }),
+            }
+        }
+    }
+
+    /// Sentences about what was not compared.
+    pub(super) fn caveats(&self) -> Vec<String> {
+        let Self { commands, unrecorded, excluded, .. } = self;
+        let caveats = [
+            (*unrecorded > 0).then(|| {
+                format!("No status was recorded for {unrecorded} of {commands} commands; use --baseline.")
+            }),
+            (*excluded > 0).then(|| {
+                format!("{excluded} of {commands} commands were not delivered, or have digest: None.")
+            }),
+            self.snapshot.map(|position| {
+                format!(
+                    "The commands up to position {position} are inside the snapshot, and are not compared. \
+                     decree export --since earliest reaches further back."
+                )
+            }),
+            (*commands == 0 && !self.has_failure()).then(|| "The export has no commands to replay.".into()),
+            self.failure.as_ref().map(|_| "Nothing after the failure was compared.".into()),
+        ];
+        caveats.into_iter().flatten().collect()
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let (reference, against) = match self.against {
+            Reference::Recorded => ("recorded", "the recorded statuses"),
+            Reference::Baseline => ("baseline", "the baseline"),
+        };
+        let mut text: String =
+            self.first.iter().map(|first| first.describe("First difference", reference)).collect();
+        if let Some(failure) = self.failure.as_ref().filter(|_| self.differences > 1) {
+            text += &failure.describe("Failure", reference);
+        }
+        if self.differs() {
+            let shown = self.counts.iter().take(MAX_SHOWN_COUNTS);
+            let rows = shown.map(|own| [own.count.to_string(), own.route.clone(), own.kind.clone()]);
+            let header = ["COUNT", "ROUTE", "DIFFERENCE"].map(String::from);
+            text += &table(&std::iter::once(header).chain(rows).collect::<Vec<_>>());
+            text +=
+                if self.counts.len() > MAX_SHOWN_COUNTS { "-o json lists the other rows.\n\n" } else { "\n" };
+        }
+        let commands = counted(self.commands - self.unrecorded - self.excluded, ["command", "commands"]);
+        let queries =
+            (self.queries > 0).then(|| format!(" and {}", counted(self.queries, ["query", "queries"])));
+        let (queries, differences) =
+            (queries.unwrap_or_default(), counted(self.differences, ["difference", "differences"]));
+        format!(
+            "{text}Compared {commands}{queries} with {against}: {differences}.\n{}",
+            self.caveats().join("\n")
+        )
+    }
+}
+
+impl Finding {
+    fn new(origin: Origin, CommandOutcome { request, payload, .. }: &CommandOutcome, detail: Detail) -> Self {
+        let request = hide_credentials(format!("{request} {payload}").trim_end());
+        Self { origin, request: excerpt(&request, 2 * BODY_LENGTH), detail }
+    }
+
+    /// A paragraph.
+    fn describe(&self, title: &str, reference: &str) -> String {
+        let mut lines = vec![match self.origin {
+            Origin::Position(position) => format!("{title} at position {position}: {}", self.request),
+            Origin::Query(number) => format!("{title} in query {number}: {}", self.request),
+        }];
+        match &self.detail {
+            Detail::Failure { error } => lines.push(format!("  {error}")),
+            Detail::Responses { expected, actual, fields } => {
+                lines.push(format!("  {reference}: {} {}", expected.status, expected.body).trim_end().into());
+                lines.push(format!("  program:  {} {}", actual.status, actual.body).trim_end().into());
+                lines.extend(
+                    fields.iter().map(|own| format!("  field {}: {}", own.pointer, own.values.join(" -> "))),
+                );
+            }
+        }
+        lines.join("\n") + "\n\n"
+    }
+}
+
+fn counted(count: u64, [one, several]: [&str; 2]) -> String {
+    format!("{count} {}", if count == 1 { one } else { several })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_difference_is_shown_and_all_are_counted_by_route_and_kind() {
+        let mut report = Report::new(Reference::Baseline, None);
+        for (request, status, body) in [
+            ("PUT /same", 200, r#"{"ok":1}"#),
+            ("POST /login?token=abc", 200, r#"{"ok":2}"#),
+            ("PUT /orders/1", 403, ""),
+            ("PUT /orders/2", 403, ""),
+        ] {
+            report.commands += 1;
+            let command = CommandOutcome { request: request.into(), ..CommandOutcome::default() };
+            let responses = [(200, r#"{"ok":1}"#), (status, body)].map(|(status, body)| Response {
+                status,
+                data: body.into(),
+                ..Response::default()
+            });
+            report.compare((Origin::Position(Position(report.commands)), &command), responses);
+        }
+        let expected = r#"First difference at position 2: POST /login?token=<hidden:ba7816>
+  baseline: 200 {"ok":1}
+  program:  200 {"ok":2}
+  field /ok: 1 -> 2
+
+COUNT   ROUTE           DIFFERENCE
+2       PUT /orders/*   status 200 -> 403
+1       POST /login     field /ok
+
+Compared 4 commands with the baseline: 3 differences.
+"#;
+        assert_eq!(report.describe(), expected);
+    }
+}

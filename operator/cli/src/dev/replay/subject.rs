@@ -1,0 +1,177 @@
+//! One program under test, with its sidecar and its temporary directory.
+
+use std::cell::{Cell, OnceCell};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use decree_wire::entropy::EntropyKey;
+use decree_wire::heartbeat::{Trouble, reason};
+use tempfile::TempDir;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use crate::dev::agent::Agent;
+use crate::dev::configuration::{Configuration, Launch};
+use crate::dev::import::Export;
+use crate::dev::options::Options;
+use crate::dev::ports::Ports;
+use crate::dev::program::Program;
+use crate::dev::spec::LocalSpec;
+use crate::dev::state::StateDir;
+use crate::dev::supervisor::Supervisor;
+use crate::dev::{hook, runtime};
+use crate::sidecar::Connection;
+use crate::sidecar::status::Status;
+
+/// The log's identity. Seeds derive from it, so both programs need the same one.
+const LOG_ID: &str = "replay";
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a problem must last. After a crash, it lets the sidecar write the last outcome.
+const PROBLEM_DELAY: Duration = Duration::from_secs(2);
+/// Limit on unpacking the export and restoring its snapshot.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(1800);
+/// Problems that are not the result of a command, and do not go away.
+const SETUP_PROBLEMS: [&str; 5] = [
+    reason::IMPORT_FAILED,
+    reason::SNAPSHOT_FAILED,
+    reason::SNAPSHOT_DAMAGED,
+    reason::HOOK_NOT_LOADED,
+    reason::VERSION_BEHIND,
+];
+
+#[derive(Debug)]
+pub(super) struct Subject {
+    /// Named `program` or `baseline`.
+    pub(super) agent: Agent,
+    pub(super) launch: Launch,
+    /// Where the sidecar writes the outcomes.
+    pub(super) outcome_file: PathBuf,
+    /// The last position that the replica has processed.
+    pub(super) position: Cell<Option<u64>>,
+    /// Outcomes after this position came after a timeout, and do not count.
+    pub(super) cutoff: Cell<u64>,
+    /// Why the program has ended.
+    exit: OnceCell<String>,
+    _directory: TempDir,
+}
+
+impl Subject {
+    /// Creates the state directory and the sidecar's configuration. Sets that directory in `options`.
+    pub(super) fn prepare(
+        (name, program): (&str, Program),
+        (options, spec): (&mut Options, &mut LocalSpec),
+        (export, key): (&Export, &EntropyKey),
+        ports: &mut Ports,
+    ) -> Result<Self> {
+        program.ensure_exists()?;
+        let directory = tempfile::Builder::new()
+            .prefix("decree-")
+            .tempdir()
+            .context("cannot create a temporary directory")?;
+        // The outcomes are as sensitive as the log, and only the state directory is private.
+        options.state_dir = directory.path().join("state");
+        let outcome_file = options.state_dir.join("outcomes.jsonl");
+        let mut state = StateDir::open(options, spec, Some(&export.summary), ports)?;
+        state.saved.id = LOG_ID.into();
+        spec.rename(&state.saved.id, &state.saved.engine, &state.saved.class);
+        let mut agents = Agent::create_all(&state, directory.path(), ports)?;
+        agents.iter_mut().for_each(|agent| agent.name = name.into());
+        let mut configuration = Configuration::render(spec, &state.saved, &agents, &[])?;
+        configuration.set_backtest(&outcome_file, key);
+        configuration.install(&agents)?;
+        let (agent, mut launch) = agents.pop().zip(configuration.launches.pop()).context("no class runs")?;
+        launch.program = program;
+        // The environment alone could otherwise name a collector.
+        launch.environment.push(("OTEL_SDK_DISABLED".into(), "true".into()));
+        Ok(Self {
+            agent,
+            launch,
+            outcome_file,
+            position: Cell::new(None),
+            cutoff: Cell::new(u64::MAX),
+            exit: OnceCell::new(),
+            _directory: directory,
+        })
+    }
+
+    /// Runs both processes until `stop` is canceled. Cancels it if one of them cannot start.
+    pub(super) async fn supervise(&self, options: &Options, stop: &CancellationToken) -> Result<()> {
+        let _stop_all = stop.clone().drop_guard();
+        let start_timeout = Duration::from_secs(options.start_timeout);
+        let supervisor = Supervisor::new(&self.agent, &self.launch, start_timeout, options.verbose);
+        supervisor.without_restarts(&self.exit).run(stop).await
+    }
+
+    /// Imports the export, and waits until the program has received all of it. If it fails at a command instead,
+    /// returns what it did, such as "exited with status 1".
+    pub(super) async fn replay(&self, export: &Export, command_timeout: Duration) -> Result<Option<String>> {
+        export.upload(self.agent.api).await?;
+        let (mut advanced, mut problem_since, mut has_delivered) = (Instant::now(), None, false);
+        loop {
+            sleep(POLL_INTERVAL).await;
+            let status = async { Connection::to(self.agent.api).await?.status().await };
+            let status = status.await.unwrap_or_default();
+            let progress = (status.position().max(self.position.get()), self.outcome_file.exists());
+            if progress != (self.position.replace(progress.0), has_delivered) {
+                (advanced, has_delivered) = (Instant::now(), progress.1);
+            }
+            // The log's own first entries follow the imported ones.
+            if progress.0 >= Some(export.summary.first_position.0) && !self.agent.is_starting.get() {
+                return Ok(None);
+            }
+            let setup_problem =
+                troubles(&status).find(|trouble| SETUP_PROBLEMS.contains(&trouble.reason.as_str()));
+            let has_problem =
+                setup_problem.is_some() || self.exit.get().is_some() || status.halted().is_some();
+            problem_since = problem_since.or(Some(Instant::now())).filter(|_| has_problem);
+            let is_delivering = has_delivered && !self.agent.is_starting.get();
+            let timeout = if is_delivering { command_timeout } else { RESTORE_TIMEOUT };
+            if problem_since.is_none_or(|since| since.elapsed() < PROBLEM_DELAY)
+                && advanced.elapsed() < timeout
+            {
+                continue;
+            }
+            let name = &self.agent.name;
+            let failure = match (self.exit.get(), setup_problem, status.halted()) {
+                (Some(exit), ..) => exit.clone(),
+                (None, Some(trouble), _) => {
+                    bail!("the {name} cannot replay: {}", self.explain(trouble).await)
+                }
+                (None, None, Some(replica)) => format!("halted{}", cause(replica.trouble.as_ref())),
+                (None, None, None) => {
+                    self.cutoff.set(progress.0.unwrap_or_default());
+                    format!("made no progress for {timeout:?}{}", cause(troubles(&status).next()))
+                }
+            };
+            if !has_delivered {
+                bail!("before the first command, the {name} {failure}");
+            }
+            return Ok(Some(failure));
+        }
+    }
+
+    async fn explain(&self, Trouble { reason: name, message }: &Trouble) -> String {
+        if name != reason::HOOK_NOT_LOADED {
+            return format!("{name}: {message}");
+        }
+        let running = runtime::detect(std::slice::from_ref(&self.agent)).await;
+        match self.launch.hook {
+            Some(_) => hook::explain(message, self.launch.hook, running),
+            None => format!(
+                "the history has commands that were applied with the hook. Pass {}.",
+                running.map_or("--deterministic python or node".into(), hook::flag)
+            ),
+        }
+    }
+}
+
+fn troubles(status: &Status) -> impl Iterator<Item = &Trouble> {
+    status.troubles.iter().chain(&status.unready)
+}
+
+/// The first sentence of a message, in parentheses. The rest is advice for a cluster.
+fn cause(trouble: Option<&Trouble>) -> String {
+    let sentence = trouble.and_then(|trouble| trouble.message.split(". ").next());
+    sentence.map(|sentence| format!(" ({})", sentence.trim_end_matches('.'))).unwrap_or_default()
+}
