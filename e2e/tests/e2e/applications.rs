@@ -2,6 +2,7 @@
 //!
 //! These tests need no cluster. `cargo verify` runs them with the local tests.
 
+mod backtest;
 mod django;
 mod hooks;
 mod model_server;
