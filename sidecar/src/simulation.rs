@@ -117,6 +117,8 @@ impl Sidecar {
             access_key: None,
             tls: decree_kafka::Tls::default(),
             previous: Vec::new(),
+            retention: None,
+            first_position: Position(0),
         }));
         snapshots.set_skips(&config.skips);
         let skips = watch::Sender::new(config.skips);

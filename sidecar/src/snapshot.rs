@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 
 use decree_wire::document::skips::{Place, Skips};
 use decree_wire::heartbeat::reason;
-use decree_wire::position::Position;
+use decree_wire::position::{EngineName, Position};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot, watch};
@@ -29,11 +29,13 @@ pub(crate) mod command;
 mod compaction;
 pub(crate) mod error;
 pub(crate) mod fuzz;
-mod local;
+pub(crate) mod local;
 pub(crate) mod manifest;
 pub(crate) mod observe;
 pub(crate) mod part;
 mod relocate;
+mod restorable;
+pub(crate) mod retention;
 mod rounds;
 pub(crate) mod s3;
 mod save;
@@ -69,6 +71,8 @@ struct Inner {
     bucket: Option<Arc<dyn Store>>,
     log: OnceLock<Arc<dyn Log>>,
     catalog: watch::Sender<Option<Arc<Catalog>>>,
+    /// The first position that the log or its archive still has, once that is known. 0 if nothing was trimmed.
+    log_start: Mutex<Option<Position>>,
     /// Serializes listings, so that an older one never replaces a newer one.
     listing: tokio::sync::Mutex<()>,
     /// Notified when the catalog is likely to be out of date.
@@ -118,6 +122,15 @@ impl Snapshots {
     /// Snapshots that are kept in `bucket` instead of S3.
     pub(crate) fn in_bucket(bucket: Arc<dyn Store>) -> Self {
         Self(Arc::new(Inner { bucket: Some(bucket), ..Inner::default() }))
+    }
+
+    /// A store in `folder` that only receives imported snapshots. Must be called on the main runtime.
+    pub(crate) fn temporary(engine: EngineName, folder: &Path, staging: &StagingArea) -> Self {
+        let local = Arc::new(LocalStore::new(folder, staging.clone()));
+        let location = Location { staging: staging.clone(), local, runtime: Handle::current() };
+        let snapshots = Self(Arc::new(Inner { location: location.into(), ..Inner::default() }));
+        snapshots.configure(Some(Settings::new(engine)));
+        snapshots
     }
 
     /// Sets the state directory and its size limit. Must be called on the main runtime.

@@ -17,6 +17,7 @@ use crate::config::watcher::LoadedExtensions;
 use crate::crdt::{self, Crdts};
 use crate::events::Events;
 use crate::proposal::{RateLimit, WriteGate};
+use crate::snapshot::retention::Retention;
 use crate::snapshot::{self, Snapshots};
 use crate::telemetry::trace::{self, Environment, Tracing};
 use crate::upstream::Upstreams;
@@ -108,6 +109,8 @@ impl Features {
             access_key: credentials.s3_key.clone(),
             tls: credentials.s3_tls.clone(),
             previous: self.extensions().previous_buckets,
+            retention: self.extensions().extensions.retain_ms.map(Retention::from_millis),
+            first_position: self.extensions().import.first_position.unwrap_or_default(),
         }));
         self.snapshots.set_skips(&document.skips);
     }

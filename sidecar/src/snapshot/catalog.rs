@@ -94,6 +94,11 @@ impl Catalog {
         !self.is_rejected(manifest) && manifest.respects(&self.skips, &self.lineage)
     }
 
+    /// The trusted snapshots of all classes, oldest first.
+    pub(crate) fn trusted(&self) -> Vec<&Manifest> {
+        self.snapshots.iter().filter(|manifest| self.is_trusted(manifest)).collect()
+    }
+
     /// A class's trusted snapshots, oldest first.
     pub(super) fn trusted_of<'a>(
         &'a self,
@@ -113,11 +118,18 @@ impl Catalog {
         marked.filter(|name| self.lineage.position_of(name).is_some())
     }
 
-    /// The files of a class that its newest `keep` trusted snapshots and any between them do not need, manifests first.
+    /// The files of a class that are not needed by its newest `keep` trusted snapshots, by any between them, or by
+    /// those at the positions `retained`. Manifests come first.
     ///
     /// Files newer than the newest snapshot may belong to an upload in progress. A damaged file stays as evidence
-    /// until it is older than every kept snapshot. Files of other logs are included only with `foreign`.
-    pub(super) fn garbage(&self, class: &str, keep: usize, foreign: bool) -> Vec<String> {
+    /// until it is older than the newest `keep`. Files of other logs are included only with `foreign`.
+    pub(super) fn garbage(
+        &self,
+        class: &str,
+        keep: usize,
+        retained: &[Position],
+        foreign: bool,
+    ) -> Vec<String> {
         // A group that recovers from the log archive cannot use snapshots beyond its end.
         let archive = self.files.keys().filter(|name| name.starts_with(ARCHIVE_FOLDER));
         let archived = archive.filter_map(|name| self.lineage.position_of(name)).max();
@@ -125,11 +137,12 @@ impl Catalog {
             self.trusted_of(class).filter(|manifest| archived.is_some_and(|end| manifest.id.position > end));
         let first =
             self.trusted_of(class).rev().nth(keep.max(beyond.count() + 1) - 1).map(|first| first.id.position);
-        let kept: Vec<&Manifest> =
+        let mut kept: Vec<&Manifest> =
             self.of(class).rev().filter(|manifest| Some(manifest.id.position) >= first).collect();
-        let (Some(newest), Some(oldest), None) = (kept.first(), kept.last(), &self.unsupported) else {
+        let (Some(&newest), Some(&oldest), None) = (kept.first(), kept.last(), &self.unsupported) else {
             return Vec::new();
         };
+        kept.extend(self.of(class).filter(|manifest| retained.contains(&manifest.id.position)));
         let parts = kept.iter().flat_map(|manifest| manifest.parts()).map(|part| part.name.clone());
         let manifests = kept.iter().map(|manifest| manifest.name());
         let needed: BTreeSet<String> =
@@ -188,13 +201,13 @@ mod tests {
         catalog.files.insert(marker, 1);
         catalog.rejected.insert(snapshots[2].name(), "why".into());
         assert_eq!(trusted(&catalog), [10, 20, 40]);
-        assert_eq!(catalog.garbage("a", 3, false), Vec::<String>::new());
-        assert_eq!(catalog.garbage("a", 2, false).len(), 3, "only the files of the first");
+        assert_eq!(catalog.garbage("a", 3, &[], false), Vec::<String>::new());
+        assert_eq!(catalog.garbage("a", 2, &[], false).len(), 3, "only the files of the first");
 
         let log = snapshots[0].id.log.clone();
         catalog.skips.skipped.push(decree_wire::document::skips::Place { log, position: Position(15) });
         assert_eq!(trusted(&catalog), [10]);
-        assert_eq!(catalog.garbage("a", 1, false), Vec::<String>::new());
+        assert_eq!(catalog.garbage("a", 1, &[], false), Vec::<String>::new());
     }
 
     #[test]
@@ -205,14 +218,25 @@ mod tests {
         let (abandoned, uploading) = (manifest("a", 25).values.name, manifest("a", 40).values.name);
         let foreign = "a/00000000000000000011-0123456789abcdef.manifest".to_owned();
         catalog.files.extend([abandoned.clone(), uploading, foreign.clone()].map(|name| (name, 1)));
-        assert_eq!(catalog.garbage("a", 2, false), [old.name(), old.outcomes.name.clone(), abandoned]);
-        assert!(catalog.garbage("a", 2, true).contains(&foreign));
+        assert_eq!(catalog.garbage("a", 2, &[], false), [old.name(), old.outcomes.name.clone(), abandoned]);
+        assert!(catalog.garbage("a", 2, &[], true).contains(&foreign));
         let archived = archive_part_name(&old.id.log, Position(19));
         catalog.files.insert(archived.clone(), 1);
-        assert!(!catalog.garbage("a", 2, false).contains(&old.name()), "the archive ends before the others");
+        assert!(
+            !catalog.garbage("a", 2, &[], false).contains(&old.name()),
+            "the archive ends before the others"
+        );
         catalog.files.remove(&archived);
         catalog.unsupported = Some("a newer format".into());
-        assert_eq!(catalog.garbage("a", 2, true), Vec::<String>::new());
+        assert_eq!(catalog.garbage("a", 2, &[], true), Vec::<String>::new());
+    }
+
+    #[test]
+    fn pruning_keeps_retained_snapshots_but_not_those_between_them() {
+        let snapshots = [10, 20, 30, 40].map(|position| manifest("a", position));
+        let garbage = catalog(&snapshots).garbage("a", 2, &[Position(10)], false);
+        let thinned = &snapshots[1];
+        assert_eq!(garbage, [thinned.name(), thinned.outcomes.name.clone(), thinned.values.name.clone()]);
     }
 
     #[test]

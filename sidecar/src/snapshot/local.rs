@@ -21,7 +21,7 @@ pub(crate) struct LocalStore {
 }
 
 impl LocalStore {
-    pub(super) fn new(state: &Path, staging: StagingArea) -> Self {
+    pub(crate) fn new(state: &Path, staging: StagingArea) -> Self {
         Self { root: state.join("snapshots"), staging }
     }
 
@@ -62,7 +62,14 @@ impl Files for LocalStore {
     async fn download(&self, part: &Part, to: &Path) -> Result<(), Error> {
         // A link keeps the content even if the snapshot is pruned while it is being read.
         let to = to.to_owned();
-        self.with_file(&part.name, move |path| fs::hard_link(path, to)).await
+        self.with_file(&part.name, move |path| match fs::hard_link(path, &to) {
+            // An offline export stages its files on another file system, or as another user.
+            Err(error) if matches!(error.kind(), ErrorKind::CrossesDevices | ErrorKind::PermissionDenied) => {
+                fs::copy(path, &to).map(drop)
+            }
+            linked => linked,
+        })
+        .await
     }
 
     fn is_remote(&self) -> bool {

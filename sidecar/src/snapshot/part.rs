@@ -41,6 +41,17 @@ impl Part {
     }
 }
 
+/// Joins staged parts into one, because a zstd stream may have several frames. Deletes each once it is copied.
+pub(crate) fn concatenate(staging: &Staging, parts: &[Part], name: String) -> io::Result<Part> {
+    let file = File::create(staging.path(&name))?;
+    let mut out = HashedFile { file, hash: Sha256::new(), bytes: 0, staging: staging.clone() };
+    for part in parts {
+        io::copy(&mut File::open(staging.path(&part.name))?, &mut out)?;
+        std::fs::remove_file(staging.path(&part.name))?;
+    }
+    Ok(Part { name, bytes: out.bytes, sha256: format!("{:x}", out.hash.finalize()) })
+}
+
 /// Writes a part into a staging directory.
 pub(crate) struct PartWriter {
     name: String,
@@ -160,5 +171,20 @@ mod tests {
             std::fs::write(&path, flipped).unwrap();
             assert_eq!(part.verify(&path), Err(Error::Damaged("a/part".into())));
         }
+    }
+
+    #[test]
+    fn concatenated_parts_are_read_as_one() {
+        let state = tempfile::tempdir().unwrap();
+        let staging = StagingArea::new(state.path(), None).create().unwrap();
+        let parts = ["a", "b"].map(|name| {
+            let mut out = PartWriter::create(&staging, name.into()).unwrap();
+            out.record(&[name.as_bytes()]).unwrap();
+            out.finish().unwrap()
+        });
+        let joined = concatenate(&staging, &parts, "joined".into()).unwrap();
+        joined.verify(&staging.path("joined")).unwrap();
+        let mut reader = PartReader::open(&staging, &joined).unwrap();
+        assert_eq!(std::iter::from_fn(|| reader.record().unwrap()).collect::<Vec<_>>(), [b"a", b"b"]);
     }
 }

@@ -59,6 +59,7 @@ impl Snapshots {
         tokio::join!(
             Box::pin(self.keep_catalog()),
             self.append_votes(),
+            Box::pin(self.track_log_start()),
             self.announce_while(is_behind),
             Box::pin(self.take_when_due(position))
         );

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use decree_kafka::Tls;
 use decree_wire::document::snapshots::{AccessKey, S3, Snapshots, Source};
-use decree_wire::position::EngineName;
+use decree_wire::position::{EngineName, Position};
 
+use super::manifest::Manifest;
+use super::retention::Retention;
 use super::rounds::Usage;
 
 /// The snapshot settings of one agent.
@@ -24,6 +26,9 @@ pub(crate) struct Settings {
     pub(crate) tls: Tls,
     /// Where the snapshots were stored before, newest first.
     pub(crate) previous: Vec<Bucket>,
+    pub(crate) retention: Option<Retention>,
+    /// Where the engine's own log starts. Anything before it was imported.
+    pub(crate) first_position: Position,
 }
 
 /// A bucket and its credentials.
@@ -35,6 +40,35 @@ pub(crate) struct Bucket {
 }
 
 impl Settings {
+    /// The default settings, without any class.
+    pub(super) fn new(engine: EngineName) -> Self {
+        Self {
+            engine,
+            agent: String::new(),
+            class: String::new(),
+            classes: Vec::new(),
+            stores_log: false,
+            configured: Snapshots::default(),
+            access_key: None,
+            tls: Tls::default(),
+            previous: Vec::new(),
+            retention: None,
+            first_position: Position(0),
+        }
+    }
+
+    /// Leaves out the snapshots that are kept only for retention. `snapshots` is ordered oldest first.
+    pub(crate) fn recent<'a>(&self, snapshots: &[&'a Manifest]) -> Vec<&'a Manifest> {
+        let mut recent = Vec::new();
+        for (index, manifest) in snapshots.iter().enumerate() {
+            let newer = snapshots[index + 1..].iter().filter(|other| other.id.class == manifest.id.class);
+            if self.retention.is_none() || newer.count() < self.configured.keep as usize {
+                recent.push(*manifest);
+            }
+        }
+        recent
+    }
+
     /// Whether the class's snapshots drop overwritten commands.
     pub(crate) fn compacts(&self) -> bool {
         matches!(self.source(), Source::Commands { rules } if rules.iter().any(|rule| rule.compact))
@@ -73,15 +107,8 @@ mod tests {
     #[test]
     fn a_snapshot_is_due_by_count_age_or_size_but_never_while_idle() {
         let settings = |stores_log| Settings {
-            engine: EngineName { namespace: "n".into(), name: "e".into() },
-            agent: "a-0".into(),
-            class: "a".into(),
-            classes: vec!["a".into()],
             stores_log,
-            configured: Snapshots::default(),
-            access_key: None,
-            tls: Tls::default(),
-            previous: Vec::new(),
+            ..Settings::new(EngineName { namespace: "n".into(), name: "e".into() })
         };
         let due = |stores_log, commands, mebibytes: u64, minutes: u64| {
             let unsaved = Usage { commands, bytes: mebibytes << 20 };

@@ -22,6 +22,9 @@ pub(crate) struct SnapshotStatus {
     newest: Option<SnapshotReport>,
     /// The positions of the class's usable snapshots, oldest first.
     kept: Vec<Position>,
+    /// The earliest time at which the class can be exported, or null for the log's start. Absent if it is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    restorable_from: Option<Option<i64>>,
     /// The snapshot from which this process last restored the application.
     restored: Option<Position>,
     busy: bool,
@@ -35,8 +38,21 @@ impl Snapshots {
         let (active, catalog) = (self.active()?, self.catalog()?);
         let settings = &active.settings;
         let newest = catalog.of(&settings.class).next_back()?;
-        let trusted = catalog.trusted_of(&settings.class);
-        let trim_before = catalog::trim_bound([&settings.class], trusted, settings.copies());
+        let mut trusted: Vec<_> = catalog.trusted_of(&settings.class).collect();
+        // The operator also learns from this report how far back a replica can be rebuilt. None reads the archive.
+        if settings.stores_log && settings.has_bucket() {
+            trusted = settings.recent(&trusted);
+        }
+        let mut trim_before =
+            catalog::trim_bound([&settings.class], trusted.iter().copied(), settings.copies());
+        // Retention keeps a topic's start only if it is still there. Nothing is reported until that is known.
+        if let Some(retention) = settings.retention
+            && !settings.stores_log
+            && self.log_start()? == Position(0)
+        {
+            trim_before =
+                trim_before.min(Some(retention.bound(std::slice::from_ref(&settings.class), &trusted)));
+        }
         Some(SnapshotReport {
             position: newest.id.position,
             bytes: newest.bytes(),
@@ -52,6 +68,9 @@ impl Snapshots {
         Some(SnapshotStatus {
             newest: self.newest(),
             kept: kept.map(|manifest| manifest.id.position).collect(),
+            restorable_from: catalog
+                .as_ref()
+                .and_then(|catalog| self.restorable_from(&active.settings, catalog)),
             restored: *self.0.restored.lock(),
             busy: self.is_busy(),
             saved: self.0.saves.load(Ordering::Relaxed),

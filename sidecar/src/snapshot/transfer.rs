@@ -39,10 +39,12 @@ impl Snapshots {
     }
 
     /// Deletes the files of a class that its kept snapshots do not need.
-    pub(super) async fn prune(&self, catalog: &Catalog, class: &str) -> Result<(), Error> {
+    pub(crate) async fn prune(&self, catalog: &Catalog, class: &str) -> Result<(), Error> {
         let Some(settings) = self.settings() else { return Ok(()) };
+        let retained = self.retained(&settings, catalog.trusted_of(class).collect());
         // A bucket may hold the only copy of another log, so only a member's volume is cleared of those.
-        let garbage = catalog.garbage(class, settings.configured.keep as usize, !settings.has_bucket());
+        let garbage =
+            catalog.garbage(class, settings.configured.keep as usize, &retained, !settings.has_bucket());
         let store = self.store()?;
         for name in &garbage {
             store.delete(name).await?;

@@ -12,6 +12,7 @@ use std::time::Duration;
 use backon::{BackoffBuilder, ExponentialBuilder};
 use decree_wire::group::Genesis;
 use decree_wire::heartbeat::{State, reason};
+use decree_wire::position::Position;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -24,9 +25,12 @@ use crate::snapshot::Snapshots;
 use crate::snapshot::error::Error;
 use crate::snapshot::s3::S3Store;
 
+pub(crate) mod fallback;
 pub(crate) mod fuzz;
 mod head;
+pub(crate) mod read;
 pub(crate) mod restore;
+mod retained;
 mod upload;
 
 use upload::Uploader;
@@ -152,7 +156,8 @@ impl Archiver {
             };
         };
         let (staging, supports_seals) = (self.snapshots.staging()?, self.supports_seals(&s3).await?);
-        let archive = Uploader { s3: &s3, log, staging, genesis: &self.genesis, cluster: &self.cluster };
+        let (genesis, retain_from) = (&self.genesis, self.retain_from());
+        let archive = Uploader { s3: &s3, log, staging, genesis, cluster: &self.cluster, retain_from };
         match (log.sealed(), closing) {
             (Some(seal), Some(false)) => {
                 archive.consume(seal).await?;
@@ -177,12 +182,28 @@ impl Archiver {
                 // A group that cannot seal its log at least uploads all of it.
                 let is_due = |at: Instant| at.elapsed() >= UPLOAD_INTERVAL || closing == Some(true);
                 if uploaded.last.is_none_or(|(at, before)| is_due(at) && end > before) {
-                    archive.upload(None).await?;
+                    let is_merge_due = archive.upload(None).await?;
                     uploaded.last = Some((Instant::now(), end));
+                    // A shutdown needs its time for the seal.
+                    if is_merge_due
+                        && let Some(Err(error)) =
+                            self.stopping.run_until_cancelled(Box::pin(archive.merge_retained())).await
+                    {
+                        tracing::warn!(%error, "cannot merge the retained segments of the log");
+                    }
                 }
                 Ok(())
             }
         }
+    }
+
+    /// The position from which the retention period needs the log. That is all of it until the snapshots are listed.
+    fn retain_from(&self) -> Option<Position> {
+        let settings = self.snapshots.settings()?;
+        let retention = settings.retention?;
+        let bound =
+            self.snapshots.catalog().map(|catalog| retention.bound(&settings.classes, &catalog.trusted()));
+        Some(bound.unwrap_or_default())
     }
 
     /// Whether every responding member is shutting down. `None` if some have not sent a heartbeat yet.

@@ -1,6 +1,7 @@
 //! Purges the local member's log behind the snapshots. Without S3, it also copies them from the other members.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
@@ -11,13 +12,14 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::sleep;
 
 use super::RaftLog;
+use super::archive::read::Archive;
 use super::peers::Target;
 use super::peers::client::PeerClient;
 use super::types::MemberId;
 use super::view::View;
 use crate::log::Log;
 use crate::snapshot::Snapshots;
-use crate::snapshot::catalog::trim_bound;
+use crate::snapshot::catalog::{Catalog, trim_bound};
 use crate::snapshot::error::Error;
 use crate::snapshot::manifest::Manifest;
 use crate::snapshot::settings::Settings;
@@ -52,6 +54,8 @@ pub(crate) struct Compaction {
 }
 
 type Inventories = BTreeMap<MemberId, (Peer, Inventory)>;
+/// The Raft indexes in the log archive, if retention relies on one.
+type Archived = Option<Result<Range<u64>, Error>>;
 
 impl Compaction {
     /// Runs until dropped.
@@ -76,6 +80,8 @@ impl Compaction {
     async fn round(&self, consumers: Consumers) -> bool {
         let (Some(settings), view) = (self.snapshots.settings(), self.log.view()) else { return true };
         let is_local = settings.configured.s3.is_none();
+        let archived = self.archived(&settings).await;
+        self.record_log_start(&archived);
         let inventories = self.inventories(&view, is_local, consumers.publishes).await;
         let leader = view.leader.and_then(|leader| inventories.get(&leader));
         let mut settled =
@@ -101,26 +107,78 @@ impl Compaction {
             *self.snapshots.saved().borrow() <= catalog.snapshots.last().map(|newest| newest.id.position);
         self.log.node.holders.set(is_local.then(|| self.holders(&catalog.snapshots, &inventories)).flatten());
 
-        // A full disk outweighs a fallback for the first snapshot, and a rebuild of the local application.
+        // A full disk outweighs a fallback for the first snapshot, a rebuild of the local application, and retention.
         let urgent = self.log.disk_warning().is_some();
         let is_rejected_elsewhere = |manifest: &Manifest| {
             inventories.values().any(|(_, inventory)| inventory.rejected.contains_key(&manifest.name()))
         };
         let trusted =
             durable.filter(|manifest| catalog.is_trusted(manifest) && !is_rejected_elsewhere(manifest));
-        let Some(wanted) = trim_bound(&settings.classes, trusted, if urgent { 1 } else { settings.copies() })
-        else {
-            return settled;
-        };
-        let mut bound = if urgent { wanted } else { wanted.min(consumers.replica) };
+        let recent = settings.recent(&trusted.collect::<Vec<_>>());
+        let copies = if urgent { 1 } else { settings.copies() };
+        let Some(wanted) = trim_bound(&settings.classes, recent.into_iter(), copies) else { return settled };
+        let retained = self.retained_from(&settings, &catalog, &archived).unwrap_or(wanted);
+        let mut bound = if urgent { wanted } else { wanted.min(consumers.replica).min(retained) };
+        // The archive catches up within moments, but the retention period moves only with the next snapshot.
+        let wanted = if urgent || archived.is_some() { wanted } else { wanted.min(retained) };
         if consumers.publishes {
             let published = leader.map_or(view.mirrored.published, |(_, leader)| leader.published);
             bound = bound.min(self.log.node.position(published.unwrap_or(0)));
         }
+        let (node, first) = (&self.log.node, self.log.node.store.first());
         let purged = self.log.trim(bound).await;
+        self.record_log_start(&archived);
+        if settings.retention.is_some() && urgent && node.store.first() > first.max(node.index(retained)) {
+            tracing::warn!(
+                before = %bound,
+                "the sidecar's volume is nearly full, so this member purged entries that snapshots.retain needs; \
+                 give it a larger volume, shorten the period, or store the snapshots in S3"
+            );
+            if is_local && let Err(error) = self.prune(&settings).await {
+                tracing::warn!(%error, "cannot delete the snapshots before the log's start");
+            }
+        }
         purged.inspect_err(|error| tracing::debug!(%error, "cannot purge the log yet")).is_ok()
             && settled
             && bound == wanted
+    }
+
+    async fn archived(&self, settings: &Settings) -> Archived {
+        let genesis = &self.log.node.genesis;
+        // A static group has no archive.
+        let s3 = self.snapshots.s3().filter(|_| settings.retention.is_some() && genesis.first.is_some())?;
+        let opened = async { Archive::open(s3?, self.snapshots.staging()?.clone()).await }.await;
+        let own = opened.map(|archive| archive.filter(|archive| archive.is_part_of(genesis)));
+        Some(own.map(|archive| archive.map_or(0..0, |archive| archive.indexes())))
+    }
+
+    /// The position from which retention needs the local log, or `None` without retention.
+    fn retained_from(&self, settings: &Settings, catalog: &Catalog, archived: &Archived) -> Option<Position> {
+        let retention = settings.retention?;
+        Some(match archived {
+            Some(indexes) => self.log.node.position(indexes.as_ref().map_or(0, |indexes| indexes.end)),
+            None => retention.bound(&settings.classes, &catalog.trusted()),
+        })
+    }
+
+    /// Records how far back an export from this member can read.
+    fn record_log_start(&self, archived: &Archived) {
+        let local = self.log.node.store.first();
+        let first = match archived {
+            Some(Ok(indexes)) if indexes.end >= local => indexes.start.min(local),
+            Some(Ok(_)) | None => local,
+            // An unavailable bucket is reported elsewhere.
+            Some(Err(_)) => return,
+        };
+        self.snapshots.set_log_start(if first == 0 { Position(0) } else { self.log.node.position(first) });
+    }
+
+    async fn prune(&self, settings: &Settings) -> Result<(), Error> {
+        for class in &settings.classes {
+            let catalog = self.snapshots.refresh().await?;
+            self.snapshots.prune(&catalog, class).await?;
+        }
+        Ok(())
     }
 
     /// Asks the voters, or only the leader with S3. The leader also asks the learners that it may promote.
@@ -142,8 +200,8 @@ impl Compaction {
         join_all(requests).await.into_iter().flatten().collect()
     }
 
-    /// Copies the group's newest snapshots to the local store, starting with the one that the replica needs.
-    /// Returns whether it now has them all.
+    /// Copies the group's newest and retained snapshots to the local store, starting with the one that the replica
+    /// needs. Returns whether it now has them all.
     async fn import(&self, settings: &Settings, inventories: &Inventories, includes_leader: bool) -> bool {
         let Ok(catalog) = self.snapshots.refresh().await else { return false };
         let offered = inventories.values().flat_map(|(_, inventory)| &inventory.snapshots);
@@ -156,10 +214,19 @@ impl Compaction {
         manifests.dedup();
         let rejected: BTreeMap<_, _> =
             inventories.values().flat_map(|(_, inventory)| &inventory.rejected).collect();
+        let mut retained = BTreeSet::new();
+        for class in settings.classes.iter().filter(|_| self.log.disk_warning().is_none()) {
+            let own = manifests.iter().rev().copied().filter(|manifest| manifest.id.class == *class);
+            let trusted = own.filter(|own| catalog.is_trusted(own) && !rejected.contains_key(&own.name()));
+            let positions = self.snapshots.retained(settings, trusted.collect());
+            retained.extend(positions.into_iter().map(|position| (class, position)));
+        }
         let (mut copies, mut complete) = (BTreeMap::<&str, u32>::new(), true);
         for manifest in manifests {
             let copies = copies.entry(&manifest.id.class).or_default();
-            if *copies == settings.configured.keep {
+            if *copies >= settings.configured.keep
+                && !retained.contains(&(&manifest.id.class, manifest.id.position))
+            {
                 continue;
             }
             if catalog.snapshots.contains(manifest) || self.copy(manifest, inventories).await {

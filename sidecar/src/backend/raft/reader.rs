@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use super::codec::{self, DecodedPayload, Ingested, Kind};
 use super::node::RaftNode;
 use super::read_index;
+use super::storage::genesis::Genesis;
 use super::storage::log_store;
 use super::types::{Entry, Proposal};
 use crate::log::{Batch, EntryFingerprint, Error, Reader, StoredEntry};
@@ -55,8 +56,11 @@ impl GroupReader {
             // A concurrent trim may have shortened or emptied the result.
             check(&self.node, self.next)?;
             let next = range.start + read.len() as u64;
-            batch.entries =
-                read.into_iter().filter_map(|entry| stored(&self.node, entry)).collect::<Result<_, _>>()?;
+            let visible = read.into_iter().filter_map(|entry| {
+                let is_dropped = self.node.store.is_dropped(entry.log_id.index());
+                stored(&self.node.genesis, entry, is_dropped)
+            });
+            batch.entries = visible.collect::<Result<_, _>>()?;
             batch.next = self.node.position(next);
             self.next = next;
         }
@@ -129,7 +133,8 @@ pub async fn first_visible(node: &RaftNode, range: Range<u64>) -> Result<Option<
     while from < range.end {
         let read = node.store.read(from..range.end, PEEK_BYTES).await.map_err(damaged)?;
         let Some(last) = read.last().map(|entry| entry.log_id.index()) else { return Ok(None) };
-        let visible = read.iter().find(|entry| is_visible(node, entry));
+        let visible =
+            read.iter().find(|entry| is_visible(entry, node.store.is_dropped(entry.log_id.index())));
         if let Some(visible) = visible {
             return Ok(Some(visible.log_id.index()));
         }
@@ -144,21 +149,26 @@ fn damaged(error: log_store::Error) -> Error {
 
 /// Whether the entry is visible to readers. An undecodable entry counts as visible, so that they get the
 /// error.
-fn is_visible(node: &RaftNode, entry: &Entry) -> bool {
+fn is_visible(entry: &Entry, is_dropped: bool) -> bool {
     let EntryPayload::Normal(proposal) = &entry.payload else { return false };
     match codec::kind(&proposal.record) {
         Ok(Kind::Published(_) | Kind::Sealed(_)) => false,
-        Ok(Kind::Record | Kind::Ingested(..)) => !node.store.is_dropped(entry.log_id.index()),
+        Ok(Kind::Record | Kind::Ingested(..)) => !is_dropped,
         Err(_) => true,
     }
 }
 
-fn stored(node: &RaftNode, entry: Entry) -> Option<Result<StoredEntry, Error>> {
-    if !is_visible(node, &entry) {
+/// Decodes an entry for readers, unless it is a gap. `is_dropped` tells whether it was out of sequence or after a seal.
+pub(super) fn stored(
+    genesis: &Genesis,
+    entry: Entry,
+    is_dropped: bool,
+) -> Option<Result<StoredEntry, Error>> {
+    if !is_visible(&entry, is_dropped) {
         return None;
     }
     let EntryPayload::Normal(Proposal { log_time, record }) = entry.payload else { return None };
-    let position = node.position(entry.log_id.index());
+    let position = genesis.position(entry.log_id.index());
     let (record, body) = match codec::decode(record) {
         Ok(DecodedPayload::Record(record)) => {
             let body = record::decode(&record);

@@ -30,6 +30,7 @@ use crate::backend::raft::membership::static_group::GroupFormation;
 use crate::backend::raft::peers::client::PeerClient;
 use crate::backend::raft::peers::rejection::Refusals;
 use crate::backend::raft::peers::{Target, caller, server};
+use crate::backend::raft::stopped::RAFT_DIR;
 use crate::backend::raft::storage::disk::Disk;
 use crate::backend::raft::storage::watermark::VolumeLimit;
 use crate::backend::raft::transport::http::{PeerTransport, RpcService, router};
@@ -55,8 +56,6 @@ use self::{mirror::run_mirror, restore::serve_requests};
 #[cfg(not(feature = "kafka"))]
 use without_kafka::{run_mirror, serve_requests};
 
-/// Subdirectory of the state directory that holds the Raft data.
-const RAFT_DIR: &str = "raft";
 /// Timeout for leadership transfer during shutdown.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(800);
 

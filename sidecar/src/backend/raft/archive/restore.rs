@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::head::Head;
 use crate::backend::raft::storage::genesis::Genesis;
 use crate::backend::raft::storage::log_store::{self, OfflineStore};
-use crate::backend::raft::types::{CommittedLeaderId, LogId, Member, MemberId};
+use crate::backend::raft::types::{CommittedLeaderId, Entry, LogId, Member, MemberId};
 use crate::snapshot::Snapshots;
 use crate::snapshot::error::{Error, blocking};
 use crate::snapshot::part::PartReader;
@@ -85,6 +85,14 @@ pub(crate) async fn restore(
     blocking(move || store.begin(&genesis, member).map(|()| true).map_err(Error::failed)).await
 }
 
+/// Decodes one record of a segment.
+pub(super) fn decode_record(record: &[u8]) -> Result<Entry, Error> {
+    let entry = record
+        .split_first_chunk()
+        .and_then(|(index, row)| log_store::decode_entry(u64::from_be_bytes(*index), row));
+    entry.ok_or_else(|| Error::failed("cannot decode an archived entry; upgrade this sidecar"))
+}
+
 /// Appends the segment's entries that follow the store's last one, up to index `end`.
 pub(super) fn append(
     mut store: OfflineStore,
@@ -94,11 +102,7 @@ pub(super) fn append(
     let wanted = store.last().map_or(0, |last| last.index() + 1)..=end;
     let (mut batch, mut bytes) = (Vec::new(), 0);
     while let Some(record) = segment.record()? {
-        let entry = record
-            .split_first_chunk()
-            .and_then(|(index, row)| log_store::decode_entry(u64::from_be_bytes(*index), row));
-        let entry =
-            entry.ok_or_else(|| Error::failed("cannot decode an archived entry; upgrade this sidecar"))?;
+        let entry = decode_record(&record)?;
         batch.extend(wanted.contains(&entry.log_id.index()).then_some(entry));
         bytes += record.len();
         if bytes >= BATCH_BYTES {

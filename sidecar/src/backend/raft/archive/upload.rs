@@ -1,20 +1,24 @@
 //! The leader's writes to the archive: uploading entries, announcing a seal and consuming one.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
+use decree_wire::ancestor;
 use decree_wire::group::Genesis;
 use decree_wire::member::LogId;
+use decree_wire::position::Position;
 
-use super::head::{BACKUP, HEAD, Head, LogSegment};
+use super::head::{BACKUP, HEAD, Head};
+use super::retained::{LogSegment, Retained};
 use crate::backend::raft::storage::log_store::{self, Store as LogStore};
 use crate::backend::raft::types;
 use crate::snapshot::checked_json;
 use crate::snapshot::error::{Error, blocking};
 use crate::snapshot::manifest::{ARCHIVE_FOLDER, archive_part_name, take_mergeable};
-use crate::snapshot::part::PartWriter;
+use crate::snapshot::part::{self, PartWriter};
 use crate::snapshot::s3::{S3Store, Version};
 use crate::snapshot::staging::StagingArea;
-use crate::snapshot::store::Store;
+use crate::snapshot::store::{self, Store};
 use crate::util::now_ms;
 
 const READ_BYTES: usize = 1 << 20;
@@ -32,26 +36,31 @@ pub(super) struct Uploader<'a> {
     pub(super) staging: &'a StagingArea,
     pub(super) genesis: &'a Genesis,
     pub(super) cluster: &'a str,
+    /// The position from which the retention period needs the log, if there is such a period.
+    pub(super) retain_from: Option<Position>,
 }
 
 impl Uploader<'_> {
     /// Uploads the committed entries. With `seal`, the index of the log's open seal, also announces that.
-    pub(super) async fn upload(&self, seal: Option<u64>) -> Result<(), Error> {
+    /// Returns whether [`Self::merge_retained`] is due.
+    pub(super) async fn upload(&self, seal: Option<u64>) -> Result<bool, Error> {
         let (mut head, version) = self.claim().await?;
         let end = *self.log.committed().borrow();
         if head.next() > end || seal.is_some() && seal <= head.consumed {
             return Err(Error::failed("another leader has written to the archive"));
         }
-        if let Some((last, prefix)) = self.log.purged_prefix()
-            && head.start.as_ref().is_none_or(|(start, _)| start.index < last.index())
-        {
-            head.segments.retain(|segment| segment.last.index > last.index());
-            head.start = Some((log_id(last), prefix));
+        if let Some((last, prefix)) = self.log.purged_prefix() {
+            head.advance(log_id(last), prefix);
         }
-        let weight = |segment: &LogSegment| match segment.part.bytes < MERGE_BYTES {
-            true => segment.last.index + 1 - segment.first,
-            false => u64::MAX,
-        };
+        let Genesis { base, ancestors, .. } = self.genesis;
+        head.retain_from(self.retain_from.map(|from| ancestor::index(*base, ancestors, from)));
+        // Merging reads the local log again, so it would lose the retained entries of a segment.
+        let rewritable = if head.retained.is_empty() { 0 } else { head.checkpoint().next };
+        let weight =
+            |segment: &LogSegment| match segment.part.bytes < MERGE_BYTES && segment.first >= rewritable {
+                true => segment.last.index + 1 - segment.first,
+                false => u64::MAX,
+            };
         let new = end.saturating_sub(head.next());
         take_mergeable(&mut head.segments, weight, new, MERGE_ENTRIES);
         let existing = head.segments.len();
@@ -73,7 +82,43 @@ impl Uploader<'_> {
         if head.sealed {
             self.s3.write(BACKUP, content).await?;
         }
-        self.delete_unreferenced(&head).await
+        self.delete_unreferenced(&head).await?;
+        Ok(head.retained.mergeable().is_some())
+    }
+
+    /// Replaces small retained segments with one. The next upload deletes them.
+    pub(super) async fn merge_retained(&self) -> Result<(), Error> {
+        let (mut head, version) = self.claim().await?;
+        let (Some(range), Some(newest)) = (head.retained.mergeable(), head.last()) else { return Ok(()) };
+        let (staging, mut parts) = (self.staging.create()?, Vec::new());
+        for index in range.clone() {
+            let LogSegment { part, last, .. } = head.retained.segments[index].clone();
+            match store::fetch(self.s3, &part, &staging).await {
+                Ok(()) => parts.push(part),
+                Err(error @ (Error::Missing(_) | Error::Damaged(_))) => {
+                    tracing::warn!(%error, "the history up to this segment of the log can no longer be exported");
+                    head.retained.drop_before(last.index + 1);
+                    return self.replace_head(&head, version).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        // It is named after the head's last entry, so that no deposed leader deletes it.
+        let (name, staged) = (self.segment_name(newest), staging.clone());
+        let part = blocking(move || Ok(part::concatenate(&staged, &parts, name)?)).await?;
+        self.s3.upload(&part.name, &staging.path(&part.name)).await?;
+        let segments = &mut head.retained.segments;
+        segments[range.start].part = part;
+        segments[range.start].last = segments[range.end - 1].last;
+        segments.drain(range.start + 1..range.end);
+        self.replace_head(&head, version).await
+    }
+
+    async fn replace_head(&self, head: &Head, version: Option<Version>) -> Result<(), Error> {
+        match self.s3.write_if(HEAD, checked_json::encode(head)?, version).await? {
+            true => Ok(()),
+            false => Err(self.refused()),
+        }
     }
 
     /// Deletes the segments of an upload that failed with `error`, and returns that error.
@@ -104,9 +149,7 @@ impl Uploader<'_> {
     pub(super) async fn consume(&self, index: u64) -> Result<(), Error> {
         let (head, version) = self.claim().await?;
         let head = Head { sealed: false, consumed: head.consumed.max(Some(index)), ..head };
-        if !self.s3.write_if(HEAD, checked_json::encode(&head)?, version).await? {
-            return Err(self.refused());
-        }
+        self.replace_head(&head, version).await?;
         self.s3.delete(BACKUP).await
     }
 
@@ -118,6 +161,7 @@ impl Uploader<'_> {
             time: now_ms(),
             start: None,
             segments: Vec::new(),
+            retained: Retained::default(),
             sealed: false,
             consumed: None,
         };
@@ -134,11 +178,19 @@ impl Uploader<'_> {
                 self.s3.url()
             )));
         }
-        // After a recovery that lost entries, the archive starts over.
-        let continues = found.last().is_none_or(|last| found.agrees_with(self.genesis, last.index));
-        let head = match continues {
-            true => Head { start: found.start, segments: found.segments, consumed: found.consumed, ..empty },
-            false => empty,
+        let agrees = |last: &LogId| found.agrees_with(self.genesis, last.index);
+        let continues = found.last().as_ref().is_none_or(agrees);
+        let shares_start = found.start.as_ref().is_some_and(|(last, _)| agrees(last));
+        let shared = found.segments.iter().take_while(|segment| agrees(&segment.last)).count();
+        let Head { start, mut segments, retained, consumed, .. } = found;
+        let head = if continues {
+            Head { start, segments, retained, consumed, ..empty }
+        } else if shares_start && !retained.is_empty() {
+            // After a recovery that lost entries, the archive starts over, except for the retained history.
+            segments.truncate(shared);
+            Head { start, segments, retained, ..empty }
+        } else {
+            empty
         };
         Ok((head, Some(version)))
     }
@@ -167,20 +219,27 @@ impl Uploader<'_> {
         }
         let last = last.ok_or_else(|| Error::failed("there is no entry to upload"))?;
         let mut part = blocking(move || Ok(out.finish()?)).await?;
-        let (staged, position) = (staging.path(&part.name), self.genesis.position(last.index));
-        let epoch =
-            decree_wire::ancestor::epoch_at(&self.genesis.incarnation, &self.genesis.ancestors, position);
-        part.name = archive_part_name(epoch, position);
+        let staged = staging.path(&part.name);
+        part.name = self.segment_name(last);
         self.s3.upload(&part.name, &staged).await?;
         Ok(LogSegment { part, first: range.start, last })
+    }
+
+    fn segment_name(&self, last: LogId) -> String {
+        let position = self.genesis.position(last.index);
+        archive_part_name(
+            ancestor::epoch_at(&self.genesis.incarnation, &self.genesis.ancestors, position),
+            position,
+        )
     }
 
     /// Deletes replaced segments. Those after the head's last entry may belong to a newer leader.
     async fn delete_unreferenced(&self, head: &Head) -> Result<(), Error> {
         let Some(last) = head.last() else { return Ok(()) };
         let newest = format!("{ARCHIVE_FOLDER}/{:020}", self.genesis.position(last.index).0);
+        let referenced: BTreeSet<&String> = head.all_segments().map(|segment| &segment.part.name).collect();
         for (name, _) in self.s3.list().await?.range(format!("{ARCHIVE_FOLDER}/")..newest) {
-            if head.segments.iter().all(|segment| segment.part.name != *name) {
+            if !referenced.contains(name) {
                 self.s3.delete(name).await?;
             }
         }

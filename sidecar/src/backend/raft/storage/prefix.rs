@@ -21,6 +21,13 @@ pub(crate) struct Prefix {
     pub(crate) settings: Option<(u64, String)>,
 }
 
+/// An index from which the log can be read, with what it takes to tell which of the later records were dropped.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Checkpoint {
+    pub(crate) next: u64,
+    pub(crate) topics: TopicProgress,
+}
+
 impl Prefix {
     /// Extends the prefix by the next entry.
     pub(crate) fn absorb(&mut self, entry: &Entry) {

@@ -126,7 +126,8 @@ async fn covered_by_snapshots(snapshots: &Snapshots, genesis: &Genesis) -> Optio
     let lineage = Lineage { incarnation: genesis.incarnation.clone(), ancestors: genesis.ancestors.clone() };
     let catalog = Catalog::load(&*snapshots.s3()?.ok()?, lineage).await.ok()?;
     let settings = snapshots.settings()?;
-    catalog::trim_bound(&settings.classes, catalog.snapshots.iter(), settings.copies())
+    let recent = settings.recent(&catalog.snapshots.iter().collect::<Vec<_>>());
+    catalog::trim_bound(&settings.classes, recent.into_iter(), settings.copies())
 }
 
 async fn restore_from_topic(

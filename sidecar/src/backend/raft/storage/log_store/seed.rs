@@ -9,11 +9,13 @@
 
 use std::fmt;
 use std::fs;
+use std::ops::Range;
 use std::path::Path;
 
 use fjall::PersistMode;
 use openraft::{EntryPayload, Membership};
 
+use super::cache::ByteBudget;
 use super::create::{self, Meta};
 use super::error::Error;
 use super::journal_check;
@@ -23,7 +25,7 @@ use super::write_counter::WriteCounter;
 use crate::backend::raft::codec;
 use crate::backend::raft::mirror::cursors::TopicProgress;
 use crate::backend::raft::storage::genesis::Genesis;
-use crate::backend::raft::storage::prefix::Prefix;
+use crate::backend::raft::storage::prefix::{Checkpoint, Prefix};
 use crate::backend::raft::types::{
     CommittedLeaderId, Entry, LogId, Member, MemberId, Members, Payload, SnapshotMeta, StoredMembership, Vote,
 };
@@ -45,6 +47,8 @@ pub struct OfflineStore {
     /// Appended entries before this index only extend `prefix`.
     first: u64,
     prefix: Prefix,
+    /// Where the log started when the store was opened.
+    start: Checkpoint,
 }
 
 impl fmt::Debug for OfflineStore {
@@ -75,6 +79,9 @@ impl OfflineStore {
             ));
         }
         let state = startup::load(&rows, None)?;
+        let purged = state.snapshot.as_ref().and_then(|snapshot| snapshot.last_log_id).max(state.purged);
+        let next = purged.map_or(0, |last| last.index() + 1);
+        let start = Checkpoint { next, topics: state.prefix.topics.clone() };
         let topics = (state.applied == state.last).then_some(state.topics);
         Ok(Self {
             rows,
@@ -86,6 +93,7 @@ impl OfflineStore {
             topics,
             first: 0,
             prefix: state.prefix,
+            start,
         })
     }
 
@@ -116,6 +124,17 @@ impl OfflineStore {
     /// Fails if the disk cannot be read.
     pub fn genesis(&self) -> Result<Option<Genesis>, Error> {
         self.rows.row(row::GENESIS)
+    }
+
+    /// Returns where the log started when the store was opened.
+    pub(crate) fn checkpoint(&self) -> Checkpoint {
+        self.start.clone()
+    }
+
+    /// Reads the entries in `range`, up to about `bytes` bytes.
+    pub(crate) fn read(&self, range: Range<u64>, bytes: usize) -> Result<Vec<Entry>, Error> {
+        let mut budget = ByteBudget::new(bytes);
+        self.rows.read(range.start, range.end, |entry| budget.admits(entry))
     }
 
     /// Makes an empty store treat the entries before index `first` as purged when they are appended.

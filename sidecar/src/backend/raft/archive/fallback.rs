@@ -1,0 +1,106 @@
+//! A member's log as an export reads it: entries that were purged locally come from the archive.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use decree_wire::ancestor::Ancestor;
+use decree_wire::position::{Incarnation, Position};
+
+use super::read::{Archive, log_error};
+use crate::backend::raft::RaftLog;
+use crate::backend::raft::read_only::ReadOnlyLog;
+use crate::log::{Batch, Error, Log, NewEntry, Reader};
+use crate::snapshot::s3::S3Store;
+use crate::snapshot::staging::StagingArea;
+
+/// The local log, preceded by the archive.
+#[derive(Clone, Debug)]
+pub(crate) struct FallbackLog {
+    pub(crate) local: RaftLog,
+    pub(crate) s3: Arc<S3Store>,
+    pub(crate) area: StagingArea,
+}
+
+impl FallbackLog {
+    async fn archive(&self) -> Result<Option<ReadOnlyLog>, Error> {
+        let archive = Archive::open(Arc::clone(&self.s3), self.area.clone()).await.map_err(log_error)?;
+        Ok(archive.filter(|archive| archive.is_part_of(&self.local.node.genesis)).map(Archive::into_log))
+    }
+
+    fn is_local(&self, position: Position) -> bool {
+        self.local.node.index(position) >= self.local.node.store.first()
+    }
+}
+
+#[async_trait]
+impl Log for FallbackLog {
+    async fn append(&self, entry: &NewEntry) -> Result<Position, Error> {
+        self.local.append(entry).await
+    }
+
+    async fn read(&self, from: Position) -> Result<Box<dyn Reader>, Error> {
+        let reader = self.local.read(from).await?;
+        Ok(Box::new(FallbackReader { log: self.clone(), reader, next: from, archive_end: None }))
+    }
+
+    async fn earliest(&self) -> Result<Position, Error> {
+        let local = self.local.earliest().await?;
+        let Some(archive) = self.archive().await? else { return Ok(local) };
+        Ok(archive.earliest().await?.min(local))
+    }
+
+    async fn head(&self) -> Result<Position, Error> {
+        self.local.head().await
+    }
+
+    fn own_end(&self) -> Option<Position> {
+        self.local.own_end()
+    }
+
+    async fn incarnation(&self) -> Result<Incarnation, Error> {
+        self.local.incarnation().await
+    }
+
+    async fn ancestors(&self) -> Result<Vec<Ancestor>, Error> {
+        self.local.ancestors().await
+    }
+
+    async fn trim(&self, before: Position) -> Result<(), Error> {
+        self.local.trim(before).await
+    }
+}
+
+#[derive(Debug)]
+struct FallbackReader {
+    log: FallbackLog,
+    reader: Box<dyn Reader>,
+    next: Position,
+    /// Set while `reader` reads the archive.
+    archive_end: Option<Position>,
+}
+
+#[async_trait]
+impl Reader for FallbackReader {
+    async fn next(&mut self, wait: Duration) -> Result<Batch, Error> {
+        if self.archive_end.is_some_and(|end| self.next >= end || self.log.is_local(self.next)) {
+            (self.reader, self.archive_end) = (self.log.local.read(self.next).await?, None);
+        }
+        let mut batch = match self.reader.next(wait).await {
+            Err(trimmed @ Error::Trimmed { .. }) if self.archive_end.is_none() => {
+                let archive = self.log.archive().await?.filter(|archive| archive.end() > self.next);
+                let archive = archive.ok_or(trimmed)?;
+                (self.reader, self.archive_end) = (archive.read(self.next).await?, Some(archive.end()));
+                self.reader.next(wait).await?
+            }
+            batch => batch?,
+        };
+        self.next = batch.next;
+        batch.end = batch.end.filter(|_| self.archive_end.is_none());
+        Ok(batch)
+    }
+
+    async fn commit(&mut self, _: Position) -> Result<(), Error> {
+        Ok(())
+    }
+}

@@ -1,0 +1,51 @@
+//! Reads the log on the disk of a member that is not running.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use futures::{StreamExt, stream};
+
+use super::read_only::{Chunks, Entries, ReadOnlyLog};
+use super::storage::log_store::{self, OfflineStore};
+use super::types::LogId;
+use crate::log::Error;
+
+/// Subdirectory of the state directory that holds the Raft data.
+pub(crate) const RAFT_DIR: &str = "raft";
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// Opens the log in a state directory, and returns it with its last entry. Returns `None` if it has no entries.
+///
+/// The log includes entries that may not be committed. It holds the store's lock. This function blocks.
+pub(crate) fn open(state: &Path) -> Result<Option<(LogId, ReadOnlyLog)>, log_store::Error> {
+    let folder = state.join(RAFT_DIR).join("log");
+    if !folder.exists() {
+        return Ok(None);
+    }
+    // The store exists, so it needs no new member ID.
+    let store = OfflineStore::open(&folder, || 0)?;
+    let (Some(last), Some(genesis)) = (store.last(), store.genesis()?) else { return Ok(None) };
+    let (checkpoints, end) = (vec![store.checkpoint()], last.index() + 1);
+    let entries = StoredEntries { store: Arc::new(store), end };
+    Ok(Some((last, ReadOnlyLog::new(genesis, checkpoints, end, Box::new(entries)))))
+}
+
+#[derive(Clone, Debug)]
+struct StoredEntries {
+    store: Arc<OfflineStore>,
+    end: u64,
+}
+
+impl Entries for StoredEntries {
+    fn chunks(&self, from: u64) -> Chunks {
+        let chunks = stream::try_unfold((self.clone(), from), |(entries, next)| async move {
+            let Self { store, end } = entries.clone();
+            let read = tokio::task::spawn_blocking(move || store.read(next..end, CHUNK_BYTES)).await;
+            let read = read.map_err(|error| Error::Invalid(error.to_string()))?;
+            let chunk = read.map_err(|error| Error::Invalid(error.to_string()))?;
+            let next = next + chunk.len() as u64;
+            Ok::<_, Error>(Some((chunk, (entries, next))))
+        });
+        chunks.boxed()
+    }
+}

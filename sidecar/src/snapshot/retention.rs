@@ -1,0 +1,93 @@
+//! Decides which older snapshots, and how much of the log, a retention period needs. No I/O and no clock.
+//!
+//! Ages count from the class's newest snapshot, so all agents with the same catalog make the same choice.
+//!
+//! ```text
+//!   slots      │       │       │       │       │
+//!   snapshots   · · ·   A · · · x · · · x · · · x · · newest     A: the anchor, x: the first in its slot
+//!                          └────────── period ──────────┘
+//! ```
+
+use std::collections::BTreeSet;
+
+use decree_wire::position::Position;
+
+use super::manifest::Manifest;
+
+/// The number of time slots in one period. Slots start at the Unix epoch, so a snapshot never changes its slot.
+const SLOTS: i64 = 24;
+
+/// The period in which every moment must stay restorable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Retention {
+    period_ms: i64,
+}
+
+impl Retention {
+    pub(crate) fn from_millis(period: u64) -> Self {
+        Self { period_ms: i64::try_from(period).unwrap_or(i64::MAX) }
+    }
+
+    /// The index of the newest snapshot that is at least one period old.
+    fn anchor(self, snapshots: &[&Manifest]) -> Option<usize> {
+        let cutoff = snapshots.last()?.time.saturating_sub(self.period_ms);
+        snapshots.iter().rposition(|manifest| manifest.time <= cutoff)
+    }
+
+    /// Selects the anchor, or else the oldest, and the first of each later slot. `trusted` are one class's snapshots,
+    /// oldest first.
+    pub(crate) fn select(self, trusted: &[&Manifest]) -> Vec<Position> {
+        let (width, mut slots) = ((self.period_ms / SLOTS).max(1), BTreeSet::new());
+        let candidates = trusted.iter().skip(self.anchor(trusted).unwrap_or(0));
+        let selected = candidates.filter(|manifest| slots.insert(manifest.time.div_euclid(width)));
+        selected.map(|manifest| manifest.id.position).collect()
+    }
+
+    /// The position from which the log is needed: that of the oldest snapshot, or 0 while a class has none that is old
+    /// enough. `trusted` is ordered oldest first.
+    pub(crate) fn bound(self, classes: &[String], trusted: &[&Manifest]) -> Position {
+        let of_class = |class: &String| {
+            let own: Vec<&Manifest> = trusted.iter().copied().filter(|own| own.id.class == *class).collect();
+            self.anchor(&own).map_or(Position(0), |_| own[0].id.position)
+        };
+        classes.iter().map(of_class).min().unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::snapshot::manifest::tests::manifest;
+
+    const HOUR: i64 = 3_600_000;
+
+    fn taken(class: &str, position: u64, time: i64) -> Manifest {
+        Manifest { time, ..manifest(class, position) }
+    }
+
+    #[test]
+    fn repeated_pruning_keeps_few_snapshots_and_never_shortens_the_period() {
+        let (retention, mut kept) = (Retention::from_millis(HOUR.unsigned_abs()), Vec::new());
+        let (start, mut time) = (1234_i64, 1234_i64);
+        for position in 1..3000 {
+            kept.push(taken("a", position, time));
+            let selected = retention.select(&kept.iter().collect::<Vec<_>>());
+            kept.retain(|own| own.id.position.0 + 3 > position || selected.contains(&own.id.position));
+            assert!(kept.len() <= 24 + 2 + 3, "{} snapshots", kept.len());
+            assert!(kept[0].time <= start.max(time - HOUR), "the period is not covered at {position}");
+            assert!(kept[1..].iter().all(|own| own.time > time - HOUR));
+            assert_eq!(retention.select(&kept.iter().collect::<Vec<_>>()), selected, "another agent agrees");
+            time += if position % 1000 == 500 { HOUR / 2 } else { 10_000 };
+        }
+    }
+
+    #[test]
+    fn the_whole_log_is_needed_until_every_class_has_an_old_enough_snapshot() {
+        let snapshots = [taken("a", 10, 0), taken("b", 15, 1), taken("a", 20, HOUR), taken("b", 25, HOUR)];
+        let bound = |classes: &[&str]| {
+            let classes: Vec<String> = classes.iter().map(|class| (*class).into()).collect();
+            Retention::from_millis(HOUR.unsigned_abs()).bound(&classes, &snapshots.each_ref()).0
+        };
+        assert_eq!([bound(&["a"]), bound(&["b"]), bound(&["a", "b"]), bound(&["a", "c"])], [10, 0, 0, 0]);
+    }
+}
