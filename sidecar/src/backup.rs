@@ -13,7 +13,10 @@ pub(crate) mod export;
 mod format;
 pub(crate) mod fuzz;
 pub(crate) mod import;
+mod offline;
+mod overlay;
 pub(crate) mod pipe;
+pub(crate) mod reexport;
 mod seed;
 #[cfg(test)]
 mod tests;
@@ -23,5 +26,7 @@ pub use error::Error;
 pub use export::request::{Point, Request};
 pub use format::summary::{SnapshotSummary, Summary};
 pub use format::verify::{inspect, verify};
+pub use offline::agents::{AgentDirs, export_from_agents};
+pub use offline::bucket::export_from_bucket;
 pub use seed::{seed_from_files, seed_from_requests, seed_from_state};
 pub use statuses::RecordedStatuses;

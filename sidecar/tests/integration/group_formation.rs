@@ -4,6 +4,7 @@ mod archive;
 mod issued_certificates;
 mod large_log;
 mod recovery;
+mod retention;
 
 use std::net::SocketAddr;
 

@@ -6,6 +6,7 @@ mod faults;
 mod fixture;
 mod history;
 mod relocation;
+mod retention;
 mod store_app;
 mod streams;
 mod uploads;

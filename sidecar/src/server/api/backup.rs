@@ -2,18 +2,22 @@
 
 use std::convert::Infallible;
 use std::io;
+use std::sync::Arc;
 
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
+use decree_wire::position::Position;
 use futures::{StreamExt, TryStreamExt};
 use http::{StatusCode, header};
 
 use super::state::ApiState;
+use crate::agent::Agent;
+use crate::backend::raft::archive::fallback::FallbackLog;
 use crate::backup::export::Export;
 use crate::backup::export::source::Source;
-use crate::backup::{self, Error, Summary, pipe};
+use crate::backup::{self, Error, Summary, pipe, reexport};
 use crate::server::problem::Problem;
 
 pub(super) async fn export(State(state): State<ApiState>, request: Request) -> Result<Response, Problem> {
@@ -34,7 +38,7 @@ pub(super) async fn export(State(state): State<ApiState>, request: Request) -> R
         accepted_replay: features.extensions().extensions.accept_replay,
         is_live: true,
     };
-    let export = Box::pin(Export::plan(source, request)).await?;
+    let export = Box::pin(plan(&state.agent, source, request)).await?;
     let chunks = pipe::stream_of(move |out| {
         let _slot = slot;
         // The file ends in the same message, unless the client has left.
@@ -44,6 +48,23 @@ pub(super) async fn export(State(state): State<ApiState>, request: Request) -> R
     });
     let headers = [(header::CONTENT_TYPE, "application/octet-stream"), (header::CACHE_CONTROL, "no-store")];
     Ok((headers, Body::from_stream(chunks.map(Ok::<_, Infallible>))).into_response())
+}
+
+/// On the Raft backend with S3, the export reads what the local log no longer has from the archive.
+async fn plan(agent: &Agent, source: Source, request: backup::Request) -> Result<Export, Error> {
+    let (snapshots, local) = (&agent.features().snapshots, agent.member().and_then(|member| member.log()));
+    let first = agent.features().extensions().import.first_position.filter(|first| *first > Position(0));
+    let is_importing = first.is_some() && agent.progress().and_then(|progress| progress.position) <= first;
+    let (Some(local), Some(s3), false) = (local, snapshots.s3(), is_importing) else {
+        return Box::pin(Export::plan(source, request)).await;
+    };
+    let area = snapshots.staging()?;
+    let log = Arc::new(FallbackLog { local: local.clone(), s3: s3?, area: area.clone() });
+    let source = Source { log, ..source };
+    match first {
+        Some(first) => Box::pin(reexport::plan(source, (first, area), request, std::future::pending())).await,
+        None => Box::pin(Export::plan(source, request)).await,
+    }
 }
 
 pub(super) async fn import(

@@ -1,0 +1,70 @@
+//! Exports from a Raft group's snapshots and log archive in S3.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::path::Path;
+use std::sync::Arc;
+
+use decree_kafka::Tls;
+use decree_wire::document::skips::Skips;
+use decree_wire::document::snapshots::S3;
+use decree_wire::position::EngineName;
+
+use super::write;
+use crate::backend::raft::archive::read::Archive;
+use crate::backend::raft::storage::genesis::Genesis;
+use crate::backup::error::Error;
+use crate::backup::export::request::Request;
+use crate::backup::export::source::Source;
+use crate::backup::overlay::Overlay;
+use crate::snapshot::catalog::Catalog;
+use crate::snapshot::manifest::Lineage;
+use crate::snapshot::s3::S3Store;
+
+/// Exports an engine on the Raft backend from its bucket alone, up to the last upload of its log.
+///
+/// The credentials come from the `AWS_*` variables, and need only read access. Temporary files go to `scratch`.
+///
+/// # Errors
+/// Fails if the bucket is unavailable, or lacks the history that `request` asks for.
+pub async fn export_from_bucket(
+    s3: &S3,
+    engine: &EngineName,
+    request: Request,
+    scratch: &Path,
+    out: impl Write + Send + 'static,
+) -> Result<(), Error> {
+    let (_folder, area) = write::staging_in(scratch)?;
+    let s3 = Arc::new(S3Store::new(s3, engine, None, &Tls::default())?);
+    let Some(archive) = Archive::open(Arc::clone(&s3), area.clone()).await? else {
+        return Err(Error::Refused(format!(
+            "{} has no log archive; check the bucket, prefix, namespace and engine name. Only a Raft group that the \
+             operator runs archives its log, so export any other engine from its agents",
+            s3.url()
+        )));
+    };
+    let (log, store) = (Arc::new(archive.into_log()), Overlay::of(s3));
+    let Genesis { incarnation, ancestors, .. } = log.genesis().clone();
+    let skips = newest_skips(&Catalog::load(&*store, Lineage { incarnation, ancestors }).await?);
+    let source = Source {
+        engine: engine.clone(),
+        log: log.clone(),
+        snapshots: Some((store, area.clone())),
+        skips,
+        accepted_replay: None,
+        is_live: false,
+    };
+    write::export(source, (log, &area), request, out).await
+}
+
+/// The commands that were skipped when each class took its newest snapshot.
+fn newest_skips(catalog: &Catalog) -> Skips {
+    let (mut classes, mut skips) = (BTreeSet::new(), Skips::default());
+    let newest = catalog.snapshots.iter().rev().filter(|manifest| classes.insert(manifest.id.class.clone()));
+    for place in newest.flat_map(|manifest| &manifest.skips.skipped) {
+        if !skips.skipped.contains(place) {
+            skips.skipped.push(place.clone());
+        }
+    }
+    skips
+}
