@@ -18,9 +18,9 @@ mod overlay;
 pub(crate) mod pipe;
 pub(crate) mod reexport;
 mod seed;
+mod statuses;
 #[cfg(test)]
 mod tests;
-mod statuses;
 
 pub use error::Error;
 pub use export::request::{Point, Request};

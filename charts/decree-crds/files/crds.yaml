@@ -1027,6 +1027,120 @@ spec:
                     minimum: 2.0
                     type: integer
                 type: object
+              import:
+                description: |-
+                  Starts the engine from an export. It accepts no write until the import is complete. Cannot be added or removed
+                  after creation.
+                nullable: true
+                properties:
+                  firstPosition:
+                    description: |-
+                      The position at which this engine's own log starts. It must be at least the number that `decree export` prints,
+                      so that positions never go back. `decree import` sets it if it is missing. Cannot be changed once it is set.
+                      Range: 1 to 4503599627370496.
+                    format: int64
+                    maximum: 4503599627370496.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  s3:
+                    description: The export as an object in S3, which the sidecars download. Can be removed once the import is complete.
+                    nullable: true
+                    properties:
+                      bucket:
+                        description: Name of the bucket, without `s3://` or a path.
+                        maxLength: 255
+                        minLength: 1
+                        pattern: ^[a-zA-Z0-9][-._a-zA-Z0-9]*$
+                        type: string
+                      endpoint:
+                        description: 'URL of an S3-compatible server, for example `http://minio:9000`. Default: Amazon S3.'
+                        maxLength: 512
+                        nullable: true
+                        type: string
+                        x-kubernetes-validations:
+                        - message: import.s3.endpoint must be http://HOST[:PORT] or https://HOST[:PORT], without credentials. Put the access key in import.s3.secret.
+                          rule: self.matches('^https?://[^/@?# ]+(/[^?# ]*)?$')
+                      key:
+                        description: The object's key, for example `backups/policy.decree`.
+                        maxLength: 1024
+                        minLength: 1
+                        type: string
+                        x-kubernetes-validations:
+                        - message: import.s3.key must not have empty or dot segments. Write it like backups/policy.decree, without a slash at either end.
+                          rule: '!self.matches(''(^|/)[.]{0,2}(/|$)'')'
+                      region:
+                        description: 'The bucket''s region. Default: the sidecar''s `AWS_REGION`, or else `us-east-1`.'
+                        maxLength: 64
+                        minLength: 1
+                        nullable: true
+                        pattern: ^[a-zA-Z0-9][-._a-zA-Z0-9]*$
+                        type: string
+                      secret:
+                        description: |-
+                          Secret with the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`.
+                          Default: the pod's workload identity.
+                        nullable: true
+                        properties:
+                          name:
+                            description: Name of a Secret in the engine's namespace.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      tls:
+                        description: Certificates for an `https://` endpoint.
+                        nullable: true
+                        properties:
+                          caSecret:
+                            description: |-
+                              Secret key that holds the PEM CA bundle for verifying the server. Default: the sidecar image's CA
+                              bundle.
+                            nullable: true
+                            properties:
+                              key:
+                                default: ca.crt
+                                description: 'Key in the Secret. Default: `ca.crt`.'
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[-._a-zA-Z0-9]+$
+                                type: string
+                              name:
+                                description: Name of a Secret in the engine's namespace.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          clientSecret:
+                            description: 'Secret of type `kubernetes.io/tls` with the client certificate for mutual TLS. Default: none.'
+                            nullable: true
+                            properties:
+                              name:
+                                description: Name of a Secret in the engine's namespace.
+                                maxLength: 253
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                type: string
+                            required:
+                            - name
+                            type: object
+                        type: object
+                    required:
+                    - bucket
+                    - key
+                    type: object
+                type: object
+                x-kubernetes-validations:
+                - message: import.firstPosition cannot be changed or removed, because the log's positions depend on it. Create a new DecisionEngine to use another.
+                  rule: '!has(oldSelf.firstPosition) || (has(self.firstPosition) && self.firstPosition == oldSelf.firstPosition)'
+                - message: import.s3 requires import.firstPosition. Use the number that decree export or decree inspect prints, or a larger one.
+                  rule: '!has(self.s3) || has(self.firstPosition)'
               kafka:
                 description: |-
                   Kafka cluster settings. Without `consensusGroup`, Kafka orders the commands and stores the log. With
@@ -1595,6 +1709,11 @@ spec:
                     nullable: true
                     type: integer
                 type: object
+              readOnly:
+                description: |-
+                  Refuses all writes, while reads continue. The condition `ReadOnly` is true once that is in the log. Default:
+                  false.
+                type: boolean
               schedules:
                 description: Commands that are proposed at set times, at most 32. Use them instead of the application's own timers.
                 items:
@@ -1767,6 +1886,16 @@ spec:
                     maximum: 100.0
                     minimum: 1.0
                     type: integer
+                  retain:
+                    description: |-
+                      Keeps enough snapshots and log to export the state at any moment of this period, for example `168h`. Minimum:
+                      1m. Default: only back to the oldest of the `keep` snapshots.
+                    maxLength: 16
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: snapshots.retain must be a duration of at least 1m, in hours at most, for example 168h
+                      rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1m')
                   s3:
                     description: |-
                       The bucket that stores the snapshots. Required with Kafka and Pulsar. Without it, the members of a
@@ -2130,6 +2259,8 @@ spec:
               rule: '!has(self.snapshots) || has(self.consensusGroup) || has(self.snapshots.s3)'
             - message: snapshots.trimLog cannot be combined with consensusGroup, because a Raft log is always purged and its topics are never trimmed. Remove trimLog.
               rule: '!has(self.snapshots) || !has(self.consensusGroup) || !has(self.snapshots.trimLog) || !self.snapshots.trimLog'
+            - message: import cannot be added or removed, because the log's positions depend on it. Create a new DecisionEngine to import an export.
+              rule: has(self.__import__) == has(oldSelf.__import__)
             - message: events requires kafka, because events are written to a Kafka topic. Set kafka.bootstrapServers, or remove events.
               rule: '!has(self.events) || has(self.kafka)'
             - message: agents[].snapshot requires spec.snapshots. Set spec.snapshots, or remove agents[].snapshot.
@@ -2296,7 +2427,7 @@ spec:
                         type: integer
                       position:
                         default: 0
-                        description: Position of the entry.
+                        description: Position of the entry. In a topic, this is its offset, without `spec.import.firstPosition`.
                         format: int64
                         type: integer
                       version:
@@ -2414,7 +2545,7 @@ spec:
                         type: integer
                       position:
                         default: 0
-                        description: Position of the entry.
+                        description: Position of the entry. In a topic, this is its offset, without `spec.import.firstPosition`.
                         format: int64
                         type: integer
                       version:
@@ -2425,7 +2556,7 @@ spec:
                     type: object
                   trimmed:
                     description: |-
-                      Snapshots replace the records before this position, so the topic may start anywhere up to it. Recorded
+                      Snapshots replace the records before this offset, so the topic may start anywhere up to it. Recorded
                       before the operator deletes records.
                     format: int64
                     nullable: true

@@ -16,6 +16,8 @@ use futures::future::join_all;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
+use crate::signals::signaled;
+
 mod agent;
 mod certificates;
 pub(crate) mod child;
@@ -37,7 +39,6 @@ mod program;
 pub(crate) mod replay;
 mod runtime;
 mod settings;
-mod signals;
 mod spec;
 mod state;
 mod supervisor;
@@ -50,7 +51,6 @@ use configuration::Configuration;
 use import::Export;
 pub(crate) use options::Options;
 use ports::Ports;
-use signals::signaled;
 use spec::LocalSpec;
 use state::StateDir;
 use supervisor::Supervisor;

@@ -6,7 +6,8 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use decree_sidecar::backup::{self, Summary};
 use decree_wire::position::EngineName;
-use tokio::signal::unix::{SignalKind, signal};
+
+use crate::signals::signaled;
 
 mod destination;
 mod options;
@@ -78,16 +79,4 @@ async fn produce(
             tokio::task::spawn_blocking(move || seed.write(class, &scratch, out)).await?
         }
     }
-}
-
-/// Installs the handlers now, and completes at the first signal that should end the export.
-fn signaled() -> Result<impl Future<Output = ()>> {
-    let mut kinds = vec![SignalKind::interrupt(), SignalKind::terminate()];
-    // A handler would undo `nohup`. The lowest bit stands for SIGHUP.
-    let status = procfs::process::Process::myself().and_then(|process| process.status());
-    kinds.extend(status.is_ok_and(|status| status.sigign & 1 == 0).then(SignalKind::hangup));
-    let mut signals = kinds.into_iter().map(signal).collect::<Result<Vec<_>, _>>()?;
-    Ok(async move {
-        futures::future::select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv()))).await;
-    })
 }

@@ -24,6 +24,7 @@ mod output;
 mod progress;
 mod requests;
 mod sidecar;
+mod signals;
 mod validate;
 
 /// Runs an application replicated on this machine, and inspects Decree engines on Kubernetes.

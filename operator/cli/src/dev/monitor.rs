@@ -179,7 +179,7 @@ impl Reporter {
         (self.was_ready, self.was_leader) = (status.ready, status.is_leader());
         let troubles = status.troubles.iter().filter(|trouble| match trouble.reason.as_str() {
             reason::SNAPSHOTS_MOVED | reason::HOOK_NOT_LOADED | reason::CREDENTIALS_DROPPED => false,
-            reason::IMPORT_PENDING => false,
+            reason::IMPORT_PENDING | reason::WRITES_STOPPED => false,
             // The supervisor reports an application that exceeds --start-timeout.
             "ApplicationUnreachable" | "CatchingUp" => !agent.is_starting.get(),
             _ => true,

@@ -37,7 +37,7 @@ pub struct Summary {
     pub first_position: Position,
     /// The size of the file.
     pub bytes: u64,
-    /// See [`crate::backup::Request::spec`].
+    /// See `Request::spec`.
     pub spec: Option<serde_json::Value>,
 }
 

@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 
 use super::content::Cursor;
 use super::state::{Shared, State};
-use crate::backup;
+use crate::backup::error;
 use crate::log::{Batch, Error, Log, NewEntry, Reader, StoredEntry};
 
 /// The imported entries count as part of the log's first epoch.
@@ -52,8 +52,10 @@ impl Log for ImportedLog {
         }
         // A group's log starts with entries that readers never see, so only a read tells whether it was trimmed.
         let earliest = log.earliest().await?;
-        let is_whole =
-            earliest == first || async { log.read(first).await?.next(Duration::ZERO).await }.await.is_ok();
+        let is_whole = match self.0.target.starts_at_zero {
+            true => earliest == first,
+            false => async { log.read(first).await?.next(Duration::ZERO).await }.await.is_ok(),
+        };
         Ok(if is_whole { Position(0) } else { earliest })
     }
 
@@ -101,7 +103,7 @@ impl Reader for OwnReader {
     }
 }
 
-type ReadAhead = JoinHandle<(Cursor, Result<Vec<StoredEntry>, backup::error::Error>)>;
+type ReadAhead = JoinHandle<(Cursor, Result<Vec<StoredEntry>, error::Error>)>;
 
 fn read_ahead(mut cursor: Cursor) -> ReadAhead {
     tokio::task::spawn_blocking(move || {

@@ -81,7 +81,11 @@ impl Upload<'_> {
             let state = states.borrow_and_update().clone();
             let progress = match state {
                 State::Complete(content) if content.id == self.id => return Ok(None),
-                State::Complete(_) | State::Trimmed => return Err(already_imported()),
+                State::Complete(_) => return Err(already_imported()),
+                State::Trimmed => {
+                    let why = "the engine has completed its import and has commands of its own; import into a new engine";
+                    return Err(Error::Refused(why.into()));
+                }
                 State::Unneeded => Progress::default(),
                 State::Scanning(progress) => progress,
             };
