@@ -59,7 +59,7 @@ pub(super) async fn compare(
             (_, None) => report.excluded += 1,
         }
         previous = Some(own.position);
-        if report.commands % YIELD_INTERVAL == 0 {
+        if report.commands.is_multiple_of(YIELD_INTERVAL) {
             tokio::task::yield_now().await;
         }
     }
