@@ -8,5 +8,7 @@ pub use crate::backend::raft::storage::log_store::fuzz::{raft_entry, raft_prefix
 pub use crate::backup::fuzz::{
     encode_export_entry, export_entry, export_with_entries, export_with_files, export_with_header,
 };
-pub use crate::replica::fuzz::{apply_result, checkpoint, import_journal_rows, intent_slot, snapshot_values};
+pub use crate::replica::fuzz::{
+    apply_result, checkpoint, import_journal_rows, intent_slot, open_journal_rows, snapshot_values,
+};
 pub use crate::snapshot::fuzz::{encode_stored_command, manifest, part_records, stored_command};

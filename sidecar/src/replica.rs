@@ -81,7 +81,7 @@ pub use handle::Handle;
 pub(crate) use handle::PassThroughGuard;
 pub(crate) use history_writer::HistoryWriter;
 pub use journal::Error;
-pub(crate) use journal::{Journal, fuzz, storage};
+pub(crate) use journal::{Journal, crash, fuzz};
 pub use progress::{ApplicationHealth, Counts, Progress, Tally};
 pub use resolution::{KnownCommand, Resolution};
 pub(crate) use snapshot::{SnapshotAccess, Values};

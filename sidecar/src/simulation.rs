@@ -30,12 +30,11 @@ use crate::util::ambient;
 
 mod application;
 mod bucket;
-mod disk;
 mod upstream;
 
+pub use crate::replica::crash::{Crash, CrashPoint};
 pub use application::Application;
 pub use bucket::{Bucket, StoredSnapshot};
-pub use disk::{Crash, Disk};
 pub use upstream::{CallError, RecordedUpstreams};
 
 /// Makes the clock and the random IDs on this thread depend only on `seed` and on tokio's time.
@@ -72,7 +71,7 @@ pub struct Surroundings<'a> {
     pub log: Arc<dyn Log>,
     pub application: Arc<dyn Application>,
     pub bucket: Arc<dyn Bucket>,
-    pub disk: Disk,
+    pub journal_crashes: CrashPoint,
     /// The pod's directory for the delivery intent and for staged snapshot files.
     pub directory: &'a Path,
 }
@@ -101,7 +100,7 @@ impl Sidecar {
         config: Configuration,
         surroundings: Surroundings<'_>,
     ) -> Result<(Self, [Task; 3]), replica::Error> {
-        let Surroundings { log, application, bucket, disk, directory } = surroundings;
+        let Surroundings { log, application, bucket, journal_crashes, directory } = surroundings;
         let (engine, pod, class) = (&config.engine, &config.pod, &config.class);
         let (snapshots, events) =
             (Snapshots::in_bucket(Arc::new(bucket::BucketStore(bucket))), Events::default());
@@ -134,8 +133,8 @@ impl Sidecar {
             expected: watch::channel(Some(config.incarnation)).1,
             skips: skips.subscribe(),
         };
-        let is_new = disk.is_empty();
-        let journal = Journal::recover(Box::new(disk), directory, is_new)?;
+        let mut journal = Journal::open_directory(directory, "boot", pod, None)?;
+        journal.0.crash_point = Some(journal_crashes);
         let (replica, handle) =
             Replica::resume(replica_config, log.clone(), application.clone(), application.clone(), journal)?;
         let endpoints = Arc::new(application::Endpoints(application));

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use decree_sidecar::simulation::{self, Disk, Sidecar, Surroundings};
+use decree_sidecar::simulation::{self, CrashPoint, Sidecar, Surroundings};
 use decree_wire::document::skips::Skips;
 use decree_wire::heartbeat::Heartbeat;
 use tempfile::TempDir;
@@ -29,7 +29,6 @@ pub(crate) struct Pod {
     /// The last heartbeat, and when it was sent.
     pub(crate) heartbeat: Option<(Heartbeat, Duration)>,
     pub(crate) span: Span,
-    disk: Disk,
     directory: TempDir,
 }
 
@@ -44,14 +43,13 @@ impl Pod {
             application: Arc::new(Application {
                 pod: name,
                 class,
-                process: process.clone(),
+                process,
                 container: Default::default(),
                 upstreams: Default::default(),
             }),
             sidecar: None,
             skips: None,
             heartbeat: None,
-            disk: Disk::new(move || process.crash("crashes at a journal write")),
             directory: directory.expect("create a temporary directory"),
         }
     }
@@ -76,11 +74,12 @@ impl Pod {
             )
         };
         self.application.container.lock().connected = None;
+        let crashing = process.clone();
         let surroundings = Surroundings {
             log: Arc::new(log::Connection { process: process.clone(), log }),
             application: self.application.clone(),
             bucket: Arc::new(bucket::Connection(process.clone())),
-            disk: self.disk.clone(),
+            journal_crashes: CrashPoint(Box::new(move || crashing.crash("crashes at a journal write"))),
             directory: self.directory.path(),
         };
         match Sidecar::start(configuration, surroundings) {

@@ -21,11 +21,13 @@ fn import(window: &[u8], outcomes: &[u8]) -> Option<Vec<Vec<u8>>> {
     fuzz::import_journal_rows(&samples::json(&samples::values()), window, outcomes)
 }
 
-/// Asserts that the journal exports each imported record, apart from any bytes after its known fields.
+/// Asserts that the journal exports each record up to the snapshot's position, apart from any bytes after its known
+/// fields.
 fn check_window(input: &[u8]) -> bool {
     let Some(exported) = import(input, &[]) else { return false };
     let (mut imported, _) = fuzz::part_records(input).expect("an imported part consists of records");
-    imported.sort();
+    let last = samples::values()["last"]["position"].as_u64().expect("the sample has a position");
+    imported.retain(|record| record[..8] <= last.to_be_bytes()[..]);
     assert_eq!(exported.len(), imported.len());
     assert!(imported.iter().zip(&exported).all(|(imported, exported)| imported.starts_with(exported)));
     true

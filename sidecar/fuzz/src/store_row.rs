@@ -39,6 +39,8 @@ pub const TARGET: Target = Target {
             seeds: samples::entry_rows,
         },
         Format { name: "journal", check: check_journal, seeds: || vec![journal()] },
+        Format { name: "frames", check: check_frames, seeds: || vec![frame(&changes()).repeat(2)] },
+        Format { name: "changes", check: |input| check_frames(&frame(input)), seeds: || vec![changes()] },
     ],
 };
 
@@ -48,6 +50,24 @@ fn check_journal(input: &[u8]) -> bool {
     assert!(input.starts_with(&repaired), "the repair changed the journal's content");
     assert_eq!(fuzz::repair_raft_journal(&repaired), Some(repaired));
     true
+}
+
+/// Asserts that opening the replica's rows only truncates them.
+fn check_frames(input: &[u8]) -> bool {
+    fuzz::open_journal_rows(input).inspect(|opened| assert!(input.starts_with(opened))).is_some()
+}
+
+fn frame(changes: &[u8]) -> Vec<u8> {
+    let length = changes.len() as u32;
+    [&length.to_be_bytes()[..], &(!length).to_be_bytes(), &xxh3_64(changes).to_be_bytes(), changes].concat()
+}
+
+/// Inserts two results and deletes one.
+fn changes() -> Vec<u8> {
+    let change = |key: u128, value: &[u8]| {
+        [&key.to_be_bytes()[..], &(value.len() as u32).to_be_bytes(), value].concat()
+    };
+    [change(1, b"one"), change(2, b"two"), change(1, b"")].concat()
 }
 
 fn instance() -> InstanceId {

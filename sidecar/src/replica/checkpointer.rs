@@ -272,6 +272,8 @@ impl Checkpointer {
             // Do this first: the fork is not detected again once the new epoch is recorded.
             dispatcher.forget_after(epoch.fork);
             journal.save_attempts(&dispatcher.attempts)?;
+            // An earlier instance or an interrupted commit may have left rows beyond the checkpoint.
+            journal.truncate_after(epoch.fork)?;
         }
         if let Some(target) = self.replay_target.as_mut().filter(|target| target.incarnation != *incarnation)
         {

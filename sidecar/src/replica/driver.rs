@@ -55,8 +55,10 @@ impl<'a> Driver<'a> {
     }
 
     fn append(&mut self, stored: StoredEntry) -> Result<(), Halt> {
+        let position = stored.entry.position;
         let Some(input) = self.core.identify(stored) else { return Ok(()) };
-        let journaled = input.key().map_or(Ok(None), |key| self.context.state.journal.identity(key))?;
+        let journaled =
+            input.key().map_or(Ok(None), |key| self.context.state.journal.identity(key, position))?;
         self.core.append(input, journaled);
         Ok(())
     }

@@ -59,12 +59,10 @@ impl Handle {
             return Ok(None);
         }
         let known = move |handle: &Self| {
-            let Some((position, fingerprint)) = handle.state.journal.identity(&key)? else { return Ok(None) };
             // An entry that the replay has not reached was applied only to a previous instance.
-            let watermarks = handle.state.waiters.watermarks();
-            if position < watermarks.floor || position >= watermarks.next {
-                return Ok(None);
-            }
+            let Watermarks { floor, next, .. } = handle.state.waiters.watermarks();
+            let found = handle.state.journal.identity(&key, next)?.filter(|(position, _)| *position >= floor);
+            let Some((position, fingerprint)) = found else { return Ok(None) };
             let result = handle.state.journal.result(position)?;
             let skipped = result == Some(ApplyResult::Skipped);
             let outcome = if let Some(ApplyResult::Applied(outcome)) = result { Some(outcome) } else { None };
@@ -73,7 +71,7 @@ impl Handle {
         self.read(known).await
     }
 
-    /// Reads the journal on a blocking thread. Reads stall while fjall writes to a slow disk, and must not
+    /// Reads the journal on a blocking thread. Reads stall during a write to a slow disk, and must not
     /// block consensus or health checks.
     async fn read<T: Send + 'static>(
         &self,

@@ -1,16 +1,15 @@
 //! The replica's crash-safe journal: the checkpoint, the deduplication window and the results.
 //!
 //! Each commit is atomic and survives SIGKILL, but not a reboot, so data from another boot is discarded. A delivery
-//! starts with an intent in a separate file ([`intent`]) and finishes with a commit.
+//! starts with an intent in a separate file ([`intent`]) and finishes with a commit to the [`store`]. Its row in
+//! the [`window`] is written just before that.
 
-use std::ops::RangeBounds;
-use std::sync::atomic::AtomicBool;
-
-use bytes::Bytes;
 use decree_wire::command::Fingerprint;
 use decree_wire::position::Position;
 use decree_wire::settings::Settings;
+use parking_lot::Mutex;
 use serde::Serialize;
+use tokio::sync::watch;
 
 use super::core::identity::IdentityKey;
 use super::schema::{
@@ -18,23 +17,27 @@ use super::schema::{
 };
 use crate::util::file_lock::FileLock;
 
-mod bloom_filter;
-mod disk;
+pub(crate) mod crash;
 mod error;
+mod format;
 pub(crate) mod fuzz;
+mod identity_index;
 mod intent;
 pub(super) mod open;
 mod owner;
 pub(super) mod record;
-pub(crate) mod storage;
+mod store;
 #[cfg(test)]
 mod tests;
 pub(super) mod transfer;
+mod window;
 
-use bloom_filter::IdentityFilter;
+use crash::CrashPoint;
 pub use error::Error;
+use identity_index::IdentityIndex;
 use intent::IntentFile;
-use storage::{Batch, Scan, Storage, Table, key};
+use store::{Batch, Store};
+use window::{Window, WindowRow};
 
 const CHECKPOINT: &str = "bookmark";
 const SETTINGS: &str = "settings";
@@ -57,22 +60,20 @@ const SCHEDULES: &str = "schedules";
 /// The instance that is receiving a snapshot.
 const RESTORING: &str = "restoring";
 
-/// Identities added to the filter per recorded entry. Adding all at once would take seconds.
-const BACKFILL_ROWS: usize = 64;
-/// Rows deleted per table in one batch of a truncation.
-const TRUNCATE_ROWS: usize = 4096;
-
 /// The replica's journal.
 #[derive(Debug)]
 pub(crate) struct Journal {
-    storage: Box<dyn Storage>,
-    /// Bloom filters over the identities.
-    filter: IdentityFilter,
+    store: Store,
+    window: Window,
+    /// Covers the window up to the checkpoint. Never locked during I/O, because the main thread uses it.
+    identities: Mutex<IdentityIndex>,
     intents: IntentFile,
+    /// Signals that rows before the checkpoint are about to be overwritten or deleted.
+    rewinds: watch::Sender<()>,
+    /// Set only in the simulation.
+    pub(crate) crash_point: Option<CrashPoint>,
     /// Exclusive lock on the state directory.
-    _lock: Option<FileLock>,
-    /// This process created the journal and has recorded no entry in it.
-    pristine: AtomicBool,
+    _lock: FileLock,
 }
 
 impl Journal {
@@ -97,9 +98,11 @@ impl Journal {
     /// Atomically resets the checkpoint for a new application instance. Per-entry rows stay: the replay reads
     /// only those before its position, and rewrites each one.
     pub(super) fn reset(&self, target: Option<&ReplayTarget>, attempts: &Attempts) -> Result<(), Error> {
+        self.rewinds.send_replace(());
+        *self.identities.lock() = IdentityIndex::default();
         self.write(|batch| {
             for row in [CHECKPOINT, SETTINGS, TOTALS, SCHEDULES, RESTORING, SURVIVOR, CONTRADICTIONS] {
-                batch.remove(Table::State, row);
+                batch.remove(row);
             }
             put(batch, ENDED, &self.intents.number())?;
             put_or_remove(batch, REPLAY_TARGET, target)?;
@@ -137,107 +140,84 @@ impl Journal {
     /// If interrupted, it runs again before any entry is processed, because the checkpoint is still past the fork.
     pub(super) fn truncate_after(&self, fork: Option<Position>) -> Result<(), Error> {
         let from = fork.map_or(Position(0), Position::next);
-        loop {
-            let mut batch = Batch::default();
-            for row in self.scan(Table::Positions, from..).take(TRUNCATE_ROWS) {
-                let (position, row) = row?;
-                self.remove_from_window(&mut batch, position, &row)?;
-            }
-            for row in self.scan(Table::Results, from..).take(TRUNCATE_ROWS) {
-                batch.remove(Table::Results, key(row?.0));
-            }
-            if batch.0.is_empty() {
-                return Ok(());
-            }
-            self.storage.commit(batch)?;
-        }
+        self.rewinds.send_replace(());
+        self.window.truncate(from)?;
+        self.write(|batch| {
+            let rows = self.store.rows.read();
+            rows.results(from..=Position(u64::MAX)).for_each(|(position, _)| batch.remove(position));
+            Ok(())
+        })
     }
 
     /// Whether this identity may be in the journal. Checks memory only.
-    pub(super) fn may_contain(&self, IdentityKey(hash): &IdentityKey) -> bool {
-        self.filter.may_contain(hash)
+    pub(super) fn may_contain(&self, key: &IdentityKey) -> bool {
+        self.identities.lock().may_contain(key)
     }
 
-    /// Looks up a command by identity. May return one from before the floor.
-    pub(super) fn identity(&self, key: &IdentityKey) -> Result<Option<(Position, Fingerprint)>, Error> {
-        if self.may_contain(key) { self.identity_row(&key.0) } else { Ok(None) }
+    /// Looks up the last command with this identity before `end`. May return one from before the floor.
+    pub(super) fn identity(
+        &self,
+        key: &IdentityKey,
+        end: Position,
+    ) -> Result<Option<(Position, Fingerprint)>, Error> {
+        let candidates = self.identities.lock().candidates(key);
+        for position in candidates.into_iter().rev().filter(|position| *position < end) {
+            if let Some(row) = self.window.get(position)?.filter(|row| row.key == *key) {
+                return Ok(Some((position, row.fingerprint)));
+            }
+        }
+        Ok(None)
     }
 
     /// The result of the command at `position`, if it is retained.
     pub(super) fn result(&self, position: Position) -> Result<Option<ApplyResult>, Error> {
-        let Some(bytes) = self.storage.get(Table::Results, &key(position))? else { return Ok(None) };
-        let result = ApplyResult::decode(Bytes::copy_from_slice(&bytes));
-        result.map(Some).ok_or_else(|| Error::corrupt("a command result"))
+        let Some(bytes) = self.store.get(position)? else { return Ok(None) };
+        ApplyResult::decode(bytes).map(Some).ok_or_else(|| Error::corrupt("a command result"))
     }
 
     /// Whether the command at `position` was applied or skipped. Covers the whole window, even after its
     /// result has expired.
     pub(super) fn is_in_window(&self, position: Position) -> Result<bool, Error> {
-        Ok(self.storage.get(Table::Positions, &key(position))?.is_some())
+        Ok(self.window.get(position)?.is_some())
     }
 
-    fn identity_row(&self, hash: &[u8]) -> Result<Option<(Position, Fingerprint)>, Error> {
-        let Some(bytes) = self.storage.get(Table::Identities, hash)? else { return Ok(None) };
-        let (at, fingerprint) = bytes.split_at_checked(8).ok_or_else(|| Error::corrupt("an identity"))?;
-        let fingerprint = fingerprint.try_into().map_err(|_| Error::corrupt("an identity"))?;
-        Ok(Some((storage::position(at)?, Fingerprint(fingerprint))))
-    }
-
-    /// Deletes the `row` of `position`, and its identity unless that has recurred since.
-    fn remove_from_window(&self, batch: &mut Batch, position: Position, row: &[u8]) -> Result<(), Error> {
-        let hash = identity_hash(row)?;
-        if self.identity_row(hash)?.is_some_and(|(newest, _)| newest == position) {
-            batch.remove(Table::Identities, *hash);
-        }
-        batch.remove(Table::Positions, key(position));
+    fn add_to_window(&self, rows: &[WindowRow]) -> Result<(), Error> {
+        self.window.write(rows)?;
+        let mut identities = self.identities.lock();
+        rows.iter().for_each(|row| identities.insert(&row.key, row.position));
         Ok(())
     }
 
-    /// Adds a few of the previous process's identities to the filter.
-    fn backfill(&self) -> Result<(), Error> {
-        let Some(missing) = self.filter.missing() else { return Ok(()) };
-        let mut rows = self.scan(Table::Positions, missing.clone());
-        for row in rows.by_ref().take(BACKFILL_ROWS) {
-            let (position, row) = row?;
-            self.filter.insert(identity_hash(&row)?, position);
+    fn commit(&self, batch: Batch) -> Result<(), Error> {
+        match &self.crash_point {
+            Some(crash_point) => crash_point.around(|| self.store.commit(batch)),
+            None => self.store.commit(batch),
         }
-        self.filter.set_missing(rows.next().transpose()?.map(|(position, _)| position..missing.end));
-        Ok(())
-    }
-
-    fn scan(&self, table: Table, positions: impl RangeBounds<Position>) -> Scan<'_, Position> {
-        storage::scan(&*self.storage, table, positions)
     }
 
     fn write(&self, fill: impl FnOnce(&mut Batch) -> Result<(), Error>) -> Result<(), Error> {
         let mut batch = Batch::default();
         fill(&mut batch)?;
-        self.storage.commit(batch)
+        self.commit(batch)
     }
 }
 
 fn put(batch: &mut Batch, key: &str, row: &impl Serialize) -> Result<(), Error> {
-    let bytes =
-        serde_json::to_vec(row).map_err(|error| Error { attempt: "write", detail: error.to_string() })?;
-    batch.insert(Table::State, key, bytes);
+    let bytes = serde_json::to_vec(row).map_err(Error::during("write"))?;
+    batch.insert(key, &bytes);
     Ok(())
 }
 
 fn put_or_remove(batch: &mut Batch, key: &str, row: Option<&impl Serialize>) -> Result<(), Error> {
     match row {
         Some(row) => put(batch, key, row)?,
-        None => batch.remove(Table::State, key),
+        None => batch.remove(key),
     }
     Ok(())
 }
 
 fn put_checkpoint(batch: &mut Batch, checkpoint: &Checkpoint) -> Result<(), Error> {
     let bytes = checkpoint.encode().map_err(|detail| Error { attempt: "write", detail })?;
-    batch.insert(Table::State, CHECKPOINT, bytes);
+    batch.insert(CHECKPOINT, &bytes);
     Ok(())
-}
-
-/// The identity's hash in a row of [`Table::Positions`].
-fn identity_hash(row: &[u8]) -> Result<&[u8; 32], Error> {
-    row.first_chunk().ok_or_else(|| Error::corrupt("an identity"))
 }

@@ -26,7 +26,7 @@ pub(crate) struct Checkpoint {
     pub(crate) chain: Chain,
     /// The start of the deduplication window. Never decreases, so all replicas forget the same identities.
     pub(crate) floor: Position,
-    /// Identities before this position have also been deleted from disk.
+    /// Identities before this position may also have been deleted from disk.
     pub(crate) swept: Position,
     /// The range and size of the retained results.
     pub(crate) kept: Retained,
@@ -332,7 +332,7 @@ const SKIPPED: u8 = 4;
 
 impl ApplyResult {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(64);
+        let mut out = Vec::with_capacity(256);
         match self {
             Self::Applied(outcome) => {
                 out.put_u8(0);
@@ -360,10 +360,10 @@ impl ApplyResult {
         matches!(self, Self::Applied(Outcome { status: 200..300, .. }))
     }
 
-    /// Whether this encoded result is retained forever. Skips are: they are rare, and must never be reported
-    /// as applied.
-    pub(crate) fn is_permanent(bytes: &[u8]) -> bool {
-        bytes.first() == Some(&SKIPPED)
+    /// Whether the encoded result with this first byte is retained forever. Skips are: they are rare, and must never
+    /// be reported as applied.
+    pub(crate) fn is_permanent(first_byte: u8) -> bool {
+        first_byte == SKIPPED
     }
 
     /// Returns `None` for corrupt data or an unknown format.

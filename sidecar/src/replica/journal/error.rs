@@ -11,6 +11,11 @@ pub struct Error {
 }
 
 impl Error {
+    /// Converts the error of an `attempt`.
+    pub(super) fn during<E: ToString>(attempt: &'static str) -> impl Fn(E) -> Self {
+        move |error| Self { attempt, detail: error.to_string() }
+    }
+
     pub(super) fn corrupt(what: &str) -> Self {
         Self { attempt: "read", detail: format!("{what} cannot be decoded") }
     }

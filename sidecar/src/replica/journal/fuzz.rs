@@ -8,6 +8,7 @@ use decree_wire::position::Position;
 
 use super::Journal;
 use super::intent::{self, IntentFile};
+use super::store::{self, Store};
 use crate::replica::schema::{ApplyResult, Checkpoint};
 use crate::replica::snapshot::Values;
 use crate::snapshot::fuzz::TempParts;
@@ -39,6 +40,18 @@ pub fn intent_slot(file: &[u8]) -> Option<(impl Debug + PartialEq + use<>, Vec<u
     Some((intent, fs::read(&path).expect("read the intent file")))
 }
 
+/// Opens a file of state rows and results. Returns its content afterward, or `None` if it is refused.
+pub fn open_journal_rows(file: &[u8]) -> Option<Vec<u8>> {
+    let folder = tempfile::tempdir().expect("create a temporary directory");
+    let path = folder.path().join(store::NAME);
+    fs::write(&path, file).expect("write the file");
+    let rows = Store::open(folder.path()).ok()?.rows.into_inner();
+    for (_, location) in rows.results(Position(0)..=Position(u64::MAX)) {
+        rows.read(location).expect("read an indexed result");
+    }
+    Some(fs::read(&path).expect("read the file"))
+}
+
 /// Decodes the replica's values in a snapshot.
 pub fn snapshot_values(bytes: &[u8]) -> Option<(impl Debug + PartialEq + use<>, Vec<u8>)> {
     let values = Values::read(bytes).ok()?;
@@ -52,7 +65,7 @@ pub fn import_journal_rows(values: &[u8], window: &[u8], outcomes: &[u8]) -> Opt
     let (values, parts) = (Values::read(values).ok()?, TempParts::new());
     let (journal, _) =
         Journal::open_directory(parts.folder.path(), "boot", "pod", None).expect("create the journal");
-    // The first import writes tables directly, and the second one writes batches.
+    // The second import finds the rows of the first, as in a rebuild.
     for _ in 0..2 {
         let window = std::iter::once(Ok(parts.with_content("window", window)));
         journal.import(&values, window, parts.with_content("outcomes", outcomes)).ok()?;

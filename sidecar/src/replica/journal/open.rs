@@ -3,18 +3,16 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use decree_wire::position::Position;
 use decree_wire::settings::Settings;
 use serde::de::DeserializeOwned;
 
-use super::bloom_filter::IdentityFilter;
-use super::disk::Disk;
 use super::intent::IntentFile;
 use super::owner::{self, JOURNAL_PREFIX};
-use super::storage::{Batch, Storage, Table};
+use super::store::{Batch, Store};
+use super::window::Window;
 use super::{
     ATTEMPTS, CHECKPOINT, CONTRADICTIONS, ENDED, Error, Journal, LEGACY_INTENT, MISMATCH, REBOOTED,
-    REPLAY_TARGET, RESTORING, SCHEDULES, SETTINGS, SURVIVOR, TOTALS, put,
+    REPLAY_TARGET, RESTORING, SCHEDULES, SETTINGS, SURVIVOR, TOTALS, format, put,
 };
 use crate::app::instance::InstanceId;
 use crate::replica::core::schedules::ActiveSchedules;
@@ -22,6 +20,7 @@ use crate::replica::core::totals::AppliedTotals;
 use crate::replica::schema::{
     Attempts, Checkpoint, Contradiction, DeliveryIntent, DigestMismatch, ReplayTarget,
 };
+use crate::util::file_lock::FileLock;
 
 /// The state recovered from the previous sidecar process.
 #[derive(Debug)]
@@ -70,43 +69,38 @@ impl Journal {
             fs::remove_dir_all(&new).map_err(io)?;
         }
         let others = stale_journals(folder, &path).map_err(io)?;
-        let is_new = !path.exists();
-        if is_new {
+        if !path.exists() {
             // Create under a temporary name and rename, so that a half-created journal is never opened. Record
             // the reboot before deleting the journals that show it.
-            let disk = Disk::open(&new)?;
+            let store = format::create(&new)?;
             if !others.is_empty() {
                 let mut batch = Batch::default();
                 put(&mut batch, REBOOTED, &true)?;
                 listening.map_or(Ok(()), |instance| put(&mut batch, SURVIVOR, instance))?;
-                disk.commit(batch)?;
+                store.commit(batch)?;
             }
-            drop(disk);
             fs::rename(new, &path).map_err(io)?;
             owner::sync(folder).map_err(io)?;
         }
         for other in others {
             fs::remove_dir_all(other).map_err(io)?;
         }
-        let (journal, recovered) = Self::recover(Box::new(Disk::open(&path)?), &path, is_new)?;
-        Ok((Self { _lock: Some(lock), ..journal }, recovered))
+        format::migrate(&path)?;
+        Self::recover(&path, lock)
     }
 
-    /// Opens the journal in `storage`, whose intent file is in `folder`.
-    pub(crate) fn recover(
-        storage: Box<dyn Storage>,
-        folder: &Path,
-        is_new: bool,
-    ) -> Result<(Self, Recovered), Error> {
+    fn recover(folder: &Path, lock: FileLock) -> Result<(Self, Recovered), Error> {
         let (intents, last_intent) = IntentFile::open(folder)?;
-        let journal = Self {
-            storage,
-            filter: IdentityFilter::default(),
+        let mut journal = Self {
+            store: Store::open(folder)?,
+            window: Window::open(folder)?,
+            identities: Default::default(),
             intents,
-            _lock: None,
-            pristine: is_new.into(),
+            rewinds: Default::default(),
+            crash_point: None,
+            _lock: lock,
         };
-        let checkpoint = journal.storage.get(Table::State, CHECKPOINT.as_bytes())?;
+        let checkpoint = journal.store.get(CHECKPOINT)?;
         let decode = |bytes: &[u8]| Checkpoint::decode(bytes).ok_or_else(|| Error::corrupt(CHECKPOINT));
         let checkpoint = checkpoint.as_deref().map(decode).transpose()?;
         let ended = checkpoint
@@ -115,9 +109,13 @@ impl Journal {
             .max(journal.row(ENDED)?.unwrap_or(0));
         journal.intents.continue_after(ended);
         let open_intent = last_intent.filter(|(number, _)| *number > ended).map(|(_, intent)| intent);
-        // The filter learns the stored identities a few at a time.
-        let newest = journal.scan(Table::Positions, ..).next_back().transpose()?;
-        journal.filter.set_missing(newest.map(|(newest, _)| Position(0)..newest.next()));
+        if let Some(Checkpoint { floor, last: Some(last), .. }) = &checkpoint {
+            let identities = journal.identities.get_mut();
+            journal.window.segments.get_mut().scan(*floor..=last.position, |row| {
+                identities.insert(&row.key, row.position);
+                Ok::<_, Error>(())
+            })?;
+        }
         let recovered = Recovered {
             checkpoint,
             settings: journal.row(SETTINGS)?,
@@ -140,12 +138,14 @@ impl Journal {
     fn migrate_legacy_intent(&self) -> Result<Option<DeliveryIntent>, Error> {
         let Some(intent) = self.row(LEGACY_INTENT)? else { return Ok(None) };
         self.intents.write(&intent)?;
-        self.storage.commit(Batch(vec![(Table::State, LEGACY_INTENT.into(), None)]))?;
+        let mut batch = Batch::default();
+        batch.remove(LEGACY_INTENT);
+        self.commit(batch)?;
         Ok(Some(intent))
     }
 
     fn row<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, Error> {
-        let Some(bytes) = self.storage.get(Table::State, key.as_bytes())? else { return Ok(None) };
+        let Some(bytes) = self.store.get(key)? else { return Ok(None) };
         serde_json::from_slice(&bytes).map(Some).map_err(|_| Error::corrupt(key))
     }
 }

@@ -1,20 +1,13 @@
 //! Records processed entries, and expires identities and results beyond the configured limits along with them.
 
-use std::sync::atomic::Ordering;
-
 use decree_wire::position::Position;
 use decree_wire::settings::Dedup;
 
-use super::storage::{Batch, Table, key};
-use super::{
-    ATTEMPTS, Error, Journal, MISMATCH, SCHEDULES, SETTINGS, TOTALS, identity_hash, put, put_checkpoint,
-};
+use super::store::Batch;
+use super::window::WindowRow;
+use super::{ATTEMPTS, Error, Journal, MISMATCH, SCHEDULES, SETTINGS, TOTALS, put, put_checkpoint};
 use crate::replica::core::applied::Applied;
-use crate::replica::core::identity::IdentityKey;
 use crate::replica::schema::{ApplyResult, Attempts, Checkpoint, DeliveryFlags, DigestMismatch, Retained};
-
-/// Maximum number of identities deleted per recorded entry.
-pub(super) const SWEEP: usize = 64;
 
 /// What is written together with entries.
 #[derive(Clone, Copy, Debug, Default)]
@@ -29,10 +22,9 @@ pub(crate) struct Update<'a> {
     pub(crate) start_head: Option<Position>,
 }
 
-/// How many rows beyond `bound` accumulate before they are deleted together, because seeking to the first row is most
-/// of the cost. The same on every agent.
+/// How many results beyond `bound` accumulate before they are deleted together. The same on every agent.
 fn slack(bound: u64) -> u64 {
-    (bound / 128).min(SWEEP as u64)
+    (bound / 128).min(64)
 }
 
 fn exceeds(kept: Retained, bounds: Dedup, slack: u64) -> bool {
@@ -43,7 +35,7 @@ impl Journal {
     /// Writes the leading `entries` in one atomic batch, and moves `checkpoint` past them. Returns how many, at least
     /// one. The open delivery ends once the last entry is written.
     ///
-    /// An entry at which rows expire is written alone. What expires therefore does not depend on how a replica groups
+    /// An entry at which results expire is written alone. What expires therefore does not depend on how a replica groups
     /// its entries.
     pub(crate) fn record(
         &self,
@@ -52,35 +44,27 @@ impl Journal {
         checkpoint: &mut Checkpoint,
     ) -> Result<usize, Error> {
         let (mut batch, mut count) = (Batch::default(), 0);
-        self.pristine.store(false, Ordering::Relaxed);
         for applied in entries {
             let (entry, result) = (&applied.entry, applied.result.as_ref().map(ApplyResult::encode));
             let (bounds, mut kept) = (entry.settings.log.dedup, checkpoint.kept);
             kept.count += u64::from(result.is_some());
             kept.bytes += result.as_ref().map_or(0, |result| result.len() as u64);
-            let needed_from = update.history_from.map_or(entry.floor, |needed| needed.min(entry.floor));
-            let expires_identities = needed_from.0.saturating_sub(checkpoint.swept.0) > slack(bounds.window);
             let expires_results = exceeds(kept, bounds, slack(bounds.outcomes));
-            // Beyond the window, an identity can occur again.
-            let may_repeat_identity = entry.floor > entries[0].entry.position();
-            if count > 0 && (expires_identities || expires_results || may_repeat_identity) {
+            if count > 0 && expires_results {
                 break;
             }
             (count, checkpoint.kept, checkpoint.floor) = (count + 1, kept, entry.floor);
-            self.add_rows(&mut batch, applied, result, update)?;
-            if expires_identities {
-                checkpoint.swept =
-                    self.expire_identities(&mut batch, checkpoint.swept..needed_from, applied)?;
-            }
+            result.iter().for_each(|result| batch.insert(entry.position(), result));
+            put_log_state(&mut batch, applied, update)?;
             if expires_results {
-                self.expire_results(&mut batch, &mut checkpoint.kept, entry.position(), bounds)?;
-            }
-            if expires_identities || expires_results {
+                self.expire_results(&mut batch, &mut checkpoint.kept, entry.position(), bounds);
                 break;
             }
         }
         let Some(last) = entries[..count].last() else { return Ok(0) };
         (checkpoint.last, checkpoint.log_time) = (Some(last.entry.last()), last.entry.log_time);
+        let needed_from = update.history_from.map_or(checkpoint.floor, |needed| needed.min(checkpoint.floor));
+        checkpoint.swept = checkpoint.swept.max(needed_from);
         checkpoint.chain.clone_from(&last.chain);
         checkpoint.reached |= update.start_head.is_some_and(|head| checkpoint.next() >= head);
         checkpoint.rebuilding &= !checkpoint.reached;
@@ -89,93 +73,57 @@ impl Journal {
         }
         update.attempts.map_or(Ok(()), |attempts| put(&mut batch, ATTEMPTS, attempts))?;
         put_checkpoint(&mut batch, checkpoint)?;
-        self.storage.commit(batch)?;
+        let rows: Vec<_> =
+            entries[..count].iter().filter_map(|applied| window_row(applied, update)).collect();
+        self.add_to_window(&rows)?;
+        self.commit(batch)?;
+        self.identities.lock().forget_before(checkpoint.floor);
+        self.window.expire_before(checkpoint.swept)?;
         Ok(count)
     }
 
-    fn add_rows(
-        &self,
-        batch: &mut Batch,
-        applied: &Applied,
-        encoded_result: Option<Vec<u8>>,
-        update: &Update<'_>,
-    ) -> Result<(), Error> {
-        let (entry, position) = (&applied.entry, applied.entry.position());
-        if let Some(result) = encoded_result {
-            batch.insert(Table::Results, key(position), result);
-        }
-        if let Some((IdentityKey(hash), fingerprint)) = entry.window_row() {
-            self.filter.insert(&hash, position);
-            batch.insert(Table::Identities, hash, [&key(position)[..], &fingerprint.0].concat());
-            let flags =
-                applied.result.as_ref().map(|result| DeliveryFlags::of(result, applied.is_redelivery));
-            let flags = flags.filter(|flags| update.history_from.is_some() || flags.is_stopped_stream());
-            batch.insert(
-                Table::Positions,
-                key(position),
-                [&hash[..], flags.map(|flags| flags.0).as_slice()].concat(),
-            );
-        }
-        if let Some(settings) = &entry.new_settings {
-            put(batch, SETTINGS, &settings.log)?;
-        }
-        if let Some(totals) = &entry.totals {
-            put(batch, TOTALS, &**totals)?;
-        }
-        if let Some(schedules) = &entry.schedules {
-            put(batch, SCHEDULES, &**schedules)?;
-        }
-        match update.mismatch.filter(|mismatch| mismatch.position == position) {
-            Some(mismatch) => put(batch, MISMATCH, &mismatch)?,
-            None if entry.resets_digest() => batch.remove(Table::State, MISMATCH),
-            None => {}
-        }
-        self.filter.forget_before(entry.floor);
-        self.backfill()
-    }
-
-    /// Deletes the first identities in `expired`. Returns the position before which none is left.
-    fn expire_identities(
-        &self,
-        batch: &mut Batch,
-        expired: std::ops::Range<Position>,
-        applied: &Applied,
-    ) -> Result<Position, Error> {
-        let own = applied.entry.window_row().map(|(IdentityKey(hash), _)| hash);
-        for (index, row) in self.scan(Table::Positions, expired.clone()).enumerate() {
-            let (position, row) = row?;
-            if index == SWEEP {
-                return Ok(position);
-            }
-            // If the identity recurs in this entry, its row belongs to the newer command.
-            match own == Some(*identity_hash(&row)?) {
-                true => batch.remove(Table::Positions, key(position)),
-                false => self.remove_from_window(batch, position, &row)?,
-            }
-        }
-        Ok(expired.end)
-    }
-
     /// Deletes the oldest results before `newest` until the rest is within `bounds`.
-    fn expire_results(
-        &self,
-        batch: &mut Batch,
-        kept: &mut Retained,
-        newest: Position,
-        bounds: Dedup,
-    ) -> Result<(), Error> {
-        for row in self.scan(Table::Results, kept.from..newest) {
-            if !exceeds(*kept, bounds, 0) {
+    fn expire_results(&self, batch: &mut Batch, kept: &mut Retained, newest: Position, bounds: Dedup) {
+        for (position, location) in self.store.rows.read().results(kept.from..=newest) {
+            if position == newest || !exceeds(*kept, bounds, 0) {
                 break;
             }
-            let (position, result) = row?;
             kept.count = kept.count.saturating_sub(1);
-            kept.bytes = kept.bytes.saturating_sub(result.len() as u64);
+            kept.bytes = kept.bytes.saturating_sub(location.length.into());
             kept.from = position.next();
-            if !ApplyResult::is_permanent(&result) {
-                batch.remove(Table::Results, key(position));
+            if !ApplyResult::is_permanent(location.first_byte) {
+                batch.remove(position);
             }
         }
-        Ok(())
     }
+}
+
+fn window_row(applied: &Applied, update: &Update<'_>) -> Option<WindowRow> {
+    let (key, fingerprint) = applied.entry.window_row()?;
+    let flags = applied.result.as_ref().map(|result| DeliveryFlags::of(result, applied.is_redelivery));
+    let flags = flags.filter(|flags| update.history_from.is_some() || flags.is_stopped_stream());
+    Some(WindowRow { position: applied.entry.position(), fingerprint, key, flags })
+}
+
+/// Adds the state rows that an entry changes.
+fn put_log_state(
+    batch: &mut Batch,
+    Applied { entry, .. }: &Applied,
+    update: &Update<'_>,
+) -> Result<(), Error> {
+    if let Some(settings) = &entry.new_settings {
+        put(batch, SETTINGS, &settings.log)?;
+    }
+    if let Some(totals) = &entry.totals {
+        put(batch, TOTALS, &**totals)?;
+    }
+    if let Some(schedules) = &entry.schedules {
+        put(batch, SCHEDULES, &**schedules)?;
+    }
+    match update.mismatch.filter(|mismatch| mismatch.position == entry.position()) {
+        Some(mismatch) => put(batch, MISMATCH, &mismatch)?,
+        None if entry.resets_digest() => batch.remove(MISMATCH),
+        None => {}
+    }
+    Ok(())
 }

@@ -1,17 +1,15 @@
 //! Tests what the journal records, expires and recovers after being reopened.
 
-use std::any::Any;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use decree_wire::command::Identity;
 use decree_wire::position::Incarnation;
 use decree_wire::settings::Dedup;
-use fjall::{AbstractTree, Keyspace};
+use fjall::{Database, KeyspaceCreateOptions};
 
-use super::disk::{Disk, MEMTABLE_BYTES};
-use super::record::{SWEEP, Update};
+use super::record::Update;
+use super::window::SEGMENT_POSITIONS;
 use super::*;
 use crate::app::instance::verdict::RecordedState;
 use crate::replica::core::applied::Applied;
@@ -22,12 +20,16 @@ use crate::replica::state::ReplicaState;
 
 const BOUNDS: Dedup = Dedup { window: 10, outcomes: 5, outcome_bytes: 1 << 20 };
 
-fn disk(journal: &Journal) -> &Disk {
-    (&*journal.storage as &dyn Any).downcast_ref().unwrap()
+const END: Position = Position(u64::MAX);
+
+fn results(journal: &Journal) -> Vec<(u64, ApplyResult)> {
+    let rows = journal.store.rows.read().clone();
+    rows.results(Position(0)..=END).map(|(at, _)| (at.0, journal.result(at).unwrap().unwrap())).collect()
 }
 
-fn table(journal: &Journal, table: Table) -> &Keyspace {
-    &disk(journal).tables[table as usize]
+/// The position of the command with the ID `n`.
+fn find(journal: &Journal, n: u64) -> Option<u64> {
+    journal.identity(&identity_key(n), END).unwrap().map(|(at, _)| at.0)
 }
 
 fn new_checkpoint() -> Checkpoint {
@@ -89,8 +91,8 @@ fn grouping_entries_saves_writes_and_changes_nothing_that_is_stored() {
                 writes += 1;
             }
         }
-        let tables = disk(&journal).tables.iter().flat_map(|table| table.iter());
-        (writes, tables.map(|row| row.into_inner().unwrap()).collect::<Vec<_>>())
+        let window: Vec<_> = (0..2000).map(|n| journal.window.get(Position(n)).unwrap()).collect();
+        (writes, (checkpoint, window, results(&journal)))
     });
     assert!(single == grouped, "the rows differ");
     assert!(single_writes == 2000 && grouped_writes < 700, "{grouped_writes} writes");
@@ -113,17 +115,13 @@ fn a_batch_stays_in_doubt_until_its_last_entry_is_recorded() {
 }
 
 #[test]
-fn identities_and_results_beyond_the_limits_are_deleted() {
+fn results_beyond_the_limits_are_deleted() {
     let folder = tempfile::tempdir().unwrap();
     let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
     let mut checkpoint = new_checkpoint();
     (0..100).for_each(|n| record_void(&journal, &mut checkpoint, n, BOUNDS));
-    let rows = [Table::Identities, Table::Positions, Table::Results]
-        .map(|name| table(&journal, name).len().unwrap());
-    assert_eq!(rows, [11, 11, 5]);
+    assert_eq!(results(&journal).len(), 5);
     assert_eq!(checkpoint.kept, Retained { from: Position(95), count: 5, bytes: 15 });
-    assert_eq!(journal.identity(&identity_key(89)).unwrap().map(|(at, _)| at), Some(Position(89)));
-    assert_eq!(journal.identity(&identity_key(88)).unwrap(), None);
     record_void(&journal, &mut checkpoint, 100, Dedup { outcome_bytes: 7, ..BOUNDS });
     assert_eq!(checkpoint.kept, Retained { from: Position(99), count: 2, bytes: 7 });
 }
@@ -137,17 +135,17 @@ fn the_record_of_a_skip_never_expires() {
     (1..100).for_each(|n| record_void(&journal, &mut checkpoint, n, BOUNDS));
     let result = |n| journal.result(Position(n)).unwrap();
     assert_eq!((result(0), result(1)), (Some(ApplyResult::Skipped), None));
-    assert_eq!((table(&journal, Table::Results).len().unwrap(), checkpoint.kept.count), (6, 5));
+    assert_eq!((results(&journal).len(), checkpoint.kept.count), (6, 5));
 }
 
 #[test]
-fn a_smaller_window_applies_at_once_and_its_rows_are_deleted_gradually() {
+fn a_smaller_window_applies_at_once() {
     let folder = tempfile::tempdir().unwrap();
     let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
     let (mut checkpoint, wide) = (new_checkpoint(), Dedup { window: 1000, ..BOUNDS });
     (0..200).for_each(|n| record_void(&journal, &mut checkpoint, n, wide));
     record_void(&journal, &mut checkpoint, 200, BOUNDS);
-    assert_eq!((checkpoint.floor, checkpoint.swept), (Position(190), Position(SWEEP as u64)));
+    assert_eq!((checkpoint.floor, checkpoint.swept), (Position(190), Position(190)));
     (201..204).for_each(|n| record_void(&journal, &mut checkpoint, n, wide));
     assert_eq!(
         (checkpoint.floor, checkpoint.swept),
@@ -202,7 +200,7 @@ fn a_json_checkpoint_and_a_legacy_intent_row_are_migrated() {
     let instance = serde_json::json!({"boot": "boot", "listeners": [7]});
     let legacy = serde_json::json!({"position": 8, "attempt": 2, "life": instance, "idempotent": false});
     put(&mut batch, LEGACY_INTENT, &legacy).unwrap();
-    journal.storage.commit(batch).unwrap();
+    journal.commit(batch).unwrap();
     drop(journal);
     std::fs::remove_file(folder.path().join("journal-boot/begun")).unwrap();
     for _ in 0..2 {
@@ -232,36 +230,75 @@ fn a_journal_from_another_boot_is_discarded() {
 }
 
 #[test]
-fn memtables_are_flushed_after_a_slow_disk_recovers() {
+fn a_segment_is_deleted_once_neither_the_window_nor_the_next_snapshot_needs_it() {
     let folder = tempfile::tempdir().unwrap();
     let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
-    let (body, headers) = (Bytes::from(vec![7; 2000]), vec![]);
-    let result = ApplyResult::Applied(crate::app::Outcome { status: 200, headers, body, omitted: None });
-    let done = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        let slow = table(&journal, Table::Results).tree.get_flush_lock();
-        let writer = scope.spawn(|| {
-            let mut checkpoint = new_checkpoint();
-            for position in (1..).take_while(|_| !done.load(Ordering::Relaxed)) {
-                record(&journal, &mut checkpoint, position, result.clone(), BOUNDS);
-            }
-        });
-        // Simulating a slow disk takes real time. The writer may stall meanwhile.
-        std::thread::sleep(Duration::from_secs(2));
-        drop(slow);
-        std::thread::sleep(Duration::from_secs(1));
-        done.store(true, Ordering::Relaxed);
-        writer.join().unwrap();
-    });
-    let intent = Instant::now();
-    while disk(&journal).db.write_buffer_size() > 5 * MEMTABLE_BYTES {
-        assert!(
-            intent.elapsed().as_secs() < 20,
-            "{} bytes stay in memory",
-            disk(&journal).db.write_buffer_size()
-        );
-        std::thread::sleep(Duration::from_millis(50));
+    let (mut checkpoint, old) = (new_checkpoint(), 2 * SEGMENT_POSITIONS - 1);
+    let files = || std::fs::read_dir(folder.path().join("journal-boot/window")).unwrap().count();
+    record_void(&journal, &mut checkpoint, old, BOUNDS);
+    record_void(&journal, &mut checkpoint, old + 10, BOUNDS);
+    assert_eq!((find(&journal, old), files()), (Some(old), 2));
+    let entries = [applied(old + 11, ApplyResult::Skipped, BOUNDS, checkpoint.floor)];
+    let update = Update { history_from: Some(Position(old)), ..Update::default() };
+    journal.record(&entries, &update, &mut checkpoint).unwrap();
+    assert_eq!((find(&journal, old), files()), (None, 2));
+    let frozen = journal.freeze();
+    record_void(&journal, &mut checkpoint, old + 12, BOUNDS);
+    assert_eq!(files(), 1);
+    assert!(frozen.delivered(Position(old)).unwrap().is_some(), "a snapshot in progress keeps its rows");
+}
+
+#[test]
+fn a_frozen_window_fails_once_the_replica_starts_over() {
+    let folder = tempfile::tempdir().unwrap();
+    let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
+    for is_fork in [false, true] {
+        record_void(&journal, &mut new_checkpoint(), 1, BOUNDS);
+        let frozen = journal.freeze();
+        if is_fork { journal.truncate_after(None) } else { journal.reset(None, &Attempts::default()) }
+            .unwrap();
+        assert!(frozen.delivered(Position(1)).is_err());
+        assert!(frozen.window(Position(0)..=END, &mut |_, _| Ok(())).is_err());
+        assert_eq!(find(&journal, 1), None);
     }
+}
+
+#[test]
+fn a_journal_of_format_1_is_migrated_and_then_refused_by_older_sidecars() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("journal-boot");
+    let result = ApplyResult::Applied(outcome(201));
+    let last = Some(applied(5, result.clone(), BOUNDS, Position(0)).entry.last());
+    let (checkpoint, key, hash) =
+        (Checkpoint { last, ..new_checkpoint() }, 5_u64.to_be_bytes(), identity_key(5).0);
+    let database = Database::builder(&path).open().unwrap();
+    for (keyspace, key, value) in [
+        ("state", &b"bookmark"[..], checkpoint.encode().unwrap()),
+        ("identities", &hash, [&key[..], &[9; 32]].concat()),
+        ("positions", &key, [&hash[..], &[5]].concat()),
+        ("fates", &key, result.encode()),
+    ] {
+        database.keyspace(keyspace, KeyspaceCreateOptions::default).unwrap().insert(key, value).unwrap();
+    }
+    drop(database);
+    IntentFile::open(&path).unwrap().0.write(&intent(6, 1)).unwrap();
+    std::fs::write(path.join(store::NAME), "left by an interrupted migration").unwrap();
+    for _ in 0..2 {
+        let (journal, recovered) = Journal::open(folder.path(), "boot", "pod").unwrap();
+        assert_eq!(
+            (recovered.checkpoint.as_ref(), recovered.intent),
+            (Some(&checkpoint), Some(intent(6, 1)))
+        );
+        assert_eq!(
+            journal.identity(&identity_key(5), END).unwrap(),
+            Some((Position(5), Fingerprint([9; 32])))
+        );
+        assert_eq!(results(&journal), [(5, result.clone())]);
+        assert!(journal.freeze().delivered(Position(5)).unwrap().unwrap().is_stopped_stream);
+        assert!(Database::builder(&path).open().is_err() && !path.join("keyspaces").exists());
+    }
+    std::fs::write(path.join("version"), "decree journal 3\n").unwrap();
+    assert!(Journal::open(folder.path(), "boot", "pod").unwrap_err().detail.contains("unknown format"));
 }
 
 #[tokio::test]
@@ -269,15 +306,16 @@ async fn a_lookup_on_a_slow_disk_does_not_block_other_tasks() {
     let folder = tempfile::tempdir().unwrap();
     let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
     let identity = Identity { source: "s".into(), id: "a".into() };
-    journal.filter.insert(&IdentityKey::of(&identity).0, Position(1)); // force a disk lookup
+    journal.identities.lock().insert(&IdentityKey::of(&identity), Position(1)); // force a disk lookup
     let instance = Arc::new(crate::app::instance::scripted::ScriptedDetector::new(1));
     let skips = tokio::sync::watch::channel(Default::default()).1;
     let state = Arc::new(ReplicaState::new(journal, instance, RecordedState::default(), skips));
+    state.publish_position(&new_checkpoint(), Position(2), false);
     let (slow, is_slow) = (Arc::clone(&state), Arc::new(std::sync::Barrier::new(2)));
     let locked = Arc::clone(&is_slow);
     let (release, released) = std::sync::mpsc::channel();
     let writes = std::thread::spawn(move || {
-        let _lock = table(&slow.journal, Table::Identities).tree.get_version_history_lock();
+        let _lock = slow.journal.window.segments.write();
         locked.wait();
         // Hold the lock until other tasks have run often enough, or clearly never will.
         let _ = released.recv_timeout(Duration::from_secs(60));
@@ -303,7 +341,7 @@ async fn a_lookup_on_a_slow_disk_does_not_block_other_tasks() {
 }
 
 #[test]
-fn stored_identities_are_found_while_the_filter_is_backfilled() {
+fn stored_identities_are_found_after_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let apply = |journal: &Journal, checkpoint: &mut Checkpoint, n| {
         record_void(journal, checkpoint, n, Dedup { window: 1000, ..BOUNDS })
@@ -315,10 +353,11 @@ fn stored_identities_are_found_while_the_filter_is_backfilled() {
     drop(journal);
     let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
     for n in 200..210 {
-        let found = |n| journal.identity(&identity_key(n)).unwrap().map(|(at, _)| at.0);
+        let found = |n| find(&journal, n);
         assert!((0..n).all(|n| found(n) == Some(n)));
         assert_eq!(found(n), None);
         apply(&journal, &mut checkpoint, n);
     }
-    assert!(!journal.may_contain(&identity_key(1000)), "the filter is complete");
+    assert!(!journal.may_contain(&identity_key(1000)));
+    assert_eq!(journal.identity(&identity_key(205), Position(205)).unwrap(), None, "it is not before 205");
 }

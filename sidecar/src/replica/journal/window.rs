@@ -1,0 +1,251 @@
+//! The deduplication window on disk: one fixed-size slot for each position, in segment files.
+//!
+//! ```text
+//!   slot = fingerprint · identity hash · delivery flags u8 · kind u8
+//! ```
+//!
+//! A row is written before the commit that moves the checkpoint past it, and means nothing until then. A replay
+//! overwrites rows in place, and old rows expire a file at a time, so no cost depends on the length of the history.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::ops::{RangeBounds, RangeInclusive};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use decree_wire::command::Fingerprint;
+use decree_wire::position::Position;
+use parking_lot::RwLock;
+
+use super::error::Error;
+use crate::replica::core::identity::IdentityKey;
+use crate::replica::schema::DeliveryFlags;
+
+/// The directory within the journal's. Each file in it is named for its first position.
+pub(super) const NAME: &str = "window";
+pub(super) const SEGMENT_POSITIONS: u64 = 1 << 16;
+const SLOT_BYTES: usize = 32 + 32 + 2;
+/// The most slots in one read or write. It divides [`SEGMENT_POSITIONS`].
+pub(super) const CHUNK_SLOTS: u64 = 1024;
+
+/// Kinds of slot. An empty one has kind zero. The kind is last, so that a partly written new slot is empty.
+const WITHOUT_FLAGS: u8 = 1;
+const WITH_FLAGS: u8 = 2;
+
+/// A command that was delivered or skipped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct WindowRow {
+    pub(super) position: Position,
+    pub(super) fingerprint: Fingerprint,
+    pub(super) key: IdentityKey,
+    /// Set if snapshots consist of commands, or if the response was a stopped stream.
+    pub(super) flags: Option<DeliveryFlags>,
+}
+
+impl WindowRow {
+    /// Decodes a fingerprint, an identity hash and optional flags, as they are in slots and in snapshots.
+    pub(super) fn decode(position: Position, bytes: &[u8]) -> Option<Self> {
+        let (fingerprint, rest) = bytes.split_first_chunk()?;
+        let (hash, rest) = rest.split_first_chunk()?;
+        let flags = rest.first().copied().map(DeliveryFlags);
+        Some(Self { position, fingerprint: Fingerprint(*fingerprint), key: IdentityKey(*hash), flags })
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.fingerprint.0);
+        out.extend_from_slice(&self.key.0);
+        out.extend(self.flags.map(|flags| flags.0));
+    }
+
+    fn from_slot(position: Position, slot: &[u8; SLOT_BYTES]) -> Option<Self> {
+        match slot {
+            [row @ .., _, WITHOUT_FLAGS] => Self::decode(position, row),
+            [row @ .., WITH_FLAGS] => Self::decode(position, row),
+            _ => None,
+        }
+    }
+}
+
+fn segment_of(Position(position): Position) -> u64 {
+    position - position % SEGMENT_POSITIONS
+}
+
+fn offset_of(Position(position): Position) -> u64 {
+    position % SEGMENT_POSITIONS * SLOT_BYTES as u64
+}
+
+/// The segment files, by their first position. A clone can still read segments that expire later.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Segments(BTreeMap<u64, Arc<File>>);
+
+impl Segments {
+    pub(super) fn get(&self, position: Position) -> Result<Option<WindowRow>, Error> {
+        let Some(file) = self.0.get(&segment_of(position)) else { return Ok(None) };
+        let mut slot = [0; SLOT_BYTES];
+        match file.read_exact_at(&mut slot, offset_of(position)) {
+            Ok(()) => Ok(WindowRow::from_slot(position, &slot)),
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(None),
+            Err(error) => Err(Error::during("read")(error)),
+        }
+    }
+
+    /// Visits the rows in `range`, in order.
+    pub(super) fn scan<E: From<Error>>(
+        &self,
+        range: RangeInclusive<Position>,
+        mut visit: impl FnMut(WindowRow) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let ((from, last), mut slots) = (range.into_inner(), Vec::new());
+        for (&first, file) in self.0.range(segment_of(from)..).take_while(|(first, _)| **first <= last.0) {
+            let stored = file.metadata().map_err(Error::during("read"))?.len() / SLOT_BYTES as u64;
+            let end = stored.min((last.0 - first).saturating_add(1));
+            for start in (from.0.saturating_sub(first)..end).step_by(CHUNK_SLOTS as usize) {
+                slots.resize((end - start).min(CHUNK_SLOTS) as usize, [0; SLOT_BYTES]);
+                file.read_exact_at(slots.as_flattened_mut(), start * SLOT_BYTES as u64)
+                    .map_err(Error::during("read"))?;
+                (start..)
+                    .zip(&slots)
+                    .filter_map(|(index, slot)| WindowRow::from_slot(Position(first + index), slot))
+                    .try_for_each(&mut visit)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The open window. Every method may wait for the disk.
+#[derive(Debug)]
+pub(super) struct Window {
+    folder: PathBuf,
+    pub(super) segments: RwLock<Segments>,
+}
+
+impl Window {
+    /// Replaces any existing window with an empty one.
+    pub(super) fn create(journal: &Path) -> Result<Self, Error> {
+        fs::create_dir_all(journal.join(NAME)).map_err(Error::during("open"))?;
+        let window = Self::open(journal)?;
+        window.truncate(Position(0))?;
+        Ok(window)
+    }
+
+    pub(super) fn open(journal: &Path) -> Result<Self, Error> {
+        let (folder, mut segments) = (journal.join(NAME), BTreeMap::new());
+        for entry in fs::read_dir(&folder).map_err(Error::during("open"))? {
+            let name = entry.map_err(Error::during("open"))?.file_name();
+            if let Some(first) = name.to_str().and_then(|name| name.parse().ok()) {
+                segments.insert(first, open_segment(&folder, first).map_err(Error::during("open"))?);
+            }
+        }
+        Ok(Self { folder, segments: RwLock::new(Segments(segments)) })
+    }
+
+    pub(super) fn get(&self, position: Position) -> Result<Option<WindowRow>, Error> {
+        self.segments.read().get(position)
+    }
+
+    /// Writes rows in ascending order. The positions between them must have no command.
+    pub(super) fn write(&self, rows: &[WindowRow]) -> Result<(), Error> {
+        let Segments(segments) = &mut *self.segments.write();
+        for chunk in rows.chunk_by(|a, b| a.position.0 / CHUNK_SLOTS == b.position.0 / CHUNK_SLOTS) {
+            let (start, mut slots) = (chunk[0].position, Vec::with_capacity(chunk.len() * SLOT_BYTES));
+            for row in chunk {
+                slots.resize((row.position.0 - start.0) as usize * SLOT_BYTES, 0);
+                row.encode(&mut slots);
+                slots.extend_from_slice(if row.flags.is_some() {
+                    &[WITH_FLAGS]
+                } else {
+                    &[0, WITHOUT_FLAGS]
+                });
+            }
+            let file = match segments.entry(segment_of(start)) {
+                Entry::Occupied(segment) => segment.into_mut(),
+                Entry::Vacant(segment) => segment
+                    .insert(open_segment(&self.folder, segment_of(start)).map_err(Error::during("write"))?),
+            };
+            file.write_all_at(&slots, offset_of(start)).map_err(Error::during("write"))?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the segments that have only positions before `position`.
+    pub(super) fn expire_before(&self, position: Position) -> Result<(), Error> {
+        self.delete_segments(..segment_of(position))
+    }
+
+    /// Deletes the rows at and after `from`.
+    pub(super) fn truncate(&self, from: Position) -> Result<(), Error> {
+        self.delete_segments(from.0..)?;
+        let segment = self.segments.read().0.get(&segment_of(from)).cloned();
+        segment.map_or(Ok(()), |file| file.set_len(offset_of(from))).map_err(Error::during("write"))
+    }
+
+    fn delete_segments(&self, firsts: impl RangeBounds<u64>) -> Result<(), Error> {
+        let Segments(segments) = &mut *self.segments.write();
+        let mut deleted = segments.extract_if(firsts, |_, _| true);
+        deleted
+            .try_for_each(|(first, _)| fs::remove_file(self.folder.join(first.to_string())))
+            .map_err(Error::during("write"))
+    }
+}
+
+fn open_segment(folder: &Path, first: u64) -> io::Result<Arc<File>> {
+    let path = folder.join(first.to_string());
+    File::options().create(true).truncate(false).read(true).write(true).open(path).map(Arc::new)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    /// A position near the start or the end of a segment.
+    fn position() -> impl Strategy<Value = Position> {
+        (1..4_u64, 0..8_u64).prop_map(|(segment, offset)| Position(segment * SEGMENT_POSITIONS + offset - 4))
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 32, rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+
+        #[test]
+        fn the_window_behaves_like_an_ordered_map(steps in vec((0..8_u8, position(), position()), 0..16)) {
+            let folder = tempfile::tempdir().unwrap();
+            let (mut window, mut model) = (Window::create(folder.path()).unwrap(), BTreeMap::new());
+            for (step, at, other) in steps {
+                match step {
+                    0 => window = Window::open(folder.path()).unwrap(),
+                    1 => {
+                        window.truncate(at).unwrap();
+                        model.retain(|position, _| *position < at);
+                    }
+                    2 => {
+                        window.expire_before(at).unwrap();
+                        model = model.split_off(&Position(segment_of(at)));
+                    }
+                    _ => {
+                        let content = vec![step; 64 + usize::from(step % 2)];
+                        let row = |offset| WindowRow::decode(Position(at.0 + offset), &content).unwrap();
+                        let mut rows = vec![row(0), row(1), row(2)];
+                        rows.retain(|row| row.position != at.next() || model.contains_key(&row.position));
+                        window.write(&rows).unwrap();
+                        model.extend(rows.into_iter().map(|row| (row.position, row)));
+                    }
+                }
+                let (range, mut found) = (at.min(other)..=at.max(other), Vec::new());
+                let collect = |row| {
+                    found.push(row);
+                    Ok::<_, Error>(())
+                };
+                window.segments.read().scan(range.clone(), collect).unwrap();
+                prop_assert_eq!(found, model.range(range).map(|(_, row)| *row).collect::<Vec<_>>());
+                prop_assert_eq!(window.get(other).unwrap(), model.get(&other).copied());
+            }
+        }
+    }
+}
