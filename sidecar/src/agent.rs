@@ -29,6 +29,7 @@ use crate::replica::{self, ApplicationHealth, Progress};
 use crate::telemetry::metrics::Metrics;
 
 mod features;
+pub(crate) mod lag;
 pub mod readiness;
 pub mod shutdown;
 pub mod status;
@@ -256,6 +257,7 @@ impl Agent {
             troubles
                 .push(engine.replica.with_progress(|progress| progress.trouble.clone()).unwrap_or(unknown));
         }
+        troubles.extend(self.0.features.peer_lag.lock().trouble(Instant::now()));
         let ready = troubles.is_empty();
         if self.0.was_ready.swap(ready, Ordering::Relaxed) != ready {
             tracing::info!(ready, why = ?troubles.iter().map(|t| &t.message).collect::<Vec<_>>(), "readiness changed");
@@ -267,6 +269,7 @@ impl Agent {
     #[must_use]
     pub fn troubles(&self) -> Vec<Trouble> {
         let mut troubles = self.with_readiness_inputs(readiness::troubles);
+        troubles.extend(self.0.features.peer_lag.lock().trouble(Instant::now()));
         troubles.extend(self.0.blocked_operations.troubles());
         troubles.extend(self.member().and_then(LocalMember::log).and_then(RaftLog::disk_warning));
         troubles.extend(self.0.features.crdts.troubles());

@@ -38,6 +38,7 @@ pub mod bootstrap;
 pub mod fd_limit;
 mod features;
 pub mod heartbeat;
+mod lag;
 pub mod process;
 mod proxy_threads;
 

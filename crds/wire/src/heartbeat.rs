@@ -224,6 +224,8 @@ pub enum State {
 pub mod reason {
     /// A delivery has been pending for longer than `app.overdueAfter`.
     pub const APPLICATION_OVERDUE: &str = "ApplicationOverdue";
+    /// The lag is above `failureDetection.maxLag` while at least half of the class keeps up.
+    pub const LAGGING: &str = "Lagging";
     /// The command in delivery is waiting for a recorded call.
     pub const WAITING_FOR_CALL: &str = "WaitingForCall";
     /// The log's version is higher than the application supports.

@@ -1,12 +1,15 @@
 //! The optional features of an agent, and how the sidecar configuration turns them on.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use decree_wire::document::Document;
 use decree_wire::document::proxy_extensions::ProxyExtensions;
 use decree_wire::heartbeat::{Trouble, reason};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::lag::PeerLag;
 use super::traffic::Traffic;
 use crate::app::http::live::LiveResponses;
 use crate::backup::import::Import;
@@ -37,6 +40,7 @@ pub(crate) struct Features {
     pub(crate) quota: RateLimit,
     pub(crate) snapshots: Snapshots,
     pub(crate) traffic: Traffic,
+    pub(crate) peer_lag: Mutex<PeerLag>,
     pub(crate) live_responses: LiveResponses,
     extensions: OnceLock<watch::Receiver<LoadedExtensions>>,
 }
@@ -53,6 +57,10 @@ impl Features {
 
     pub(crate) fn proxy_extensions(&self) -> Arc<ProxyExtensions> {
         self.extensions.get().map(|updates| Arc::clone(&updates.borrow().proxy)).unwrap_or_default()
+    }
+
+    pub(crate) fn max_lag(&self) -> Option<Duration> {
+        self.extensions.get()?.borrow().extensions.max_lag_ms.filter(|ms| *ms > 0).map(Duration::from_millis)
     }
 
     /// Applies a configuration. A feature whose settings are unchanged keeps its state.

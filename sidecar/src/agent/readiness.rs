@@ -111,8 +111,8 @@ fn catching_up(progress: &Progress) -> Trouble {
     }
 }
 
-/// A slow or refused delivery does not affect readiness. The same command may affect every agent, and reads
-/// still work.
+/// A slow or refused delivery does not affect readiness by itself. The same command may affect every agent, and
+/// reads still work. The `lag` module finds out whether it does.
 fn application(progress: &Progress) -> Option<Trouble> {
     match &progress.application {
         ApplicationHealth::Healthy | ApplicationHealth::Overdue(_) | ApplicationHealth::Refusing(_) => None,

@@ -31,6 +31,8 @@ pub(crate) enum Content {
     },
     /// The agent is alive, but its replica may be too far behind to vote on a snapshot in time.
     Behind {},
+    /// Whether the agent's lag is within `maxLag`. Agents that keep up say so only in reply to one that does not.
+    KeepsUp(bool),
     /// The snapshot with this manifest failed its check when it was restored.
     SnapshotRejected {
         manifest: String,
@@ -164,6 +166,7 @@ mod tests {
             (Content::History(record), r#""history":{"statuses":[[3,200],[9,404]],"last":9,"digest":7}"#),
             (stop, r#""streamStop":{"position":4,"stop":{"events":2,"idle":true}}"#),
             (Content::Behind {}, r#""behind":{}"#),
+            (Content::KeepsUp(false), r#""keepsUp":false"#),
         ] {
             let (note, text) = (
                 Note { agent: "a-0".into(), class: "a".into(), content },

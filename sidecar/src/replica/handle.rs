@@ -177,6 +177,18 @@ impl Handle {
         })
     }
 
+    /// The lag at this moment, even during a delivery. `None` unless the replica is running and knows the log's end.
+    pub(crate) fn running_lag(&self) -> Option<Duration> {
+        self.state.refresh();
+        self.with_progress(|progress| progress.lag_ms.filter(|_| progress.state == State::Running))
+            .map(Duration::from_millis)
+    }
+
+    /// When the replica last passed the note of a lagging agent of its class.
+    pub(crate) fn lag_note_passed(&self) -> Option<Instant> {
+        *self.state.lag_note_passed.lock()
+    }
+
     /// Notes that this agent has returned the outcome of the command at `position` to a client.
     pub(crate) fn acknowledge(&self, position: Position) {
         self.state.history().acknowledge(position);

@@ -10,6 +10,7 @@ use super::state::ReplicaState;
 use crate::events::Events;
 
 mod events;
+mod lag_notes;
 mod log_state;
 pub(super) mod outcome_file;
 pub(super) mod replay_check;
@@ -17,6 +18,7 @@ pub(super) mod snapshots;
 pub(super) mod state_checks;
 mod streams;
 
+use lag_notes::LagNotes;
 use log_state::LogStatePublisher;
 use outcome_file::OutcomeFile;
 use replay_check::ReplayCheck;
@@ -27,6 +29,7 @@ use streams::StreamReports;
 /// Every observer. One whose feature is off does nothing.
 #[derive(Debug)]
 pub(super) struct Observers {
+    lag_notes: LagNotes,
     log_state: LogStatePublisher,
     pub(super) events: Events,
     pub(super) outcome_file: OutcomeFile,
@@ -39,6 +42,7 @@ pub(super) struct Observers {
 impl Observers {
     pub(super) fn new(config: &Config, state: &Arc<ReplicaState>) -> Self {
         Self {
+            lag_notes: LagNotes { class: config.class.clone(), state: Arc::clone(state) },
             log_state: LogStatePublisher(Arc::clone(state)),
             events: Events::default(),
             outcome_file: OutcomeFile::default(),
@@ -49,9 +53,18 @@ impl Observers {
         }
     }
 
-    fn all(&mut self) -> [&mut dyn Observer; 7] {
-        let Self { log_state, events, outcome_file, replay_check, snapshots, state_checks, streams } = self;
-        [log_state, events, outcome_file, replay_check, snapshots, state_checks, streams]
+    fn all(&mut self) -> [&mut dyn Observer; 8] {
+        let Self {
+            lag_notes,
+            log_state,
+            events,
+            outcome_file,
+            replay_check,
+            snapshots,
+            state_checks,
+            streams,
+        } = self;
+        [lag_notes, log_state, events, outcome_file, replay_check, snapshots, state_checks, streams]
     }
 
     pub(super) fn delivering(&mut self) {

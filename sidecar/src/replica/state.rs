@@ -55,6 +55,8 @@ pub(super) struct ReplicaState {
     history: Mutex<History>,
     /// Wakes the task that appends history records.
     pub(super) history_changed: Notify,
+    /// When the replica last passed the note of a lagging agent of its class.
+    pub(super) lag_note_passed: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug, Default)]
@@ -130,6 +132,7 @@ impl ReplicaState {
             recent: Mutex::default(),
             history: Mutex::default(),
             history_changed: Notify::new(),
+            lag_note_passed: Mutex::default(),
         }
     }
 

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, LocalPoolHandle};
 
 use super::features;
+use super::lag::LagCheck;
 use crate::agent::shutdown::Phase;
 use crate::agent::{Agent, Engine};
 use crate::app::App;
@@ -165,6 +166,7 @@ pub async fn run(
             class: &class.name,
         };
         let recording = Box::pin(writer.run(|| agent.phase() != Phase::Running, || snapshots.is_outvoted()));
+        let lag_check = LagCheck { agent: &agent, engine: &engine, class: &class.name };
         let scheduler = Scheduler { engine: &engine.name, replica: &engine.replica, log: &*log };
         #[cfg(feature = "kafka")]
         let emitting = events::run(&agent, stop.clone());
@@ -180,6 +182,7 @@ pub async fn run(
             live,
             stop.run_until_cancelled(snapshotting),
             stop.run_until_cancelled(recording),
+            stop.run_until_cancelled(Box::pin(lag_check.run())),
             stop.run_until_cancelled(Box::pin(scheduler.run())),
             emitting
         );

@@ -21,6 +21,7 @@ mod group_formation;
 mod group_kafka;
 mod kafka_log;
 mod kafka_replica;
+mod lag;
 mod log_memory;
 mod malformed_records;
 mod peers;

@@ -165,7 +165,7 @@ fn limit_to(mut note: Note, last: Position) -> Option<Note> {
             }
             record.digest.is_some() || !record.statuses.is_empty() || !record.corrections.is_empty()
         }
-        Content::Behind {} | Content::SnapshotRejected { .. } => false,
+        Content::Behind {} | Content::KeepsUp(_) | Content::SnapshotRejected { .. } => false,
     };
     is_relevant.then_some(note)
 }

@@ -5,6 +5,7 @@ use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -24,6 +25,7 @@ struct Shared {
     headers: Mutex<Vec<(String, String)>>,
     open: Mutex<Vec<TcpStream>>,
     hangs: AtomicBool,
+    paused: AtomicBool,
     diverges: AtomicBool,
     stopped: AtomicBool,
 }
@@ -71,6 +73,11 @@ impl Application {
         self.shared.hangs.store(true, Ordering::SeqCst);
     }
 
+    /// Holds back responses, or releases them.
+    pub(crate) fn set_paused(&self, paused: bool) {
+        self.shared.paused.store(paused, Ordering::SeqCst);
+    }
+
     /// Makes further responses differ from those of other instances.
     pub(crate) fn diverge(&self) {
         self.shared.diverges.store(true, Ordering::SeqCst);
@@ -114,6 +121,9 @@ fn serve(mut stream: TcpStream, shared: &Shared) -> Option<()> {
         shared.received.lock().push(body);
         if shared.hangs.load(Ordering::SeqCst) {
             continue;
+        }
+        while shared.paused.load(Ordering::SeqCst) && !shared.stopped.load(Ordering::SeqCst) {
+            std::thread::sleep(Duration::from_millis(50));
         }
         let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{reply}", reply.len());
         stream.write_all(response.as_bytes()).ok()?; // one write, to avoid a delayed-ACK stall

@@ -1,0 +1,115 @@
+//! Appends and reads the notes through which the agents of a class compare their lag. There are none while every agent
+//! keeps up.
+
+use std::time::Duration;
+
+use decree_wire::position::Position;
+use tokio::time::{Instant, sleep};
+
+use crate::agent::lag::{NOTE_INTERVAL, PeerLag, owes_reply};
+use crate::agent::shutdown::Phase;
+use crate::agent::{Agent, Engine};
+use crate::log::note::{Content, Note};
+use crate::log::{Error, Reader};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// One agent's part in the comparison.
+#[derive(Debug)]
+pub(super) struct LagCheck<'a> {
+    pub(super) agent: &'a Agent,
+    pub(super) engine: &'a Engine,
+    pub(super) class: &'a str,
+}
+
+impl LagCheck<'_> {
+    /// Runs until dropped.
+    pub(super) async fn run(&self) {
+        loop {
+            let result = if self.is_lagging() {
+                tokio::select! {
+                    biased;
+                    () = self.until_caught_up() => Ok(()),
+                    result = self.report_lag() => result,
+                }
+            } else {
+                *self.agent.features().peer_lag.lock() = PeerLag::default();
+                self.reply().await
+            };
+            if let Err(error) = result {
+                // An unavailable log is reported elsewhere.
+                tracing::debug!(%error, "cannot compare the lag with that of the class");
+                sleep(NOTE_INTERVAL).await;
+            }
+        }
+    }
+
+    /// The lag and its limit. `None` if this agent takes no part.
+    fn lag(&self) -> Option<(Duration, Duration)> {
+        let max_lag = self.agent.features().max_lag().filter(|_| self.agent.phase() == Phase::Running)?;
+        Some((self.engine.replica.running_lag()?, max_lag))
+    }
+
+    fn is_lagging(&self) -> bool {
+        self.lag().is_some_and(|(lag, max_lag)| lag > max_lag)
+    }
+
+    async fn until_caught_up(&self) {
+        loop {
+            sleep(POLL_INTERVAL).await;
+            if !self.is_lagging() {
+                return;
+            }
+        }
+    }
+
+    /// Repeats that this agent lags, and collects the other agents' notes, until the log fails. The replica is far from
+    /// those notes, so this has its own reader.
+    async fn report_lag(&self) -> Result<(), Error> {
+        let mut appended = Instant::now();
+        let position = self.append(false).await?;
+        let mut reader = self.engine.log.read(position).await?;
+        loop {
+            self.read(reader.as_mut()).await?;
+            let interval = self.agent.features().peer_lag.lock().note_interval(Instant::now());
+            if appended.elapsed() >= interval {
+                appended = Instant::now();
+                self.append(false).await?;
+            }
+            // The reader of a busy log may never have to wait.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    async fn read(&self, reader: &mut dyn Reader) -> Result<(), Error> {
+        let batch = reader.next(POLL_INTERVAL).await?;
+        for note in batch.entries.iter().filter_map(|stored| Note::read(&stored.entry.body, self.class)) {
+            if let Content::KeepsUp(keeps_up) = note.content
+                && note.agent != self.agent.pod().name
+            {
+                self.agent.features().peer_lag.lock().observe(note.agent, keeps_up, Instant::now());
+            }
+        }
+        Ok(())
+    }
+
+    /// Tells any lagging agents that this one can take their traffic, then waits until the next check.
+    async fn reply(&self) -> Result<(), Error> {
+        if let Some(passed) = self.engine.replica.lag_note_passed()
+            && self.lag().is_some_and(|(lag, max_lag)| lag <= max_lag && owes_reply(passed.elapsed(), lag))
+            && self.agent.unready().is_empty()
+        {
+            self.append(true).await?;
+            sleep(NOTE_INTERVAL).await;
+        } else {
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    async fn append(&self, keeps_up: bool) -> Result<Position, Error> {
+        let (agent, class) = (self.agent.pod().name.clone(), self.class.to_owned());
+        let entry = Note { agent, class, content: Content::KeepsUp(keeps_up) }.entry();
+        self.engine.log.append(&entry).await
+    }
+}
