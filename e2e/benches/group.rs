@@ -6,6 +6,7 @@
 //! measurements, `-- --clients 64` for one client count, or `-- --sidecar PATH` for another binary.
 //! `-- --optional-features` measures counters, tracing and idle memory instead, and needs `redis-server`.
 //! `-- --applied` measures queries, applied writes, replay and batches instead, and needs `nginx`.
+//! Add `--beside b4f0fd5` to compare the queries, writes and replay with those of another build.
 //! `-- --growth` measures ten times the agents and ten times the payload.
 
 #[path = "snapshots/agents.rs"]
@@ -14,6 +15,8 @@ mod agents;
 mod applied;
 #[path = "group/baseline.rs"]
 mod baseline;
+#[path = "order/builds.rs"]
+mod builds;
 #[path = "group/ca.rs"]
 mod ca;
 #[path = "group/config.rs"]
@@ -37,15 +40,16 @@ mod servers;
 #[path = "group/sidecars.rs"]
 mod sidecars;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Parser;
+use decree_e2e::TestCluster;
 use decree_e2e::parts::Parts;
 use decree_e2e::parts::progress::Progress;
-use decree_e2e::{TestCluster, install};
 
+use builds::BuildArguments;
 use numbers::{median, ms, percentile};
 use receiver::Busy;
 use rounds::{MEMBERS, PAYLOAD, ROUNDS, Round, ensure_on_disk};
@@ -55,6 +59,7 @@ const CLUSTER_NAME: &str = "bench";
 
 /// Benchmarks a group of sidecars against etcd.
 #[derive(Debug, Parser)]
+#[command(mut_arg("beside", |beside| beside.requires("applied")))]
 struct Arguments {
     /// Duration of each measurement, in seconds
     #[arg(long, default_value_t = 9)]
@@ -62,9 +67,8 @@ struct Arguments {
     /// Numbers of concurrent clients, one measurement each
     #[arg(long, value_delimiter = ',', default_value = "1,64,256")]
     clients: Vec<usize>,
-    /// Use this sidecar binary instead of building one
-    #[arg(long)]
-    sidecar: Option<PathBuf>,
+    #[command(flatten)]
+    builds: BuildArguments,
     /// Measure counters, tracing and idle memory instead of comparing with etcd
     #[arg(long)]
     optional_features: bool,
@@ -85,10 +89,8 @@ fn main() -> Result<()> {
     ensure_on_disk(&std::env::temp_dir())?;
     let progress = Progress::new();
     let cluster = TestCluster::named(CLUSTER_NAME)?;
-    let sidecar = match arguments.sidecar {
-        Some(sidecar) => sidecar,
-        None => install::build_release(&cluster, &["decree-sidecar"], &progress)?.join("decree-sidecar"),
-    };
+    let builds = arguments.builds.resolve(&cluster, &progress)?;
+    let sidecar = builds[0].sidecar.clone();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -104,7 +106,7 @@ fn main() -> Result<()> {
     cluster.parts().ensure_etcd(&progress)?;
     if !arguments.applied.is_empty() {
         cluster.parts().ensure_opa(&progress)?;
-        let programs = agents::Programs { sidecar, opa: cluster.parts().opa_binary() };
+        let programs = agents::Programs::of_each(builds, &cluster.parts().opa_binary());
         return runtime.block_on(applied::run(
             cluster.parts(),
             &programs,

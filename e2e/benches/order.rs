@@ -8,11 +8,14 @@
 //! --sidecar PATH` for another binary.
 //!
 //! `-- --events` measures the cost of events instead, and `-- --pulsar` the proposal latency on Pulsar.
+//! `-- --beside 768797b,b4f0fd5` prints only the first table, with a row for each build.
 
 #[path = "order/agent.rs"]
 mod agent;
 #[path = "order/apply.rs"]
 mod apply;
+#[path = "order/builds.rs"]
+mod builds;
 #[path = "order/events.rs"]
 mod events;
 #[path = "order/http.rs"]
@@ -32,15 +35,16 @@ mod pulsar;
 #[path = "order/receiver.rs"]
 mod receiver;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Parser;
+use decree_e2e::TestCluster;
 use decree_e2e::cluster::BROKERS;
 use decree_e2e::cluster::pulsar::Tuning;
 use decree_e2e::parts::progress::Progress;
-use decree_e2e::{TestCluster, install};
+
+use builds::{Build, BuildArguments};
 
 /// Test cluster for benchmarks. It runs only brokers, so that Kubernetes does not compete for CPU.
 const CLUSTER_NAME: &str = "bench";
@@ -51,14 +55,13 @@ struct Arguments {
     /// Duration of each measurement, in seconds
     #[arg(long, default_value_t = 8)]
     seconds: u64,
-    /// Use this sidecar binary instead of building one
-    #[arg(long)]
-    sidecar: Option<PathBuf>,
+    #[command(flatten)]
+    builds: BuildArguments,
     /// Measure only the cost of events
-    #[arg(long, conflicts_with = "pulsar")]
+    #[arg(long, conflicts_with_all = ["pulsar", "beside"])]
     events: bool,
     /// Measure only the proposal latency on Pulsar
-    #[arg(long)]
+    #[arg(long, conflicts_with = "beside")]
     pulsar: bool,
     /// Turn off the Pulsar broker's dispatch delay
     #[arg(long, requires = "pulsar")]
@@ -72,22 +75,19 @@ fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let progress = Progress::new();
     // Compile before the brokers start competing for CPU.
-    let sidecar = match arguments.sidecar.clone() {
-        Some(sidecar) => sidecar,
-        None => install::build_release(&TestCluster::named(CLUSTER_NAME)?, &["decree-sidecar"], &progress)?
-            .join("decree-sidecar"),
-    };
+    let builds = arguments.builds.resolve(&TestCluster::named(CLUSTER_NAME)?, &progress)?;
     let cluster = TestCluster::brokers_up(CLUSTER_NAME, &progress)?;
-    let measured = measure(&cluster, &sidecar, &arguments, &progress);
+    let measured = measure(&cluster, &builds, &arguments, &progress);
     measured.and(cluster.down())
 }
 
 fn measure(
     cluster: &TestCluster,
-    sidecar: &std::path::Path,
+    builds: &[Build],
     arguments: &Arguments,
     progress: &Progress,
 ) -> Result<()> {
+    let sidecar = builds[0].sidecar.as_path();
     let seconds = Duration::from_secs(arguments.seconds);
     if arguments.pulsar {
         // The Kafka brokers would compete for CPU.
@@ -110,7 +110,10 @@ fn measure(
         if arguments.events {
             return events::run(&brokers, sidecar, seconds).await;
         }
-        propose::run(&brokers, sidecar, seconds).await?;
+        propose::run(&brokers, builds, seconds).await?;
+        if builds.len() > 1 {
+            return Ok(());
+        }
         apply::run(&brokers, sidecar, seconds).await
     })
 }

@@ -3,32 +3,44 @@
 //!
 //! `cargo bench -p decree-e2e --bench snapshots` runs three sidecars, unmodified Open Policy Agents and SeaweedFS on
 //! loopback. Pass `-- --sidecar PATH` for another binary.
+//!
+//! `-- --history` measures writes and rebuilds as an engine ages instead. Add `--beside b4f0fd5` to compare builds.
 
 #[path = "snapshots/agents.rs"]
 mod agents;
+#[path = "order/builds.rs"]
+mod builds;
 #[path = "group/ca.rs"]
 mod ca;
 #[path = "group/config.rs"]
 mod config;
+#[path = "snapshots/history.rs"]
+mod history;
+#[path = "order/http.rs"]
+#[allow(dead_code)] // shared with other benchmarks
+mod http;
+#[path = "group/rounds.rs"]
+#[allow(dead_code)] // shared with other benchmarks
+mod rounds;
 #[path = "snapshots/s3.rs"]
 mod s3;
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::ops::Range;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
 use clap::Parser;
+use decree_e2e::TestCluster;
 use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Request};
 use decree_e2e::parts::progress::Progress;
 use decree_e2e::util::usage;
-use decree_e2e::{TestCluster, install};
 use serde_json::{Value, json};
 
 use agents::{Agents, Programs, TIMEOUT};
+use builds::BuildArguments;
 use s3::S3Server;
 
 const KEYS: usize = 1000;
@@ -38,6 +50,7 @@ const JOINS: usize = 3;
 
 /// Benchmarks joining from a snapshot against replaying the log.
 #[derive(Debug, Parser)]
+#[command(mut_arg("beside", |beside| beside.requires("history")))]
 struct Arguments {
     /// The numbers of writes after which a join is measured
     #[arg(long, value_delimiter = ',', default_value = "20000,200000")]
@@ -45,9 +58,12 @@ struct Arguments {
     /// The size of the state in the memory measurement, in MiB
     #[arg(long, default_value_t = 1024)]
     state_mib: u64,
-    /// Use this sidecar binary instead of building one
-    #[arg(long)]
-    sidecar: Option<PathBuf>,
+    /// Overwrite one key instead, and measure writes, a rebuild and sizes at these numbers of commands
+    #[arg(long, conflicts_with_all = ["writes", "state_mib"], value_delimiter = ',', num_args = 0..=1)]
+    #[arg(default_missing_value = "20000,200000,600000,2000000")]
+    history: Vec<usize>,
+    #[command(flatten)]
+    builds: BuildArguments,
     /// Passed by Cargo to every benchmark
     #[arg(long, hide = true)]
     bench: bool,
@@ -55,25 +71,26 @@ struct Arguments {
 
 fn main() -> Result<()> {
     let (arguments, progress, cluster) = (Arguments::parse(), Progress::new(), TestCluster::named("bench")?);
-    let sidecar = match arguments.sidecar {
-        Some(sidecar) => sidecar,
-        None => install::build_release(&cluster, &["decree-sidecar"], &progress)?.join("decree-sidecar"),
-    };
+    let builds = arguments.builds.resolve(&cluster, &progress)?;
     cluster.parts().ensure_opa(&progress)?;
-    cluster.parts().ensure_seaweedfs(&progress)?;
-    let programs = Programs { sidecar, opa: cluster.parts().opa_binary() };
-    let s3 = S3Server::start(&cluster.parts().seaweedfs.join("weed"))?;
+    let builds = Programs::of_each(builds, &cluster.parts().opa_binary());
     let compacted = json!({"commands": {"rules": [{"pathPrefix": "/v1/data/", "compact": true}]}});
+    if !arguments.history.is_empty() {
+        return history::run(&builds, &json!({"sources": {"bench": compacted}}), &arguments.history);
+    }
+    cluster.parts().ensure_seaweedfs(&progress)?;
+    let programs = &builds[0];
+    let s3 = S3Server::start(&cluster.parts().seaweedfs.join("weed"))?;
     println!("| Start from | Writes | Join | Writes per second |\n| --- | --- | --- | --- |");
     for (name, snapshots) in [
         ("Snapshot", json!({"s3": s3.bucket("join"), "sources": {"bench": compacted}})),
         ("Replay", Value::Null),
     ] {
-        join_times(name, Agents::start(&programs, 3, snapshots)?, &arguments.writes)?;
+        join_times(name, Agents::start(programs, 3, snapshots)?, &arguments.writes)?;
     }
     let volume =
         json!({"everyCommands": 100, "s3": s3.bucket("memory"), "sources": {"bench": {"volume": {}}}});
-    memory(Agents::start(&programs, 1, volume)?, arguments.state_mib)
+    memory(Agents::start(programs, 1, volume)?, arguments.state_mib)
 }
 
 fn join_times(name: &str, mut agents: Agents<'_>, writes: &[usize]) -> Result<()> {

@@ -236,6 +236,17 @@ impl Parts {
         self.ensure_commit(release::WITH_SNAPSHOTS, compiled, progress)
     }
 
+    /// Only the sidecar of a release, with the profile of released images. Returns its binary.
+    pub fn ensure_released_sidecar(&self, commit: &str, progress: &Progress) -> Result<PathBuf> {
+        let releases = [release::FIRST, release::WITH_SNAPSHOTS];
+        let found = releases.into_iter().find(|known| *known == commit);
+        let commit =
+            found.with_context(|| format!("{commit} is not a release; use {}", releases.join(" or ")))?;
+        let target = self.cache.join("released-sidecars");
+        let build = |context: &cache::BuildContext<'_>| release::build_sidecar(context, commit, &target);
+        Ok(self.ensure_part(&release::sidecar_recipe(commit), progress, build)?.join("decree-sidecar"))
+    }
+
     fn ensure_commit(&self, commit: &'static str, compiled: &Path, progress: &Progress) -> Result<()> {
         let build = |context: &cache::BuildContext<'_>| release::build(context, commit, compiled);
         cache::ensure(&self.cache, &release::recipe(commit), progress, build)

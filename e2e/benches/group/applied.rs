@@ -84,7 +84,7 @@ pub(crate) enum Part {
 
 pub(crate) async fn run(
     parts: &Parts,
-    programs: &Programs,
+    builds: &[Programs],
     seconds: Duration,
     clients: &[usize],
     selected: &[Part],
@@ -94,27 +94,35 @@ pub(crate) async fn run(
     println!("| Work | Clients | System | Per second | p50 |\n| --- | --- | --- | --- | --- |");
     for part in selected {
         match part {
-            Part::Queries => queries(programs, clients, round).await?,
-            Part::Writes => writes(programs, &etcd, clients, round).await?,
-            Part::Batches => batches(&programs.sidecar, &etcd, clients, round).await?,
+            Part::Queries => queries(builds, clients, round).await?,
+            Part::Writes => writes(builds, &etcd, clients, round).await?,
+            Part::Batches => batches(&builds[0].sidecar, &etcd, clients, round).await?,
         }
     }
     Ok(())
 }
 
-async fn queries(programs: &Programs, clients: &[usize], round: Duration) -> Result<()> {
-    let agents = block_in_place(|| Agents::start(programs, MEMBERS, Value::Null))?;
-    let (proxy, opa) = (agents.proxy_address(0), block_in_place(|| Server::opa(&programs.opa))?);
+fn start_groups(builds: &[Programs]) -> Result<Vec<Agents<'_>>> {
+    block_in_place(|| builds.iter().map(|programs| Agents::start(programs, MEMBERS, Value::Null)).collect())
+}
+
+async fn queries(builds: &[Programs], clients: &[usize], round: Duration) -> Result<()> {
+    let groups = start_groups(builds)?;
+    let opa = block_in_place(|| Server::opa(&builds[0].opa))?;
     let nginx = block_in_place(|| Server::nginx(opa.address))?;
-    for server in [proxy, opa.address] {
+    let proxies = || groups.iter().map(|agents| agents.proxy_address(0));
+    for server in proxies().chain([opa.address]) {
         let mut client = HttpConnection::connect(server).await?;
         for key in 0..KEYS {
             ensure!(client.send(put(key)?).await? == 204, "cannot write key {key}");
         }
     }
     for &clients in clients {
-        let mut systems = [("Decree", proxy), ("nginx", nginx.address), ("OPA alone", opa.address)]
-            .map(|(name, server)| (name, server, Vec::new()));
+        let decree = builds.iter().map(|build| build.name.as_str()).zip(proxies());
+        let mut systems: Vec<_> = decree
+            .chain([("nginx", nginx.address), ("OPA alone", opa.address)])
+            .map(|(name, server)| (name, server, Vec::new()))
+            .collect();
         for _ in 0..ROUNDS {
             for (_, server, rounds) in &mut systems {
                 rounds.push(Work::Query.round(&[*server], clients, round).await?);
@@ -125,31 +133,41 @@ async fn queries(programs: &Programs, clients: &[usize], round: Duration) -> Res
     Ok(())
 }
 
-async fn writes(programs: &Programs, etcd: &etcd::Cluster, clients: &[usize], round: Duration) -> Result<()> {
-    let mut agents = block_in_place(|| Agents::start(programs, MEMBERS, Value::Null))?;
-    let proxies: Vec<_> = (0..MEMBERS).map(|n| agents.proxy_address(n)).collect();
-    let mut commands = Work::Write.round(&proxies, 1, round).await?.latencies.len();
+async fn writes(builds: &[Programs], etcd: &etcd::Cluster, clients: &[usize], round: Duration) -> Result<()> {
+    let (mut groups, mut commands) = (start_groups(builds)?, Vec::new());
+    for agents in &groups {
+        commands.push(write(agents, 1, round).await?.0.latencies.len());
+    }
     for &clients in clients {
-        let (mut decree_rounds, mut etcd_rounds, mut costs) = (Vec::new(), Vec::new(), Vec::new());
+        let mut etcd_rounds = Vec::new();
+        let mut results: Vec<Vec<(Round, [f64; 2])>> = builds.iter().map(|_| Vec::new()).collect();
         for _ in 0..ROUNDS {
             etcd_rounds.push(etcd.round(clients, round).await?);
-            let (writes, cost) = write(&agents, &proxies, clients, round).await?;
-            commands += writes.latencies.len();
-            decree_rounds.push(writes);
-            costs.push(cost);
+            for (n, agents) in groups.iter().enumerate() {
+                let (writes, cost) = write(agents, clients, round).await?;
+                commands[n] += writes.latencies.len();
+                results[n].push((writes, cost));
+            }
         }
-        let [leader, follower] = [0, 1].map(|role| median(costs.iter().map(|cost| cost[role]).collect()));
-        let system = format!("Decree (CPU: leader {leader:.0} µs, follower {follower:.0} µs)");
-        print_row("Applied PUT", clients, &system, decree_rounds);
+        for (build, results) in builds.iter().zip(results) {
+            let (rounds, costs): (Vec<_>, Vec<_>) = results.into_iter().unzip();
+            let [leader, follower] = [0, 1].map(|role| median(costs.iter().map(|cost| cost[role]).collect()));
+            let system = format!("{} (CPU: leader {leader:.0} µs, follower {follower:.0} µs)", build.name);
+            print_row("Applied PUT", clients, &system, rounds);
+        }
         print_row("Applied PUT", clients, "etcd", etcd_rounds);
     }
-    let opa = block_in_place(|| Server::opa(&programs.opa))?;
-    let (mut direct, mut replays) = (Vec::new(), Vec::new());
+    let opa = block_in_place(|| Server::opa(&builds[0].opa))?;
+    let (mut direct, mut replays) = (Vec::new(), vec![Vec::new(); builds.len()]);
     for _ in 0..ROUNDS {
         direct.push(Work::Write.round(&[opa.address], 1, round).await?);
-        replays.push(block_in_place(|| replay_rate(&mut agents))?);
+        for (agents, rates) in groups.iter_mut().zip(&mut replays) {
+            rates.push(block_in_place(|| replay_rate(agents))?);
+        }
     }
-    println!("| Replay of {commands} PUTs | | Decree | {:.0} | |", median(replays));
+    for ((build, commands), rates) in builds.iter().zip(commands).zip(replays) {
+        println!("| Replay of {commands} PUTs | | {} | {:.0} | |", build.name, median(rates));
+    }
     print_row("PUT", 1, "OPA alone", direct);
     Ok(())
 }
@@ -198,17 +216,13 @@ pub(crate) fn json_payload(bytes: usize) -> Bytes {
 }
 
 /// Runs a round of writes. Also returns the microseconds of CPU for each write in the leader and in a follower.
-async fn write(
-    agents: &Agents<'_>,
-    proxies: &[SocketAddr],
-    clients: usize,
-    round: Duration,
-) -> Result<(Round, [f64; 2])> {
+async fn write(agents: &Agents<'_>, clients: usize, round: Duration) -> Result<(Round, [f64; 2])> {
     let (leader, follower) =
         block_in_place(|| anyhow::Ok((agents.with_role("Leader")?, agents.follower()?)))?;
     let (leader, follower) =
         (Usage::of(agents.sidecar_pid(leader))?, Usage::of(agents.sidecar_pid(follower))?);
-    let writes = Work::Write.round(proxies, clients, round).await?;
+    let proxies: Vec<_> = (0..MEMBERS).map(|n| agents.proxy_address(n)).collect();
+    let writes = Work::Write.round(&proxies, clients, round).await?;
     let cost = [leader.read()?, follower.read()?].map(|(_, cores)| cores * 1e6 / rate(&writes));
     Ok((writes, cost))
 }

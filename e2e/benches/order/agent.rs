@@ -9,7 +9,9 @@ use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use decree_e2e::client::Client;
 use decree_e2e::cluster::pulsar::{ADMIN_URL, SERVICE_URL};
+use decree_e2e::util::wait;
 use decree_kafka::{Admin, Connection, Header, NewRecord, NewTopic, Producer, ProducerSettings};
 use decree_pulsar::{LogTopic, Retention};
 use decree_wire::control::Control;
@@ -20,6 +22,7 @@ use serde_json::{Value, json};
 use crate::http::HttpConnection;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Name of the log file in the sidecar's directory.
 const LOG: &str = "log";
 
@@ -166,6 +169,14 @@ impl Agent {
 
     pub(crate) fn pid(&self) -> u32 {
         self.child.id()
+    }
+
+    /// Waits until the replica has applied its backlog, which would take CPU from the next round.
+    pub(crate) fn settle(&self) -> Result<()> {
+        let client = Client::new(format!("http://{}", self.health));
+        wait::until("the replica to catch up", SETTLE_TIMEOUT, || {
+            Ok((client.get_json("/status")?["replica"]["lag"] == 0).then_some(()))
+        })
     }
 
     async fn until_ready(&mut self) -> Result<()> {

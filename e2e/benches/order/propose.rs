@@ -2,15 +2,16 @@
 //! server.
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use rdkafka::producer::{FutureProducer, FutureRecord};
+use tokio::task::block_in_place;
 
 use crate::agent::{Agent, Engine};
+use crate::builds::Build;
 use crate::http::HttpConnection;
 use crate::numbers::{median, ms, percentile};
 use crate::receiver::{self, Busy};
@@ -48,46 +49,55 @@ impl Samples {
     }
 }
 
-pub(crate) async fn run(brokers: &str, sidecar: &Path, seconds: Duration) -> Result<()> {
-    let (application, _) = receiver::start(Busy::default()).await?;
-    let engine = Engine::create(brokers, "propose").await?;
-    let agent = Agent::start(&engine, sidecar, "bench-0", application).await?;
+pub(crate) async fn run(brokers: &str, builds: &[Build], seconds: Duration) -> Result<()> {
+    let mut agents = Vec::new();
+    for build in builds {
+        let (application, _) = receiver::start(Busy::default()).await?;
+        let engine = Engine::create(brokers, "propose").await?;
+        agents.push(Agent::start(&engine, &build.sidecar, "bench-0", application).await?);
+    }
     let baseline_engine = Engine::create(brokers, "bare").await?;
     let direct = kafka_baseline::producer(brokers)?;
     let proxy = http_baseline::start(kafka_baseline::producer(brokers)?, &baseline_engine.topic).await?;
     let round = seconds / u32::try_from(ROUNDS)?;
+    // Warms up the brokers' JIT compilers.
+    produce(&direct, &baseline_engine.topic, 1, seconds).await?;
     println!("\nProposal latency, {PAYLOAD} bytes, acks=all, three brokers; medians of {ROUNDS} rounds");
     println!(
         "  bare: librdkafka only; http: librdkafka behind a minimal HTTP/1.1 server in the client process"
     );
     println!(
-        "clients   p50 bare      http   sidecar    added |  p99 bare      http   sidecar | per second bare    http sidecar  vs bare vs http"
+        "clients   p50 bare      http   sidecar    added |  p99 bare      http   sidecar | per second bare    http sidecar  vs bare vs http | build"
     );
     for clients in CLIENTS {
-        let (mut direct_samples, mut proxy_samples, mut sidecar_samples) =
-            (Samples::default(), Samples::default(), Samples::default());
+        let (mut direct_samples, mut proxy_samples) = (Samples::default(), Samples::default());
+        let mut sidecar_samples: Vec<_> = agents.iter().map(|_| Samples::default()).collect();
         for _ in 0..ROUNDS {
             direct_samples.add(produce(&direct, &baseline_engine.topic, clients, round).await?);
             proxy_samples.add(propose(proxy, clients, round).await?);
-            sidecar_samples.add(propose(agent.api, clients, round).await?);
+            for (agent, samples) in agents.iter().zip(&mut sidecar_samples) {
+                samples.add(propose(agent.api, clients, round).await?);
+                block_in_place(|| agent.settle())?;
+            }
         }
-        let ([a50, a99, a_rate], [l50, l99, l_rate], [s50, s99, s_rate]) =
-            (direct_samples.medians(), proxy_samples.medians(), sidecar_samples.medians());
+        let ([a50, a99, a_rate], [l50, l99, l_rate]) = (direct_samples.medians(), proxy_samples.medians());
         let t = |seconds| ms(Duration::from_secs_f64(seconds));
-        println!(
-            "{clients:>7} {:>8}ms {:>7}ms {:>7}ms {:>6.2}ms | {:>7}ms {:>7}ms {:>7}ms | {a_rate:>15.0} {l_rate:>7.0} {s_rate:>7.0} {:>8.2} {:>7.2}",
-            t(a50),
-            t(l50),
-            t(s50),
-            (s50 - a50) * 1000.0,
-            t(a99),
-            t(l99),
-            t(s99),
-            s_rate / a_rate,
-            s_rate / l_rate,
-        );
+        for (Build { name, .. }, samples) in builds.iter().zip(sidecar_samples) {
+            let [s50, s99, s_rate] = samples.medians();
+            println!(
+                "{clients:>7} {:>8}ms {:>7}ms {:>7}ms {:>6.2}ms | {:>7}ms {:>7}ms {:>7}ms | {a_rate:>15.0} {l_rate:>7.0} {s_rate:>7.0} {:>8.2} {:>7.2} | {name}",
+                t(a50),
+                t(l50),
+                t(s50),
+                (s50 - a50) * 1000.0,
+                t(a99),
+                t(l99),
+                t(s99),
+                s_rate / a_rate,
+                s_rate / l_rate,
+            );
+        }
     }
-    println!("goal: p50 within 0.5 ms of bare, throughput at least 0.8 of it");
     Ok(())
 }
 

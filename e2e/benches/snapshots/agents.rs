@@ -12,6 +12,7 @@ use decree_e2e::util::wait;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::builds::Build;
 use crate::ca::CertificateAuthority;
 use crate::config::{config, install, peer, pod};
 
@@ -20,8 +21,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const LISTENERS: [&str; 4] = ["api", "health", "replicate", "peers"];
 
 pub(crate) struct Programs {
+    /// The name of the sidecar's build.
+    pub(crate) name: String,
     pub(crate) sidecar: PathBuf,
     pub(crate) opa: PathBuf,
+}
+
+impl Programs {
+    pub(crate) fn of_each(builds: Vec<Build>, opa: &Path) -> Vec<Self> {
+        builds
+            .into_iter()
+            .map(|Build { name, sidecar }| Self { name, sidecar, opa: opa.to_owned() })
+            .collect()
+    }
 }
 
 /// A child process that is killed on drop.
@@ -79,8 +91,11 @@ impl<'a> Agents<'a> {
             let mut config = config(&members, SocketAddr::from(([127, 0, 0, 1], agents.all[n].ports[4])));
             let rule = json!({"methods": ["PUT"], "pathPrefix": "/v1/data/"});
             config["classes"][0]["mode"] = json!({"replicate": {"rules": [rule], "reads": "Barrier"}});
-            (config["snapshots"], config["group"]["fixed"]["settings"]["level"]) =
-                (snapshots.clone(), json!(4));
+            // The first release rejects settings that have a level.
+            if !snapshots.is_null() {
+                (config["snapshots"], config["group"]["fixed"]["settings"]["level"]) =
+                    (snapshots.clone(), json!(4));
+            }
             install(&agents.directory(n), &config, &authority, &peer(n))?;
             std::fs::create_dir(agents.volume(n))?;
             agents.spawn(n)?;
@@ -96,6 +111,9 @@ impl<'a> Agents<'a> {
             .envs(ACCESS_KEY)
             .env("DECREE_POD", pod(n))
             .env("DECREE_POD_UID", self.pods.to_string());
+        if !self.has_volume {
+            sidecar.env("DECREE_RESTART", "Container");
+        }
         for flag in ["document", "state", "run"].into_iter().chain(self.has_volume.then_some("volume")) {
             sidecar.arg(format!("--{flag}")).arg(self.directory(n).join(flag));
         }
@@ -124,6 +142,15 @@ impl<'a> Agents<'a> {
         self.wait_for_voters().map(|()| took)
     }
 
+    /// Kills agent `n`'s application with SIGKILL, and starts an empty one.
+    #[allow(dead_code)] // only the snapshot benchmark uses it
+    pub(crate) fn restart_application(&mut self, n: usize) -> Result<()> {
+        let agent = &mut self.all[n];
+        agent.processes.truncate(1);
+        agent.processes.push(Process(opa_command(&self.programs.opa, agent.ports[4]).spawn()?));
+        Ok(())
+    }
+
     fn wait_for_voters(&self) -> Result<()> {
         let is_settled = |status: &Value| {
             let members = status["group"]["members"].as_array().map(Vec::as_slice).unwrap_or_default();
@@ -137,7 +164,7 @@ impl<'a> Agents<'a> {
         wait::until_every(POLL_INTERVAL, what, TIMEOUT, || Ok(holds(&self.status(n)?).then_some(())))
     }
 
-    fn status(&self, n: usize) -> Result<Value> {
+    pub(crate) fn status(&self, n: usize) -> Result<Value> {
         Client::new(format!("http://127.0.0.1:{}", self.all[n].ports[1])).get_json("/status")
     }
 
@@ -162,7 +189,7 @@ impl<'a> Agents<'a> {
         self.all[n].processes[0].0.id()
     }
 
-    fn directory(&self, n: usize) -> PathBuf {
+    pub(crate) fn directory(&self, n: usize) -> PathBuf {
         self.directory.path().join(n.to_string())
     }
 

@@ -1,4 +1,4 @@
-//! The released operator, sidecar and charts, built from Git history for the upgrade test.
+//! The released operator, sidecar and charts, built from Git history for the upgrade test and the benchmarks.
 
 use std::fs;
 use std::path::Path;
@@ -16,13 +16,35 @@ const PROGRAMS: [&str; 2] = ["decree-operator", "decree-sidecar"];
 
 /// Gives the release's crates other artifact names than this checkout's, and compiles them quickly.
 const PROFILE: [&str; 2] = ["profile.dev.debug=false", "profile.dev.package.decree-sidecar.opt-level=0"];
+/// Cargo's arguments for a sidecar with the profile of released images.
+const SIDECAR_BUILD: [&str; 4] = ["build", "--locked", "--profile=dist", "--package=decree-sidecar"];
 
 pub(super) fn recipe(commit: &'static str) -> Recipe {
     Recipe { name: "decree", version: commit, files: Vec::new(), flags: PROFILE.map(str::to_owned).into() }
 }
 
-/// Builds the commit from the repository in the working directory. Reuses the dependencies in `compiled`.
-pub(super) fn build(context: &BuildContext<'_>, commit: &str, compiled: &Path) -> Result<()> {
+pub(super) fn sidecar_recipe(commit: &'static str) -> Recipe {
+    Recipe {
+        name: "sidecar",
+        version: commit,
+        files: Vec::new(),
+        flags: SIDECAR_BUILD.map(str::to_owned).into(),
+    }
+}
+
+/// Builds the commit's sidecar for a benchmark. Its crates have the same artifact names as this checkout's, so `target`
+/// must not be the checkout's target directory.
+pub(super) fn build_sidecar(context: &BuildContext<'_>, commit: &str, target: &Path) -> Result<()> {
+    check_out(context, commit)?;
+    let mut cargo = Command::new("cargo");
+    cargo.args(SIDECAR_BUILD).current_dir(context.source);
+    context.run(cargo.env("CARGO_TARGET_DIR", target).env("CARGO_BUILD_BUILD_DIR", target))?;
+    fs::copy(target.join("dist/decree-sidecar"), context.output.join("decree-sidecar"))?;
+    Ok(())
+}
+
+/// Unpacks the commit from the repository in the working directory.
+fn check_out(context: &BuildContext<'_>, commit: &str) -> Result<()> {
     let archive = context.source.join("release.tar");
     let export = r#"git -C "$(git rev-parse --show-toplevel)" archive --output "$0" "$1""#;
     context.run(Command::new("sh").args(["-c", export]).arg(&archive).arg(commit)).with_context(|| {
@@ -31,9 +53,12 @@ pub(super) fn build(context: &BuildContext<'_>, commit: &str, compiled: &Path) -
     tar::Archive::new(fs::File::open(&archive)?).unpack(context.source)?;
 
     // Releases share artifact names, and Cargo would take files with the commit's time for unchanged.
-    context
-        .run(Command::new("find").arg(context.source).args(["-name", "*.rs", "-exec", "touch", "{}", "+"]))?;
+    context.run(Command::new("find").arg(context.source).args(["-name", "*.rs", "-exec", "touch", "{}", "+"]))
+}
 
+/// Builds the commit's programs for tests. Reuses the dependencies in `compiled`.
+pub(super) fn build(context: &BuildContext<'_>, commit: &str, compiled: &Path) -> Result<()> {
+    check_out(context, commit)?;
     let target = context.source.join("target");
     let mut cargo = Command::new("cargo");
     // With the test harness selected too, Cargo resolves the same features as for this checkout.

@@ -1,0 +1,44 @@
+//! The flags that select the sidecar builds to measure.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use decree_e2e::parts::progress::Progress;
+use decree_e2e::{TestCluster, install};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct BuildArguments {
+    /// Use this sidecar binary instead of building one
+    #[arg(long)]
+    sidecar: Option<PathBuf>,
+    /// Also measure these sidecars, in alternation. Each is a binary's absolute path, or a release to build: 768797b or b4f0fd5
+    #[arg(long, value_delimiter = ',')]
+    beside: Vec<String>,
+}
+
+/// A sidecar binary, and its name in the results.
+#[derive(Debug)]
+pub(crate) struct Build {
+    pub(crate) name: String,
+    pub(crate) sidecar: PathBuf,
+}
+
+impl BuildArguments {
+    /// Compiles what is missing. Returns the build under test, followed by those of `--beside`.
+    pub(crate) fn resolve(&self, cluster: &TestCluster, progress: &Progress) -> Result<Vec<Build>> {
+        let sidecar = match &self.sidecar {
+            Some(sidecar) => sidecar.clone(),
+            None => install::build_release(cluster, &["decree-sidecar"], progress)?.join("decree-sidecar"),
+        };
+        let mut builds = vec![Build { name: "Decree".into(), sidecar }];
+        for name in &self.beside {
+            let sidecar = if name.contains('/') {
+                PathBuf::from(name)
+            } else {
+                cluster.parts().ensure_released_sidecar(name, progress)?
+            };
+            builds.push(Build { name: name.clone(), sidecar });
+        }
+        Ok(builds)
+    }
+}
