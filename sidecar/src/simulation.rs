@@ -72,7 +72,7 @@ pub struct Surroundings<'a> {
     pub application: Arc<dyn Application>,
     pub bucket: Arc<dyn Bucket>,
     pub journal_crashes: CrashPoint,
-    /// The pod's directory for the delivery intent and for staged snapshot files.
+    /// The pod's directory for the journal and for staged snapshot files.
     pub directory: &'a Path,
 }
 

@@ -40,6 +40,7 @@ pub(super) fn plan(
     let mut files = files(document.files().chain(extensions.files()), fetched);
     extensions.previous_buckets.clone_from(&locations.previous);
     extensions.retain_ms = extensions.retain_ms.or(locations.retain_ms);
+    extensions.max_lag_ms = engine.max_lag.and_then(|lag| u64::try_from(lag.as_millis()).ok());
     files.extend(locations.files.clone());
     plan.alerts.extend(invalid_acceptance(fetched));
     let mut desired =
@@ -201,5 +202,12 @@ mod tests {
         fetched.object.spec.snapshots = Some(serde_json::from_value(json!({"retain": "1h"})).unwrap());
         assert!(!reconcile(&mut fetched));
         assert_eq!(stored_extensions(&fetched).unwrap().retain_ms, Some(3_600_000));
+    }
+
+    #[test]
+    fn the_sidecars_get_the_default_lag_limit() {
+        let mut fetched = fetched(None);
+        reconcile(&mut fetched);
+        assert_eq!(stored_extensions(&fetched).unwrap().max_lag_ms, Some(5000));
     }
 }
