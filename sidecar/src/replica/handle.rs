@@ -233,6 +233,11 @@ impl Handle {
         instance.filter(|instance| !instance.is_unidentified() && self.state.unknown_state().is_none())
     }
 
+    /// Whether no command has been applied and none is in doubt, so that every instance has the right state.
+    pub(crate) fn accepts_any_instance(&self) -> bool {
+        self.state.recorded() == RecordedState::default() && self.state.unknown_state().is_none()
+    }
+
     pub(crate) fn detector(&self) -> Arc<dyn InstanceDetector> {
         Arc::clone(&self.state.detector)
     }
@@ -255,7 +260,7 @@ impl Handle {
     /// # Errors
     /// The problem to return to the client with status 503.
     pub fn responder_known(&self) -> Result<(), Trouble> {
-        self.observe_known().map(drop)
+        if self.accepts_any_instance() { Ok(()) } else { self.observe_known().map(drop) }
     }
 
     /// Observes the application's port. Fails if the application's state is unknown.

@@ -245,10 +245,11 @@ fn require_serving(engine: &Engine) -> Result<(), Problem> {
     blocker.map_or(Ok(()), |trouble| Err(Problem::from_trouble(&trouble)))
 }
 
-/// Where to forward a request. Checks the listening socket now, unless the pool does so for each connection.
+/// Where to forward a request. Checks the listening socket now, unless the pool does so for each connection or
+/// it does not matter yet.
 fn destination(engine: &Engine) -> Result<Destination, Problem> {
     let to = Destination::of(engine);
-    if to.instance.is_none() {
+    if to.instance.is_none() && !engine.replica.accepts_any_instance() {
         require_known_instance(engine)?;
     }
     Ok(to)
