@@ -116,6 +116,7 @@ impl Sidecar {
             access_key: None,
             tls: decree_kafka::Tls::default(),
             previous: Vec::new(),
+            max_replay: None,
             retention: None,
             first_position: Position(0),
         }));

@@ -23,6 +23,13 @@ pub struct Snapshots {
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s')")
         .message("snapshots.every must be a duration of at least 1s, for example 1h"))]
     pub every: Duration,
+    /// A snapshot is also taken once delivering the commands since the last one has taken this long, which is about
+    /// what a rebuild needs to replay them. Minimum: 1s. Default: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s')")
+        .message("snapshots.maxReplay must be a duration of at least 1s, in the units ms, s, m or h, for example 30s"))]
+    pub max_replay: Option<Duration>,
     /// Number of snapshots kept for each class. Range: 1 to 100. Default: 3.
     #[serde(default = "default_keep")]
     #[schemars(range(min = 1, max = 100))]
@@ -47,7 +54,7 @@ pub struct Snapshots {
 impl Default for Snapshots {
     fn default() -> Self {
         let (every_commands, every, keep) = (default_every_commands(), default_every(), default_keep());
-        Self { every_commands, every, keep, retain: None, trim_log: false, s3: None }
+        Self { every_commands, every, max_replay: None, keep, retain: None, trim_log: false, s3: None }
     }
 }
 

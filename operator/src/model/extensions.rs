@@ -37,8 +37,10 @@ pub fn render(object: &DecisionEngine) -> Extensions {
     extensions.accept_replay = accepted_replay(object).and_then(Result::ok);
     extensions.import = import(&object.spec);
     extensions.read_only = object.spec.read_only;
-    extensions.retain_ms =
-        object.spec.snapshots.as_ref().and_then(|snapshots| snapshots.retain).map(milliseconds);
+    if let Some(snapshots) = &object.spec.snapshots {
+        extensions.retain_ms = snapshots.retain.map(milliseconds);
+        extensions.max_replay_ms = snapshots.max_replay.map(milliseconds);
+    }
     extensions
 }
 

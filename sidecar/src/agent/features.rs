@@ -117,6 +117,7 @@ impl Features {
             access_key: credentials.s3_key.clone(),
             tls: credentials.s3_tls.clone(),
             previous: self.extensions().previous_buckets,
+            max_replay: self.extensions().extensions.max_replay_ms.map(Duration::from_millis),
             retention: self.extensions().extensions.retain_ms.map(Retention::from_millis),
             first_position: self.extensions().import.first_position.unwrap_or_default(),
         }));

@@ -1,5 +1,7 @@
 //! What the apply loop reports about the entries that it processes.
 
+use std::time::Duration;
+
 use decree_wire::document::snapshots::Source;
 use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
@@ -28,10 +30,11 @@ pub(crate) enum Task {
 
 impl Snapshots {
     /// Counts a command or read barrier toward the next snapshot.
-    pub(crate) fn count(&self, payload_bytes: usize) {
+    pub(crate) fn count(&self, payload_bytes: usize, delivery_time: Duration) {
         let unsaved = &mut self.0.rounds.lock().unsaved;
         unsaved.commands += 1;
         unsaved.bytes += payload_bytes as u64;
+        unsaved.delivery_time += delivery_time;
     }
 
     /// Processes a snapshot entry at a position and log time. It is not live during a replay.

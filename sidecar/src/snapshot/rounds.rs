@@ -25,11 +25,12 @@ const DISCOVERY_TIME: Duration = Duration::from_secs(2);
 /// The number of rounds whose digests are kept.
 const KEPT_ROUNDS: usize = 3;
 
-/// Commands and their payload bytes.
+/// Commands, their payload bytes, and how long their delivery took.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Usage {
     pub(super) commands: u64,
     pub(super) bytes: u64,
+    pub(super) delivery_time: Duration,
 }
 
 /// What this agent must do at an entry.
@@ -117,6 +118,7 @@ impl Rounds {
                 if let Some(open) = self.open.take_if(|open| open.round == *round).filter(|_| *saved) {
                     self.unsaved.commands -= open.unsaved.commands;
                     self.unsaved.bytes -= open.unsaved.bytes;
+                    self.unsaved.delivery_time -= open.unsaved.delivery_time;
                     self.anchor = Some(*round);
                 }
             }

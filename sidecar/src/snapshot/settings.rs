@@ -26,6 +26,8 @@ pub(crate) struct Settings {
     pub(crate) tls: Tls,
     /// Where the snapshots were stored before, newest first.
     pub(crate) previous: Vec<Bucket>,
+    /// The total delivery time after which a snapshot is due.
+    pub(crate) max_replay: Option<Duration>,
     pub(crate) retention: Option<Retention>,
     /// Where the engine's own log starts. Anything before it was imported.
     pub(crate) first_position: Position,
@@ -52,6 +54,7 @@ impl Settings {
             access_key: None,
             tls: Tls::default(),
             previous: Vec::new(),
+            max_replay: None,
             retention: None,
             first_position: Position(0),
         }
@@ -95,8 +98,12 @@ impl Settings {
     pub(super) fn is_due(&self, unsaved: Usage, age: Duration, volume_bytes: u64) -> bool {
         let Snapshots { every_commands, every_ms, keep, .. } = self.configured;
         let fills_volume = self.stores_log && unsaved.bytes >= volume_bytes / (4 * (u64::from(keep) + 1));
+        let replays_slowly = self.max_replay.is_some_and(|limit| unsaved.delivery_time >= limit);
         unsaved.commands > 0
-            && (unsaved.commands >= every_commands || age >= Duration::from_millis(every_ms) || fills_volume)
+            && (unsaved.commands >= every_commands
+                || age >= Duration::from_millis(every_ms)
+                || fills_volume
+                || replays_slowly)
     }
 }
 
@@ -105,16 +112,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_snapshot_is_due_by_count_age_or_size_but_never_while_idle() {
+    fn a_snapshot_is_due_by_count_age_size_or_delivery_time_but_never_while_idle() {
         let settings = |stores_log| Settings {
             stores_log,
             ..Settings::new(EngineName { namespace: "n".into(), name: "e".into() })
         };
         let due = |stores_log, commands, mebibytes: u64, minutes: u64| {
-            let unsaved = Usage { commands, bytes: mebibytes << 20 };
+            let unsaved = Usage { commands, bytes: mebibytes << 20, delivery_time: Duration::MAX };
             settings(stores_log).is_due(unsaved, Duration::from_secs(60 * minutes), 1 << 30)
         };
         assert!(!due(true, 9_999, 63, 59) && !due(true, 0, 0, 600) && !due(false, 1, 64, 0));
         assert!(due(true, 10_000, 0, 0) && due(true, 1, 0, 60) && due(true, 1, 64, 0));
+
+        let limited = Settings { max_replay: Some(Duration::from_secs(2)), ..settings(false) };
+        let unsaved = |ms| Usage { commands: 1, bytes: 0, delivery_time: Duration::from_millis(ms) };
+        assert_eq!([1999, 2000].map(|ms| limited.is_due(unsaved(ms), Duration::ZERO, 0)), [false, true]);
     }
 }

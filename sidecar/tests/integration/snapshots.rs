@@ -189,3 +189,14 @@ fn disk_usage_stays_within_the_volume_while_three_times_its_size_is_written() {
     stores.replace(1);
     stores.until_equal();
 }
+
+#[test]
+fn the_time_of_its_deliveries_makes_a_snapshot_due() {
+    let stores = Stores::new(1, |document| enable(document, 1_000_000, &endpoints()));
+    stores.members.all[0].extend("maxReplayMs", json!(1));
+    let mut stores = stores.running();
+    stores.write_snapshots(2);
+    stores.restart_app(0);
+    stores.until_equal();
+    assert!(stores.snapshots(0)["restored"].is_u64());
+}

@@ -45,6 +45,9 @@ pub struct Extensions {
     /// For how many milliseconds every moment stays restorable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retain_ms: Option<u64>,
+    /// The total delivery time in milliseconds after which a snapshot is due.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_replay_ms: Option<u64>,
     /// The lag in milliseconds above which an agent is not ready, if at least half of its class keeps up. Zero is off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_lag_ms: Option<u64>,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use decree_wire::control::Control;
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
+use tokio::time::Instant;
 
 use crate::log::note::Note;
 use crate::replica::core::applied::Applied;
@@ -21,11 +22,12 @@ pub(crate) struct SnapshotRounds {
     pub(crate) access: Option<SnapshotAccess>,
     /// What the round that the last entry started requires of this replica.
     pub(crate) task: Option<Task>,
+    delivery_started: Option<Instant>,
 }
 
 impl SnapshotRounds {
     pub(super) fn new(class: String, state: Arc<ReplicaState>) -> Self {
-        Self { class, state, access: None, task: None }
+        Self { class, state, access: None, task: None, delivery_started: None }
     }
 
     /// The position from which the next snapshot needs to know what was delivered, even beyond the window.
@@ -35,18 +37,24 @@ impl SnapshotRounds {
 }
 
 impl Observer for SnapshotRounds {
+    fn delivering(&mut self) {
+        self.delivery_started = Some(Instant::now());
+    }
+
     fn applied(&mut self, Applied { entry, .. }: &Applied) -> Result<(), Error> {
         let Some(SnapshotAccess { snapshots, .. }) = &self.access else { return Ok(()) };
         // An agent that is catching up takes part in rounds that began after it started.
         let is_live = || self.state.is_live(entry.position());
+        // The first entry of a batch accounts for all of it.
+        let took = self.delivery_started.take().map(|started| started.elapsed()).unwrap_or_default();
         match entry.body() {
-            Body::Command(command) => snapshots.count(command.payload.len()),
+            Body::Command(command) => snapshots.count(command.payload.len(), took),
             body if Note::is_in(body) => {
                 if let Some(note) = Note::read(body, &self.class) {
                     snapshots.observe_note(note, entry.log_time, is_live());
                 }
             }
-            Body::Void(_) | Body::Control(Control::Barrier(_)) => snapshots.count(0),
+            Body::Void(_) | Body::Control(Control::Barrier(_)) => snapshots.count(0, took),
             Body::Control(Control::Snapshot(step)) => {
                 self.task = snapshots.observe((entry.position(), entry.log_time), step, is_live());
             }
@@ -56,6 +64,7 @@ impl Observer for SnapshotRounds {
     }
 
     fn reset(&mut self, reset: Reset<'_>) {
+        self.delivery_started = None;
         if let (Some(access), Reset::Empty | Reset::Restored(_)) = (&self.access, reset) {
             access.snapshots.restarts_from(reset.current().and_then(|current| current.checkpoint.position()));
         }

@@ -199,9 +199,11 @@ mod tests {
             assert!(reconcile(&mut fetched));
             assert_eq!(stored_extensions(&fetched).unwrap().read_only, read_only);
         }
-        fetched.object.spec.snapshots = Some(serde_json::from_value(json!({"retain": "1h"})).unwrap());
+        fetched.object.spec.snapshots =
+            Some(serde_json::from_value(json!({"retain": "1h", "maxReplay": "2s"})).unwrap());
         assert!(!reconcile(&mut fetched));
         assert_eq!(stored_extensions(&fetched).unwrap().retain_ms, Some(3_600_000));
+        assert_eq!(stored_extensions(&fetched).unwrap().max_replay_ms, Some(2000));
     }
 
     #[test]
