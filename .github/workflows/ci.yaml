@@ -1,0 +1,60 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  verify:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          cache: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: "22"
+      - name: Free disk space and load kernel modules
+        run: |
+          sudo rm -rf /usr/local/lib/android /usr/share/dotnet
+          sudo modprobe --all br_netfilter nf_conntrack overlay
+      # The test cluster needs Debian 12, root and the host's cgroups. Its files are on a volume, because
+      # containerd cannot use an overlay file system inside another.
+      - name: Run .ci/run
+        run: |
+          tools="$(go env GOROOT)/bin:$(dirname "$(command -v node)")"
+          docker run --rm --init --privileged --cgroupns=host --network=host \
+            --volume /var/lib/decree-bed --volume /lib/modules:/lib/modules:ro \
+            --volume "$RUNNER_TOOL_CACHE:$RUNNER_TOOL_CACHE:ro" --volume "$PWD:/checkout" --workdir /checkout \
+            --env "PATH=$tools:/usr/local/cargo/bin:/usr/sbin:/usr/bin" --env CARGO_INCREMENTAL=0 \
+            docker.io/library/rust:1.95-bookworm sh -ec '
+              git config --global --add safe.directory /checkout
+              exec .ci/run'
+
+  deny:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install
+      - run: cargo install --locked cargo-deny@0.19.0
+      - run: cargo deny --locked check licenses bans sources
+      # A new advisory must not block an unrelated change.
+      - run: cargo deny --locked check advisories
+        continue-on-error: ${{ github.event_name == 'pull_request' }}
