@@ -55,14 +55,14 @@ pub struct ConsensusGroupSpec {
     #[serde(default = "default_election_timeout")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('300ms') && duration(self) <= duration('1m')")
-        .message("electionTimeout must be a duration from 300ms to 1m, for example 1s"))]
+        .message("electionTimeout must use the units ms, s, m or h, and be from 300ms to 1m, for example 1s"))]
     pub election_timeout: Duration,
     /// Interval between the leader's Raft heartbeats. Changes apply when a pod next starts. Range: 20ms to
     /// 20s, and at most a third of `electionTimeout`. Default: 100ms.
     #[serde(default = "default_heartbeat_interval")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('20ms') && duration(self) <= duration('20s')")
-        .message("heartbeatInterval must be a duration from 20ms to 20s, for example 100ms"))]
+        .message("heartbeatInterval must use the units ms, s, m or h, and be from 20ms to 20s, for example 100ms"))]
     pub heartbeat_interval: Duration,
     // `kubectl explain` shows the enum's doc comment instead of this one.
     /// When a command is acknowledged and applied.

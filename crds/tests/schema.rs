@@ -127,3 +127,13 @@ spec: {durability: Published, ingest: {}, publish: {guarantee: AtLeastOnce}}
     assert_eq!(group.spec.ingest, Some(Ingest::default()));
     assert_eq!(group.spec.publish, Some(Publish { topic: None, guarantee: Guarantee::AtLeastOnce }));
 }
+
+#[test]
+fn every_rule_for_a_duration_names_the_units() {
+    for crd in [DecisionEngine::crd(), ConsensusGroup::crd()] {
+        let text = serde_json::to_string(&crd).unwrap();
+        let rules = text.matches("(ms|s|m|h)").count();
+        assert!(rules > 0);
+        assert_eq!(text.matches("must use the units ms, s, m or h").count(), rules);
+    }
+}

@@ -97,6 +97,7 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 /// Fails if a task fails or exits before shutdown.
 pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
     let Config { namespace, sidecar_image, health_address, pod, lease, webhook: webhook_config } = config;
+    webhook_config.log_invalid_resources();
     let client = Client::try_default().await?;
     let metrics = Metrics::new();
     let readiness = Readiness::default();

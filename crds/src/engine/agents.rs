@@ -69,7 +69,7 @@ pub struct App {
     #[serde(default = "default_overdue_after")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')")
-        .message("app.overdueAfter must be a duration from 1s to 24h, for example 30s"))]
+        .message("app.overdueAfter must use the units ms, s, m or h, and be from 1s to 24h, for example 30s"))]
     pub overdue_after: Duration,
     /// How long a streamed response to a command may go without data. Comments in an event stream do not count.
     /// Every agent then stops reading it after the same event, and its status is the outcome. Range: 1s to 24h.
@@ -77,14 +77,14 @@ pub struct App {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')")
-        .message("app.streamIdleTimeout must be a duration from 1s to 24h, for example 2m"))]
+        .message("app.streamIdleTimeout must use the units ms, s, m or h, and be from 1s to 24h, for example 2m"))]
     pub stream_idle_timeout: Option<Duration>,
     /// How long a streamed response to a command may last in total, with the same effect as `streamIdleTimeout`. It
     /// is never shorter than that. Range: 1s to 24h. Default: 10m.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')")
-        .message("app.streamTimeout must be a duration from 1s to 24h, for example 10m"))]
+        .message("app.streamTimeout must use the units ms, s, m or h, and be from 1s to 24h, for example 10m"))]
     pub stream_timeout: Option<Duration>,
     /// Maximum delivery attempts per command, counted across application restarts. The agent then halts until
     /// the command is skipped (see `onPoison`) or the application accepts a command that it had only
@@ -183,7 +183,7 @@ pub struct StateCheck {
     #[serde(default = "default_state_check_interval")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')")
-        .message("stateCheck.every must be a duration from 1s to 24h, for example 10s"))]
+        .message("stateCheck.every must use the units ms, s, m or h, and be from 1s to 24h, for example 10s"))]
     pub every: Duration,
 }
 

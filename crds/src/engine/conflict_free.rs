@@ -19,7 +19,7 @@ pub struct ConflictFree {
     #[serde(default = "default_aggregate_every")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('100ms') && duration(self) <= duration('1h')")
-        .message("conflictFree.aggregateEvery must be a duration from 100ms to 1h, for example 5s"))]
+        .message("conflictFree.aggregateEvery must use the units ms, s, m or h, and be from 100ms to 1h, for example 5s"))]
     pub aggregate_every: Duration,
     /// Counters that start at zero or adopt an existing Redis hash, at most 256. Other counters are created by
     /// their first increment.

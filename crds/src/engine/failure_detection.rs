@@ -15,7 +15,7 @@ pub struct FailureDetection {
     #[serde(default = "default_heartbeat")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('100ms') && duration(self) <= duration('1m')")
-        .message("failureDetection.heartbeat must be a duration from 100ms to 1m, for example 1s"))]
+        .message("failureDetection.heartbeat must use the units ms, s, m or h, and be from 100ms to 1m, for example 1s"))]
     pub heartbeat: Duration,
     /// Number of consecutive missed heartbeats after which an agent is marked suspect. Range: 2 to 100.
     /// Default: 3.
@@ -30,7 +30,7 @@ pub struct FailureDetection {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && (duration(self) == duration('0s') || (duration(self) >= duration('1s') && duration(self) <= duration('24h')))")
-        .message("failureDetection.maxLag must be a duration from 1s to 24h, or 0s to turn off restarts for lag"))]
+        .message("failureDetection.maxLag must use the units ms, s, m or h, and be from 1s to 24h, or 0s to turn off restarts for lag"))]
     pub max_lag: Option<Duration>,
 }
 

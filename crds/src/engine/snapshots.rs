@@ -21,7 +21,7 @@ pub struct Snapshots {
     #[serde(default = "default_every")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s')")
-        .message("snapshots.every must be a duration of at least 1s, for example 1h"))]
+        .message("snapshots.every must use the units ms, s, m or h, and be at least 1s, for example 48h for two days"))]
     pub every: Duration,
     /// A snapshot is also taken once delivering the commands since the last one has taken this long, which is about
     /// what a rebuild needs to replay them. Minimum: 1s. Default: no limit.
@@ -39,7 +39,7 @@ pub struct Snapshots {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1m')")
-        .message("snapshots.retain must be a duration of at least 1m, in hours at most, for example 168h"))]
+        .message("snapshots.retain must use the units ms, s, m or h, and be at least 1m, for example 168h for seven days"))]
     pub retain: Option<Duration>,
     /// Deletes the log topic's records behind the oldest kept snapshot of every class. Only for the Kafka
     /// backend, because a Raft log is always purged. Default: false.

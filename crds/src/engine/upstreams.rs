@@ -25,7 +25,7 @@ pub struct Upstream {
     #[serde(default = "default_timeout")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1ms') && duration(self) <= duration('1h')")
-        .message("upstreams[].timeout must be a duration from 1ms to 1h, for example 2s"))]
+        .message("upstreams[].timeout must use the units ms, s, m or h, and be from 1ms to 1h, for example 2s"))]
     pub timeout: Duration,
     /// Circuit breaker settings. Each agent has its own breaker.
     #[serde(default)]
@@ -78,12 +78,12 @@ pub struct Breaker {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) <= duration('24h')")
-        .message("upstreams[].breaker.interval must be a duration of at most 24h, for example 60s"))]
+        .message("upstreams[].breaker.interval must use the units ms, s, m or h, and be at most 24h, for example 60s"))]
     pub interval: Option<Duration>,
     /// How long the breaker stays open before it becomes half-open. Range: 1ms to 24h. Default: 10s.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1ms') && duration(self) <= duration('24h')")
-        .message("upstreams[].breaker.timeout must be a duration from 1ms to 24h, for example 10s"))]
+        .message("upstreams[].breaker.timeout must use the units ms, s, m or h, and be from 1ms to 24h, for example 10s"))]
     pub timeout: Option<Duration>,
 }

@@ -29,6 +29,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::admission::inject::sidecar::Sidecar;
 use crate::connection_limit::{self, ConnectionLimiter};
+use crate::model::conditions::ValidationErrors;
+use crate::model::validate::pod::check_resources;
 use crate::pki::webhook;
 use crate::telemetry::metrics::Metrics;
 use engines::Cached;
@@ -71,6 +73,16 @@ fn resources(text: &str) -> Result<ResourceRequirements, serde_json::Error> {
 }
 
 impl Config {
+    /// Logs what is wrong with the default resources. This is not fatal, because engines may override them.
+    pub(crate) fn log_invalid_resources(&self) {
+        let Some(resources) = &self.sidecar_resources else { return };
+        let mut errors = ValidationErrors::default();
+        check_resources("sidecar.resources", resources, &mut errors);
+        if let Some(error) = errors.into_message() {
+            tracing::error!(%error, "pods with the default sidecar resources cannot run; correct the Helm values");
+        }
+    }
+
     /// The default sidecar settings, which an engine may override.
     #[must_use]
     pub fn sidecar(&self, image: String) -> Sidecar {

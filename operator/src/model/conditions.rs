@@ -24,6 +24,12 @@ impl ValidationErrors {
         }
     }
 
+    /// Adds `error` in place of the earlier errors about `field`.
+    pub(crate) fn replace(&mut self, field: &str, error: String) {
+        self.0.retain(|earlier| earlier.split(' ').next() != Some(field));
+        self.0.push(error);
+    }
+
     /// Joins all errors into one message. Returns `None` if there are none.
     #[must_use]
     pub fn into_message(self) -> Option<String> {

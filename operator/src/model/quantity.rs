@@ -1,4 +1,4 @@
-//! Parses Kubernetes quantities as byte counts.
+//! Parses Kubernetes quantities, and explains invalid ones.
 //!
 //! Existing crates are incomplete: `kube_quantity` 0.9 lacks the `E` and `Ei` suffixes, and parses a bare
 //! suffix as zero.
@@ -8,8 +8,34 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 /// The quantity in bytes, rounded down. Returns `None` for an invalid quantity, which the API server would
 /// reject.
 pub(crate) fn bytes(quantity: &Quantity) -> Option<u64> {
-    let text = quantity.0.as_str();
-    let suffix = text.trim_start_matches(|c: char| c.is_ascii_digit() || "+-.".contains(c));
+    // Exact up to 8 PiB. The cast saturates at 0 and `u64::MAX`.
+    parse(&quantity.0).map(|value| value as u64)
+}
+
+/// The error for a `field` whose value is not a quantity.
+pub(crate) fn error(field: &str, Quantity(text): &Quantity) -> String {
+    let written = suffix(text.trim());
+    let number = text.trim().strip_suffix(written).unwrap_or_default();
+    let stem = written.trim().trim_end_matches(['B', 'b']);
+    let units = ["Ki", "Mi", "Gi", "Ti", "k", "M", "G", "T", ""];
+    // Case is ignored except in `m`, which is a unit of its own.
+    let unit = (written.trim() == "m")
+        .then_some("m")
+        .or(units.into_iter().find(|unit| unit.eq_ignore_ascii_case(stem)));
+    let advice = match unit.filter(|_| parse(number).is_some()) {
+        Some(unit) => format!("write {number}{unit}"),
+        None => "write a number, optionally followed by m, k, M, G, Ki, Mi or Gi".to_owned(),
+    };
+    format!("{field} must be a quantity with a Kubernetes unit, not {text:?}: {advice}")
+}
+
+fn suffix(text: &str) -> &str {
+    text.trim_start_matches(|c: char| c.is_ascii_digit() || "+-.".contains(c))
+}
+
+/// The quantity in its base unit, such as bytes or CPUs.
+pub(crate) fn parse(text: &str) -> Option<f64> {
+    let suffix = suffix(text);
     let number: f64 = text.strip_suffix(suffix)?.parse().ok()?;
     let unit = match suffix {
         "n" => 1e-9,
@@ -30,13 +56,30 @@ pub(crate) fn bytes(quantity: &Quantity) -> Option<u64> {
         "Ei" => 1024_f64.powi(6),
         exponent => format!("1{exponent}").parse().ok()?,
     };
-    // Exact up to 8 PiB. The cast saturates at 0 and `u64::MAX`.
-    Some((number * unit) as u64)
+    Some(number * unit)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_error_suggests_the_unit_that_was_meant() {
+        for (text, advice) in [
+            ("4MiB", "write 4Mi"),
+            ("1.5 GB", "write 1.5G"),
+            ("64K", "write 64k"),
+            ("256mi", "write 256Mi"),
+            ("512mb", "write 512M"),
+            ("100 m", "write 100m"),
+            ("9B", "write 9"),
+            ("2 cores", "Mi or Gi"),
+            ("", "Mi or Gi"),
+        ] {
+            let message = error("size", &Quantity(text.to_owned()));
+            assert!(message.ends_with(advice), "{message}");
+        }
+    }
 
     #[test]
     fn a_quantity_has_a_suffix_or_an_exponent_or_neither() {

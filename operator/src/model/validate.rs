@@ -13,11 +13,12 @@ use decree_wire::record::MAX_VALUE;
 
 use crate::model::conditions::{Problem, ValidationErrors};
 use crate::model::spec::{Backend, Class, Engine, Kafka};
-use crate::model::{credentials, pulsar};
+use crate::model::{credentials, pulsar, quantity};
 
 mod class;
 pub(crate) mod features;
 mod import;
+pub(crate) mod pod;
 mod schedules;
 mod snapshots;
 
@@ -79,7 +80,26 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
     };
     snapshots::check(spec, &mut errors);
     import::check(spec, &mut errors);
+    pod::check(spec, &mut errors);
+    explain_units(spec, &mut errors);
     errors.into_message().map_or(Ok(engine), |errors| Err(Problem::needs_action("InvalidSpec", errors)))
+}
+
+/// A size with an unknown unit counts as 0. Replaces the resulting error about its range with one about the unit.
+fn explain_units(spec: &DecisionEngineSpec, errors: &mut ValidationErrors) {
+    let rate = spec.quota.as_ref().and_then(|quota| quota.bytes_per_second.as_ref());
+    let mut sizes = vec![("spec.quota.bytesPerSecond".to_owned(), rate)];
+    for agent in &spec.agents {
+        let body = agent.replicate.as_ref().and_then(|replicate| replicate.max_body_size.as_ref());
+        let batch = agent.apply.as_ref().and_then(|apply| apply.batch.as_ref()?.max_bytes.as_ref());
+        sizes.push((format!("spec.agents[{}].replicate.maxBodySize", agent.class), body));
+        sizes.push((format!("spec.agents[{}].apply.batch.maxBytes", agent.class), batch));
+    }
+    for (field, size) in sizes {
+        if let Some(size) = size.filter(|size| quantity::bytes(size).is_none()) {
+            errors.replace(&field, quantity::error(&field, size));
+        }
+    }
 }
 
 /// The value of the annotation [`labels::RESET_DIGESTS`]: 0 if it is absent, and `None` if it is not a number.
@@ -276,6 +296,20 @@ agents:
         let engine = validate(&object(spec)).unwrap();
         assert!(engine.settings_at("c", Some(10)).is_read_only());
         assert!(engine.settings_at("c", Some(9)).classes["a"].extensions.is_empty());
+    }
+
+    #[test]
+    fn a_size_with_an_unknown_unit_gets_no_error_about_its_range() {
+        let spec = "
+consensusGroup: {name: g}
+quota: {bytesPerSecond: 5MB}
+agents:
+- {class: a, app: {port: 80}, replicate: {maxBodySize: 4MiB, rules: [{methods: [PUT], pathPrefix: /}]}}
+- {class: b, app: {port: 80}, apply: {path: /, batch: {maxBytes: 64KiB}}}
+";
+        let message = validate(&object(spec)).unwrap_err().message;
+        let advice: Vec<_> = message.split("; ").filter_map(|error| error.rsplit(": ").next()).collect();
+        assert_eq!(advice, ["write 5M", "write 4Mi", "write 64Ki"], "{message}");
     }
 
     #[test]

@@ -61,6 +61,9 @@ fn each_mistake_is_one_error_that_names_the_field() {
         (engine("POST", "PUT"), "methods[1]: \"PUT\" appears more than once"),
         (engine("  consensusGroup: {name: credit}\n", ""), "one of kafka and consensusGroup is required"),
         (format!("{ENGINE}  quota: {{bytesPerSecond: 1}}\n"), "spec.quota.bytesPerSecond"),
+        (format!("{ENGINE}  sidecar: {{resources: {{limits: {{memory: 256MiB}}}}}}\n"), "write 256Mi"),
+        (format!("{ENGINE}      maxBodySize: 4MiB\n"), "write 4Mi"),
+        (format!("{ENGINE}  snapshots: {{every: 2d}}\n"), "must use the units ms, s, m or h"),
         (GROUP.replace('3', "2"), "spec.voters: "),
         (GROUP.replace("voters: 3", "heartbeatInterval: 1s"), "heartbeatInterval"),
     ] {
