@@ -9,6 +9,7 @@ use kube::core::{CustomResourceExt, ObjectMeta};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+mod pasted;
 mod read;
 mod schema;
 
@@ -103,6 +104,20 @@ impl Object {
 fn metadata_errors(metadata: &Value) -> Vec<String> {
     if metadata["name"].is_null() {
         return vec!["metadata.name: is required".into()];
+    }
+    let mut errors = Vec::new();
+    for map in ["labels", "annotations"] {
+        for (key, value) in metadata[map].as_object().into_iter().flatten() {
+            let problem = match value {
+                Value::String(_) => continue,
+                Value::Null => r#"has no value. Write "" or remove the key."#,
+                _ => "must be a string. Put the value in quotes.",
+            };
+            errors.push(format!("metadata.{map}[{key}]: {problem}"));
+        }
+    }
+    if !errors.is_empty() {
+        return errors;
     }
     let known = match serde_json::from_value::<ObjectMeta>(metadata.clone()).and_then(serde_json::to_value) {
         Ok(known) => known,

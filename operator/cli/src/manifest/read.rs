@@ -7,6 +7,8 @@ use anyhow::{Context, Result};
 use serde::Deserialize;
 use serde_yaml::Value as Yaml;
 
+use super::pasted;
+
 /// Replaces each directory with the manifests directly in it.
 pub(super) fn files(paths: &[PathBuf]) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
@@ -49,17 +51,29 @@ pub(super) fn text(path: &Path) -> Result<String> {
 /// The documents whose `apiVersion` and `kind` satisfy `is_relevant`, including those in a `List`.
 pub(super) fn documents(text: &str, is_relevant: fn(&str, &str) -> bool) -> Result<Vec<serde_json::Value>> {
     let mut relevant = Vec::new();
-    for document in serde_yaml::Deserializer::from_str(text) {
-        let mut document = Yaml::deserialize(document)?;
+    for mut document in parse(text)? {
         document.apply_merge()?;
         let is_list = document["kind"].as_str().is_some_and(|kind| kind.ends_with("List"));
         let items = document["items"].as_sequence().filter(|_| is_list);
         for item in items.map_or(std::slice::from_ref(&document), Vec::as_slice) {
             let field = |name: &str| item[name].as_str().unwrap_or_default();
             if is_relevant(field("apiVersion"), field("kind")) {
-                relevant.push(serde_json::to_value(item)?);
+                let object = serde_json::to_value(item)?;
+                pasted::check_keys(&object)?;
+                relevant.push(object);
             }
         }
     }
     Ok(relevant)
+}
+
+/// Tries JSON first, because the YAML parser rejects its surrogate pairs and concatenated objects.
+fn parse(text: &str) -> Result<Vec<Yaml>> {
+    let json: Result<Vec<Yaml>, _> = serde_json::Deserializer::from_str(text).into_iter::<Yaml>().collect();
+    if let Ok(documents) = json {
+        return Ok(documents);
+    }
+    let yaml: Result<Vec<Yaml>, _> =
+        serde_yaml::Deserializer::from_str(text).map(Yaml::deserialize).collect();
+    yaml.map_err(|error| pasted::explain(text, &error))
 }

@@ -38,11 +38,18 @@ impl Errors {
         {
             *value = boolean.into();
         }
+        if (schema["type"] == "integer" || schema["x-kubernetes-int-or-string"] == true)
+            && let Some(integer) = kubectl_integer(value)
+        {
+            *value = integer.into();
+        }
         if schema["x-kubernetes-int-or-string"] == true && value.is_i64() {
             *value = value.to_string().into();
         }
         if let Some(expected) = wrong_type(schema, value) {
-            return self.add(path, &format!("must be {expected}"));
+            let has_no_break_space = value.as_str().is_some_and(|text| text.contains('\u{a0}'));
+            let hint = if has_no_break_space { ", but is text with a no-break space (U+00A0)" } else { "" };
+            return self.add(path, &format!("must be {expected}{hint}"));
         }
         if let Some(allowed) = schema["enum"].as_array().filter(|allowed| !allowed.contains(value)) {
             let allowed: Vec<_> = allowed.iter().filter(|one| !one.is_null()).map(Value::to_string).collect();
@@ -121,6 +128,15 @@ fn yaml_1_1_boolean(word: &str) -> Option<bool> {
         "no" | "n" | "off" => Some(false),
         _ => None,
     }
+}
+
+/// The integer that kubectl sends for `2000.0`, Helm's `1e+06`, or YAML 1.1's `10_000`.
+fn kubectl_integer(value: &Value) -> Option<i64> {
+    if let Some(text) = value.as_str().filter(|text| text.contains('_') && !text.starts_with('_')) {
+        return text.replace('_', "").parse().ok();
+    }
+    let number = value.as_f64().filter(|_| value.is_f64())?;
+    (number.fract() == 0.0 && number.abs() < i64::MAX as f64).then_some(number as i64)
 }
 
 /// The expected type, if `value` has another.

@@ -31,6 +31,16 @@ fn common_encodings_and_yaml_variants_are_accepted() {
         format!("{ENGINE}      isolate: yes\n  quota: {{bytesPerSecond: 65536}}\nstatus: {{old: 1}}\n")
             .into_bytes(),
         utf16,
+        format!(
+            "{ENGINE}      maxBodySize: 4.194304e+06\n  upstreams:\n  snapshots: {{everyCommands: 1e+06}}\n"
+        )
+        .into_bytes(),
+        ENGINE.replace("8000", "2000.0").into_bytes(),
+        ENGINE.replace("8000", "8_000").into_bytes(),
+        ENGINE.replacen("credit}", "credit, annotations: {a: '```\t\u{a0}'}}", 1).into_bytes(),
+        format!("{{}}\n{object}")
+            .replace(r#""metadata":{"#, r#""metadata":{"annotations":{"a":"\ud83d\ude80"},"#)
+            .into_bytes(),
     ] {
         let expected = (0, "a.yaml: DecisionEngine credit is valid\n".to_owned(), String::new());
         assert_eq!(validate(&content), expected, "{}", String::from_utf8_lossy(&content));
@@ -51,6 +61,10 @@ fn each_mistake_is_one_error_that_names_the_field() {
         (engine("v1alpha1", "v1"), "apiVersion: must be decree.dev/v1alpha1"),
         (engine("DecisionEngine", "DecisonEngine"), "unknown kind \"DecisonEngine\""),
         (engine("8000", "'8000'"), "spec.agents[0].app.port: must be a 32-bit integer"),
+        (engine("8000", "8000.5"), "spec.agents[0].app.port: must be a 32-bit integer"),
+        (engine("8000", "\u{a0}8000"), "is text with a no-break space"),
+        (engine("credit}", "credit, annotations: {team: }}"), "metadata.annotations[team]: has no value"),
+        (engine("credit}", "credit, labels: {tier: 1}}"), "metadata.labels[tier]: must be a string"),
         (engine("8000", "70000"), "spec.agents[0].app.port: must be at most 65535"),
         (engine("8000", "7072"), "spec.agents[0].app.port: "),
         (engine("{port: 8000}", "{}"), "spec.agents[0].app.port: is required"),
@@ -119,6 +133,20 @@ fn unreadable_or_irrelevant_input_is_an_error() {
     ] {
         let (code, _, error) = validate(content);
         assert!(code == 1 && error.starts_with(expected), "{error}");
+    }
+}
+
+#[test]
+fn tabs_no_break_spaces_and_fences_are_named() {
+    for (content, expected) in [
+        (ENGINE.replace("  agents", "\tagents"), "Line 6 is indented with a tab"),
+        (format!("```yaml\n{ENGINE}```\n"), "Line 1 is a Markdown fence"),
+        (format!("{ENGINE}```\n"), "is a Markdown fence"),
+        (ENGINE.replace("kind: ", "kind:\u{a0}"), "Line 2 has a no-break space"),
+        (ENGINE.replace("  ", "\u{a0} "), "has a no-break space"),
+    ] {
+        let (code, _, error) = validate(&content);
+        assert!(code == 1 && error.contains(expected), "{expected}: {error}");
     }
 }
 
