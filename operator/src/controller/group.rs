@@ -35,10 +35,10 @@ use self::fetch::Fetched;
 use self::validate::Valid;
 use crate::backend::raft::deletion_cost;
 use crate::backend::raft::name::GroupName;
-use crate::backend::raft::plan::{self, import};
+use crate::backend::raft::plan::{self, import, loss};
 use crate::backend::raft::step::Plan;
 use crate::backend::raft::view::View;
-use crate::controller::conditions::is_true;
+use crate::controller::conditions::{find_true, is_true};
 use crate::controller::context::Context;
 use crate::controller::reconciler::{Next, ROUND_TIMEOUT, Reconciler, causes, rounds};
 use crate::model::conditions::{Alert, ENGINE_CONDITIONS, Problem, Resolution};
@@ -239,6 +239,7 @@ async fn write(
     let view = outcome.valid.as_ref().and_then(view);
     let genesis = outcome.valid.as_ref().and_then(|valid| valid.facts.genesis.as_ref());
     let (problems, mut alerts) = (outcome.problems(), outcome.alerts());
+    loss::keep_start_time(&mut alerts, loss_message(previous));
     if let Some(valid) = &outcome.valid {
         let agents = context.heartbeats.peek(&engine_of(name, valid), Instant::now());
         // Without pods, no heartbeat could ever clear the previous warnings.
@@ -277,13 +278,18 @@ async fn write(
 }
 
 /// Whether the status is transient and need not be written, because the next step follows immediately. A
-/// leader change is always written.
+/// leader change is always written, and so is a loss, whose start time is known only briefly.
 fn is_transient(outcome: &Outcome, previous: &ConsensusGroupStatus, status: &ConsensusGroupStatus) -> bool {
     outcome.applied.look_again
         && outcome.applied.problems.is_empty()
         && previous.observed_generation == status.observed_generation
         && previous.leader == status.leader
         && previous.members.is_empty() == status.members.is_empty()
+        && loss_message(previous) == loss_message(status)
+}
+
+fn loss_message(status: &ConsensusGroupStatus) -> &str {
+    find_true(&status.conditions, loss::RECOVERED).map_or("", |condition| condition.message.as_str())
 }
 
 fn concerns_engine(previous: &ConsensusGroupStatus, status: &ConsensusGroupStatus) -> bool {

@@ -6,6 +6,7 @@ pub mod bootstrap;
 pub mod change;
 pub mod gates;
 pub(crate) mod import;
+pub(crate) mod loss;
 #[cfg(test)]
 mod model;
 mod published;

@@ -13,7 +13,7 @@ use decree_wire::position::Position;
 
 use super::survivors::{Survivor, belongs, hold, most_up_to_date, survivors, unreachable_copy, waiting};
 use super::wait::no_quorum;
-use super::{archive, published};
+use super::{archive, loss, published};
 use crate::backend::raft::facts::{Facts, Lost, Pod};
 use crate::backend::raft::step::{Plan, Step};
 use crate::backend::raft::view::View;
@@ -179,7 +179,8 @@ pub(super) fn members_to_reset(view: &View<'_>, genesis: &Genesis) -> Vec<String
 
 /// Warnings about an accepted loss, and about a recover annotation that was set by mistake.
 pub(super) fn recovery_warnings(facts: &Facts, genesis: &Genesis, plan: &Plan) -> Vec<Alert> {
-    let mut alerts: Vec<Alert> = facts.lost.iter().map(|lost| recovered(genesis, *lost)).collect();
+    let mut alerts: Vec<Alert> =
+        facts.lost.iter().map(|lost| loss::recovered(facts, genesis, *lost)).collect();
     let is_lost = plan.problems.iter().any(|problem| problem.reason == "QuorumLost");
     let Some(named) = &facts.recover else { return alerts };
     if *named == genesis.incarnation && !is_lost && genesis.parent().is_none_or(|_| facts.asked) {
@@ -208,26 +209,4 @@ pub(super) fn recovery_warnings(facts: &Facts, genesis: &Genesis, plan: &Plan) -
         });
     }
     alerts
-}
-
-fn recovered(genesis: &Genesis, Lost { from, known }: Lost) -> Alert {
-    let parent = genesis.parent().map(|parent| parent.incarnation.to_string()).unwrap_or_default();
-    let loss = match (from, known) {
-        (Position(0), known) => format!("The entire log was lost (last known position: {known})."),
-        (from, known) if known >= from => {
-            format!("Positions {from} to {known}, the last known position, were lost.")
-        }
-        (from, _) => {
-            format!("No known entry was lost, but any entries from position {from} onward were.")
-        }
-    };
-    Alert {
-        reason: "Recovered",
-        message: format!(
-            "The group continues as incarnation {} after incarnation {parent} lost its quorum. {loss} This \
-             was accepted by the annotation {}={parent}.",
-            genesis.incarnation,
-            labels::RECOVER
-        ),
-    }
 }

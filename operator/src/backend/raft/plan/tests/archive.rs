@@ -1,9 +1,11 @@
 //! Planner tests for recovery from the copy of the log in S3.
 
 use decree_wire::snapshot::Archived;
+use k8s_openapi::jiff::Timestamp;
 
 use super::*;
 use crate::backend::raft::facts::{Archive, Lost, RecordedMember};
+use crate::backend::raft::plan::loss;
 use crate::model::conditions::Resolution;
 
 fn archived(sealed: bool) -> Archived {
@@ -90,4 +92,30 @@ fn the_longer_of_the_archive_and_a_surviving_log_is_used() {
         (survivor.held, survivor.last) = (true, Some(survived));
         assert_eq!(next_epoch(&facts).unwrap().0, Some(inherited));
     }
+}
+
+#[test]
+fn the_recovered_condition_leads_with_the_loss_and_keeps_its_start_time() {
+    let before = accepted(replaced(Archive::Found(archived(false))));
+    let Some(Step::Remember { genesis, lost }) = plan(&before).step else { panic!("no genesis is recorded") };
+    let mut facts = Facts { genesis: Some(genesis.clone()), lost, asked: false, ..before };
+    (facts.remembered_of, facts.seen) = (Some(Incarnation("one".into())), Some(Timestamp::UNIX_EPOCH));
+    let message = |facts: &Facts, stored: &str| {
+        let mut alerts = plan(facts).alerts;
+        loss::keep_start_time(&mut alerts, stored);
+        alerts.into_iter().find(|alert| alert.reason == "Recovered").unwrap().message
+    };
+    let first = message(&facts, "");
+    assert!(first.starts_with("Writes acknowledged after 1970-01-01T00:16:40Z were lost. "), "{first}");
+
+    facts.archive = Archive::Unknown(None);
+    assert!(message(&facts, "").starts_with("Writes acknowledged after about 1970-01-01T00:00:00Z may"));
+    assert_eq!(message(&facts, &first), first);
+
+    let larger = Facts { lost: Some(Lost { from: Position(10), known: Position(20) }), ..facts.clone() };
+    assert!(message(&larger, &first).starts_with("Positions 10 to 20 were lost"), "neither time applies");
+
+    facts.remembered_of = Some(genesis.incarnation);
+    assert!(message(&facts, "").starts_with("All entries from position 6001 onward were lost"));
+    assert_eq!(message(&facts, &first), first);
 }
