@@ -33,8 +33,12 @@ pub fn level(view: &View, all_pods: &[Arc<Pod>]) -> u32 {
     levels(view, all_pods).into_iter().map(|(_, level)| level).min().unwrap_or(OLDEST).min(PROTOCOL_LEVEL)
 }
 
-/// The names of the pods that keep [`level`] below `needed`.
+/// The names of the pods that keep [`level`] below `needed`. Empty until some agent has sent a heartbeat, because
+/// until then nothing suggests that a sidecar is old.
 pub(crate) fn below_level<'a>(view: &'a View, all_pods: &'a [Arc<Pod>], needed: u32) -> Vec<&'a str> {
+    if view.agents.values().all(|agent| agent.heartbeat.is_none()) {
+        return Vec::new();
+    }
     levels(view, all_pods).into_iter().filter(|(_, level)| *level < needed).map(|(pod, _)| pod).collect()
 }
 

@@ -177,6 +177,15 @@ mod tests {
     }
 
     #[test]
+    fn a_new_engine_waits_for_its_first_heartbeat_without_a_warning() {
+        let mut starting = agents(&[3, 3]);
+        starting.view.agents.get_mut("uid-opa-0").unwrap().heartbeat = None;
+        assert_eq!(next(&with_totals(), &starting, None), (Some(3), None));
+        starting.view.agents.get_mut("uid-opa-1").unwrap().heartbeat = None;
+        assert_eq!(next(&with_totals(), &starting, None), (None, None));
+    }
+
+    #[test]
     fn older_sidecars_block_the_increase_and_are_named() {
         let (level, alert) = next(&with_totals(), &agents(&[3, 2, 3, 2]), None);
         let alert = alert.unwrap();
