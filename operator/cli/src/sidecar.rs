@@ -38,12 +38,13 @@ const MAX_BODY_BYTES: usize = 16 << 20;
 pub(crate) struct Problem {
     #[serde(skip)]
     pub(crate) status: u16,
-    detail: String,
+    pub(crate) detail: String,
 }
 
 impl std::fmt::Display for Problem {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.detail)
+        // Advice about the query parameter is for HTTP clients.
+        f.write_str(self.detail.split("; use from=").next().unwrap_or_default())
     }
 }
 

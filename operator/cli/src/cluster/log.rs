@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use decree_crds::DecisionEngine;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -67,11 +67,19 @@ pub(super) async fn run(cluster: &Cluster, options: &Options) -> Result<()> {
                 let is_recent =
                     reader.connected.is_some_and(|connected| connected.elapsed() < RECONNECT_TIMEOUT);
                 if !options.follow || is_final || !is_recent {
-                    return Err(error.context("cannot read the log"));
+                    return Err(with_advice(error).context("cannot read the log"));
                 }
                 sleep(RECONNECT_DELAY).await;
             }
         }
+    }
+}
+
+/// Says what to do about a position that the log does not have.
+fn with_advice(error: anyhow::Error) -> anyhow::Error {
+    match status_code(&error) {
+        Some(410 | 416) => anyhow!("{error}. Run without --from to start at the earliest position."),
+        _ => error,
     }
 }
 
@@ -114,5 +122,25 @@ impl Reader<'_> {
         let id = excerpt(entry.id.as_deref().unwrap_or("-"), ID_LENGTH);
         let skipped = if skip::is_skipped(&self.engine, entry.position) { "(skipped) " } else { "" };
         format!("{:>6}  {}  {id}  {skipped}{}", entry.position, entry.time, entry.describe())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sidecar::Problem;
+
+    #[test]
+    fn advice_about_a_missing_position_uses_the_commands_syntax() {
+        let shown = |status: u16, detail: &str| {
+            format!("{:#}", with_advice(Problem { status, detail: detail.to_owned() }.into()))
+        };
+        let advice = "Run without --from to start at the earliest position.";
+        assert_eq!(
+            shown(410, "trimmed; starts at 9; use from=earliest"),
+            format!("trimmed; starts at 9. {advice}")
+        );
+        assert_eq!(shown(416, "past the end; use from=now"), format!("past the end. {advice}"));
+        assert_eq!(shown(503, "unreachable"), "unreachable");
     }
 }
