@@ -83,16 +83,25 @@ pub fn admit<E: Borrow<DecisionEngine>>(
         Decision::Skip(skip) => Admission::Unchanged(skip),
         Decision::Refuse(refusal) => Admission::Refused(refusal),
         Decision::Inject(injection) => {
-            let mut patch = patch::patch(pod, &injection);
-            let engine =
-                engines.iter().map(Borrow::borrow).find(|engine| engine.name_any() == injection.engine);
-            let agent = engine
-                .and_then(|engine| engine.spec.agents.iter().find(|agent| agent.class == injection.class));
-            if let Some(hook) = agent.and_then(|agent| agent.app.deterministic.as_ref()) {
-                patch.0.extend(patch::load_hook(pod, &injection, hook).0);
-            }
+            let patch = complete_patch(pod, &injection, engines);
             Admission::Injected { injection, patch }
         }
         Decision::Amend(status) => Admission::Amended { patch: patch::amend(pod, &status) },
     }
+}
+
+/// The patch that injects the sidecar and, if the class has one, the hook.
+pub(crate) fn complete_patch<E: Borrow<DecisionEngine>>(
+    pod: &Pod,
+    injection: &Injection,
+    engines: &[E],
+) -> Patch {
+    let mut patch = patch::patch(pod, injection);
+    let engine = engines.iter().map(Borrow::borrow).find(|engine| engine.name_any() == injection.engine);
+    let agent =
+        engine.and_then(|engine| engine.spec.agents.iter().find(|agent| agent.class == injection.class));
+    if let Some(hook) = agent.and_then(|agent| agent.app.deterministic.as_ref()) {
+        patch.0.extend(patch::load_hook(pod, injection, hook).0);
+    }
+    patch
 }

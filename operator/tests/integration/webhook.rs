@@ -33,6 +33,10 @@ impl Engines for FixedEngines {
     async fn of_namespace(&self, _: &str, _: &str) -> Result<Vec<Arc<DecisionEngine>>, Error> {
         self.0.clone().ok_or(Error::NotListed)
     }
+
+    async fn uses_proxy_port_name(&self, _: &str) -> bool {
+        false
+    }
 }
 
 struct TestServer {
@@ -114,6 +118,19 @@ fn engines() -> Option<Vec<Arc<DecisionEngine>>> {
         }
     });
     Some(vec![Arc::new(serde_json::from_value(engine).unwrap())])
+}
+
+fn engines_with_class(class: Value) -> Option<Vec<Arc<DecisionEngine>>> {
+    let mut engine = Arc::unwrap_or_clone(engines()?.pop()?);
+    engine.spec.agents = vec![serde_json::from_value(class).unwrap()];
+    Some(vec![Arc::new(engine)])
+}
+
+/// Applies the patch in `review` to the pod in `request`.
+fn apply_patch(request: &mut Value, review: &Value) {
+    let patch: Vec<u8> = serde_json::from_value(review["response"]["patch"].clone()).unwrap();
+    let patch: json_patch::Patch = serde_json::from_slice(&patch).unwrap();
+    json_patch::patch(&mut request["request"]["object"], &patch.0).unwrap();
 }
 
 fn review_request(engine: &str) -> Value {
@@ -217,4 +234,17 @@ async fn connections_that_speak_no_tls_do_not_block_the_api_server() {
     assert_eq!(server.review(&review_request("policy")).await["response"]["allowed"], true);
     drop(connections);
     assert_eq!(server.review(&review_request("policy")).await["response"]["allowed"], true);
+}
+
+#[tokio::test]
+async fn a_standalone_pod_with_a_named_port_gets_its_hook() {
+    let server = TestServer::start(engines_with_class(json!({
+        "class": "opa", "app": {"port": 8181, "deterministic": {"runtime": "Python"}}, "replicate": {"rules": []},
+    })));
+    let mut request = review_request("policy");
+    request["request"]["object"]["spec"]["containers"][0]["ports"] =
+        json!([{"name": "http", "containerPort": 8181}]);
+    let review = server.review(&request).await;
+    apply_patch(&mut request, &review);
+    assert_eq!(request["request"]["object"]["spec"]["containers"][0]["env"][0]["name"], "PYTHONPATH");
 }

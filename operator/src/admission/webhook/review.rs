@@ -159,7 +159,7 @@ impl Reviewer {
                     && !self.engines.uses_proxy_port_name(namespace).await
                 {
                     injection.names_proxy_port = false;
-                    patch = inject::patch::patch(pod, &injection);
+                    patch = inject::complete_patch(pod, &injection, &engines);
                 }
                 let mut response = response.with_patch(patch)?;
                 response.warnings = warnings::tls(pod, &injection).map(|warning| vec![warning]);
