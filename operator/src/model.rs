@@ -8,6 +8,7 @@ pub mod extensions;
 pub mod feature_files;
 #[cfg(feature = "controller")]
 pub(crate) mod import;
+pub mod mesh;
 pub mod pulsar;
 pub(crate) mod quantity;
 mod released_names;

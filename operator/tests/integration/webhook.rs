@@ -248,3 +248,25 @@ async fn a_standalone_pod_with_a_named_port_gets_its_hook() {
     apply_patch(&mut request, &review);
     assert_eq!(request["request"]["object"]["spec"]["containers"][0]["env"][0]["name"], "PYTHONPATH");
 }
+
+#[tokio::test]
+async fn a_mesh_that_blocks_the_restore_causes_a_warning_on_both_invocations() {
+    let server = TestServer::start(engines_with_class(json!({
+        "class": "opa", "app": {"port": 8181}, "apply": {"path": "/d"}, "snapshot": {"volume": {"name": "data"}},
+    })));
+    let mut request = review_request("policy");
+    request["request"]["object"]["spec"] = json!({
+        "securityContext": {"runAsUser": 1000},
+        "volumes": [{"name": "data", "emptyDir": {}}],
+        "containers": [{"name": "opa", "volumeMounts": [{"name": "data", "mountPath": "/data"}]}, {"name": "istio-proxy"}],
+    });
+    let first = server.review(&request).await;
+    apply_patch(&mut request, &first);
+    for review in [first, server.review(&request).await] {
+        assert_eq!(review["response"]["allowed"], true);
+        assert!(
+            review["response"]["warnings"].to_string().contains("run istio-proxy as a native sidecar"),
+            "{review}"
+        );
+    }
+}

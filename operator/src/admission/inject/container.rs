@@ -13,12 +13,13 @@ use super::liveness::LivenessMode;
 use super::sidecar::restore_resources;
 use super::snapshot_volume::SnapshotVolume;
 use super::volumes;
+use crate::model::mesh;
 
 #[doc(hidden)]
 pub use crate::compat::support_names::in_admission_inject_container::*;
 
 /// Service mesh proxies. If one runs as a native sidecar, the pod's traffic is refused until it has started.
-pub const MESH: [&str; 2] = ["istio-proxy", "linkerd-proxy"];
+pub const MESH: [&str; 2] = mesh::PROXIES;
 
 /// The sidecar's index among the init containers: after any mesh proxy, otherwise first.
 #[must_use]

@@ -3,8 +3,10 @@
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use super::container::sidecar_index;
 use super::injection::Injection;
 use super::ports;
+use crate::model::mesh;
 
 /// Warns if the application's probes show that its port expects TLS.
 pub(crate) fn tls(pod: &Pod, injection: &Injection) -> Option<String> {
@@ -23,6 +25,20 @@ pub(crate) fn tls(pod: &Pod, injection: &Injection) -> Option<String> {
             application.name
         )
     })
+}
+
+/// Warns if a mesh would keep the pod in `decree-restore`. There is no `injection` when the webhook is reinvoked, which
+/// is usually the first time that it sees the mesh's proxy.
+pub(crate) fn restore_deadlock(pod: &Pod, injection: Option<&Injection>) -> Option<String> {
+    let proxy = if injection.is_some_and(|injection| injection.snapshot_volume.is_some()) {
+        mesh::blocks_init_container(pod, sidecar_index(pod))?
+    } else {
+        mesh::blocks_restore(pod)?
+    };
+    Some(format!(
+        "init container decree-restore may never finish: the mesh redirects the pod's traffic to {proxy}, which \
+         starts only afterward; run {proxy} as a native sidecar"
+    ))
 }
 
 /// Whether a user would see the API server's warning that both the application and the sidecar declare the proxy's

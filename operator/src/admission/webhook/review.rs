@@ -127,7 +127,7 @@ impl Reviewer {
         let review: AdmissionReview<Pod> =
             serde_json::from_slice(body).map_err(|error| unreadable(&error))?;
         let request: AdmissionRequest<Pod> = review.try_into().map_err(|error| unreadable(&error))?;
-        let response = AdmissionResponse::from(&request);
+        let mut response = AdmissionResponse::from(&request);
         let Some(pod) = &request.object else { return Ok(response) };
         // A new pod often omits its namespace, but the request always has it.
         let namespace = request.namespace.as_deref().unwrap_or_default();
@@ -152,6 +152,18 @@ impl Reviewer {
         if !request.dry_run {
             self.count(admission.reason());
         }
+        let deadlock = match &admission {
+            Admission::Injected { injection, .. } => {
+                warnings::restore_deadlock(pod, Some(injection.as_ref()))
+            }
+            Admission::Unchanged(_) | Admission::Amended { .. } => warnings::restore_deadlock(pod, None),
+            Admission::Refused(_) => None,
+        };
+        if let Some(warning) = deadlock {
+            // Nobody sees the response's warnings if a controller creates the pod.
+            tracing::warn!(namespace, pod = name, "{warning}");
+            response.warnings = Some(vec![warning]);
+        }
         match admission {
             Admission::Unchanged(_) => Ok(response),
             Admission::Injected { mut injection, mut patch } => {
@@ -161,9 +173,10 @@ impl Reviewer {
                     injection.names_proxy_port = false;
                     patch = inject::complete_patch(pod, &injection, &engines);
                 }
-                let mut response = response.with_patch(patch)?;
-                response.warnings = warnings::tls(pod, &injection).map(|warning| vec![warning]);
-                Ok(response)
+                if let Some(warning) = warnings::tls(pod, &injection) {
+                    response.warnings.get_or_insert_default().push(warning);
+                }
+                Ok(response.with_patch(patch)?)
             }
             Admission::Amended { patch } => Ok(response.with_patch(patch)?),
             Admission::Refused(refusal) => Ok(deny(response, &refusal.to_string())),
