@@ -92,6 +92,6 @@ pub(super) fn waiting_reason(pod: &Pod) -> &str {
     reason.unwrap_or(phase(pod))
 }
 
-fn phase(pod: &Pod) -> &str {
+pub(super) fn phase(pod: &Pod) -> &str {
     pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or("Pending")
 }

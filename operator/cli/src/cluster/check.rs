@@ -12,10 +12,13 @@ use serde::Serialize;
 mod engine;
 mod finding;
 mod installation;
+mod pod;
+mod workloads;
 
 use super::client::{Cluster, refusal_code};
 use crate::output::Output;
 use finding::{Finding, Level, Section};
+use workloads::Workloads;
 
 const CONCURRENT_ENGINES: usize = 4;
 
@@ -34,11 +37,13 @@ struct Report {
 
 pub(super) async fn run(cluster: &Cluster, options: &Options) -> Result<ExitCode> {
     let mut findings = installation::check(cluster).await?;
-    let engines = engines(cluster, &mut findings).await?;
+    let (engines, namespace) = engines(cluster, &mut findings).await?;
+    let workloads = &Box::pin(Workloads::fetch(cluster, namespace, &mut findings)).await;
+    let orphaned = workloads.without_engine(&engines);
     let mut sections = vec![Section { subject: "Installation".into(), findings }];
     let check = |object: DecisionEngine| async move {
         let subject = format!("Engine {}/{}", object.namespace().unwrap_or_default(), object.name_any());
-        let findings = Box::pin(engine::check(cluster, &object)).await;
+        let findings = Box::pin(engine::check(cluster, &object, workloads.failures(&object))).await;
         Section {
             subject,
             findings: findings.unwrap_or_else(|error| vec![Finding::unchecked("the engine", &error)]),
@@ -47,6 +52,7 @@ pub(super) async fn run(cluster: &Cluster, options: &Options) -> Result<ExitCode
     sections.extend(
         futures::stream::iter(engines).map(check).buffered(CONCURRENT_ENGINES).collect::<Vec<_>>().await,
     );
+    sections.extend(orphaned);
     let count = |level| {
         sections.iter().flat_map(|section| &section.findings).filter(|one| one.level == level).count()
     };
@@ -58,20 +64,24 @@ pub(super) async fn run(cluster: &Cluster, options: &Options) -> Result<ExitCode
     Ok(if report.failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// The engines in all namespaces, or in one if that was asked for or is all that the user may list.
-async fn engines(cluster: &Cluster, findings: &mut Vec<Finding>) -> Result<Vec<DecisionEngine>> {
+/// The engines in all namespaces, or in one if that was asked for or is all that the user may list. Also returns that
+/// one namespace.
+async fn engines<'a>(
+    cluster: &'a Cluster,
+    findings: &mut Vec<Finding>,
+) -> Result<(Vec<DecisionEngine>, Option<&'a str>)> {
     let list = async |api: Api<DecisionEngine>| match cluster.call(api.list(&ListParams::default())).await {
         // The missing CRD is reported with the installation.
         Err(error) if refusal_code(&error) == Some(404) => Ok(Vec::new()),
-        engines => Ok(engines?.items),
+        engines => engines.map(|engines| engines.items),
     };
     if !cluster.is_scoped {
         match list(Api::all(cluster.client.clone())).await {
             Err(error) if refusal_code(&error) == Some(403) => {
                 findings.push(Finding::unchecked("other namespaces", &error))
             }
-            engines => return engines,
+            engines => return Ok((engines?, None)),
         }
     }
-    list(cluster.api(&cluster.namespace)).await
+    Ok((list(cluster.api(&cluster.namespace)).await?, Some(cluster.namespace.as_str())))
 }

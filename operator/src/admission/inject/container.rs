@@ -50,6 +50,8 @@ pub fn container(injection: &Injection) -> Container {
         readiness_probe: Some(Probe { failure_threshold: Some(2), ..probe("/readyz", 1) }),
         lifecycle: Some(Lifecycle { pre_stop: Some(pre_stop()), ..Lifecycle::default() }),
         security_context: Some(security_context(injection)),
+        // Puts the error of a sidecar that cannot start into the pod's status.
+        termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
         volume_mounts: Some(mounts),
         ..Container::default()
     }

@@ -8,6 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
 
 use super::finding::{Finding, Level, manual};
+use super::pod::{blocked_restore, crash};
 use crate::cluster::agents::{self, Agent};
 use crate::cluster::client::{Cluster, engine_conditions, group_conditions, refusal_code};
 use crate::cluster::recover;
@@ -53,15 +54,23 @@ const WARNINGS: [&str; 37] = [
     "WaitingForCall",
 ];
 
-pub(super) async fn check(cluster: &Cluster, engine: &DecisionEngine) -> Result<Vec<Finding>> {
+/// What a group without pods reports even if it will resume.
+const IDLE_REASONS: [&str; 4] = ["NoLeader", "QuorumLost", "GroupNotReady", "Changing"];
+
+/// `failed_creates` are the findings about controllers that cannot create the engine's pods.
+pub(super) async fn check(
+    cluster: &Cluster,
+    engine: &DecisionEngine,
+    failed_creates: Vec<Finding>,
+) -> Result<Vec<Finding>> {
     let (group, agents) = (cluster.group(engine).await?, agents::list(cluster, engine).await?);
     let subject = Subject { namespace: engine.namespace().unwrap_or_default(), name: engine.name_any() };
     let mut findings = missing_secrets(cluster, engine, &subject).await?;
-    findings.extend(subject.diagnose(engine, group.as_ref(), &agents));
+    findings.extend(subject.diagnose(engine, group.as_ref(), &agents, !failed_creates.is_empty()));
     // The first finding about a cause is the most specific.
     let mut reasons = std::collections::BTreeSet::new();
     findings.retain(|finding| finding.reason.as_ref().is_none_or(|reason| reasons.insert(reason.clone())));
-    Ok(findings)
+    Ok([failed_creates, findings].concat())
 }
 
 async fn missing_secrets(
@@ -86,18 +95,38 @@ async fn missing_secrets(
     Ok(vec![Finding::failure("SecretMissing", message, fix)])
 }
 
+/// The finding for a started group without pods, unless the operator knows that it cannot resume by itself.
+fn scaled_to_zero(group: &ConsensusGroup) -> Option<Finding> {
+    let quorum = group_conditions(group).iter().find(|condition| condition.type_ == "Quorum")?;
+    let outlook = match quorum.reason.as_str() {
+        _ if recover::offer(group).is_some() => return None,
+        "NoLeader" => "The group resumes from its volumes.",
+        "QuorumLost" => {
+            "The group resumes from S3 or its decisions topic if the first new pod finds the whole log there."
+        }
+        _ => return None,
+    };
+    let message = format!("The engine has no agents. {outlook}");
+    Some(Finding::warning("ScaledToZero", message, "Scale the workload up when you need the engine."))
+}
+
+fn remove(findings: &mut Vec<Finding>, reasons: &[&str]) {
+    findings.retain(|finding| finding.reason.as_deref().is_none_or(|reason| !reasons.contains(&reason)));
+}
+
 struct Subject {
     namespace: String,
     name: String,
 }
 
 impl Subject {
-    /// No I/O.
+    /// No I/O. `is_blocked` is whether a controller cannot create pods.
     fn diagnose(
         &self,
         engine: &DecisionEngine,
         group: Option<&ConsensusGroup>,
         agents: &[Agent],
+        is_blocked: bool,
     ) -> Vec<Finding> {
         let mut findings = Vec::new();
         if engine.status.as_ref().and_then(|status| status.observed_generation) != engine.metadata.generation
@@ -115,7 +144,18 @@ impl Subject {
         for condition in of_group.iter().chain(engine_conditions(engine)) {
             findings.extend(self.condition(condition, group, agents.is_empty()));
         }
+        findings.extend(agents.iter().find_map(|agent| blocked_restore(&agent.pod)));
         findings.extend(self.readiness(agents));
+        if is_blocked {
+            // These advise a restart, after which the pod would not come back.
+            remove(&mut findings, &["PodsOutdated", "SidecarsOutdated", "ProtocolLevelPending"]);
+        } else if agents.iter().all(|agent| agent.pod.metadata.deletion_timestamp.is_some())
+            && let Some(finding) = group.and_then(scaled_to_zero)
+        {
+            remove(&mut findings, &IDLE_REASONS);
+            remove(&mut findings, &["NoAgents"]);
+            findings.push(finding);
+        }
         findings
     }
 
@@ -211,11 +251,13 @@ impl Subject {
             None => Finding::ok(summary),
             Some(Agent { name, pod, status }) => {
                 let (cause, fix) = match status.as_ref().ok().and_then(|status| status.unready.first()) {
-                    Some(trouble) => (trouble.message.as_str(), manual(&trouble.reason)),
-                    None => (
-                        agents::waiting_reason(pod),
-                        format!("Find the cause with `kubectl -n {namespace} describe pod {name}`."),
-                    ),
+                    Some(trouble) => (trouble.message.clone(), manual(&trouble.reason)),
+                    None => crash(pod).unwrap_or_else(|| {
+                        (
+                            agents::waiting_reason(pod).to_owned(),
+                            format!("Find the cause with `kubectl -n {namespace} describe pod {name}`."),
+                        )
+                    }),
                 };
                 let level = if ready.is_empty() { Level::Failure } else { Level::Warning };
                 Finding {
@@ -229,5 +271,56 @@ impl Subject {
             Finding::warning("NotChecked", format!("Cannot query pod {pod}: {why}"), manual("NotChecked"))
         });
         [readiness].into_iter().chain(unresponsive).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    fn condition(type_: &str, status: &str, reason: &str, message: &str) -> Value {
+        json!({
+            "type": type_, "status": status, "reason": reason, "message": message,
+            "lastTransitionTime": "2026-01-01T00:00:00Z",
+        })
+    }
+
+    /// The levels and reasons for an engine without pods. Its conditions and its group's are treated alike.
+    fn diagnosed(conditions: &[Value], is_blocked: bool) -> Vec<String> {
+        let engine = DecisionEngine::new("tally", from_value(json!({"agents": []})).unwrap());
+        let mut group = ConsensusGroup::new("tally", Default::default());
+        group.status =
+            from_value(json!({"conditions": conditions, "genesis": {"incarnation": "one"}})).unwrap();
+        let subject = Subject { namespace: "shop".into(), name: "tally".into() };
+        let findings = subject.diagnose(&engine, Some(&group), &[], is_blocked);
+        findings
+            .into_iter()
+            .map(|finding| format!("{:?} {}", finding.level, finding.reason.unwrap()))
+            .collect()
+    }
+
+    #[test]
+    fn scaling_to_zero_fails_only_if_the_log_is_lost_or_pods_cannot_be_created() {
+        let on_volumes = [condition("Quorum", "False", "NoLeader", "")];
+        assert_eq!(diagnosed(&on_volumes, false), ["Warning ScaledToZero"]);
+        assert_eq!(diagnosed(&on_volumes, true), ["Failure NoLeader", "Warning NoAgents"]);
+        let lost = |message: &str| {
+            [
+                condition("Quorum", "False", "QuorumLost", message),
+                condition("QuorumLost", "True", "QuorumLost", message),
+                condition("GroupNotReady", "True", "GroupNotReady", message),
+            ]
+        };
+        assert_eq!(diagnosed(&lost("It resumes by itself."), false), ["Warning ScaledToZero"]);
+        assert_eq!(diagnosed(&lost("decree.dev/recover=one --overwrite"), false)[0], "Failure QuorumLost");
+    }
+
+    #[test]
+    fn no_restart_is_advised_while_pods_cannot_be_created() {
+        let outdated = [condition("PodsOutdated", "True", "PodsOutdated", "Restart these pods.")];
+        assert_eq!(diagnosed(&outdated, false), ["Warning PodsOutdated", "Warning NoAgents"]);
+        assert_eq!(diagnosed(&outdated, true), ["Warning NoAgents"]);
     }
 }

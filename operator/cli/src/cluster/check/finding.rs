@@ -14,7 +14,7 @@ pub(super) enum Level {
     Failure,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 pub(super) struct Finding {
     pub(super) level: Level,
     /// A heading of the troubleshooting page.
