@@ -1,5 +1,5 @@
 //! Reads and writes the hashes in Redis. Every write is "set if greater" or "delete unless greater", so repeating one
-//! is harmless.
+//! is harmless. Every command has one key, because a sharded server rejects keys from different hash slots.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,14 +12,13 @@ use redis::{RedisResult, Value};
 use super::connect::connect;
 use super::settings::Settings;
 
-/// Keys: the hash and the index. Arguments: the object's ID, then pairs of field and value.
+/// Key: the hash. Arguments: pairs of field and value.
 const RAISE: &str = "
-for i = 2, #ARGV, 2 do
+for i = 1, #ARGV, 2 do
   if (tonumber(redis.call('HGET', KEYS[1], ARGV[i])) or -1) < tonumber(ARGV[i + 1]) then
     redis.call('HSET', KEYS[1], ARGV[i], ARGV[i + 1])
   end
-end
-return redis.call('SADD', KEYS[2], ARGV[1])";
+end";
 
 /// Key: the hash. Arguments: pairs of field and value.
 const DELETE: &str = "
@@ -61,24 +60,16 @@ impl RedisStore {
         let mut keys = Vec::new();
         for (id, fields) in &changes.0 {
             let key = self.settings.object_key(id);
-            let mut rest = fields.0.iter().peekable();
-            // At least one call, which adds even an empty object to the index.
-            loop {
-                pipeline
-                    .cmd("EVAL")
-                    .arg(RAISE)
-                    .arg(2)
-                    .arg(&key)
-                    .arg(self.settings.index_key())
-                    .arg(id.to_string());
-                rest.by_ref()
-                    .take(FIELDS_PER_CALL)
-                    .for_each(|(field, value)| _ = pipeline.arg(field).arg(value));
+            for chunk in fields.0.iter().collect::<Vec<_>>().chunks(FIELDS_PER_CALL) {
+                pipeline.cmd("EVAL").arg(RAISE).arg(1).arg(&key).arg(chunk);
                 keys.push(key.clone());
-                if rest.peek().is_none() {
-                    break;
-                }
             }
+        }
+        if !changes.0.is_empty() {
+            // If only this is lost, the next repair misses the objects and writes them again.
+            let ids: Vec<String> = changes.0.keys().map(ToString::to_string).collect();
+            pipeline.cmd("SADD").arg(self.settings.index_key()).arg(ids);
+            keys.push(self.settings.index_key());
         }
         let writes = keys.len();
         for id in read {

@@ -1,11 +1,26 @@
-//! Passwords, TLS and Sentinel.
+//! Passwords, TLS, Sentinel and hash slots.
 
 use serde_json::json;
 
-use super::fixture::{add, configured, until_connected, until_delivered};
+use super::fixture::{add, agents, configured, until_connected, until_delivered};
 use crate::support::authority::Authority;
 use crate::support::client::until;
+use crate::support::ports::free_port;
 use crate::support::redis::Redis;
+
+#[test]
+fn a_server_that_enforces_hash_slots_gets_the_same_keys() {
+    let redis =
+        Redis::with(&format!("port {{port}}\ncluster-enabled yes\ncluster-port {}", free_port()), &[]);
+    assert_eq!(redis.cli(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]), "OK");
+    until("the slots are served", || redis.cli(&["CLUSTER", "INFO"]).contains("cluster_state:ok"));
+    let mut group = agents(1, &redis);
+    assert_eq!(add(&group.all[0], 3).status, 200);
+    until_delivered(&mut group, &json!({"counters": {"n": 3}, "sets": {}}));
+    assert_eq!(redis.cli(&["HVALS", "gcounter"]), "3");
+    let index = redis.cli(&["KEYS", "decree:*:objects"]);
+    assert_eq!(redis.cli(&["SMEMBERS", &index]), "counter:n");
+}
 
 #[test]
 fn an_acl_user_connects_over_mutual_tls_and_a_corrected_password_needs_no_restart() {
@@ -42,7 +57,10 @@ fn an_acl_user_connects_over_mutual_tls_and_a_corrected_password_needs_no_restar
 
 #[test]
 fn a_sentinel_failover_to_a_stale_replica_loses_and_doubles_nothing() {
-    let secured = "port {port}\nrequirepass data\nmasterauth data\nrepl-diskless-sync-delay 0";
+    // The user has the ACL from the guide.
+    let secured = "port {port}\nrequirepass data\nmasterauth data\nrepl-diskless-sync-delay 0\n\
+                   user decree on >own ~gcounter ~decree:* +eval +hget +hset +hdel +hgetall +sadd +smembers \
+                   +get +set +select +role";
     let mut primary = Redis::with(secured, &[]);
     let replica = Redis::with(&format!("{secured}\nreplicaof 127.0.0.1 {}", primary.port), &[]);
     let on = |redis: &Redis, command: &[&str]| {
@@ -60,12 +78,12 @@ fn a_sentinel_failover_to_a_stale_replica_loses_and_doubles_nothing() {
         &[],
     );
     // The first Sentinel is down.
-    let unused = crate::support::ports::free_port();
+    let unused = free_port();
     let others = [format!("127.0.0.1:{}", sentinel.port)];
     let discovery = json!({"masterName": "main", "addresses": others, "login": "sentinel.json"});
     let url = format!("redis://127.0.0.1:{unused}");
     let group = configured(1, &json!({"url": url, "login": "login.json", "sentinel": discovery}));
-    group.all[0].put("login.json", r#"{"password": "data"}"#);
+    group.all[0].put("login.json", r#"{"username": "decree", "password": "own"}"#);
     group.all[0].put("sentinel.json", r#"{"password": "watch"}"#);
     let group = group.running();
     until_connected(&group);
