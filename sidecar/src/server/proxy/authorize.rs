@@ -108,7 +108,7 @@ fn subrequest(parts: &Parts) -> Parts {
     let target = parts.uri.path_and_query().map_or("/", http::uri::PathAndQuery::as_str).as_bytes();
     let (method, host) = (parts.method.as_str().as_bytes(), parts.headers.get(header::HOST));
     let host = host.map_or(&[][..], HeaderValue::as_bytes);
-    let url = [b"http://", host, target].concat();
+    let url = [original_scheme(&check.headers).as_bytes(), b"://", host, target].concat();
     for (name, value) in [
         ("x-forwarded-method", method),
         ("x-forwarded-uri", target),
@@ -126,6 +126,12 @@ fn subrequest(parts: &Parts) -> Parts {
     check
 }
 
+/// The scheme that the client used. In a list, the first value is from the proxy nearest to the client.
+fn original_scheme(headers: &HeaderMap) -> &'static str {
+    let first = headers.get("x-forwarded-proto").and_then(|value| value.to_str().ok()?.split(',').next());
+    if first.is_some_and(|scheme| scheme.trim().eq_ignore_ascii_case("https")) { "https" } else { "http" }
+}
+
 /// Removes the identity headers that a client sent, which the application would otherwise trust.
 pub(super) fn remove_identity(settings: &Authorize, headers: &mut HeaderMap) {
     remove_if(headers, |sent| settings.identity_headers.iter().any(|name| is_same_header(sent, name)));
@@ -137,5 +143,28 @@ pub(super) fn apply_identity(settings: &Authorize, response: &HeaderMap, command
     for name in settings.identity_headers.iter().map(|name| name.to_ascii_lowercase()) {
         let values = response.get_all(&name).iter();
         request.headers.extend(values.map(|value| (name.clone(), value.as_bytes().to_vec().into())));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_original_url_has_the_scheme_that_the_ingress_reports() {
+        for (forwarded, scheme) in [
+            (None, "http"),
+            (Some("https"), "https"),
+            (Some("HTTPS , http"), "https"),
+            (Some("http, https"), "http"),
+            (Some("https://other.example/?"), "http"),
+        ] {
+            let mut request = Request::put("/a?b").header("host", "shop.example");
+            if let Some(value) = forwarded {
+                request = request.header("x-forwarded-proto", value);
+            }
+            let check = subrequest(&request.body(()).unwrap().into_parts().0);
+            assert_eq!(check.headers["x-original-url"], format!("{scheme}://shop.example/a?b"));
+        }
     }
 }
