@@ -1,5 +1,6 @@
 //! The sidecar binary's command line.
 
+use std::io;
 use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use decree_sidecar::runtime::{self, process};
 use decree_sidecar::server::{admin, api};
 use decree_wire::hook::Runtime;
 use decree_wire::pod::{self, env, path, port};
+use tokio::signal::unix::{SignalKind, signal};
 
 /// The Decree sidecar. Appends commands to the engine's log and applies the log to the application.
 #[derive(Debug, Parser)]
@@ -97,12 +99,25 @@ fn start(command: Command) -> anyhow::Result<()> {
             )
         }
         Command::WaitVolume { volume, pod_uid } => {
-            tracing::info!(
-                "waiting for the sidecar to prepare the volume; its log and the pod's Events explain a delay"
-            );
-            runtime::wait_for_volume(&volume, &pod_uid);
-            Ok(())
+            process::block_on(wait_for_volume(volume, pod_uid), "the volume is not prepared")
         }
         Command::Alive { health } => admin::wait_alive(health).context("the startup probe failed"),
+    }
+}
+
+/// Waits for the volume or a signal, which PID 1 receives only if it has a handler. A signal is an error, because
+/// success would let the application start.
+async fn wait_for_volume(volume: std::path::PathBuf, pod_uid: String) -> io::Result<()> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    tracing::info!(
+        "waiting for the sidecar to prepare the volume; its log and the pod's Events explain a delay"
+    );
+    let released = tokio::task::spawn_blocking(move || runtime::wait_for_volume(&volume, &pod_uid));
+    tokio::select! {
+        biased;
+        result = released => result.map_err(io::Error::other),
+        _ = terminate.recv() => Err(io::Error::other("received SIGTERM")),
+        _ = interrupt.recv() => Err(io::Error::other("received SIGINT")),
     }
 }

@@ -5,6 +5,7 @@ mod enrich;
 mod faults;
 mod fixture;
 mod history;
+mod init_container;
 mod relocation;
 mod retention;
 mod store_app;
