@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::Router;
+use axum::http::HeaderMap;
 use axum::routing::post;
 use bytes::Bytes;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
@@ -154,4 +155,44 @@ fn a_dead_or_hanging_collector_fails_no_request() {
         assert_eq!(member.status()["ready"], true);
         member.terminate();
     }
+}
+
+#[test]
+fn the_secret_overrides_headers_of_the_same_name_from_the_environment() {
+    let runtime = Runtime::new().unwrap();
+    for protocol in ["grpc", "http/protobuf"] {
+        let requests = Arc::<Mutex<Vec<HeaderMap>>>::default();
+        let received = Arc::clone(&requests);
+        let export = move |headers: HeaderMap| async move {
+            received.lock().push(headers);
+        };
+        let address = runtime.block_on(web::serve(Router::new().fallback(export)));
+        let otlp =
+            json!({"endpoint": format!("http://{address}"), "protocol": protocol, "headers": "otlp.json"});
+        let mut group = Members::with_features(1, &json!({"telemetry": {"otlp": otlp}}));
+        group.all[0].put("otlp.json", r#"{"Authorization": "secret"}"#);
+        group.all[0].environment.push(("OTEL_BSP_SCHEDULE_DELAY", "50".into()));
+        group.all[0]
+            .environment
+            .push(("OTEL_EXPORTER_OTLP_HEADERS", "authorization=variable,team=risk".into()));
+        let group = group.running();
+        propose(&group.all[0], None);
+        until("spans are exported", || !requests.lock().is_empty());
+        let headers = requests.lock().remove(0);
+        assert_eq!(headers.get_all("authorization").iter().collect::<Vec<_>>(), ["secret"], "{protocol}");
+        assert_eq!(headers["team"], "risk", "{protocol}");
+    }
+}
+
+#[test]
+fn a_failed_export_names_the_missing_scheme() {
+    let collector = Collector::start();
+    let environment = [
+        ("OTEL_EXPORTER_OTLP_ENDPOINT", collector.url.trim_start_matches("http://")),
+        ("OTEL_EXPORTER_OTLP_INSECURE", "false"),
+        ("OTEL_EXPORTER_OTLP_TIMEOUT", "500"),
+    ];
+    let group = agents(1, &json!({}), &environment);
+    propose(&group.all[0], None);
+    until("the cause is shown", || group.all[0].status()["tracing"].to_string().contains("has no scheme"));
 }

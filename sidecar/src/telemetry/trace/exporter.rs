@@ -8,10 +8,9 @@ use async_trait::async_trait;
 use axum::body::Body;
 use bytes::Bytes;
 use decree_wire::document::features::{OtlpProtocol, Ratio};
-use http::{Request, Response, Uri};
+use http::{HeaderMap, Request, Response, Uri};
 use opentelemetry::KeyValue;
 use opentelemetry_http::{HttpClient, HttpError};
-use opentelemetry_otlp::tonic_types::metadata::MetadataMap;
 use opentelemetry_otlp::tonic_types::transport::{Certificate, ClientTlsConfig, Identity};
 use opentelemetry_otlp::{Protocol, WithExportConfig, WithHttpConfig, WithTonicConfig};
 use opentelemetry_sdk::Resource;
@@ -27,6 +26,8 @@ use crate::util::https::{self, HttpsClient};
 
 /// Size limit for a collector's response.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
+const SCHEME_ADVICE: &str =
+    ". The endpoint has no scheme, so TLS is used. For a collector without TLS, start it with http://";
 
 /// The result of the latest export. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -49,12 +50,14 @@ impl ExportHealth {
 
 /// Builds the provider. Must be called inside the Tokio runtime that is to perform the exports.
 pub(super) fn provider(settings: &Settings, health: &ExportHealth) -> Result<SdkTracerProvider, String> {
+    let advice = if settings.assumes_tls { SCHEME_ADVICE } else { "" };
     let exporter = match settings.protocol {
         OtlpProtocol::Grpc => grpc(settings),
         OtlpProtocol::Http => http(settings),
-    }?;
+    }
+    .map_err(|error| format!("{error}{advice}"))?;
     let mut builder = SdkTracerProvider::builder()
-        .with_batch_exporter(Monitored { exporter, health: health.clone() })
+        .with_batch_exporter(Monitored { exporter, health: health.clone(), advice })
         .with_id_generator(Ids::default())
         .with_resource(resource(settings));
     if let Some(Ratio(ratio)) = settings.sample_ratio {
@@ -75,10 +78,17 @@ fn resource(settings: &Settings) -> Resource {
 fn grpc(
     Settings { endpoint, headers, tls, .. }: &Settings,
 ) -> Result<opentelemetry_otlp::SpanExporter, String> {
+    let headers = headers.clone();
+    // The SDK lets `OTEL_EXPORTER_OTLP_HEADERS` override the headers of its builder, but runs this afterward.
+    let set_headers = move |mut request: tonic::Request<()>| -> Result<tonic::Request<()>, tonic::Status> {
+        let sent: &mut HeaderMap = request.metadata_mut().as_mut();
+        sent.extend(headers.clone());
+        Ok(request)
+    };
     let mut builder = opentelemetry_otlp::SpanExporter::builder()
         .with_tonic()
         .with_endpoint(endpoint)
-        .with_metadata(MetadataMap::from_headers(headers.clone()));
+        .with_interceptor(set_headers);
     if !endpoint.starts_with("http://") {
         let mut config = match &tls.ca {
             Some(ca) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca)),
@@ -95,13 +105,16 @@ fn grpc(
 fn http(settings: &Settings) -> Result<opentelemetry_otlp::SpanExporter, String> {
     let url: Uri = settings.endpoint.parse().map_err(|error| format!("the endpoint is invalid: {error}"))?;
     let client = https::client(&url, &settings.tls)?;
-    let text = |value: &http::HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
     opentelemetry_otlp::SpanExporter::builder()
         .with_http()
         .with_protocol(Protocol::HttpBinary)
         .with_endpoint(&settings.endpoint)
-        .with_headers(settings.headers.iter().map(|(name, value)| (name.to_string(), text(value))).collect())
-        .with_http_client(RuntimeClient { client, runtime: Handle::current(), timeout: settings.timeout })
+        .with_http_client(RuntimeClient {
+            client,
+            headers: settings.headers.clone(),
+            runtime: Handle::current(),
+            timeout: settings.timeout,
+        })
         .build()
         .map_err(|error| error.to_string())
 }
@@ -110,13 +123,16 @@ fn http(settings: &Settings) -> Result<opentelemetry_otlp::SpanExporter, String>
 #[derive(Debug)]
 struct RuntimeClient {
     client: HttpsClient,
+    /// These replace the headers of the same name from `OTEL_EXPORTER_OTLP_HEADERS`.
+    headers: HeaderMap,
     runtime: Handle,
     timeout: Duration,
 }
 
 #[async_trait]
 impl HttpClient for RuntimeClient {
-    async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
+    async fn send_bytes(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
+        request.headers_mut().extend(self.headers.clone());
         let (client, timeout) = (self.client.clone(), self.timeout);
         let exchange = async move {
             let response = client.request(request.map(Body::from)).await;
@@ -133,12 +149,14 @@ impl HttpClient for RuntimeClient {
 struct Monitored {
     exporter: opentelemetry_otlp::SpanExporter,
     health: ExportHealth,
+    /// Follows each error.
+    advice: &'static str,
 }
 
 impl SpanExporter for Monitored {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         let result = self.exporter.export(batch).await;
-        self.health.record(result.as_ref().err().map(ToString::to_string));
+        self.health.record(result.as_ref().err().map(|error| format!("{error}{}", self.advice)));
         result
     }
 

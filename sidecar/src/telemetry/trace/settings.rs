@@ -2,6 +2,7 @@
 //! SDK reads the other variables itself.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use decree_kafka::Tls;
@@ -33,6 +34,12 @@ impl Environment {
         specific.or_else(|| self.get(&format!("OTEL_EXPORTER_OTLP_{option}")))
     }
 
+    /// The scheme for an endpoint that has none. Headers leave the pod unencrypted only on request.
+    fn default_scheme(&self, endpoint: &str) -> &'static str {
+        let insecure = self.exporter("INSECURE").map(|value| value.eq_ignore_ascii_case("true"));
+        if insecure.unwrap_or_else(|| is_loopback(endpoint)) { "http" } else { "https" }
+    }
+
     fn disables_tracing(&self) -> bool {
         let is = |name, value: &str| self.get(name).is_some_and(|set| set.eq_ignore_ascii_case(value));
         is("OTEL_SDK_DISABLED", "true") || is("OTEL_TRACES_EXPORTER", "none")
@@ -44,6 +51,8 @@ impl Environment {
 pub(crate) struct Settings {
     /// The complete URL.
     pub(super) endpoint: String,
+    /// The endpoint was given without a scheme, and TLS is used.
+    pub(super) assumes_tls: bool,
     pub(super) protocol: OtlpProtocol,
     pub(super) timeout: Duration,
     pub(super) sample_ratio: Option<Ratio>,
@@ -64,22 +73,25 @@ impl Settings {
         }
         let otlp = configured.map(|telemetry| &telemetry.otlp);
         let base = otlp.map(|otlp| otlp.endpoint.as_str()).or_else(|| environment.exporter("ENDPOINT"))?;
+        let base = base.trim();
+        let added_scheme = (!base.contains("://")).then(|| environment.default_scheme(base));
+        let base = added_scheme.map_or_else(|| base.to_owned(), |scheme| format!("{scheme}://{base}"));
         let from_environment = environment.exporter("PROTOCOL").map(|name| match name {
             "grpc" => OtlpProtocol::Grpc,
             _ => OtlpProtocol::Http,
         });
         let protocol =
-            otlp.and_then(|otlp| otlp.protocol).or(from_environment).unwrap_or_else(|| infer(base));
+            otlp.and_then(|otlp| otlp.protocol).or(from_environment).unwrap_or_else(|| infer(&base));
         let is_complete = protocol == OtlpProtocol::Grpc
-            || base.ends_with(HTTP_PATH)
             || otlp.is_none() && environment.get("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT").is_some();
         let timeout_ms = environment.exporter("TIMEOUT").and_then(|ms| ms.parse().ok());
         Some(Self {
             endpoint: if is_complete {
-                base.into()
+                base
             } else {
-                format!("{}{HTTP_PATH}", base.trim_end_matches('/'))
+                format!("{}{HTTP_PATH}", base.trim_end_matches('/').trim_end_matches(HTTP_PATH))
             },
+            assumes_tls: added_scheme == Some("https"),
             protocol,
             timeout: timeout_ms.map_or(DEFAULT_TIMEOUT, Duration::from_millis),
             sample_ratio: configured.and_then(|telemetry| telemetry.sample_ratio),
@@ -89,6 +101,12 @@ impl Settings {
             resource: Vec::new(),
         })
     }
+}
+
+fn is_loopback(endpoint: &str) -> bool {
+    let Ok(url) = format!("http://{endpoint}").parse::<Uri>() else { return false };
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 /// Guesses the protocol from the standard ports. A gRPC endpoint has no path.
@@ -122,6 +140,7 @@ mod tests {
             (Some("http://otel:4318"), &[], "http://otel:4318/v1/traces", Http),
             (Some("https://vendor/otlp"), &[], "https://vendor/otlp/v1/traces", Http),
             (Some("http://otel/v1/traces"), &[], "http://otel/v1/traces", Http),
+            (Some("http://otel/v1/traces/"), &[], "http://otel/v1/traces", Http),
             (Some("http://otel:80"), &[http], "http://otel:80/v1/traces", Http),
             (None, &[general], "http://env:4318/v1/traces", Http),
             (None, &[general, specific], "http://env/spans", Http),
@@ -135,5 +154,23 @@ mod tests {
         assert_eq!(resolved(None, &[("SERVICE_NAME", "x")]), None);
         assert_eq!(resolved(Some("http://otel"), &[("SDK_DISABLED", "True")]), None);
         assert_eq!(resolved(Some("http://otel"), &[("TRACES_EXPORTER", "none")]), None);
+    }
+
+    #[test]
+    fn an_endpoint_without_a_scheme_uses_tls_unless_it_is_insecure_or_on_loopback() {
+        for (given, insecure, endpoint, protocol) in [
+            ("otel:4317", None, "https://otel:4317", Grpc),
+            ("otel:4317", Some("true"), "http://otel:4317", Grpc),
+            ("otel:4318", Some("True"), "http://otel:4318/v1/traces", Http),
+            (" vendor/otlp\n", None, "https://vendor/otlp/v1/traces", Http),
+            ("127.0.0.1:4318", None, "http://127.0.0.1:4318/v1/traces", Http),
+            ("[::1]:4317", None, "http://[::1]:4317", Grpc),
+            ("localhost:4317", Some("false"), "https://localhost:4317", Grpc),
+            ("https://otel:4317", Some("true"), "https://otel:4317", Grpc),
+        ] {
+            let mut variables = vec![("EXPORTER_OTLP_ENDPOINT", given)];
+            variables.extend(insecure.map(|value| ("EXPORTER_OTLP_INSECURE", value)));
+            assert_eq!(resolved(None, &variables), Some((endpoint.into(), protocol)));
+        }
     }
 }
