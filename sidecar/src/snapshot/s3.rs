@@ -25,6 +25,7 @@ use super::settings::Bucket;
 use super::store::{Files, Listing, Store};
 
 mod conditional;
+mod endpoint;
 mod http;
 mod preconditions;
 
@@ -78,7 +79,8 @@ impl S3Store {
         }
         let endpoint = s3.endpoint.as_ref().and_then(|endpoint| endpoint.parse::<::http::Uri>().ok());
         let host = endpoint.and_then(|endpoint| endpoint.host().map(str::to_owned));
-        let builder = builder.with_http_connector(http::Connector { host, tls: tls.clone() });
+        let builder = endpoint::without_bucket(builder, &s3.bucket)
+            .with_http_connector(http::Connector { host, tls: tls.clone() });
         let folders = s3.prefix.split('/').chain([engine.namespace.as_str(), &engine.name]);
         let root = folders.filter(|folder| !folder.is_empty()).collect::<Vec<_>>().join("/");
         let url = format!("s3://{}/{root}", s3.bucket);
@@ -200,8 +202,10 @@ impl Store for S3Store {
     async fn list(&self) -> Result<Listing, Error> {
         let (mut objects, mut listing) = (self.bucket.list(Some(&self.root)), Listing::new());
         let root = format!("{}/", self.root);
-        while let Some(object) =
-            self.call(&self.url, REQUEST_TIMEOUT, async { objects.next().await.transpose() }).await?
+        while let Some(object) = self
+            .call(&self.url, REQUEST_TIMEOUT, async { objects.next().await.transpose() })
+            .await
+            .map_err(endpoint::explain_listing_error)?
         {
             let name = object.location.as_ref().strip_prefix(&root);
             listing.extend(name.map(|name| (name.to_owned(), object.size)));
