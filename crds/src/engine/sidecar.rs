@@ -20,7 +20,7 @@ pub struct Sidecar {
     /// may use it. Default: a size-limited emptyDir, which is deleted with the pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volume: Option<Volume>,
-    /// OpenTelemetry and AWS environment variables for the sidecar, at most 32. `spec.telemetry` and
+    /// OpenTelemetry, AWS and proxy environment variables for the sidecar, at most 32. `spec.telemetry` and
     /// `spec.snapshots.s3` override them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
@@ -31,8 +31,8 @@ pub struct Sidecar {
 /// An environment variable of the sidecar.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Variable {
-    /// A name that starts with `OTEL_` or `AWS_`.
-    #[schemars(length(max = 128), pattern(r"^(OTEL|AWS)_[A-Z0-9_]+$"))]
+    /// `HTTPS_PROXY`, `NO_PROXY`, or a name that starts with `OTEL_` or `AWS_`.
+    #[schemars(length(max = 128), pattern(r"^((OTEL|AWS)_[A-Z0-9_]+|HTTPS_PROXY|NO_PROXY)$"))]
     pub name: String,
     /// The value. It is visible in the pod's spec, so do not use it for credentials.
     #[schemars(length(max = 2048))]

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use axum::body::Body;
 use decree_kafka::Tls;
+use decree_tls::ProxyConnector;
 use http::Uri;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::{ClientConfig, RootCertStore};
 
@@ -16,13 +16,19 @@ use rustls::{ClientConfig, RootCertStore};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A pooling HTTP/1.1 client.
-pub(crate) type HttpsClient = Client<HttpsConnector<HttpConnector>, Body>;
+pub(crate) type HttpsClient = Client<HttpsConnector<ProxyConnector>, Body>;
 
 /// Builds a client for `url`. Without a CA in `tls`, an `https` server is verified with the system's CA bundle.
 pub(crate) fn client(url: &Uri, tls: &Tls) -> Result<HttpsClient, String> {
-    let mut tcp = HttpConnector::new();
-    tcp.enforce_http(false);
-    tcp.set_nodelay(true);
+    build(url, tls, ProxyConnector::direct())
+}
+
+/// Like [`client`], but follows `HTTPS_PROXY` and `NO_PROXY`.
+pub(crate) fn proxied_client(url: &Uri, tls: &Tls) -> Result<HttpsClient, String> {
+    build(url, tls, ProxyConnector::from_env())
+}
+
+fn build(url: &Uri, tls: &Tls, tcp: ProxyConnector) -> Result<HttpsClient, String> {
     let connector = HttpsConnectorBuilder::new()
         .with_tls_config(tls_config(url, tls)?)
         .https_or_http()

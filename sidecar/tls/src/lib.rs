@@ -1,4 +1,5 @@
-//! The rustls client configurations of the operator, the sidecar and their Kafka and Pulsar clients.
+//! The rustls client configurations of the operator, the sidecar and their Kafka and Pulsar clients, and a
+//! connector for egress proxies.
 
 use std::sync::Arc;
 
@@ -10,8 +11,11 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 
+mod no_proxy;
+mod proxy;
 mod unverified;
 
+pub use proxy::ProxyConnector;
 pub use unverified::unverified;
 
 /// The cryptography provider. It does not depend on a process-wide default being installed.

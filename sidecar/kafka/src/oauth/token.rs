@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use decree_tls::ProxyConnector;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use hyper::{Request, StatusCode};
@@ -80,7 +81,8 @@ async fn request(sasl: &Sasl, oauth: &OAuth) -> Result<(StatusCode, Bytes), Stri
         let config = tokio::task::spawn_blocking(move || tls::config(&trusted)).await;
         let connector =
             HttpsConnectorBuilder::new().with_tls_config(config.map_err(|error| error.to_string())??);
-        client.build(connector.https_only().enable_http1().build()).request(request).await
+        let connector = connector.https_only().enable_http1().wrap_connector(ProxyConnector::from_env());
+        client.build(connector).request(request).await
     };
     let (head, body) = response.map_err(|error| root_cause(&error))?.into_parts();
     let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(|error| error.to_string())?;

@@ -51,7 +51,11 @@ impl Service {
             Some(host) => url.host().is_some_and(|own| own.eq_ignore_ascii_case(host)),
             None => url.scheme() == Some(&Scheme::HTTPS),
         };
-        if is_s3 { https::client(url, &self.tls) } else { https::client(url, &Tls::default()) }
+        if is_s3 {
+            https::proxied_client(url, &self.tls)
+        } else {
+            https::proxied_client(url, &Tls::default())
+        }
     }
 }
 
