@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::message::{LogMessage, MessageId};
 use crate::subscription::{Delivery, Received};
 
-const UNDECODABLE: &str = "the Pulsar message cannot be decompressed or split; use LZ4, ZLIB or ZSTD";
+const UNDECODABLE: &str = "the Pulsar message cannot be decompressed or split; use LZ4 or ZSTD";
 
 /// An entry, and the position of its first message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
