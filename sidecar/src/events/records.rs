@@ -68,9 +68,17 @@ impl Origin {
             attribute(name::TIME, format_time(*log_time)),
         ];
         headers.extend(subject.clone().map(|subject| attribute("subject", subject)));
-        headers.extend(batch_error.map(|why| attribute("decreeerror", why)));
         let short = |name: &str| response_header(applied, name).filter(|value| value.len() <= 1024).cloned();
-        headers.extend(short(CONTENT_TYPE).map(|value| Header::new(CONTENT_TYPE, value)));
+        // With the batch's own media type, a consumer would read the record in structured mode.
+        let content_type = match batch_error {
+            None => short(CONTENT_TYPE),
+            Some(_) if serde_json::from_slice::<&RawValue>(&outcome.body).is_ok() => {
+                Some(Bytes::from_static(b"application/json"))
+            }
+            Some(_) => Some(Bytes::from_static(b"application/octet-stream")),
+        };
+        headers.extend(batch_error.map(|why| attribute("decreeerror", why)));
+        headers.extend(content_type.map(|value| Header::new(CONTENT_TYPE, value)));
         headers.extend(short("content-encoding").map(|value| attribute("decreeencoding", value)));
         self.record(applied, headers, outcome.omitted.map_or(Ok(outcome.body.clone()), Err))
     }
@@ -263,6 +271,11 @@ mod tests {
             let events = records(&applied(7, BATCH_MEDIA_TYPE, batch.to_string()));
             assert!(events.len() == 1 && events[0]["ce_decreeerror"].contains(why), "{events:?}");
             assert_eq!(events[0]["value"], batch.to_string());
+            assert_eq!(events[0]["content-type"], "application/json");
         }
+        assert_eq!(
+            records(&applied(7, BATCH_MEDIA_TYPE, "[{"))[0]["content-type"],
+            "application/octet-stream"
+        );
     }
 }
