@@ -24,10 +24,12 @@ use serde::Serialize;
 mod cursor;
 #[cfg(feature = "kafka")]
 pub(crate) mod emitter;
+mod invalid_attributes;
 pub(crate) mod outbox;
 #[cfg(feature = "kafka")]
 mod records;
 
+use invalid_attributes::InvalidAttributes;
 use outbox::Outbox;
 
 /// How long the cursor may stand still before that is reported. It covers a change of emitter.
@@ -41,6 +43,7 @@ pub(crate) struct Events(Arc<Inner>);
 struct Inner {
     outbox: Mutex<Outbox>,
     report: Mutex<Report>,
+    invalid_attributes: InvalidAttributes,
 }
 
 /// What the emitter task reports about itself.
@@ -65,6 +68,10 @@ pub(crate) struct EventsStatus {
 impl Events {
     pub(crate) fn outbox(&self) -> MutexGuard<'_, Outbox> {
         self.0.outbox.lock()
+    }
+
+    pub(crate) fn invalid_attributes(&self) -> &InvalidAttributes {
+        &self.0.invalid_attributes
     }
 
     fn report(&self) -> MutexGuard<'_, Report> {

@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | Client to sidecar (HTTP) | [`proposal`], [`command`], [`attributes`], [`path`], [`pattern`], [`json_pointer`] |
 //! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`position`], [`crdt`], [`schedule`], [`snapshot`], [`origin`] |
-//! | Sidecar to application (HTTP) | [`delivery`], [`hook`], [`entropy`], [`digest_ignore`] |
+//! | Sidecar to application (HTTP) | [`delivery`], [`hook`], [`entropy`], [`digest_ignore`], [`validity`] |
 //! | Operator to sidecar (Secret, pod spec) | [`document`], [`pod`], [`probe`] |
 //! | Sidecar to operator | [`heartbeat`], [`comparison`], [`issuance`] |
 //! | Raft group management (mutual TLS) | [`member`], [`group`], [`ancestor`], [`identity`] |
@@ -42,6 +42,7 @@ pub mod settings;
 pub mod shown;
 pub mod snapshot;
 pub mod treatment;
+pub mod validity;
 
 /// The newest format of configurations, records and heartbeats that this build reads and writes.
 ///

@@ -35,6 +35,8 @@ pub const RECLAIM_LEVEL: u32 = 9;
 pub const IMPORT_LEVEL: u32 = 10;
 /// The protocol level that adds [`ClassExtensions::read_only`].
 pub const READ_ONLY_LEVEL: u32 = 10;
+/// The protocol level that adds [`ClassExtensions::omit_invalid_attributes`], and from which emitted events omit them.
+pub const ATTRIBUTES_LEVEL: u32 = 10;
 
 /// The value of a `settings` control entry.
 ///
@@ -252,6 +254,9 @@ pub struct ClassExtensions {
     /// Makes every new command void. Set in any class, it applies to all. Needs [`READ_ONLY_LEVEL`].
     #[serde(skip_serializing_if = "is_false")]
     pub read_only: bool,
+    /// Commands are delivered without their [invalid attributes](crate::validity). Needs [`ATTRIBUTES_LEVEL`].
+    #[serde(skip_serializing_if = "is_false")]
+    pub omit_invalid_attributes: bool,
     /// See [`Settings::origin`]. One class holds it for all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<Box<Origin>>,
@@ -288,6 +293,7 @@ impl ClassSettings {
     #[must_use]
     pub fn at_level(mut self, level: u32) -> Self {
         self.extensions.read_only &= level >= READ_ONLY_LEVEL;
+        self.extensions.omit_invalid_attributes &= level >= ATTRIBUTES_LEVEL;
         if level < RECORDING_LEVEL {
             self.extensions.recorded.clear();
         }

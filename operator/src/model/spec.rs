@@ -196,7 +196,11 @@ impl Engine {
     /// Like [`Self::settings`], for a log at this protocol level.
     #[must_use]
     pub fn settings_at(&self, cluster: &str, level: Option<u32>) -> Settings {
-        let of_class = |class: &Class| class.settings.clone().at_level(level.unwrap_or(BASE_LEVEL));
+        let of_class = |class: &Class| {
+            let mut settings = class.settings.clone();
+            settings.extensions.omit_invalid_attributes = class.batch.is_some();
+            settings.at_level(level.unwrap_or(BASE_LEVEL))
+        };
         Settings {
             engine: self.name.clone(),
             cluster: cluster.to_owned(),

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Events;
 use super::cursor::{CursorRecord, Meaning, Step};
 pub(crate) use super::records::Origin;
+use super::records::has_invalid_attribute;
 use crate::snapshot::manifest::Lineage;
 
 /// Interval between transactions, unless there is a backlog. Each costs the brokers far more than a record.
@@ -233,6 +234,9 @@ impl Emitter<'_> {
                 return Some((records, applied.position, false));
             }
             let own = self.destination.origin.records(applied);
+            if own.iter().any(has_invalid_attribute) {
+                self.events.invalid_attributes().record_event();
+            }
             bytes += own.iter().map(NewRecord::size).sum::<usize>();
             records.extend(own);
         }

@@ -24,6 +24,8 @@ const OVERHEAD_BYTES: u64 = 384;
 pub(crate) struct AppliedCommand {
     pub(crate) position: Position,
     pub(super) log_time: i64,
+    /// The log's protocol level at the command.
+    pub(super) level: u32,
     pub(super) identity: Identity,
     /// The method and target of a replicated request.
     pub(super) subject: Option<String>,
@@ -35,6 +37,7 @@ pub(crate) struct AppliedCommand {
 impl AppliedCommand {
     pub(crate) fn new(
         (position, log_time): (Position, i64),
+        level: u32,
         identity: Identity,
         command: &Command,
         Outcome { status, headers, body, omitted }: &Outcome,
@@ -44,6 +47,7 @@ impl AppliedCommand {
         Self {
             position,
             log_time,
+            level,
             identity,
             subject: command.request.as_ref().map(|request| format!("{} {}", request.method, request.target)),
             traceparent: command.traceparent.clone(),
@@ -222,7 +226,13 @@ pub(super) mod tests {
             vec![("content-type".into(), content_type.into()), ("set-cookie".into(), "secret".into())];
         let outcome = Outcome { status: 200, headers, body: body.into(), omitted: None };
         let command = Command { traceparent: Some("00-a-b-01".into()), ..Command::default() };
-        AppliedCommand::new((Position(position), 0), identity, &command, &outcome)
+        AppliedCommand::new(
+            (Position(position), 0),
+            decree_wire::settings::EVENTS_LEVEL,
+            identity,
+            &command,
+            &outcome,
+        )
     }
 
     fn fill(outbox: &mut Outbox, positions: std::ops::Range<u64>, bytes: usize) {

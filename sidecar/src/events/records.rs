@@ -10,6 +10,8 @@ use decree_wire::attributes::{CONTENT_TYPE, RECORD_PREFIX, SPEC_VERSION, TRACEPA
 use decree_wire::command::engine_source;
 use decree_wire::delivery::format_time;
 use decree_wire::position::EngineName;
+use decree_wire::settings::ATTRIBUTES_LEVEL;
+use decree_wire::validity;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -94,7 +96,8 @@ impl Origin {
         }
         let (mut records, mut bytes) = (Vec::with_capacity(events.len()), 0);
         for (index, event) in events.into_iter().enumerate() {
-            let (mut headers, data) = to_binary_mode(event).map_err(|why| format!("event {index}: {why}"))?;
+            let (mut headers, data) = to_binary_mode(event, applied.level >= ATTRIBUTES_LEVEL)
+                .map_err(|why| format!("event {index}: {why}"))?;
             headers.push(attribute("decreecommandid", applied.identity.id.clone()));
             let record = self.record(applied, headers, Ok(data));
             bytes += record.size();
@@ -138,6 +141,14 @@ impl Origin {
     }
 }
 
+/// Whether `record` has an attribute that is left out from [`ATTRIBUTES_LEVEL`] on.
+pub(super) fn has_invalid_attribute(record: &NewRecord) -> bool {
+    record.headers.iter().any(|header| {
+        let value = String::from_utf8_lossy(header.value.as_deref().unwrap_or_default());
+        header.name.strip_prefix(RECORD_PREFIX).is_some_and(|name| !validity::is_valid(name, &value))
+    })
+}
+
 fn attribute(name: &str, value: impl Into<Bytes>) -> Header {
     Header::new([RECORD_PREFIX, name].concat(), value)
 }
@@ -147,12 +158,18 @@ fn response_header<'a>(applied: &'a AppliedCommand, name: &str) -> Option<&'a By
 }
 
 /// Converts an event in the JSON format to headers and data.
-fn to_binary_mode(mut event: BTreeMap<String, &RawValue>) -> Result<(Vec<Header>, Bytes), String> {
+fn to_binary_mode(
+    mut event: BTreeMap<String, &RawValue>,
+    omits_invalid: bool,
+) -> Result<(Vec<Header>, Bytes), String> {
     event.retain(|_, value| value.get() != "null");
     let (data, encoded) = (event.remove("data"), event.remove("data_base64"));
     let mut attributes = BTreeMap::new();
     for (name, value) in event {
-        let is_name = !name.is_empty() && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9'));
+        let is_name = validity::is_valid_name(&name);
+        if omits_invalid && !is_name {
+            continue;
+        }
         if !is_name || name.starts_with(name::RESERVED) {
             return Err(
                 "attribute names must be lowercase letters or digits, and not begin with decree".into()
@@ -163,7 +180,9 @@ fn to_binary_mode(mut event: BTreeMap<String, &RawValue>) -> Result<(Vec<Header>
             Ok(Value::Number(_) | Value::Bool(_)) => value.get().to_owned(),
             _ => return Err("attributes must be strings, numbers or booleans".into()),
         };
-        attributes.insert(name, value);
+        if !omits_invalid || validity::is_valid(&name, &value) {
+            attributes.insert(name, value);
+        }
     }
     let text = |name: &str| attributes.get(name).map_or("", String::as_str);
     if text(name::SPECVERSION) != SPEC_VERSION || [name::ID, name::SOURCE, name::TYPE].map(text).contains(&"")
@@ -277,5 +296,22 @@ mod tests {
             records(&applied(7, BATCH_MEDIA_TYPE, "[{"))[0]["content-type"],
             "application/octet-stream"
         );
+    }
+
+    #[test]
+    fn invalid_attributes_are_left_out_from_their_level_on() {
+        let engine = EngineName { namespace: "shop".into(), name: "policy".into() };
+        let origin = Origin { engine, class: "opa".into() };
+        let at = |level: u32, more: Value| {
+            let batch = json!([event(&more)]).to_string();
+            AppliedCommand { level, ..applied(7, BATCH_MEDIA_TYPE, batch) }
+        };
+        let before = at(9, json!({"time": "yesterday"}));
+        assert_eq!(records(&before)[0]["ce_time"], "yesterday");
+        assert!(origin.records(&before).iter().any(has_invalid_attribute));
+        assert!(!origin.records(&applied(7, "text/plain", "yes")).iter().any(has_invalid_attribute));
+        assert!(records(&at(9, json!({"tenant-id": 1})))[0].contains_key("ce_decreeerror"));
+        let after = at(10, json!({"time": "yesterday", "tenant-id": 1, "region": "eu"}));
+        assert_eq!(records(&after), records(&at(9, json!({"region": "eu"}))));
     }
 }

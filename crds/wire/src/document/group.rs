@@ -4,7 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::group::{Durability, Genesis};
 use crate::position::Incarnation;
-use crate::settings::{DETERMINISTIC_LEVEL, READ_ONLY_LEVEL, RECORDING_LEVEL, SCHEDULES_LEVEL, Settings};
+use crate::settings::{
+    ATTRIBUTES_LEVEL, DETERMINISTIC_LEVEL, READ_ONLY_LEVEL, RECORDING_LEVEL, SCHEDULES_LEVEL, Settings,
+};
 
 /// Configuration of the Raft group formed by the engine's sidecars.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,6 +161,11 @@ impl Group {
                 settings.level() >= READ_ONLY_LEVEL
                     || settings.classes.values().all(|class| !class.extensions.read_only),
                 "readOnly requires group.fixed.settings.level 10",
+            );
+            check(
+                settings.level() >= ATTRIBUTES_LEVEL
+                    || settings.classes.values().all(|class| !class.extensions.omit_invalid_attributes),
+                "omitInvalidAttributes requires group.fixed.settings.level 10",
             );
             check(
                 settings.level() >= RECORDING_LEVEL

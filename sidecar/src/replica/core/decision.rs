@@ -10,7 +10,7 @@ use decree_wire::document::skips::Skips;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::settings::{ClassSettings, Settings};
-use decree_wire::{ancestor, record};
+use decree_wire::{ancestor, record, validity};
 
 use super::identity::IdentityKey;
 use super::schedules::{ActiveSchedules, Fired};
@@ -224,6 +224,11 @@ impl Decider {
             // As part of the command it reaches a snapshot's stored commands, whose restore then needs no key.
             let entropy = key.entropy(original_epoch(&self.role.lineage, &settings.log, position), position);
             command.extensions.insert(name::ENTROPY.to_owned(), entropy);
+        }
+        if let (Action::Deliver, Body::Command(command)) = (&action, &mut input.entry.body)
+            && settings.class.extensions.omit_invalid_attributes
+        {
+            validity::remove_invalid(command);
         }
         let (action, new_settings) = match action {
             Action::Settings(adopted) => {

@@ -308,6 +308,25 @@ fn settings_entry(position: u64, change: impl FnOnce(&mut Settings)) -> StoredEn
     entry(position, Body::Control(Control::Settings(settings)))
 }
 
+#[test]
+fn invalid_attributes_are_delivered_until_a_settings_entry_omits_them() {
+    let invalid = |position| {
+        let extensions = ["region", "tenant-id"].map(|name| (name.to_owned(), "x".to_owned())).into();
+        entry(
+            position,
+            Body::Command(Command { time: Some("yesterday".into()), extensions, ..Command::default() }),
+        )
+    };
+    let omit = settings_entry(2, |settings| {
+        settings.classes.get_mut("a").unwrap().extensions.omit_invalid_attributes = true;
+    });
+    let queue = Fixture::new([settings_entry(0, |_| {}), invalid(1), omit, invalid(3)]).core.queue;
+    let (before, after) = (queue[1].command().unwrap(), queue[3].command().unwrap());
+    assert_eq!((before.time.as_deref(), before.extensions.len()), (Some("yesterday"), 2));
+    assert_eq!(after.time, None);
+    assert_eq!(after.extensions.keys().collect::<Vec<_>>(), ["region"]);
+}
+
 fn actions(entries: impl IntoIterator<Item = StoredEntry>) -> Vec<Action> {
     let queue = Fixture::new(entries).core.queue;
     queue

@@ -12,11 +12,19 @@ use crate::replica::observer::{Observer, Reset};
 impl Observer for Events {
     fn applied(&mut self, applied: &Applied) -> Result<(), Error> {
         let entry = &applied.entry;
+        let level = entry.settings_after().log.level();
+        self.invalid_attributes().observe(level, entry.command());
         let (before, after) = (entry.settings.log.events, entry.settings_after().log.events);
         if before.or(after).is_some() {
             let exchange = applied.exchange().filter(|_| entry.totals.is_none());
             let command = exchange.map(|(Delivery { command, identity, place }, outcome)| {
-                AppliedCommand::new((place.position, place.log_time), identity.clone(), command, outcome)
+                AppliedCommand::new(
+                    (place.position, place.log_time),
+                    level,
+                    identity.clone(),
+                    command,
+                    outcome,
+                )
             });
             self.outbox().record(entry.position(), after, command);
         }
@@ -24,6 +32,9 @@ impl Observer for Events {
     }
 
     fn reset(&mut self, reset: Reset<'_>) {
+        if let Some(current) = reset.current() {
+            self.invalid_attributes().observe(current.settings.log.level(), None);
+        }
         let next = reset.current().map_or(Position(0), |current| current.checkpoint.next());
         let mut outbox = self.outbox();
         outbox.restart(next, reset.current().and_then(|current| current.settings.log.events));

@@ -72,8 +72,11 @@ impl Application {
             // The level rises only while every agent reports, so faults could keep snapshots off for the whole run.
             namespace.wait("the protocol level for snapshots", TIMEOUT, || {
                 let status = namespace.get_json("decisionengine", engine)?["status"].take();
-                Ok((status["topic"]["settings"]["level"] == decree_wire::settings::SNAPSHOT_LEVEL)
-                    .then_some(()))
+                let expected = match self {
+                    Self::BatchingCounter(_) => decree_wire::settings::ATTRIBUTES_LEVEL,
+                    _ => decree_wire::settings::SNAPSHOT_LEVEL,
+                };
+                Ok((status["topic"]["settings"]["level"] == expected).then_some(()))
             })?;
         }
         let service = namespace.service_client(engine)?;

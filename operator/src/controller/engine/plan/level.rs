@@ -3,8 +3,9 @@
 use decree_crds::engine::status::SettingsStatus;
 use decree_wire::heartbeat::{Heartbeat, reason};
 use decree_wire::settings::{
-    BASE_LEVEL, ClassSettings, DETERMINISTIC_LEVEL, EVENTS_LEVEL, IMPORT_LEVEL, READ_ONLY_LEVEL,
-    RECLAIM_LEVEL, RECORDING_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL, SNAPSHOT_LEVEL, Settings, TOTALS_LEVEL,
+    ATTRIBUTES_LEVEL, BASE_LEVEL, ClassSettings, DETERMINISTIC_LEVEL, EVENTS_LEVEL, IMPORT_LEVEL,
+    READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL, SNAPSHOT_LEVEL, Settings,
+    TOTALS_LEVEL,
 };
 
 use super::read_only;
@@ -26,7 +27,10 @@ pub(super) fn known(recorded: Option<&SettingsStatus>, scan: Option<&SettingsSca
 /// per-rule digests and its events at once, unless an agent is known not to support them. It is never read-only.
 pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings> {
     let is_supported = |level: &u32| heartbeats(fetched).all(|heartbeat| heartbeat.level >= *level);
+    // The engine's own image may be an older release, and the spec works without this level.
+    let has_default_image = fetched.object.spec.sidecar.image.as_deref().is_none_or(str::is_empty);
     let needed = [
+        (has_default_image && has_batches_or_events(engine)).then_some(ATTRIBUTES_LEVEL),
         records_calls(engine).then_some(RECORDING_LEVEL),
         has_schedules(engine).then_some(SCHEDULES_LEVEL),
         uses_deterministic_level(engine).then_some(DETERMINISTIC_LEVEL),
@@ -57,6 +61,10 @@ fn uses_deterministic_level(engine: &Engine) -> bool {
         .any(|class| !class.settings.clone().at_level(DETERMINISTIC_LEVEL).extensions.is_empty())
 }
 
+fn has_batches_or_events(engine: &Engine) -> bool {
+    engine.features.events.is_some() || engine.classes.iter().any(|class| class.batch.is_some())
+}
+
 fn records_calls(engine: &Engine) -> bool {
     engine.classes.iter().any(|class| !class.settings.extensions.recorded.is_empty())
 }
@@ -75,10 +83,10 @@ fn uses_rules_level(engine: &Engine) -> bool {
     })
 }
 
-/// An engine whose sets hardly change keeps its level, and with it the option to roll back.
-fn has_unreclaimed_sets(fetched: &Fetched) -> bool {
+/// Whether an agent reports this problem. An engine without it keeps its level, and with it the option to roll back.
+fn is_reported(fetched: &Fetched, reason: &str) -> bool {
     let mut troubles = heartbeats(fetched).flat_map(|heartbeat| &heartbeat.troubles);
-    troubles.any(|trouble| trouble.reason == reason::SETS_NOT_RECLAIMED)
+    troubles.any(|trouble| trouble.reason == reason)
 }
 
 fn heartbeats(fetched: &Fetched) -> impl Iterator<Item = &Heartbeat> {
@@ -106,8 +114,17 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
         ),
         (records_calls(engine), RECORDING_LEVEL, "Calls to upstreams with record are not recorded"),
         (has_schedules(engine), SCHEDULES_LEVEL, "Schedules from spec.schedules do not fire"),
-        (has_unreclaimed_sets(fetched), RECLAIM_LEVEL, "Removed set members keep their fields"),
+        (
+            is_reported(fetched, reason::SETS_NOT_RECLAIMED),
+            RECLAIM_LEVEL,
+            "Removed set members keep their fields",
+        ),
         (fetched.object.spec.read_only, READ_ONLY_LEVEL, "spec.readOnly does not take effect"),
+        (
+            is_reported(fetched, reason::INVALID_ATTRIBUTES),
+            ATTRIBUTES_LEVEL,
+            "Batches and events keep invalid CloudEvents attributes",
+        ),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
     let (mut level, mut messages) = (known, Vec::new());
@@ -243,6 +260,30 @@ mod tests {
         assert!(!is_on(&await_hooks(*on.clone(), &some, Some(&off))));
         assert!(is_on(&await_hooks(*on.clone(), &all, Some(&off))));
         assert!(is_on(&await_hooks(*on.clone(), &some, Some(&on))));
+    }
+
+    #[test]
+    fn invalid_attributes_are_omitted_in_a_new_log_or_once_an_agent_reports_one() {
+        let mut engine = example();
+        engine.classes[0].batch = Some(Default::default());
+        let omits = |settings: &Settings| settings.classes["opa"].extensions.omit_invalid_attributes;
+        assert!(omits(&first_settings(&engine, &agents(&[]))));
+        assert!(!omits(&engine.settings_at("c", Some(9))) && !omits(&example().settings_at("c", Some(10))));
+        assert_eq!(first_settings(&engine, &agents(&[6])).level, None);
+        let mut pinned = agents(&[]);
+        pinned.object.spec.sidecar.image = Some("sidecar:older".into());
+        assert_eq!(first_settings(&engine, &pinned).level, None);
+
+        assert_eq!(next(&engine, &agents(&[10, 10]), Some(6)), (Some(6), None), "an upgrade alone");
+        let reported = |levels: &[u32]| {
+            let mut all = agents(levels);
+            let trouble = Trouble { reason: reason::INVALID_ATTRIBUTES.into(), message: String::new() };
+            all.view.agents.values_mut().next().unwrap().heartbeat.as_mut().unwrap().troubles = vec![trouble];
+            next(&engine, &all, Some(6))
+        };
+        assert_eq!(reported(&[10, 10]), (Some(10), None));
+        let (level, alert) = reported(&[10, 6]);
+        assert_eq!((level, alert.unwrap().reason), (Some(6), "ProtocolLevelPending"));
     }
 
     #[test]
