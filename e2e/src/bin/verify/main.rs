@@ -117,9 +117,14 @@ fn static_checks(cluster: &TestCluster, progress: &Progress) -> Result<()> {
 fn fetch_parts(runner: &Runner<'_>) -> Result<()> {
     let Runner { cluster, progress, .. } = *runner;
     let selected = |module: &str| tests(runner.binaries).iter().any(|test| test.name.starts_with(module));
-    if ["pulsar_log::", "serial::pulsar::", "serial::recorded_calls::the_replicas_stay_equal_on_pulsar"]
-        .into_iter()
-        .any(selected)
+    if [
+        "pulsar_log::",
+        "serial::backup::",
+        "serial::pulsar::",
+        "serial::recorded_calls::the_replicas_stay_equal_on_pulsar",
+    ]
+    .into_iter()
+    .any(selected)
     {
         cluster.parts().ensure_pulsar(progress)?;
     }
@@ -147,8 +152,10 @@ fn fetch_parts(runner: &Runner<'_>) -> Result<()> {
         cluster.parts().ensure_jaeger(progress)?;
     }
     let uses_s3 = [
+        "guarantees::backup::",
         "guarantees::snapshots::",
         "guarantees::exactly_once::",
+        "serial::backup::",
         "serial::brokers::",
         "serial::pulsar::",
         "serial::upgrade::",
