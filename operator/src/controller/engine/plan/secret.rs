@@ -207,9 +207,12 @@ mod tests {
     }
 
     #[test]
-    fn the_sidecars_get_the_default_lag_limit() {
-        let mut fetched = fetched(None);
-        reconcile(&mut fetched);
+    fn the_sidecars_get_the_lag_limit() {
+        let (mut engine, mut fetched) = (example(), fetched(None));
+        engine.max_lag = Some(std::time::Duration::from_secs(5));
+        let plan = super::super::plan(&engine, &fetched);
+        let Some(Action::ApplySecret(secret)) = plan.actions.first() else { panic!("{plan:?}") };
+        fetched.secret = Some(secret.as_ref().clone());
         assert_eq!(stored_extensions(&fetched).unwrap().max_lag_ms, Some(5000));
     }
 }
