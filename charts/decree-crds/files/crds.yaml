@@ -178,7 +178,7 @@ spec:
                           maxLength: 16
                           type: string
                           x-kubernetes-validations:
-                          - message: app.overdueAfter must be a duration from 1s to 24h, for example 30s
+                          - message: app.overdueAfter must use the units ms, s, m or h, and be from 1s to 24h, for example 30s
                             rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')
                         port:
                           description: Port that the application listens on. Ports 7070 to 7073 are reserved for the sidecar.
@@ -214,7 +214,7 @@ spec:
                               maxLength: 16
                               type: string
                               x-kubernetes-validations:
-                              - message: stateCheck.every must be a duration from 1s to 24h, for example 10s
+                              - message: stateCheck.every must use the units ms, s, m or h, and be from 1s to 24h, for example 10s
                                 rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')
                             path:
                               description: |-
@@ -238,7 +238,7 @@ spec:
                           nullable: true
                           type: string
                           x-kubernetes-validations:
-                          - message: app.streamIdleTimeout must be a duration from 1s to 24h, for example 2m
+                          - message: app.streamIdleTimeout must use the units ms, s, m or h, and be from 1s to 24h, for example 2m
                             rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')
                         streamTimeout:
                           description: |-
@@ -248,7 +248,7 @@ spec:
                           nullable: true
                           type: string
                           x-kubernetes-validations:
-                          - message: app.streamTimeout must be a duration from 1s to 24h, for example 10m
+                          - message: app.streamTimeout must use the units ms, s, m or h, and be from 1s to 24h, for example 10m
                             rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')
                       required:
                       - port
@@ -770,7 +770,7 @@ spec:
                     maxLength: 16
                     type: string
                     x-kubernetes-validations:
-                    - message: conflictFree.aggregateEvery must be a duration from 100ms to 1h, for example 5s
+                    - message: conflictFree.aggregateEvery must use the units ms, s, m or h, and be from 100ms to 1h, for example 5s
                       rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('100ms') && duration(self) <= duration('1h')
                   counters:
                     description: |-
@@ -990,17 +990,18 @@ spec:
                     maxLength: 16
                     type: string
                     x-kubernetes-validations:
-                    - message: failureDetection.heartbeat must be a duration from 100ms to 1m, for example 1s
+                    - message: failureDetection.heartbeat must use the units ms, s, m or h, and be from 100ms to 1m, for example 1s
                       rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('100ms') && duration(self) <= duration('1m')
                   maxLag:
                     description: |-
-                      The operator evicts an agent whose lag stays above this value and is not shrinking. Range: 1s to 24h,
-                      or 0s to turn this off. Default: 5s with `spec.snapshots`, otherwise off.
+                      An agent whose lag is above this value is not ready while at least half of its class keeps up. The operator
+                      evicts it if the lag is not shrinking. Range: 1s to 24h, or 0s to turn both off. Default: 5s with
+                      `spec.snapshots`, otherwise off.
                     maxLength: 16
                     nullable: true
                     type: string
                     x-kubernetes-validations:
-                    - message: failureDetection.maxLag must be a duration from 1s to 24h, or 0s to turn off restarts for lag
+                    - message: failureDetection.maxLag must use the units ms, s, m or h, and be from 1s to 24h, or 0s to turn off restarts for lag
                       rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && (duration(self) == duration('0s') || (duration(self) >= duration('1s') && duration(self) <= duration('24h')))
                   restart:
                     default:
@@ -1777,15 +1778,15 @@ spec:
                 properties:
                   env:
                     description: |-
-                      OpenTelemetry and AWS environment variables for the sidecar, at most 32. `spec.telemetry` and
+                      OpenTelemetry, AWS and proxy environment variables for the sidecar, at most 32. `spec.telemetry` and
                       `spec.snapshots.s3` override them.
                     items:
                       description: An environment variable of the sidecar.
                       properties:
                         name:
-                          description: A name that starts with `OTEL_` or `AWS_`.
+                          description: '`HTTPS_PROXY`, `NO_PROXY`, or a name that starts with `OTEL_` or `AWS_`.'
                           maxLength: 128
-                          pattern: ^(OTEL|AWS)_[A-Z0-9_]+$
+                          pattern: ^((OTEL|AWS)_[A-Z0-9_]+|HTTPS_PROXY|NO_PROXY)$
                           type: string
                         value:
                           description: The value. It is visible in the pod's spec, so do not use it for credentials.
@@ -1871,7 +1872,7 @@ spec:
                     maxLength: 16
                     type: string
                     x-kubernetes-validations:
-                    - message: snapshots.every must be a duration of at least 1s, for example 1h
+                    - message: snapshots.every must use the units ms, s, m or h, and be at least 1s, for example 48h for two days
                       rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s')
                   everyCommands:
                     default: 10000
@@ -1886,6 +1887,16 @@ spec:
                     maximum: 100.0
                     minimum: 1.0
                     type: integer
+                  maxReplay:
+                    description: |-
+                      A snapshot is also taken once delivering the commands since the last one has taken this long, which is about
+                      what a rebuild needs to replay them. Minimum: 1s. Default: no limit.
+                    maxLength: 16
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: snapshots.maxReplay must be a duration of at least 1s, in the units ms, s, m or h, for example 30s
+                      rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s')
                   retain:
                     description: |-
                       Keeps enough snapshots and log to export the state at any moment of this period, for example `168h`. Minimum:
@@ -1894,7 +1905,7 @@ spec:
                     nullable: true
                     type: string
                     x-kubernetes-validations:
-                    - message: snapshots.retain must be a duration of at least 1m, in hours at most, for example 168h
+                    - message: snapshots.retain must use the units ms, s, m or h, and be at least 1m, for example 168h for seven days
                       rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1m')
                   s3:
                     description: |-
@@ -2109,7 +2120,7 @@ spec:
                           nullable: true
                           type: string
                           x-kubernetes-validations:
-                          - message: upstreams[].breaker.interval must be a duration of at most 24h, for example 60s
+                          - message: upstreams[].breaker.interval must use the units ms, s, m or h, and be at most 24h, for example 60s
                             rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) <= duration('24h')
                         maxRequests:
                           description: |-
@@ -2126,7 +2137,7 @@ spec:
                           nullable: true
                           type: string
                           x-kubernetes-validations:
-                          - message: upstreams[].breaker.timeout must be a duration from 1ms to 24h, for example 10s
+                          - message: upstreams[].breaker.timeout must use the units ms, s, m or h, and be from 1ms to 24h, for example 10s
                             rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1ms') && duration(self) <= duration('24h')
                       type: object
                     headers:
@@ -2167,7 +2178,7 @@ spec:
                       maxLength: 16
                       type: string
                       x-kubernetes-validations:
-                      - message: upstreams[].timeout must be a duration from 1ms to 1h, for example 2s
+                      - message: upstreams[].timeout must use the units ms, s, m or h, and be from 1ms to 1h, for example 2s
                         rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1ms') && duration(self) <= duration('1h')
                     tls:
                       description: Certificates for an `https://` URL.
@@ -2651,7 +2662,7 @@ spec:
                 maxLength: 16
                 type: string
                 x-kubernetes-validations:
-                - message: electionTimeout must be a duration from 300ms to 1m, for example 1s
+                - message: electionTimeout must use the units ms, s, m or h, and be from 300ms to 1m, for example 1s
                   rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('300ms') && duration(self) <= duration('1m')
               heartbeatInterval:
                 default: 100ms
@@ -2661,7 +2672,7 @@ spec:
                 maxLength: 16
                 type: string
                 x-kubernetes-validations:
-                - message: heartbeatInterval must be a duration from 20ms to 20s, for example 100ms
+                - message: heartbeatInterval must use the units ms, s, m or h, and be from 20ms to 20s, for example 100ms
                   rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('20ms') && duration(self) <= duration('20s')
               ingest:
                 description: |-

@@ -116,6 +116,7 @@ spec:
       failureThreshold: 15
       periodSeconds: 1
       timeoutSeconds: 5
+    terminationMessagePolicy: FallbackToLogsOnError
     volumeMounts:
     - mountPath: /etc/decree
       name: decree-document
