@@ -1895,7 +1895,7 @@ spec:
                     nullable: true
                     type: string
                     x-kubernetes-validations:
-                    - message: snapshots.maxReplay must be a duration of at least 1s, in the units ms, s, m or h, for example 30s
+                    - message: snapshots.maxReplay must use the units ms, s, m or h, and be at least 1s, for example 30s
                       rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s')
                   retain:
                     description: |-

@@ -28,7 +28,7 @@ pub struct Snapshots {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s')")
-        .message("snapshots.maxReplay must be a duration of at least 1s, in the units ms, s, m or h, for example 30s"))]
+        .message("snapshots.maxReplay must use the units ms, s, m or h, and be at least 1s, for example 30s"))]
     pub max_replay: Option<Duration>,
     /// Number of snapshots kept for each class. Range: 1 to 100. Default: 3.
     #[serde(default = "default_keep")]
