@@ -31,7 +31,9 @@ fn is_restarted(namespace: &Namespace, backend: Backend) -> Result<()> {
     let hung = namespace.stop_container(&before[1].pod, "counter")?;
     engine.service = before[0].replicated();
     engine.write(5)?;
-    let event = namespace.wait_event(&before[1].pod, "maxLag", TIMEOUT)?;
+    let unready = namespace.wait_event(&before[1].pod, "half of its class keeps up", TIMEOUT)?;
+    ensure!(unready["reason"] == "Lagging", "{unready}");
+    let event = namespace.wait_event(&before[1].pod, "maxLag (5s) and is not shrinking", TIMEOUT)?;
     ensure!(event["reason"] == "RestartedForLag", "{event}");
     println!("{}", event["message"]);
     namespace.wait("the pod's deletion", TIMEOUT, || {
