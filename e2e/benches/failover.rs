@@ -67,12 +67,12 @@ fn main() -> Result<()> {
 fn run(namespace: &Namespace, times: usize) -> Result<()> {
     namespace.apply_counter_group(ENGINE, AGENTS, &manifests::counters(ENGINE, AGENTS))?;
     println!("\nTime to the next response through another pod; election timeout 1 s, {times} runs each\n");
-    println!("{:48} {:>9} {:>9} {:>9} {:>9}   goal", "fault", "min", "p50", "p90", "max");
-    for (what, fault, goal) in [
-        ("leader sidecar killed with SIGKILL", FailoverFault::Killed, "p50 < 2 s"),
-        ("leader node disconnected", FailoverFault::Disconnected, "p50 < 2 s"),
-        ("leader pod deleted (longest pause)", FailoverFault::Deleted, "p50 < 100 ms"),
-        ("follower pod deleted (longest pause)", FailoverFault::FollowerDeleted, "baseline"),
+    println!("{:48} {:>9} {:>9} {:>9} {:>9}", "fault", "min", "p50", "p90", "max");
+    for (what, fault) in [
+        ("leader sidecar killed with SIGKILL", FailoverFault::Killed),
+        ("leader node disconnected", FailoverFault::Disconnected),
+        ("leader pod deleted (longest pause)", FailoverFault::Deleted),
+        ("follower pod deleted (longest pause)", FailoverFault::FollowerDeleted),
     ] {
         let mut took = Vec::new();
         for _ in 0..times {
@@ -81,7 +81,7 @@ fn run(namespace: &Namespace, times: usize) -> Result<()> {
         }
         took.sort_unstable();
         let [min, p50, p90, max] = [0.0, 0.5, 0.9, 1.0].map(|part| ms(percentile(&mut took, part)));
-        println!("{what:48} {min:>7}ms {p50:>7}ms {p90:>7}ms {max:>7}ms   {goal}");
+        println!("{what:48} {min:>7}ms {p50:>7}ms {p90:>7}ms {max:>7}ms");
         println!("  samples: {took:.2?}");
     }
     Ok(())

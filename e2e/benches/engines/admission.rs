@@ -42,7 +42,7 @@ pub(crate) fn run(cluster: &TestCluster) -> Result<()> {
             print_row("agent pod, injected by the webhook", injected),
             print_row("other pod, webhook not called", uninjected),
         );
-        println!("{:44} {:>9} {:>6.1} ms   goal 50", "p99 added by the webhook", "", injected - uninjected);
+        println!("{:44} {:>9} {:>6.1} ms", "p99 added by the webhook", "", injected - uninjected);
         Ok(())
     })
 }

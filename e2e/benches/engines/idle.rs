@@ -78,7 +78,7 @@ fn create(cluster: &TestCluster, namespaces: &[Namespace], engines: usize) -> Re
 /// `secrets` is the number of referenced Secrets.
 fn print(before: &IdleUsage, with: &IdleUsage, secrets: usize) {
     println!("{:44} {:>10} {:>10}", "", "baseline", "engines");
-    println!("{:44} {:>10.1} {:>10.1} MB   goal 40", "leader resident memory", before.memory, with.memory);
+    println!("{:44} {:>10.1} {:>10.1} MB", "leader resident memory", before.memory, with.memory);
     println!("{:44} {:>10.1} {:>10.1} MB", "of which file-backed", before.program, with.program);
     println!("{:44} {:>10.3} {:>10.3} cores", "leader CPU", before.cpu, with.cpu);
     println!("\nAPI requests per minute, all operator replicas\n");
@@ -86,9 +86,8 @@ fn print(before: &IdleUsage, with: &IdleUsage, secrets: usize) {
     for what in request_rates.chain([SECRET_READS]).collect::<BTreeSet<_>>() {
         let [before, with] =
             [before, with].map(|usage| usage.request_rates.get(what).copied().unwrap_or_default());
-        let goal =
-            if what == SECRET_READS { format!("   goal {secrets}: one per Secret") } else { String::new() };
-        println!("{what:44} {before:>10.1} {with:>10.1}{goal}");
+        let note = if what == SECRET_READS { format!("   for {secrets} Secrets") } else { String::new() };
+        println!("{what:44} {before:>10.1} {with:>10.1}{note}");
     }
     let all = |usage: &IdleUsage| usage.request_rates.values().sum::<f64>();
     println!("{:44} {:>10.1} {:>10.1}", "all", all(before), all(with));

@@ -86,12 +86,6 @@ pub(crate) async fn run(brokers: &str, sidecar: &Path, seconds: Duration) -> Res
             break;
         }
     }
-    println!(
-        "goal: 20 MB idle; 40 MB and p50 below 10 ms at 1,000/s. Earlier measurement of Dapr 1.18 pub/sub on a similar machine:"
-    );
-    println!(
-        "p50 70 to 159 ms at 1,000/s to two subscribers, falls behind at 1,500/s; 100 MB idle, 120 MB and half a core under load"
-    );
     Ok(())
 }
 

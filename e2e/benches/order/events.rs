@@ -43,7 +43,6 @@ pub(crate) async fn run(brokers: &str, sidecar: &Path, seconds: Duration) -> Res
         let [p50, _, rate] = samples.medians();
         println!("{label:>6} {rate:>10.0} {:>7.2}ms | {}", p50 * 1000.0, emitted(&agents)?);
     }
-    println!("goal: events cost less than 20% of the applied rate");
     Ok(())
 }
 

@@ -43,7 +43,6 @@ pub(crate) async fn run(sidecar: &Path, seconds: Duration) -> Result<()> {
             s50 - a50
         );
     }
-    println!("goal: p50 within 0.5 ms of bare");
     Ok(())
 }
 
