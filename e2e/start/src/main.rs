@@ -70,7 +70,8 @@ fn quickstart(mut cargo: Command, copy: &Path, target: &Path) -> Result<std::con
         "--package",
         "decree-cli",
         "--bins",
-        "--examples",
+        "--example=quickstart",
+        "--example=credit",
     ]);
     if example.exists() {
         cargo.arg("--quiet");
