@@ -36,6 +36,9 @@ pub fn render(object: &DecisionEngine) -> Extensions {
     }
     extensions.accept_replay = accepted_replay(object).and_then(Result::ok);
     extensions.import = import(&object.spec);
+    if let Some(import) = &mut extensions.import {
+        import.created_ms = object.creation_timestamp().map(|time| time.0.as_millisecond());
+    }
     extensions.read_only = object.spec.read_only;
     if let Some(snapshots) = &object.spec.snapshots {
         extensions.retain_ms = snapshots.retain.map(milliseconds);

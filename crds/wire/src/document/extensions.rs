@@ -69,6 +69,9 @@ pub struct Import {
     /// The export in S3, whose key is [`S3::prefix`]. Without it, a client sends the export.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub s3: Option<S3>,
+    /// When the engine was created, in Unix milliseconds. A group refuses a proposals topic that begins earlier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub created_ms: Option<i64>,
 }
 
 /// When the sidecars stop reading a streamed response to a command.

@@ -3,4 +3,5 @@
 mod adoption;
 mod cutover;
 mod point_in_time;
+mod proposals;
 mod volumes;

@@ -24,6 +24,8 @@ use crate::log::failures::{BlockedOperations, Operation};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Topics {
     proposals: Option<Topic>,
+    /// When the engine was created, if it starts from an export.
+    not_before_ms: Option<i64>,
     pub(super) decisions: Option<(Topic, Guarantee)>,
     /// The transactional ids that earlier epochs published with.
     earlier_ids: Vec<String>,
@@ -56,7 +58,7 @@ async fn ingest_and_publish(
     genesis: &Genesis,
     wanted: Topics,
 ) {
-    let Topics { proposals, decisions, earlier_ids } = wanted;
+    let Topics { proposals, not_before_ms, decisions, earlier_ids } = wanted;
     // Clear errors from the previous configuration. They no longer apply, and the tasks that would clear them
     // have stopped.
     for operation in [Operation::Ingest, Operation::Publish] {
@@ -65,7 +67,7 @@ async fn ingest_and_publish(
     let ingesting: BoxFuture<'_, ()> = Box::pin(async {
         match proposals {
             Some(topic) => {
-                let source = KafkaProposalSource::new(topic, lost.clone());
+                let source = KafkaProposalSource::new(topic, lost.clone()).not_before(not_before_ms);
                 ingest::run(log.clone(), Arc::new(source), blocked.clone()).await;
             }
             None => std::future::pending().await,
@@ -121,7 +123,8 @@ pub(super) fn configured_topics(agent: &Agent, state: &State, genesis: &Genesis)
         // The agent may have no ACL for any transactional id.
         Some((_, Guarantee::AtLeastOnce)) | None => Vec::new(),
     };
-    Topics { proposals, decisions, earlier_ids }
+    let not_before_ms = agent.features().extensions().extensions.import.and_then(|import| import.created_ms);
+    Topics { proposals, not_before_ms, decisions, earlier_ids }
 }
 
 #[cfg(test)]

@@ -27,6 +27,8 @@ const DECISION_BYTES: usize = 1_100_000;
 const HEADER_BYTES: usize = 10;
 /// The number of headers that Decree appends to a published record.
 const RESERVED_HEADERS: usize = 5;
+const PREDATES_IMPORT: &str = "The proposals topic has records that are older than this engine, so its import may \
+                               already contain them. Set spec.ingest.topic of the ConsensusGroup to a new topic.";
 
 /// A proposals topic on Kafka.
 #[derive(Debug)]
@@ -39,13 +41,20 @@ pub struct KafkaProposalSource {
     /// The offset below which oversized proposals have been counted. They are read again after a failed
     /// append.
     measured: Arc<AtomicI64>,
+    not_before_ms: Option<i64>,
 }
 
 impl KafkaProposalSource {
     /// Creates a source for the topic. `lost` counts proposals that never reach an application.
     #[must_use]
     pub fn new(topic: Topic, lost: Counter) -> Self {
-        Self { topic, lost, counted: AtomicI64::new(0), measured: Arc::default() }
+        Self { topic, lost, counted: AtomicI64::new(0), measured: Arc::default(), not_before_ms: None }
+    }
+
+    /// Refuses to start on a topic whose first record is older. An export has no ingest offset, so an importing group
+    /// would apply its predecessor's proposals again.
+    pub(crate) fn not_before(self, not_before_ms: Option<i64>) -> Self {
+        Self { not_before_ms, ..self }
     }
 
     /// Reports that the offsets in `from..to` were deleted before they were ingested. Each is counted only
@@ -96,7 +105,8 @@ impl ProposalSource for KafkaProposalSource {
         let settings = ReaderSettings::new(name, from, &connection.client_id).with_topic_id(&id);
         let reader = Reader::open(connection, settings).map_err(from_kafka_error)?;
         let (lost, measured) = (self.lost.clone(), self.measured.clone());
-        Ok(Box::new(KafkaProposals { reader, id, lost, measured }))
+        let not_before_ms = self.not_before_ms.filter(|_| topics.next(&id).is_none());
+        Ok(Box::new(KafkaProposals { reader, id, lost, measured, not_before_ms }))
     }
 }
 
@@ -140,12 +150,20 @@ struct KafkaProposals {
     id: String,
     lost: Counter,
     measured: Arc<AtomicI64>,
+    /// The earliest timestamp that the topic's first record may have. Cleared once that is checked.
+    not_before_ms: Option<i64>,
 }
 
 #[async_trait]
 impl ProposalReader for KafkaProposals {
     async fn next(&mut self, wait: Duration) -> Result<Vec<Proposal>, Error> {
         let fetched = self.reader.next(BATCH_RECORDS, BATCH_BYTES, wait).await.map_err(from_kafka_error)?;
+        if let Some(first) = fetched.records.first() {
+            if self.not_before_ms.is_some_and(|earliest| first.timestamp < earliest) {
+                return Err(Error::Odd(PREDATES_IMPORT.to_owned()));
+            }
+            self.not_before_ms = None;
+        }
         let is_new = |offset: i64| self.measured.fetch_max(offset + 1, Ordering::Relaxed) <= offset;
         let large = fetched.records.iter().filter(|record| is_too_large(record));
         for record in large.filter(|record| is_new(record.offset)) {
