@@ -134,6 +134,16 @@ fn queries_are_compared_at_the_end_and_ignored_fields_are_not() {
 }
 
 #[test]
+fn queries_from_a_pipe_are_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    export_requests(directory.path(), [("/payments", 95)]);
+    let mut command = command(directory.path(), &[&baseline(100), "--queries=/dev/stdin"]);
+    let output = command.arg(example("screening")).arg("100").stdin(Stdio::piped()).output().unwrap();
+    let error = String::from_utf8(output.stderr).unwrap();
+    assert!(!output.status.success() && error.contains("must be a regular file"), "{error}");
+}
+
+#[test]
 fn a_crash_is_a_difference_at_its_command() {
     let directory = tempfile::tempdir().unwrap();
     export_requests(directory.path(), [1, 2, 95, 4].map(|amount| ("/payments", amount)));

@@ -4,7 +4,7 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
 use decree_wire::command::Command;
 use decree_wire::document::backtest::CommandOutcome;
@@ -27,6 +27,8 @@ const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// Finds a mistake in the file before the replay begins.
 pub(super) fn check(path: &Path) -> Result<()> {
+    let is_stream = path.metadata().is_ok_and(|metadata| !metadata.is_file());
+    ensure!(!is_stream, "{} must be a regular file, because it is read twice", path.display());
     requests::read(path)?.try_for_each(|query| request(&query?).map(drop))
 }
 
