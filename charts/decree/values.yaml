@@ -96,6 +96,9 @@ grafanaDashboard:
   # Annotations, for example to choose a folder.
   annotations: {}
 
+# Extra environment variables for the operator, such as HTTPS_PROXY, in the format of a container's `env`.
+env: []
+
 # Extra annotations for the operator pods.
 podAnnotations: {}
 

@@ -59,6 +59,9 @@ spec:
         imagePullPolicy: {{ .Values.image.pullPolicy }}
         args: [run]
         env:
+        {{- with .Values.env }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
         - name: DECREE_POD
           valueFrom:
             fieldRef:

@@ -44,6 +44,7 @@ fn the_charts_pass_lint_and_render_their_values() -> Result<()> {
     };
     let template = |more: &[&str]| template_as("decree", more);
     let all = "serviceMonitor.enabled=true,serviceMonitor.labels.a=b,replicas=3,priorityClassName=p,nodeSelector.a=b,\
+               env[0].name=NO_PROXY,env[0].value=a,\
                webhook.port=9443,enabled=true";
     let rendered = template(&["--set", all])?;
     for part in [
