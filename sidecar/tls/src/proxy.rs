@@ -50,7 +50,8 @@ impl ProxyConnector {
         }
     }
 
-    fn proxy_for(&self, url: &Uri) -> Option<String> {
+    /// The proxy for `url`, or `None` if it is reached directly.
+    pub fn proxy_for(&self, url: &Uri) -> Option<String> {
         let is_proxied = url.scheme_str() == Some("https")
             && !is_exempt(url.host()?, url.port_u16().unwrap_or(443), &self.no_proxy);
         self.proxy.clone().filter(|_| is_proxied)

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use decree_crds::{ConsensusGroup, DecisionEngine};
+use decree_tls::ProxyConnector;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -114,8 +115,21 @@ async fn load(target: &Target) -> Result<Config> {
         None => Kubeconfig::read(),
     };
     // These errors already include their causes.
-    let config = async { Config::from_custom_kubeconfig(kubeconfig?, &options).await };
-    config.await.map_err(|error| anyhow!("{error}"))
+    let kubeconfig = kubeconfig.map_err(|error| anyhow!("{error}"))?;
+    let explicit_proxy = proxy_of_context(&kubeconfig, target.context.as_ref());
+    let mut config =
+        Config::from_custom_kubeconfig(kubeconfig, &options).await.map_err(|error| anyhow!("{error}"))?;
+    // kube compares `NO_PROXY` with the proxy's host instead of the server's.
+    let proxy = explicit_proxy.or_else(|| ProxyConnector::from_env().proxy_for(&config.cluster_url));
+    config.proxy_url = proxy.map(|url| url.parse()).transpose().context("the proxy's URL is invalid")?;
+    Ok(config)
+}
+
+fn proxy_of_context(kubeconfig: &Kubeconfig, context: Option<&String>) -> Option<String> {
+    let name = context.or(kubeconfig.current_context.as_ref())?;
+    let context = kubeconfig.contexts.iter().find(|named| named.name == *name)?.context.as_ref()?;
+    let cluster = kubeconfig.clusters.iter().find(|named| named.name == context.cluster)?.cluster.as_ref()?;
+    cluster.proxy_url.clone().filter(|url| !url.is_empty())
 }
 
 /// An error response of the API server.

@@ -11,6 +11,7 @@ mod dev_classes;
 mod dev_divergence;
 mod dev_errors;
 mod export;
+mod proxy;
 mod replay;
 mod support;
 mod validate;
