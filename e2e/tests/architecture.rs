@@ -29,7 +29,11 @@ const CRATES: [(&str, &str, &[&str]); 13] = [
         "operator",
         &["decree-wire", "decree-crds", "decree-tls", "decree-kafka", "decree-pulsar"],
     ),
-    ("decree-cli", "operator/cli", &["decree-wire", "decree-crds", "decree-operator", "decree-sidecar"]),
+    (
+        "decree-cli",
+        "operator/cli",
+        &["decree-wire", "decree-crds", "decree-tls", "decree-operator", "decree-sidecar"],
+    ),
     ("decree-simulation", "e2e/simulation", &["decree-wire", "decree-operator", "decree-sidecar"]),
     ("decree-start", "e2e/start", &[]),
     ("decree-e2e", "e2e", &["decree-start", "decree-wire", "decree-crds", "decree-kafka", "decree-pulsar"]),
