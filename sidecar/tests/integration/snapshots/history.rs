@@ -17,18 +17,22 @@ fn a_replay_that_fails_an_acknowledged_command_halts_until_the_mismatch_is_accep
     stores.members.start();
 
     let expected = format!("position {position} (DELETE /data/generated) had status 200, but got 404");
+    let mut message = None;
     for (n, member) in stores.members.all.iter_mut().enumerate() {
         until("the halt", || member.trouble("HistoryMismatch").is_some());
         if n == 0 {
             member.kill();
             member.start();
-            until("the halt after a restart of the sidecar", || member.trouble("HistoryMismatch").is_some());
         }
-        assert!(member.trouble("HistoryMismatch").unwrap().contains(&expected));
+        // A restarted sidecar briefly reports that it is catching up, so a second read could miss the halt.
+        until("the halt, also after a restart of the sidecar", || {
+            message = member.trouble("HistoryMismatch");
+            message.is_some()
+        });
+        assert!(message.as_ref().unwrap().contains(&expected));
         assert_eq!(request(member.health(), "GET", "/readyz", &[], "").status, 503);
     }
-    let message = stores.members.all[0].trouble("HistoryMismatch").unwrap();
-    let accepted: u64 = message.rsplit('=').next().unwrap().parse().unwrap();
+    let accepted: u64 = message.unwrap().rsplit('=').next().unwrap().parse().unwrap();
     stores.members.all.iter().for_each(|member| member.extend("acceptReplay", accepted.into()));
     stores.members.until_ready();
     stores.write(3);
