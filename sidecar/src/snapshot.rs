@@ -270,7 +270,8 @@ impl Snapshots {
 
     /// Makes a snapshot due, regardless of the schedule, until the class has one at `position` or later.
     pub(crate) fn want(&self, position: Position) {
-        *self.0.wanted.lock() = Some(position);
+        let mut wanted = self.0.wanted.lock();
+        *wanted = Some(position).max(*wanted);
     }
 
     /// Whether a majority of the class voted for another digest or state than this agent, in its last round.

@@ -61,10 +61,11 @@ impl Compaction {
     /// Runs until dropped.
     pub(crate) async fn run(&self, consumers: impl Fn() -> Consumers) {
         let (mut saved, mut membership) = (self.snapshots.saved(), self.log.node.raft.server_metrics());
-        let mut backoff = BACKOFF.build();
+        let (mut backoff, mut full_since) = (BACKOFF.build(), None);
         loop {
             self.snapshots.enabled().await;
             let settled = Box::pin(self.round(consumers())).await;
+            full_since = self.renew_snapshots_if_full(full_since, consumers().replica);
             sleep(RETRY_INTERVAL).await;
             let delay = backoff.next().filter(|_| !settled).unwrap_or(IDLE_INTERVAL);
             tokio::select! {
@@ -74,6 +75,22 @@ impl Compaction {
                 () = self.log.node.holders.promotion_refused() => backoff = BACKOFF.build(),
             }
         }
+    }
+
+    /// Replaces each kept snapshot once while the disk is full. The log reaches back to the oldest of them, and no
+    /// command can arrive to make another one due. Returns the position since which the disk has been full.
+    fn renew_snapshots_if_full(&self, since: Option<Position>, replica: Position) -> Option<Position> {
+        if self.log.node.room.for_proposals().is_ok() {
+            return None;
+        }
+        let (settings, catalog) = (self.snapshots.settings()?, self.snapshots.catalog()?);
+        let stored = || catalog.of(&settings.class).map(|manifest| manifest.id.position);
+        let next = stored().max().unwrap_or_default().next();
+        let since = since.unwrap_or(next.max(replica));
+        if stored().filter(|position| *position >= since).count() < settings.configured.keep as usize {
+            self.snapshots.want(next);
+        }
+        Some(since)
     }
 
     /// Returns whether there is nothing left to wait for.

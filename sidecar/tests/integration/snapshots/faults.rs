@@ -129,3 +129,26 @@ fn nothing_is_purged_while_only_a_minority_holds_the_snapshots() {
     stores.members.all[1].reconfigure(|document| enable(document, 40, &compacted()));
     stores.until_purged(0);
 }
+
+#[test]
+fn a_full_volume_renews_the_snapshots_so_that_the_log_can_be_purged() {
+    const VOLUME: usize = 256 << 20;
+    let mut stores = Stores::new(1, |document| enable(document, 40, &endpoints()));
+    stores.members.all[0].environment = vec![("DECREE_STATE_LIMIT", VOLUME.to_string())];
+    let mut stores = stores.running();
+    stores.write_snapshots(3);
+    let member = &stores.members.all[0];
+    let last_command = member.status()["replica"]["position"].as_u64().unwrap();
+
+    // This leaves too little space for commands, and enough for a snapshot.
+    let ballast = member.state().join("ballast");
+    std::fs::write(&ballast, vec![1; VOLUME - member.disk_usage() - (28 << 20)]).unwrap();
+    until("the volume is full", || member.trouble("VolumeFull").is_some());
+    until("every command is purged", || member.status()["group"]["first"].as_u64() > Some(last_command));
+    assert_eq!(stores.kept(0).len(), 3);
+
+    std::fs::remove_file(ballast).unwrap();
+    stores.write(3);
+    stores.restart_app(0);
+    stores.until_equal();
+}
