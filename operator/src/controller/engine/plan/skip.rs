@@ -129,7 +129,10 @@ pub fn next(engine: &Engine, fetched: &Fetched, stored: &Skips, log: Option<Log<
 
     let mut alerts: Vec<Alert> =
         annotation.and_then(|value| invalid_annotation(value, annotated)).into_iter().collect();
-    alerts.extend(request.filter(|position| !is_blocking(position)).map(nothing_blocked));
+    // An operator that has just become the leader does not know yet where the agents are.
+    let is_informed =
+        fetched.pods.is_empty() || fetched.view.agents.values().any(|agent| agent.heartbeat.is_some());
+    alerts.extend(request.filter(|position| is_informed && !is_blocking(position)).map(nothing_blocked));
     let old = annotated.filter(|at| {
         is_skipped(at) && !skips.skipped.contains(&log.place(*at)) && is_blocked_at(fetched, log, *at)
     });
@@ -550,6 +553,16 @@ mod tests {
         fixture.reconcile();
         fixture.fetched.object.annotations_mut().clear();
         assert!(fixture.reconcile().is_empty() && fixture.stored.is_empty());
+    }
+
+    #[test]
+    fn a_new_leader_waits_for_heartbeats_before_it_refuses_a_skip() {
+        let mut fixture = Fixture::new(&["a"]);
+        let agents = std::mem::take(&mut fixture.fetched.view.agents);
+        fixture.annotate("7");
+        assert!(fixture.reconcile().is_empty() && fixture.stored.is_empty());
+        fixture.fetched.view.agents = agents;
+        assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipPending"], true));
     }
 
     #[test]
