@@ -33,6 +33,8 @@ fn a_pulsar_engine_waits_for_its_export_in_s3_and_keeps_a_command_skipped() -> R
 fn export_with_skip(namespace: &Namespace, cli: &Cli<'_>) -> Result<Value> {
     let mut engine = manifests::grouped_counter_engine(namespace.cluster(), ORIGINAL);
     engine["spec"]["agents"][0]["app"]["maxAttempts"] = json!(1);
+    // With rare heartbeats, `decree skip` learns of the halt before the operator does.
+    engine["spec"]["failureDetection"] = json!({"heartbeat": "5s"});
     for manifest in [manifests::group(ORIGINAL, 1), engine, manifests::counters(ORIGINAL, 1)] {
         namespace.apply(&manifest.to_string())?;
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use decree_crds::{DecisionEngine, labels};
 use kube::ResourceExt;
 use serde_json::json;
@@ -71,11 +71,29 @@ async fn skip(cluster: &Cluster, engine: &DecisionEngine, options: &Options) -> 
         let engine = cluster.engine(name).await?;
         match message(engine_conditions(&engine), "SkipRefused") {
             _ if is_skipped(&engine, position) => Ok(Some(position)),
-            Some(refusal) if Some(refusal) != stale => bail!("{refusal}"),
+            Some(refusal) if Some(refusal) != stale => {
+                ensure!(is_premature(cluster, &engine, refusal, position).await?, "{refusal}");
+                Ok(None)
+            }
             _ => Ok(None),
         }
     };
     options.wait.until("every agent to confirm that it has not applied the command", decided).await
+}
+
+/// Whether the operator refuses only because no heartbeat has reported the halt yet. It proceeds when one does.
+async fn is_premature(
+    cluster: &Cluster,
+    engine: &DecisionEngine,
+    refusal: &str,
+    position: u64,
+) -> Result<bool> {
+    if !refusal.contains("no agent is blocked") {
+        return Ok(false);
+    }
+    let agents = agents::list(cluster, engine).await?;
+    let mut statuses = agents.iter().filter_map(|agent| agent.status.as_ref().ok());
+    Ok(statuses.any(|status| status.blocked_at() == Some(position)))
 }
 
 /// Finds the command, and fails where the operator would refuse to skip it.
