@@ -102,6 +102,19 @@ fn payload(stored: &StoredEntry) -> String {
     String::from_utf8(command.payload.to_vec()).unwrap()
 }
 
+/// A restarted broker can serve the log topic while it still reports no bookie for the index topic.
+async fn head_after_restart(log: &Arc<dyn Log>) -> u64 {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        match log.head().await {
+            Err(Error::Unreachable(_)) if Instant::now() < deadline => {
+                sleep(Duration::from_millis(500)).await
+            }
+            head => return head.unwrap().0,
+        }
+    }
+}
+
 /// Reads the positions `from..to`, through one reader and across outages.
 async fn read(log: &Arc<dyn Log>, from: u64, to: u64) -> Vec<StoredEntry> {
     let (mut reader, mut all) = (log.read(Position(from)).await.unwrap(), Vec::new());
@@ -166,8 +179,9 @@ async fn the_pulsar_log_conforms_and_keeps_acknowledged_entries_across_a_broker_
     refused.push("refused".into());
 
     let reopened = topics.log();
+    let end = head_after_restart(&reopened).await;
     assert_eq!(reopened.incarnation().await.unwrap(), id);
-    let all = read(&reopened, 0, reopened.head().await.unwrap().0).await;
+    let all = read(&reopened, 0, end).await;
     assert_eq!(all[..followed.len()], followed);
     for (position, text) in &*acknowledged.lock() {
         assert_eq!(payload(&all[usize::try_from(*position).unwrap()]), *text, "at {position}");

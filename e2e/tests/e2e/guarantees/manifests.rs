@@ -26,11 +26,13 @@ fn unquoted_numbers_lower_case_methods_and_ordinary_pods_are_accepted() -> Resul
         let metadata = json!({"name": "opa", "labels": template["metadata"]["labels"]});
         let mut pod =
             json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": template["spec"]});
-        let (admitted, warnings) = dry_run(namespace, &pod)?;
-        ensure!(
-            warnings.is_empty() && admitted["spec"]["containers"][0]["ports"][0]["containerPort"] == 7072,
-            "{warnings}"
-        );
+        // If the API server is slow to list Services, the webhook keeps both port names, which causes a warning.
+        let admitted = namespace.wait("admission without a warning", TIMEOUT, || {
+            let (admitted, warnings) = dry_run(namespace, &pod)?;
+            ensure!(warnings.is_empty(), "{warnings}");
+            Ok(Some(admitted))
+        })?;
+        ensure!(admitted["spec"]["containers"][0]["ports"][0]["containerPort"] == 7072, "{admitted}");
 
         pod["spec"]["containers"][0]["readinessProbe"] =
             json!({"httpGet": {"scheme": "HTTPS", "port": "http"}});
