@@ -270,7 +270,9 @@ fn remove_plainly_and_release_finalizers(cluster: &TestCluster) -> Result<()> {
         let with_finalizer = namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
         let finalizers = |engine: &Value| engine["metadata"]["finalizers"].clone();
         let result = remove_plainly(cluster).and_then(|()| {
-            cluster.shell(&documented("kubectl get decisionengines -A")?)?;
+            // It fails if an engine of an earlier, terminating namespace disappears meanwhile.
+            let command = documented("kubectl get decisionengines -A")?;
+            namespace.wait("the finalizers to be removed", TIMEOUT, || cluster.shell(&command).map(Some))?;
             namespace.get_json("decisionengine", ENGINE)
         });
         // Otherwise the namespace would never terminate.
