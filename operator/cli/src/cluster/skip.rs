@@ -72,7 +72,12 @@ async fn skip(cluster: &Cluster, engine: &DecisionEngine, options: &Options) -> 
         match message(engine_conditions(&engine), "SkipRefused") {
             _ if is_skipped(&engine, position) => Ok(Some(position)),
             Some(refusal) if Some(refusal) != stale => {
-                ensure!(is_premature(cluster, &engine, refusal, position).await?, "{refusal}");
+                if !is_premature(cluster, &engine, refusal, position).await? {
+                    // The agents may have continued because the operator proceeded meanwhile.
+                    let current = cluster.engine(name).await?;
+                    let stands = message(engine_conditions(&current), "SkipRefused") == Some(refusal);
+                    ensure!(!stands || is_skipped(&current, position), "{refusal}");
+                }
                 Ok(None)
             }
             _ => Ok(None),
