@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use decree_pulsar::{Admin, Connection, Index, LogTopic, Producer, Retention, Token};
+use decree_pulsar::{Admin, Connection, Index, LogTopic, Producer, Retention, Token, index_topic};
 use decree_sidecar::backend::pulsar::PulsarLog;
 use decree_sidecar::log::conformance::{self, Factory};
 use decree_sidecar::log::{Error, Log, NewEntry, StoredEntry};
@@ -49,10 +49,11 @@ impl Topics {
     }
 
     async fn start_log(&self) -> Arc<dyn Log> {
-        // A broker that has just started fails requests until it has loaded the topic policies. The operator
-        // retries too.
+        // A broker that has just started fails requests until it has loaded the topic policies, and may report no
+        // bookie for a new topic. The operator creates both topics, and retries too.
         let start = || async {
             self.admin.provision(&self.topic(), Retention::Unlimited).await?;
+            self.admin.provision(&index_topic(&self.topic()), Retention::Unlimited).await?;
             LogTopic::start(&self.connection, &self.topic()).await
         };
         let deadline = Instant::now() + TIMEOUT;

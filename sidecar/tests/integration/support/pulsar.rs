@@ -96,5 +96,10 @@ impl Broker {
 impl Drop for Broker {
     fn drop(&mut self) {
         self.kill();
+        if std::thread::panicking() {
+            let log = fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
+            let problems = log.lines().filter(|line| line.contains(" WARN ") || line.contains(" ERROR "));
+            problems.for_each(|line| eprintln!("{line}"));
+        }
     }
 }
