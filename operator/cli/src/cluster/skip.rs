@@ -75,8 +75,8 @@ async fn skip(cluster: &Cluster, engine: &DecisionEngine, options: &Options) -> 
                 if !is_premature(cluster, &engine, refusal, position).await? {
                     // The agents may have continued because the operator proceeded meanwhile.
                     let current = cluster.engine(name).await?;
-                    let stands = message(engine_conditions(&current), "SkipRefused") == Some(refusal);
-                    ensure!(!stands || is_skipped(&current, position), "{refusal}");
+                    let is_refused = message(engine_conditions(&current), "SkipRefused") == Some(refusal);
+                    ensure!(!is_refused || is_skipped(&current, position), "{refusal}");
                 }
                 Ok(None)
             }
