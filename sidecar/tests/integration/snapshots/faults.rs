@@ -152,3 +152,36 @@ fn a_full_volume_renews_the_snapshots_so_that_the_log_can_be_purged() {
     stores.restart_app(0);
     stores.until_equal();
 }
+
+#[test]
+fn a_group_with_full_volumes_frees_its_purged_log_and_accepts_commands_again() {
+    const VOLUME: usize = 512 << 20;
+    let mut stores = Stores::new(3, |document| enable(document, 1_000_000, &compacted()));
+    for member in &mut stores.members.all {
+        member.environment = vec![("DECREE_STATE_LIMIT", VOLUME.to_string())];
+    }
+    let mut stores = stores.running();
+    // 28 MiB that the log cannot compress, which is too little to make a snapshot due.
+    let noise: String = (0..4096).map(|_| uuid::Uuid::new_v4().simple().to_string()).collect();
+    for n in 0..224 {
+        stores.send(0, "PUT", (&format!("large-{n}"), "large"), &noise);
+    }
+    stores.expected.insert("large".into(), noise);
+    stores.until_equal();
+
+    // Commands need 64 MiB of free space.
+    let sizes: Vec<_> =
+        stores.members.all.iter().map(|member| VOLUME - member.disk_usage() - (58 << 20)).collect();
+    for (member, size) in stores.members.all.iter().zip(sizes) {
+        std::fs::write(member.state().join("ballast"), vec![1; size]).unwrap();
+    }
+    for (n, member) in stores.members.all.iter().enumerate() {
+        stores.until_purged(n);
+        until("the purged entries are deleted", || member.disk_usage() < VOLUME - (64 << 20));
+    }
+    stores.write(3);
+    stores.members.all.iter_mut().for_each(|member| member.kill());
+    stores.members.all.iter_mut().for_each(|member| member.start());
+    stores.restart_app(0);
+    stores.until_equal();
+}

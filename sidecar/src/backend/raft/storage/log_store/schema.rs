@@ -9,6 +9,7 @@ use fjall::{
     AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode,
 };
 use openraft::EntryPayload;
+use parking_lot::RwLock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -48,12 +49,16 @@ pub(super) mod row {
     pub(in super::super) const LOG_TIME: &str = "log-time";
     /// The number of batches written, which is checked against the write counter file.
     pub(in super::super) const WRITES: &str = "writes";
+    /// Never stored. Removing it is a write that changes nothing.
+    pub(super) const NO_OP: &str = "no-op";
 }
 
 pub(super) struct Rows {
     db: Database,
     entries: Keyspace,
     state: Keyspace,
+    /// Held by each read of entries, so that a purge can wait for those that began before it.
+    readers: RwLock<()>,
 }
 
 pub(super) fn failed(attempt: &'static str) -> impl Fn(fjall::Error) -> Error {
@@ -87,6 +92,7 @@ impl Rows {
             entries: db.keyspace("entries", entries).map_err(failed("open"))?,
             state: db.keyspace("state", state).map_err(failed("open"))?,
             db,
+            readers: RwLock::default(),
         })
     }
 
@@ -113,7 +119,17 @@ impl Rows {
     /// Deletes the tables that hold only entries before `index`. Tombstones would instead make fjall rewrite the
     /// retained entries, and free the space much later.
     pub(super) fn drop_before(&self, index: u64) -> Result<(), Error> {
-        self.entries.tree.drop_range(..index.to_be_bytes()).map_err(|error| failed("purge")(error.into()))
+        if self.entries.tree.table_count() == 0 {
+            return Ok(());
+        }
+        self.entries.tree.drop_range(..index.to_be_bytes()).map_err(|error| failed("purge")(error.into()))?;
+        // fjall keeps the files until a memtable rotates after a later write, with no earlier read still open. A
+        // member whose volume is full accepts no command that would cause that.
+        let mut batch = self.batch(PersistMode::SyncData);
+        batch.remove(row::NO_OP);
+        batch.commit()?;
+        drop(self.readers.write());
+        self.state.rotate_memtable().map(drop).map_err(failed("purge"))
     }
 
     /// Reads the entries in `from..to` until `admits` returns `false`.
@@ -123,6 +139,7 @@ impl Rows {
         to: u64,
         mut admits: impl FnMut(&Entry) -> bool,
     ) -> Result<Vec<Entry>, Error> {
+        let _reading = self.readers.read();
         let mut entries: Vec<Entry> = Vec::new();
         let mut rows = self.entries.range(from.to_be_bytes()..to.to_be_bytes());
         for expected in from..to {
