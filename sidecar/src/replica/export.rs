@@ -85,7 +85,7 @@ impl Export for ReplicaExport {
         let lookahead = Lookahead::new(Arc::clone(&self.log), self.role.class.clone());
         self.read(from, |stored| {
             // The journal knows the duplicates. Merging a duplicate of a totals record changes nothing.
-            let entry = decider.decide(decider.identify(stored), None);
+            let entry = decider.decide_without_deduplication(stored);
             self.stored_command(&entry, &lookahead)?.map_or(Ok(()), &mut *visit)?;
             Ok(None::<()>)
         })

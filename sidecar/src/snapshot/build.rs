@@ -1,7 +1,7 @@
 //! Turns a capture into the files of a snapshot, reusing the segments of an earlier one.
 //!
 //! Consecutive snapshots share no file. Each builds on the one before the last, so one damaged file never takes
-//! both the newest snapshot and its fallback.
+//! both the newest snapshot and its fallback. Commands may still be read from the last one, if all are rewritten.
 
 use std::fs;
 use std::io::Read;
@@ -28,6 +28,8 @@ pub(super) struct Base {
     manifest: Manifest,
     /// Whether its files may be referenced. Otherwise they are copied.
     shared: bool,
+    /// The last usable snapshot, which leaves the fewest commands to read from the log.
+    latest: Manifest,
 }
 
 impl Base {
@@ -41,10 +43,20 @@ impl Base {
         // Rounds can overlap, so a later snapshot may already be stored. Its commands must not end up in this one.
         let usable = usable.filter(|manifest| manifest.id.position < position);
         let last = |manifest: &&Manifest| manifest.id.position;
-        let independent = usable.clone().filter(|manifest| keep == 1 || !manifest.shares_a_part_with(newest));
-        let shared =
-            independent.max_by_key(last).map(|manifest| Self { manifest: manifest.clone(), shared: true });
-        shared.or_else(|| Some(Self { manifest: usable.max_by_key(last)?.clone(), shared: false }))
+        let latest = usable.clone().max_by_key(last)?;
+        let independent =
+            usable.filter(|manifest| keep == 1 || !manifest.shares_a_part_with(newest)).max_by_key(last);
+        Some(Self {
+            manifest: independent.unwrap_or(latest).clone(),
+            shared: independent.is_some(),
+            latest: latest.clone(),
+        })
+    }
+
+    /// The snapshot whose commands a snapshot at `position` extends. The latest will do if none of its files is reused.
+    fn for_commands(&self, position: Position) -> &Manifest {
+        let (reused, _) = split_commands(&self.latest, position);
+        if reused.is_empty() { &self.latest } else { &self.manifest }
     }
 
     /// A rejected snapshot is a base only if nothing else has the commands before it.
@@ -117,6 +129,14 @@ fn window(capture: &Capture, base: Option<Manifest>) -> Result<Vec<Segment>, Err
     out.finish()
 }
 
+/// The command segments of `base` that a snapshot at `position` reuses, and those that it merges with its new commands.
+fn split_commands(base: &Manifest, position: Position) -> (Vec<Segment>, Vec<Segment>) {
+    let AppState::Commands { segments } = &base.state else { return Default::default() };
+    let (mut reused, new) = (segments.clone(), position.0.saturating_sub(base.id.position.0));
+    let merged = take_mergeable(&mut reused, |segment| segment.records, new, COMMAND_SEGMENT_RECORDS);
+    (reused, merged)
+}
+
 async fn commands(
     capture: &Arc<Capture>,
     rules: Vec<CompactRule>,
@@ -124,15 +144,10 @@ async fn commands(
     store: &dyn Store,
 ) -> Result<Vec<Segment>, Error> {
     let (mut segments, mut merged, mut values) = (Vec::new(), Vec::new(), None);
-    if let Some(Base {
-        manifest: Manifest { id, values: part, state: AppState::Commands { segments: old }, .. },
-        shared,
-    }) = base
-    {
-        segments.clone_from(old);
-        let new = capture.id.position.0.saturating_sub(id.position.0);
-        merged = take_mergeable(&mut segments, |segment| segment.records, new, COMMAND_SEGMENT_RECORDS);
-        for segment in segments.iter_mut().filter(|_| !shared) {
+    if let Some(base) = base {
+        let manifest @ Manifest { values: part, .. } = base.for_commands(capture.id.position);
+        (segments, merged) = split_commands(manifest, capture.id.position);
+        for segment in segments.iter_mut().filter(|_| !base.shared) {
             segment.part = copy(capture, &segment.part, store).await?;
         }
         for part in merged.iter().map(|segment| &segment.part).chain([part]) {
@@ -257,6 +272,22 @@ mod tests {
         assert_eq!(base(&[&first, &second, &third], 3), (20, true));
         assert_eq!(base(&[&first, &third], 3), (30, false), "the second was damaged");
         assert_eq!(base(&[&first], 1), (10, true), "there is no fallback to protect");
+    }
+
+    #[test]
+    fn commands_come_from_the_newest_snapshot_only_if_all_are_rewritten() {
+        let source = |records| {
+            let newest = manifest("a", 200);
+            let segment =
+                Segment { part: newest.values.clone(), first: Position(1), last: Position(200), records };
+            let stored = [
+                manifest("a", 100),
+                Manifest { state: AppState::Commands { segments: vec![segment] }, ..newest },
+            ];
+            let base = Base::choose(stored.iter(), Position(210), &stored[1], 3).unwrap();
+            base.for_commands(Position(210)).id.position.0
+        };
+        assert_eq!([source(20), source(21)], [200, 100]);
     }
 
     #[test]

@@ -192,14 +192,30 @@ impl Decider {
     }
 
     /// Normalizes the next entry for the log's level and version, and derives its identity.
-    pub(crate) fn identify(&self, StoredEntry { mut entry, mark }: StoredEntry) -> Input {
+    pub(crate) fn identify(&self, stored: StoredEntry) -> Input {
+        self.identify_with(stored, Command::fingerprint)
+    }
+
+    /// Decides the next entry as if its identity were new. That compares no fingerprint, so none is computed, and the
+    /// result must not be written to the journal.
+    pub(crate) fn decide_without_deduplication(&mut self, stored: StoredEntry) -> Decided {
+        self.decide(self.identify_with(stored, |_| Fingerprint([0; 32])), None)
+    }
+
+    fn identify_with(
+        &self,
+        StoredEntry { mut entry, mark }: StoredEntry,
+        fingerprint: fn(&Command) -> Fingerprint,
+    ) -> Input {
         let settings = &self.state.settings.log;
         record::restrict_to_level(&mut entry.body, settings.level());
         step::cap_version(&mut entry, settings);
-        let identity = step::identity(&entry, self.context(entry.position)).map(|(identity, fingerprint)| {
-            let key = IdentityKey::of(&identity);
-            (identity, key, fingerprint)
-        });
+        let identity = step::identity(&entry, self.context(entry.position), fingerprint).map(
+            |(identity, fingerprint)| {
+                let key = IdentityKey::of(&identity);
+                (identity, key, fingerprint)
+            },
+        );
         Input { entry, mark, identity }
     }
 

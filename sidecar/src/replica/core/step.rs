@@ -46,12 +46,16 @@ pub(super) struct Context<'a> {
 }
 
 /// The deduplication key and fingerprint of an entry, if it is a command.
-pub(super) fn identity(entry: &Entry, context: Context<'_>) -> Option<(Identity, Fingerprint)> {
+pub(super) fn identity(
+    entry: &Entry,
+    context: Context<'_>,
+    fingerprint: fn(&Command) -> Fingerprint,
+) -> Option<(Identity, Fingerprint)> {
     match &entry.body {
         Body::Command(command) => {
             let engine = context.settings.origin().map_or(context.engine, |origin| &origin.engine);
             let identity = command.identity(engine, context.incarnation, entry.position);
-            Some((identity, command.fingerprint()))
+            Some((identity, fingerprint(command)))
         }
         Body::Control(_) | Body::Void(_) => None,
     }
@@ -226,7 +230,7 @@ mod tests {
             settings: &settings,
         };
         let entry = Entry { position: Position(100), log_time: 0, body };
-        let fingerprint = identity(&entry, context).map(|(_, fingerprint)| fingerprint);
+        let fingerprint = identity(&entry, context, Command::fingerprint).map(|(_, fingerprint)| fingerprint);
         step(&entry, fingerprint, found, context)
     }
 
