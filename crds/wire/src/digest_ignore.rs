@@ -26,23 +26,28 @@ pub fn remove<'a>(body: &'a [u8], pointers: &[String]) -> Cow<'a, [u8]> {
     let paths: Vec<Vec<_>> =
         pointers.iter().map(|text| text.split('/').skip(1).map(unescape).collect()).collect();
     let paths: Vec<_> = paths.iter().map(Vec::as_slice).collect();
+    Cow::Owned(rewrite_documents(body, |document, out| write(document, &paths, out)))
+}
+
+/// Replaces the JSON document that `body` is, or each one on a line of it, with the output of `rewrite`.
+pub(crate) fn rewrite_documents(body: &[u8], mut rewrite: impl FnMut(&RawValue, &mut Vec<u8>)) -> Vec<u8> {
     let mut out = Vec::with_capacity(body.len());
     if let Ok(document) = serde_json::from_slice(body) {
-        write(document, &paths, &mut out);
-        return Cow::Owned(out);
+        rewrite(document, &mut out);
+        return out;
     }
     for line in body.split_inclusive(|byte| *byte == b'\n') {
         let (field, data) = line.split_at(if line.starts_with(b"data:") { b"data:".len() } else { 0 });
         out.extend_from_slice(field);
         match serde_json::from_slice(data) {
             Ok(document) => {
-                write(document, &paths, &mut out);
+                rewrite(document, &mut out);
                 out.push(b'\n');
             }
             Err(_) => out.extend_from_slice(data),
         }
     }
-    Cow::Owned(out)
+    out
 }
 
 /// Writes `value` without what `paths` point to. It parses only the containers on those paths.
@@ -77,7 +82,7 @@ fn write(value: &RawValue, paths: &[&[String]], out: &mut Vec<u8>) {
 }
 
 /// Reads an object's members in order, without parsing their values.
-struct Members;
+pub(crate) struct Members;
 
 impl<'de> Visitor<'de> for Members {
     type Value = Vec<(String, &'de RawValue)>;

@@ -37,6 +37,8 @@ pub const IMPORT_LEVEL: u32 = 10;
 pub const READ_ONLY_LEVEL: u32 = 10;
 /// The protocol level that adds [`ClassExtensions::omit_invalid_attributes`], and from which emitted events omit them.
 pub const ATTRIBUTES_LEVEL: u32 = 10;
+/// The protocol level that adds [`ClassExtensions::ignore_field_order`].
+pub const FIELD_ORDER_LEVEL: u32 = 11;
 
 /// The value of a `settings` control entry.
 ///
@@ -257,6 +259,9 @@ pub struct ClassExtensions {
     /// Commands are delivered without their [invalid attributes](crate::validity). Needs [`ATTRIBUTES_LEVEL`].
     #[serde(skip_serializing_if = "is_false")]
     pub omit_invalid_attributes: bool,
+    /// Digests and state hashes cover JSON with [sorted fields](crate::json_order). Needs [`FIELD_ORDER_LEVEL`].
+    #[serde(skip_serializing_if = "is_false")]
+    pub ignore_field_order: bool,
     /// See [`Settings::origin`]. One class holds it for all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<Box<Origin>>,
@@ -294,6 +299,7 @@ impl ClassSettings {
     pub fn at_level(mut self, level: u32) -> Self {
         self.extensions.read_only &= level >= READ_ONLY_LEVEL;
         self.extensions.omit_invalid_attributes &= level >= ATTRIBUTES_LEVEL;
+        self.extensions.ignore_field_order &= level >= FIELD_ORDER_LEVEL;
         if level < RECORDING_LEVEL {
             self.extensions.recorded.clear();
         }

@@ -199,6 +199,7 @@ impl Engine {
         let of_class = |class: &Class| {
             let mut settings = class.settings.clone();
             settings.extensions.omit_invalid_attributes = class.batch.is_some();
+            settings.extensions.ignore_field_order = true;
             settings.at_level(level.unwrap_or(BASE_LEVEL))
         };
         Settings {

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use crate::group::{Durability, Genesis};
 use crate::position::Incarnation;
 use crate::settings::{
-    ATTRIBUTES_LEVEL, DETERMINISTIC_LEVEL, READ_ONLY_LEVEL, RECORDING_LEVEL, SCHEDULES_LEVEL, Settings,
+    ATTRIBUTES_LEVEL, DETERMINISTIC_LEVEL, FIELD_ORDER_LEVEL, READ_ONLY_LEVEL, RECORDING_LEVEL,
+    SCHEDULES_LEVEL, Settings,
 };
 
 /// Configuration of the Raft group formed by the engine's sidecars.
@@ -166,6 +167,11 @@ impl Group {
                 settings.level() >= ATTRIBUTES_LEVEL
                     || settings.classes.values().all(|class| !class.extensions.omit_invalid_attributes),
                 "omitInvalidAttributes requires group.fixed.settings.level 10",
+            );
+            check(
+                settings.level() >= FIELD_ORDER_LEVEL
+                    || settings.classes.values().all(|class| !class.extensions.ignore_field_order),
+                "ignoreFieldOrder requires group.fixed.settings.level 11",
             );
             check(
                 settings.level() >= RECORDING_LEVEL

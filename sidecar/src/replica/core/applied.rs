@@ -42,7 +42,9 @@ impl Applied {
                 chain.skip_response(position, coverage);
                 is_redelivery = is_retry;
             } else {
-                response = chain.add_outcome(position, outcome, coverage, class.ignored_fields(command));
+                let (ignored, ignores_order) =
+                    (class.ignored_fields(command), class.extensions.ignore_field_order);
+                response = chain.add_outcome(position, outcome, coverage, ignored, ignores_order);
             }
         }
         if entry.resets_digest() {

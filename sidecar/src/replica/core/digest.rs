@@ -8,7 +8,7 @@
 use decree_wire::comparison::ResponseFingerprint;
 use decree_wire::position::Position;
 use decree_wire::settings::DigestOf;
-use decree_wire::{digest_ignore, heartbeat};
+use decree_wire::{digest_ignore, heartbeat, json_order};
 use sha2::{Digest, Sha256};
 
 use crate::app::Outcome;
@@ -36,6 +36,7 @@ impl Chain {
         outcome: &Outcome,
         coverage: DigestOf,
         ignored_fields: &[String],
+        ignores_field_order: bool,
     ) -> Option<ResponseFingerprint> {
         let body: Option<[u8; 32]> = match (coverage, &outcome.omitted) {
             (DigestOf::None, _) => return None,
@@ -46,7 +47,9 @@ impl Chain {
             (DigestOf::Outcome, Some(_)) if !ignored_fields.is_empty() => None,
             (DigestOf::Outcome, Some(omitted)) => Some(omitted.sha256),
             (DigestOf::Outcome, None) => {
-                Some(Sha256::digest(digest_ignore::remove(&outcome.body, ignored_fields)).into())
+                let body = digest_ignore::remove(&outcome.body, ignored_fields);
+                let sorted = ignores_field_order.then(|| json_order::sorted(&body)).flatten();
+                Some(Sha256::digest(sorted.as_deref().unwrap_or(&body)).into())
             }
         };
         let mut hash = Sha256::new();
@@ -94,7 +97,7 @@ mod tests {
     fn chain(coverage: DigestOf, entries: &[(u64, u16, &'static str)]) -> [u8; 32] {
         let mut chain = Chain::default();
         for (position, status, body) in entries {
-            chain.add_outcome(Position(*position), &outcome(*status, body), coverage, &[]);
+            chain.add_outcome(Position(*position), &outcome(*status, body), coverage, &[], false);
         }
         chain.hash
     }
@@ -114,7 +117,7 @@ mod tests {
         let large = Omitted { bytes: 1, sha256: Sha256::digest(b"a").into() };
         let mut hashed = Chain::default();
         let omitted = Outcome { body: Bytes::new(), omitted: Some(large), ..outcome(200, "") };
-        hashed.add_outcome(Position(0), &omitted, DigestOf::Outcome, &[]);
+        hashed.add_outcome(Position(0), &omitted, DigestOf::Outcome, &[], false);
         assert_eq!(hashed.hash, chain(DigestOf::Outcome, &[(0, 200, "a")]));
     }
 
@@ -129,5 +132,18 @@ mod tests {
             reported.push(chain.compared.as_ref().unwrap().position.0);
         }
         assert_eq!(reported, [0, 0, 0, 300, 300, 1024]);
+    }
+
+    #[test]
+    fn the_order_of_json_fields_counts_only_without_the_setting() {
+        let hash = |body, ignores_order| {
+            let mut chain = Chain::default();
+            chain.add_outcome(Position(0), &outcome(200, body), DigestOf::Outcome, &[], ignores_order);
+            chain.hash
+        };
+        let [one, reordered, other] = [r#"{"a":1,"b":2}"#, r#"{"b":2,"a":1}"#, r#"{"b":1,"a":2}"#];
+        assert_eq!(hash(one, true), hash(reordered, true));
+        assert_ne!(hash(one, true), hash(other, true));
+        assert_ne!(hash(one, false), hash(reordered, false));
     }
 }

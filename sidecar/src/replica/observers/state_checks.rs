@@ -15,10 +15,11 @@ use tokio::time::Instant;
 use crate::app::instance::InstanceId;
 use crate::app::instance::verdict::Observation;
 use crate::replica::core::applied::Applied;
+use crate::replica::core::decision::ActiveSettings;
 use crate::replica::delivery::Dispatcher;
 use crate::replica::handle::Handle;
 use crate::replica::journal::Error;
-use crate::replica::observer::Observer;
+use crate::replica::observer::{Observer, Reset};
 use crate::replica::state::ReplicaState;
 use crate::replica::state_checker::StateChecker;
 use crate::replica::{diagnosis, server_header};
@@ -33,6 +34,7 @@ pub(crate) struct StateChecks {
     polled_at: Option<Position>,
     /// The last result, until a delivery may have changed the state.
     expected: Option<(InstanceId, StateHash)>,
+    ignores_field_order: bool,
 }
 
 impl Observer for StateChecks {
@@ -41,6 +43,7 @@ impl Observer for StateChecks {
     }
 
     fn applied(&mut self, applied: &Applied) -> Result<(), Error> {
+        self.adopt(applied.entry.settings_after());
         if applied.entry.resets_digest() {
             self.expected = None;
         }
@@ -54,11 +57,31 @@ impl Observer for StateChecks {
         }
         Ok(())
     }
+
+    fn reset(&mut self, reset: Reset<'_>) {
+        reset.current().into_iter().for_each(|current| self.adopt(&current.settings));
+    }
 }
 
 impl StateChecks {
     pub(super) fn new(restart: Restart, state: Arc<ReplicaState>) -> Self {
-        Self { state, restart, checker: None, last_check: None, polled_at: None, expected: None }
+        Self {
+            state,
+            restart,
+            checker: None,
+            last_check: None,
+            polled_at: None,
+            expected: None,
+            ignores_field_order: false,
+        }
+    }
+
+    /// Follows the log's settings, so that all agents and snapshots hash the state at one position alike.
+    fn adopt(&mut self, settings: &ActiveSettings) {
+        let ignores = settings.class.extensions.ignore_field_order;
+        if std::mem::replace(&mut self.ignores_field_order, ignores) != ignores {
+            self.expected = None;
+        }
     }
 
     /// The path to request, or `None` without `app.stateCheck`.
@@ -100,7 +123,7 @@ impl StateChecks {
         dispatcher.disconnect().await;
         let hash = {
             let _busy = Handle::new(Arc::clone(&self.state)).track_pass_through();
-            checker.hash(&path).await
+            checker.hash(&path, self.ignores_field_order).await
         };
         self.last_check = Some(Instant::now());
         // A restarted application would have returned an empty state.

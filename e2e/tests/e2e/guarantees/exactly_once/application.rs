@@ -69,13 +69,9 @@ impl Application {
             namespace.wait_group(engine, AGENTS, AGENTS, TIMEOUT)?;
         }
         if snapshots {
-            // The level rises only while every agent reports, so faults could keep snapshots off for the whole run.
             namespace.wait("the protocol level for snapshots", TIMEOUT, || {
                 let status = namespace.get_json("decisionengine", engine)?["status"].take();
-                let expected = match self {
-                    Self::BatchingCounter(_) => decree_wire::settings::ATTRIBUTES_LEVEL,
-                    _ => decree_wire::settings::SNAPSHOT_LEVEL,
-                };
+                let expected = decree_wire::settings::FIELD_ORDER_LEVEL;
                 Ok((status["topic"]["settings"]["level"] == expected).then_some(()))
             })?;
         }

@@ -3,9 +3,9 @@
 use decree_crds::engine::status::SettingsStatus;
 use decree_wire::heartbeat::{Heartbeat, reason};
 use decree_wire::settings::{
-    ATTRIBUTES_LEVEL, BASE_LEVEL, ClassSettings, DETERMINISTIC_LEVEL, EVENTS_LEVEL, IMPORT_LEVEL,
-    READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL, SNAPSHOT_LEVEL, Settings,
-    TOTALS_LEVEL,
+    ATTRIBUTES_LEVEL, BASE_LEVEL, ClassSettings, DETERMINISTIC_LEVEL, EVENTS_LEVEL, FIELD_ORDER_LEVEL,
+    IMPORT_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL,
+    SNAPSHOT_LEVEL, Settings, TOTALS_LEVEL,
 };
 
 use super::read_only;
@@ -27,9 +27,10 @@ pub(super) fn known(recorded: Option<&SettingsStatus>, scan: Option<&SettingsSca
 /// per-rule digests and its events at once, unless an agent is known not to support them. It is never read-only.
 pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings> {
     let is_supported = |level: &u32| heartbeats(fetched).all(|heartbeat| heartbeat.level >= *level);
-    // The engine's own image may be an older release, and the spec works without this level.
+    // The engine's own image may be an older release, and the spec works without the first two levels.
     let has_default_image = fetched.object.spec.sidecar.image.as_deref().is_none_or(str::is_empty);
     let needed = [
+        has_default_image.then_some(FIELD_ORDER_LEVEL),
         (has_default_image && has_batches_or_events(engine)).then_some(ATTRIBUTES_LEVEL),
         records_calls(engine).then_some(RECORDING_LEVEL),
         has_schedules(engine).then_some(SCHEDULES_LEVEL),
@@ -39,7 +40,7 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
     ];
     // An older sidecar cannot even read the configuration of an engine that imports.
     let required = fetched.object.spec.import.as_ref().map(|_| IMPORT_LEVEL);
-    let level = required.or_else(|| needed.into_iter().flatten().find(is_supported));
+    let level = required.max(needed.into_iter().flatten().find(is_supported));
     Box::new(await_hooks(read_only::writable(engine.settings_at(&fetched.cluster, level)), fetched, None))
 }
 
@@ -214,7 +215,7 @@ mod tests {
     #[test]
     fn the_rules_level_is_used_once_the_spec_or_a_precautionary_form_needs_it() {
         assert_eq!(next(&example(), &agents(&[5, 5]), None), (None, None));
-        assert_eq!(first_settings(&example(), &agents(&[])).level, None);
+        assert_eq!(first_settings(&example(), &agents(&[5])).level, None);
         let mut with_form = agents(&[5, 5]);
         with_form.view.agents.values_mut().next().unwrap().heartbeat.as_mut().unwrap().needs_rules = true;
         assert_eq!(next(&example(), &with_form, None), (Some(5), None));
@@ -224,7 +225,7 @@ mod tests {
         assert_eq!(next(&engine, &agents(&[5, 5]), None), (Some(5), None));
         assert_eq!(next(&engine, &agents(&[5, 2]), None).1.unwrap().reason, "ProtocolLevelPending");
         let first = |levels| first_settings(&engine, &agents(levels));
-        assert_eq!((first(&[]).level, &first(&[]).classes["opa"].final_statuses), (Some(5), &vec![429]));
+        assert_eq!((first(&[5]).level, &first(&[5]).classes["opa"].final_statuses), (Some(5), &vec![429]));
         assert_eq!((first(&[2]).level, &first(&[2]).classes["opa"].final_statuses), (None, &vec![]));
     }
 
@@ -284,6 +285,19 @@ mod tests {
         assert_eq!(reported(&[10, 10]), (Some(10), None));
         let (level, alert) = reported(&[10, 6]);
         assert_eq!((level, alert.unwrap().reason), (Some(6), "ProtocolLevelPending"));
+    }
+
+    #[test]
+    fn the_order_of_fields_is_ignored_only_in_a_new_log_whose_sidecars_support_that() {
+        let first = |fetched: &Fetched| {
+            let settings = first_settings(&example(), fetched);
+            (settings.level, settings.classes["opa"].extensions.ignore_field_order)
+        };
+        let mut pinned = agents(&[]);
+        pinned.object.spec.sidecar.image = Some("sidecar:older".into());
+        assert_eq!(first(&agents(&[])), (Some(11), true));
+        assert_eq!([first(&agents(&[11, 10])), first(&pinned)], [(None, false); 2]);
+        assert_eq!(next(&example(), &agents(&[11, 11]), Some(10)), (Some(10), None), "an upgrade alone");
     }
 
     #[test]
