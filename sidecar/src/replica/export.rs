@@ -11,6 +11,7 @@ use tokio::task::unconstrained;
 use tokio::time::{Instant, timeout};
 
 use super::core::decision::{ActiveSettings, Decided, Decider, LogState, Role};
+use super::core::restore::original_response;
 use super::journal;
 use super::journal::transfer::FrozenJournal;
 use super::snapshot::Values;
@@ -148,6 +149,9 @@ impl ReplicaExport {
                 .transpose()?
                 .flatten(),
             calls: stored_calls(entry, lookahead)?,
+            response: past
+                .response
+                .map(|response| original_response(response, command, &entry.settings.class)),
             command: command.clone(),
         }))
     }

@@ -82,7 +82,7 @@ pub(super) enum Finding {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReportedMismatch {
     pub(super) position: Position,
-    /// It differs from a history record, so a later one can withdraw it.
+    /// It differs from a history record or a snapshot, so a later record or a rebuild can withdraw it.
     pub(super) in_log: bool,
 }
 

@@ -13,7 +13,7 @@ use decree_wire::position::Position;
 use super::capture::{Capture, CapturedState, Visitor};
 use super::catalog::Catalog;
 use super::command::StoredCommand;
-use super::compaction::Compactor;
+use super::compaction::{Compactor, replaces_resource};
 use super::error::{Error, blocking};
 use super::manifest::{AppState, Manifest, Segment, WINDOW_SEGMENT_RECORDS, take_mergeable};
 use super::part::{Part, PartReader, PartWriter};
@@ -177,9 +177,15 @@ async fn commands(
         let mut kept = compactor.finish().into_iter();
         let limit = COMMAND_SEGMENT_RECORDS;
         let mut out = SegmentWriter { capture: &capture, kind: "commands", limit, segments, open: None };
-        each(&mut |stored| match kept.next() {
-            Some(false) => Ok(()),
-            Some(true) | None => out.push(stored.position, &stored.encode()?),
+        each(&mut |mut stored| {
+            if kept.next() == Some(false) {
+                return Ok(());
+            }
+            // Without the PUT that it overwrote, it may get 201 instead of 200, or another previous value.
+            if stored.command.request.as_ref().is_some_and(|request| replaces_resource(&rules, request)) {
+                stored.response = None;
+            }
+            out.push(stored.position, &stored.encode()?)
         })?;
         out.finish()
     })

@@ -5,6 +5,7 @@ use std::io;
 
 use bytes::Bytes;
 use decree_wire::command::{Command, Identity, Request};
+use decree_wire::comparison::ResponseFingerprint;
 use decree_wire::position::Position;
 use decree_wire::record::MAX_HEADERS;
 use serde::de::DeserializeOwned;
@@ -12,6 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::calls::{Recording, Responses};
 use crate::log::note::StreamStop;
+
+/// The version byte in front of an [`OriginalResponse`]. One of another version is ignored.
+const RESPONSE_FORMAT: u8 = 1;
 
 /// A command that the application processed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,10 +29,22 @@ pub(crate) struct StoredCommand {
     /// Where the response was cut off, if it was.
     pub(crate) stream_stop: Option<StreamStop>,
     pub(crate) calls: StoredCalls,
+    /// `None` if a restore does not compare the response.
+    pub(crate) response: Option<OriginalResponse>,
     pub(crate) command: Command,
 }
 
-/// A command's recorded calls. They follow the [`Trailer`] unless no upstream was recorded.
+/// What the digest covered of a response, by the settings at the command's position. It follows the [`StoredCalls`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct OriginalResponse {
+    pub(crate) fingerprint: ResponseFingerprint,
+    pub(crate) digest_generation: u64,
+    pub(crate) covers_body: bool,
+    pub(crate) ignored_fields: Vec<String>,
+    pub(crate) ignores_field_order: bool,
+}
+
+/// A command's recorded calls. They follow the [`Trailer`] if an upstream was recorded, or if more follows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredCalls {
     pub(crate) upstreams: Vec<String>,
@@ -81,6 +97,7 @@ impl StoredCommand {
             succeeded,
             stream_stop,
             calls,
+            response,
             command,
         } = self;
         let Command {
@@ -115,10 +132,11 @@ impl StoredCommand {
             payload,
         };
         let trailer = Trailer { failed: succeeded == Some(false), stream_stop };
-        let encoded = match trailer == Trailer::default() {
-            _ if !calls.upstreams.is_empty() => postcard::to_stdvec(&(layout, trailer, calls)),
-            true => postcard::to_stdvec(&layout),
-            false => postcard::to_stdvec(&(layout, trailer)),
+        let encoded = match response {
+            Some(response) => postcard::to_stdvec(&(layout, trailer, calls, RESPONSE_FORMAT, response)),
+            None if !calls.upstreams.is_empty() => postcard::to_stdvec(&(layout, trailer, calls)),
+            None if trailer != Trailer::default() => postcard::to_stdvec(&(layout, trailer)),
+            None => postcard::to_stdvec(&layout),
         };
         encoded.map_err(io::Error::other)
     }
@@ -126,7 +144,11 @@ impl StoredCommand {
     pub(crate) fn decode(record: &[u8]) -> io::Result<Self> {
         let (stored, rest): (Layout, _) = postcard::take_from_bytes(record).map_err(io::Error::other)?;
         let (Trailer { failed, stream_stop }, rest) = take_or_default(rest)?;
-        let (calls, _) = take_or_default(rest)?;
+        let (calls, rest) = take_or_default(rest)?;
+        let response = match rest {
+            [RESPONSE_FORMAT, rest @ ..] => Some(postcard::from_bytes(rest).map_err(io::Error::other)?),
+            _ => None,
+        };
         // No valid record has this many, and a much larger count would overflow the delivery's `HeaderMap`.
         let headers = stored.extensions.len() + stored.request.as_ref().map_or(0, |(.., all)| all.len());
         if headers > MAX_HEADERS {
@@ -139,6 +161,7 @@ impl StoredCommand {
             succeeded: (stored.succeeded || failed).then_some(stored.succeeded),
             stream_stop,
             calls,
+            response,
             command: Command {
                 kind: stored.kind,
                 time: stored.time,
@@ -180,6 +203,7 @@ mod tests {
             succeeded: Some(true),
             stream_stop: None,
             calls: StoredCalls::default(),
+            response: None,
             command: Command {
                 version: Some(2),
                 request: Some(request),
@@ -210,6 +234,19 @@ mod tests {
             StoredCommand { calls: StoredCalls { upstreams: vec!["u".into()], responses }, ..stored };
         assert_eq!(stored.clone().encode().unwrap(), bytes);
         assert_eq!(StoredCommand::decode(&bytes).unwrap(), stored);
+        assert_eq!(StoredCommand::decode(&[&bytes[..], b"\x7fnewer"].concat()).unwrap(), stored);
+
+        bytes.extend(b"\x01\x87\x80\xa0\x06\x03\x01\x01\x02/t\x00");
+        let response = Some(OriginalResponse {
+            fingerprint: ResponseFingerprint::new(200, [0, 7]),
+            digest_generation: 3,
+            covers_body: true,
+            ignored_fields: vec!["/t".into()],
+            ignores_field_order: false,
+        });
+        let stored = StoredCommand { response, ..stored };
+        assert_eq!(stored.clone().encode().unwrap(), bytes);
+        assert_eq!(StoredCommand::decode(&bytes).unwrap(), stored);
     }
 
     #[test]
@@ -224,6 +261,7 @@ mod tests {
                 succeeded: Some(true),
                 stream_stop: None,
                 calls: StoredCalls::default(),
+                response: None,
                 command: Command { request, ..Command::default() },
             };
             StoredCommand::decode(&stored.encode().unwrap())

@@ -53,7 +53,8 @@ impl<'a> Compactor<'a> {
 
     /// Adds the next command.
     pub(super) fn push(&mut self, command: &Command, succeeded: bool) {
-        let request = command.request.as_ref().filter(|request| succeeded && self.replaces_resource(request));
+        let request =
+            command.request.as_ref().filter(|request| succeeded && replaces_resource(self.rules, request));
         let Some((request, path)) = request.and_then(|request| Some((request, normalized_path(request)?)))
         else {
             return self.commands.push(Summary::Other);
@@ -69,21 +70,6 @@ impl<'a> Compactor<'a> {
         let target = Sha256::digest(&request.target).first_chunk().copied();
         self.commands
             .push(Summary::Put { node, replaces: target.filter(|_| !path.split('/').any(may_be_index)) });
-    }
-
-    fn replaces_resource(&self, request: &Request) -> bool {
-        let path = request.target.split('?').next().unwrap_or_default();
-        // Match a rule that forbids compaction as loosely as any server might route the path.
-        let decoded = percent_decode_str(path).decode_utf8_lossy();
-        let applies = |rule: &&CompactRule| match rule.compact {
-            true => is_under(&rule.path_prefix, path),
-            false => may_be_under(&rule.path_prefix, &decoded),
-        };
-        let is_conditional = |name: &str| name == "if" || name.starts_with("if-") || name == "content-range";
-        request.method == "PUT"
-            && !may_be_under(OPA_POLICIES, &decoded)
-            && !request.headers.iter().any(|(name, _)| is_conditional(name))
-            && self.rules.iter().find(applies).is_some_and(|rule| rule.compact)
     }
 
     /// Returns whether each command is kept, in order.
@@ -116,6 +102,22 @@ impl<'a> Compactor<'a> {
         }
         kept
     }
+}
+
+/// Whether `request` is an unconditional PUT under a `compact` rule.
+pub(super) fn replaces_resource(rules: &[CompactRule], request: &Request) -> bool {
+    let path = request.target.split('?').next().unwrap_or_default();
+    // Match a rule that forbids compaction as loosely as any server might route the path.
+    let decoded = percent_decode_str(path).decode_utf8_lossy();
+    let applies = |rule: &&CompactRule| match rule.compact {
+        true => is_under(&rule.path_prefix, path),
+        false => may_be_under(&rule.path_prefix, &decoded),
+    };
+    let is_conditional = |name: &str| name == "if" || name.starts_with("if-") || name == "content-range";
+    request.method == "PUT"
+        && !may_be_under(OPA_POLICIES, &decoded)
+        && !request.headers.iter().any(|(name, _)| is_conditional(name))
+        && rules.iter().find(applies).is_some_and(|rule| rule.compact)
 }
 
 /// Whether a path segment is a number, or the `-` that stands for the end of an array in a JSON Pointer.

@@ -45,6 +45,7 @@ pub fn encode_stored_command(command: Command) -> Vec<u8> {
         succeeded: Some(true),
         stream_stop: None,
         calls: Default::default(),
+        response: None,
         command,
     };
     stored.encode().expect("encode the command")

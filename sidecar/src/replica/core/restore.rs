@@ -2,6 +2,8 @@
 
 use std::ops::RangeInclusive;
 
+use decree_wire::command::Command;
+use decree_wire::comparison::ResponseFingerprint;
 use decree_wire::delivery::Place;
 use decree_wire::position::Position;
 use decree_wire::settings::{ClassSettings, DigestOf, Settings};
@@ -9,10 +11,10 @@ use decree_wire::settings::{ClassSettings, DigestOf, Settings};
 use super::decision::original_epoch;
 use super::idempotent::idempotent;
 use super::policy::RetryPolicy;
-use crate::app::Delivery;
+use crate::app::{Delivery, Outcome};
 use crate::replica::diagnosis;
-use crate::replica::schema::Contradiction;
-use crate::snapshot::command::StoredCommand;
+use crate::replica::schema::{Chain, Contradiction};
+use crate::snapshot::command::{OriginalResponse, StoredCommand};
 use crate::snapshot::manifest::Lineage;
 
 /// Limit on the commands whose original result is looked up afterward.
@@ -58,18 +60,53 @@ impl Remaining {
     }
 }
 
+/// What a restore needs to compare a response with `fingerprint`. `class` has the settings at the command's position.
+pub(crate) fn original_response(
+    fingerprint: ResponseFingerprint,
+    command: &Command,
+    class: &ClassSettings,
+) -> OriginalResponse {
+    OriginalResponse {
+        fingerprint,
+        digest_generation: class.digest_generation,
+        covers_body: class.treatment(command).digest == DigestOf::Outcome,
+        ignored_fields: class.ignored_fields(command).to_vec(),
+        ignores_field_order: class.extensions.ignore_field_order,
+    }
+}
+
+/// Whether `outcome` would have added the same to the digest as the original response did.
+fn reproduces(original: &OriginalResponse, outcome: &Outcome) -> bool {
+    let OriginalResponse { fingerprint, covers_body, ignored_fields, ignores_field_order, .. } = original;
+    let coverage = if *covers_body { DigestOf::Outcome } else { DigestOf::Status };
+    Chain::default().add_outcome(Position(0), outcome, coverage, ignored_fields, *ignores_field_order)
+        == Some(*fingerprint)
+}
+
 /// How the responses to a snapshot's commands differed from the original ones.
 #[derive(Debug, Default)]
 pub(crate) struct CommandCheck {
+    /// The first command that succeeded originally and failed now, or the reverse.
     pub(crate) first_difference: Option<Contradiction>,
-    /// The first such command under `digest: None`, which is only reported.
+    /// The first difference that is only reported: another response, or a new failure under `digest: None`.
     pub(crate) first_tolerated: Option<Position>,
     /// Commands that succeeded now, and that an older snapshot does not mark as either. Its window may.
     pub(crate) unverified: Vec<Contradiction>,
 }
 
 impl CommandCheck {
-    pub(crate) fn add(&mut self, stored: &StoredCommand, class: &ClassSettings, status: u16) {
+    /// `class` has the settings at the snapshot's position.
+    pub(crate) fn add(&mut self, stored: &StoredCommand, class: &ClassSettings, outcome: &Outcome) {
+        // A reset of the digests has accepted every difference before it.
+        let original =
+            stored.response.as_ref().filter(|own| own.digest_generation == class.digest_generation);
+        if original.is_some_and(|original| !reproduces(original, outcome)) {
+            self.first_tolerated.get_or_insert(stored.position);
+        }
+        self.compare_status(stored, class, outcome.status);
+    }
+
+    fn compare_status(&mut self, stored: &StoredCommand, class: &ClassSettings, status: u16) {
         let (StoredCommand { position, command, .. }, succeeded) = (stored, (200..300).contains(&status));
         let found = || Contradiction {
             position: *position,
@@ -94,7 +131,77 @@ impl CommandCheck {
 
 #[cfg(test)]
 mod tests {
+    use decree_wire::command::{Identity, Request};
+    use serde_json::{Value, json};
+
     use super::*;
+    use crate::replica::core::tests::outcome;
+
+    const APPROVED: &str = r#"{"approved":true,"ms":1}"#;
+    const REORDERED: &str = r#"{"ms":1,"approved":true}"#;
+    const SLOWER: &str = r#"{"approved":true,"ms":2}"#;
+    const DECLINED: &str = r#"{"approved":false,"ms":1}"#;
+
+    fn class(digest: &str, extensions: &Value) -> ClassSettings {
+        let rules = json!([{"methods": ["POST"], "pathPrefix": "/"}]);
+        serde_json::from_value(
+            json!({"digest": digest, "maxAttempts": 1, "rules": rules, "extensions": extensions}),
+        )
+        .unwrap()
+    }
+
+    /// Whether a restore reports `body` for a command that got [`APPROVED`] under the settings `then`.
+    fn is_reported(then: &ClassSettings, now: &ClassSettings, body: &'static str) -> bool {
+        let request = Request { method: "POST".into(), target: "/".into(), headers: vec![] };
+        let (command, position) = (Command { request: Some(request), ..Command::default() }, Position(7));
+        let [first, again] = [APPROVED, body].map(|body| Outcome { body: body.into(), ..outcome(200) });
+        let fingerprint = Chain::default().add_outcome(
+            position,
+            &first,
+            then.digest,
+            then.ignored_fields(&command),
+            then.extensions.ignore_field_order,
+        );
+        let stored = StoredCommand {
+            position,
+            log_time: 0,
+            identity: Identity { source: "s".into(), id: "i".into() },
+            succeeded: Some(true),
+            stream_stop: None,
+            calls: Default::default(),
+            response: fingerprint.map(|fingerprint| original_response(fingerprint, &command, then)),
+            command,
+        };
+        let mut check = CommandCheck::default();
+        check.add(&stored, now, &again);
+        assert_eq!(check.first_difference, None);
+        check.first_tolerated == Some(position)
+    }
+
+    #[test]
+    fn a_response_is_compared_by_the_settings_at_its_own_position() {
+        let cases = [
+            (class("Outcome", &json!({})), [false, true, true, true]),
+            (class("Outcome", &json!({"ignoreFieldOrder": true})), [false, false, true, true]),
+            (class("Outcome", &json!({"digestIgnore": [["/ms"]]})), [false, false, false, true]),
+            (class("Status", &json!({})), [false; 4]),
+            (class("None", &json!({})), [false; 4]),
+        ];
+        for (then, expected) in &cases {
+            for (now, _) in &cases {
+                assert_eq!(
+                    [APPROVED, REORDERED, SLOWER, DECLINED].map(|body| is_reported(then, now, body)),
+                    *expected
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_response_from_before_a_reset_of_the_digests_is_not_compared() {
+        let then = class("Outcome", &json!({}));
+        assert!(!is_reported(&then, &ClassSettings { digest_generation: 1, ..then.clone() }, DECLINED));
+    }
 
     #[test]
     fn a_repeated_command_and_one_beyond_the_snapshot_are_not_delivered() {

@@ -1,4 +1,5 @@
-//! The journal's format version, and the migration from version 1, which was a fjall database.
+//! The journal's format version, and the migrations from version 1, which was a fjall database, and version 2, which
+//! had narrower slots in the window.
 //!
 //! The version is in the file in which fjall keeps its own. An older sidecar therefore refuses this journal. It would
 //! otherwise take it for an empty one, and deliver every command again.
@@ -12,10 +13,13 @@ use fjall::{Database, KeyspaceCreateOptions, Slice};
 
 use super::error::Error;
 use super::store::{Batch, Store};
-use super::window::{Window, WindowRow};
+use super::window::{self, Window, WindowRow};
 
 const VERSION_FILE: &str = "version";
-const FORMAT: &[u8] = b"decree journal 2\n";
+const FORMAT: &[u8] = b"decree journal 3\n";
+const NARROW_SLOTS_FORMAT: &[u8] = b"decree journal 2\n";
+/// The converted window. It replaces the old one once the new version is written.
+const MIGRATED_WINDOW: &str = "window.new";
 /// How fjall's version file starts.
 const FJALL_FORMAT: &[u8] = b"FJL";
 
@@ -30,15 +34,43 @@ pub(super) fn create(folder: &Path) -> Result<Store, Error> {
 pub(super) fn migrate(folder: &Path) -> Result<(), Error> {
     let version = fs::read(folder.join(VERSION_FILE)).map_err(Error::during("open"))?;
     if version.starts_with(FJALL_FORMAT) {
-        tracing::info!("migrating the journal to format 2");
+        tracing::info!("migrating the journal from format 1");
         copy_from_fjall(folder)?;
+        write_version(folder)?;
+    } else if version == NARROW_SLOTS_FORMAT {
+        tracing::info!("migrating the journal from format 2");
+        widen_window(folder).map_err(Error::during("open"))?;
         write_version(folder)?;
     } else if version != FORMAT {
         return Err(Error::during("open")(
             "it has an unknown format; use a newer sidecar, or replace the pod",
         ));
     }
-    delete_fjall_files(folder).map_err(Error::during("open"))
+    adopt_migrated_window(folder).and_then(|()| delete_fjall_files(folder)).map_err(Error::during("open"))
+}
+
+fn widen_window(folder: &Path) -> std::io::Result<()> {
+    let migrated = folder.join(MIGRATED_WINDOW);
+    delete_if_present(&migrated)?;
+    fs::create_dir(&migrated)?;
+    for entry in fs::read_dir(folder.join(window::NAME))? {
+        let entry = entry?;
+        fs::write(migrated.join(entry.file_name()), window::widen_slots(&fs::read(entry.path())?))?;
+    }
+    Ok(())
+}
+
+fn adopt_migrated_window(folder: &Path) -> std::io::Result<()> {
+    let (migrated, current) = (folder.join(MIGRATED_WINDOW), folder.join(window::NAME));
+    if migrated.try_exists()? {
+        delete_if_present(&current)?;
+        fs::rename(migrated, current)?;
+    }
+    Ok(())
+}
+
+fn delete_if_present(directory: &Path) -> std::io::Result<()> {
+    if directory.try_exists()? { fs::remove_dir_all(directory) } else { Ok(()) }
 }
 
 fn write_version(folder: &Path) -> Result<(), Error> {

@@ -102,7 +102,13 @@ fn window_row(applied: &Applied, update: &Update<'_>) -> Option<WindowRow> {
     let (key, fingerprint) = applied.entry.window_row()?;
     let flags = applied.result.as_ref().map(|result| DeliveryFlags::of(result, applied.is_redelivery));
     let flags = flags.filter(|flags| update.history_from.is_some() || flags.is_stopped_stream());
-    Some(WindowRow { position: applied.entry.position(), fingerprint, key, flags })
+    Some(WindowRow {
+        position: applied.entry.position(),
+        fingerprint,
+        key,
+        flags,
+        response: applied.response,
+    })
 }
 
 /// Adds the state rows that an entry changes.

@@ -297,8 +297,40 @@ fn a_journal_of_format_1_is_migrated_and_then_refused_by_older_sidecars() {
         assert!(journal.freeze().delivered(Position(5)).unwrap().unwrap().is_stopped_stream);
         assert!(Database::builder(&path).open().is_err() && !path.join("keyspaces").exists());
     }
-    std::fs::write(path.join("version"), "decree journal 3\n").unwrap();
+    std::fs::write(path.join("version"), "decree journal 4\n").unwrap();
     assert!(Journal::open(folder.path(), "boot", "pod").unwrap_err().detail.contains("unknown format"));
+}
+
+#[test]
+fn a_journal_of_format_2_keeps_its_window_wherever_the_migration_was_interrupted() {
+    let slot = |n, flags_and_kind: [u8; 2]| [&[9; 32][..], &identity_key(n).0, &flags_and_kind].concat();
+    let narrow = [slot(0, [5, 2]), vec![0; 66], slot(2, [0, 1]), vec![7; 30]].concat();
+    let (wide, partial) = (window::widen_slots(&narrow), vec![1; 100]);
+    for (version, old, new) in [
+        (2, Some(&narrow), None),
+        (2, Some(&narrow), Some(&partial)),
+        (3, Some(&narrow), Some(&wide)),
+        (3, None, Some(&wide)),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
+        record_void(&journal, &mut new_checkpoint(), 2, BOUNDS);
+        drop(journal);
+        let path = folder.path().join("journal-boot");
+        std::fs::write(path.join("version"), format!("decree journal {version}\n")).unwrap();
+        std::fs::remove_dir_all(path.join("window")).unwrap();
+        for (name, segment) in [("window", old), ("window.new", new)] {
+            let Some(segment) = segment else { continue };
+            std::fs::create_dir(path.join(name)).unwrap();
+            std::fs::write(path.join(name).join("0"), segment).unwrap();
+        }
+        for _ in 0..2 {
+            let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
+            assert_eq!([0, 1, 2].map(|n| find(&journal, n)), [Some(0), None, Some(2)]);
+            let first = journal.freeze().delivered(Position(0)).unwrap().unwrap();
+            assert_eq!((first.succeeded, first.is_stopped_stream, first.response), (Some(true), true, None));
+        }
+    }
 }
 
 #[tokio::test]

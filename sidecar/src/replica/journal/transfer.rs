@@ -1,12 +1,13 @@
 //! Copies the deduplication window and the outcomes between the journal and a snapshot.
 //!
 //! ```text
-//!   window record  = position u64 · fingerprint · identity hash · delivery flags, if recorded
+//!   window record  = position u64 · fingerprint · identity hash [· delivery flags [· version u8 · response fingerprint]]
 //!   outcome record = position u64 · encoded result
 //! ```
 
 use std::ops::RangeInclusive;
 
+use decree_wire::comparison::ResponseFingerprint;
 use decree_wire::position::Position;
 use tokio::sync::watch;
 
@@ -72,10 +73,11 @@ impl FrozenJournal {
     pub(in super::super) fn delivered(&self, position: Position) -> Result<Option<PastDelivery>, Error> {
         let row = self.window.get(position)?;
         self.ensure_unchanged()?;
-        let Some(WindowRow { flags, .. }) = row else { return Ok(None) };
+        let Some(WindowRow { flags, response, .. }) = row else { return Ok(None) };
         let mut delivery = PastDelivery {
             succeeded: flags.and_then(DeliveryFlags::succeeded),
             is_stopped_stream: flags.is_some_and(DeliveryFlags::is_stopped_stream),
+            response,
         };
         if delivery.succeeded != Some(true) {
             match self.rows.get(position)?.and_then(ApplyResult::decode) {
@@ -95,6 +97,8 @@ pub(in super::super) struct PastDelivery {
     /// Whether the status was 2xx, if that is known.
     pub(in super::super) succeeded: Option<bool>,
     pub(in super::super) is_stopped_stream: bool,
+    /// What the digest covered of the response, if anything and if that is known.
+    pub(in super::super) response: Option<ResponseFingerprint>,
 }
 
 impl Journal {

@@ -1,7 +1,7 @@
 //! The deduplication window on disk: one fixed-size slot for each position, in segment files.
 //!
 //! ```text
-//!   slot = fingerprint · identity hash · delivery flags u8 · kind u8
+//!   slot = fingerprint · identity hash · delivery flags u8 · response fingerprint u32 · kind u8
 //! ```
 //!
 //! A row is written before the commit that moves the checkpoint past it, and means nothing until then. A replay
@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use decree_wire::command::Fingerprint;
+use decree_wire::comparison::ResponseFingerprint;
 use decree_wire::position::Position;
 use parking_lot::RwLock;
 
@@ -27,7 +28,10 @@ use crate::replica::schema::DeliveryFlags;
 /// The directory within the journal's. Each file in it is named for its first position.
 pub(super) const NAME: &str = "window";
 pub(super) const SEGMENT_POSITIONS: u64 = 1 << 16;
-const SLOT_BYTES: usize = 32 + 32 + 2;
+const SLOT_BYTES: usize = 32 + 32 + 1 + RESPONSE_BYTES + 1;
+const RESPONSE_BYTES: usize = 4;
+/// The version of the response fingerprint in a snapshot's record. One of another version is ignored.
+const RESPONSE_FORMAT: u8 = 1;
 /// The most slots in one read or write. It divides [`SEGMENT_POSITIONS`].
 pub(super) const CHUNK_SLOTS: u64 = 1024;
 
@@ -43,30 +47,77 @@ pub(super) struct WindowRow {
     pub(super) key: IdentityKey,
     /// Set if snapshots consist of commands, or if the response was a stopped stream.
     pub(super) flags: Option<DeliveryFlags>,
+    /// Set if the digest covers the response.
+    pub(super) response: Option<ResponseFingerprint>,
 }
 
 impl WindowRow {
-    /// Decodes a fingerprint, an identity hash and optional flags, as they are in slots and in snapshots.
+    /// Decodes a row as it is in snapshots.
     pub(super) fn decode(position: Position, bytes: &[u8]) -> Option<Self> {
         let (fingerprint, rest) = bytes.split_first_chunk()?;
         let (hash, rest) = rest.split_first_chunk()?;
         let flags = rest.first().copied().map(DeliveryFlags);
-        Some(Self { position, fingerprint: Fingerprint(*fingerprint), key: IdentityKey(*hash), flags })
+        let response = match rest {
+            [_, RESPONSE_FORMAT, response @ ..] => decode_response(response),
+            _ => None,
+        };
+        Some(Self {
+            position,
+            fingerprint: Fingerprint(*fingerprint),
+            key: IdentityKey(*hash),
+            flags,
+            response,
+        })
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.fingerprint.0);
         out.extend_from_slice(&self.key.0);
         out.extend(self.flags.map(|flags| flags.0));
+        if let Some(response) = self.flags.and(self.response) {
+            out.push(RESPONSE_FORMAT);
+            encode_response(response, out);
+        }
     }
 
     fn from_slot(position: Position, slot: &[u8; SLOT_BYTES]) -> Option<Self> {
-        match slot {
-            [row @ .., _, WITHOUT_FLAGS] => Self::decode(position, row),
-            [row @ .., WITH_FLAGS] => Self::decode(position, row),
-            _ => None,
-        }
+        let (row, rest) = slot.split_last_chunk::<{ RESPONSE_BYTES + 1 }>()?;
+        let ((row, [.., WITH_FLAGS]) | ([row @ .., _], [.., WITHOUT_FLAGS])) = (row, rest) else {
+            return None;
+        };
+        Some(Self { response: decode_response(rest), ..Self::decode(position, row)? })
     }
+
+    fn write_slot(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.fingerprint.0);
+        out.extend_from_slice(&self.key.0);
+        out.push(self.flags.map_or(0, |flags| flags.0));
+        encode_response(self.response.unwrap_or(ResponseFingerprint::NONE), out);
+        out.push(if self.flags.is_some() { WITH_FLAGS } else { WITHOUT_FLAGS });
+    }
+}
+
+fn encode_response(response: ResponseFingerprint, out: &mut Vec<u8>) {
+    out.extend(response.status().to_be_bytes());
+    out.extend(response.body().to_be_bytes());
+}
+
+fn decode_response(bytes: &[u8]) -> Option<ResponseFingerprint> {
+    let (status, rest) = bytes.split_first_chunk()?;
+    let response = ResponseFingerprint::new(u16::from_be_bytes(*status), *rest.first_chunk()?);
+    (response != ResponseFingerprint::NONE).then_some(response)
+}
+
+/// Converts a segment of journal format 2, whose slots have no response fingerprint.
+pub(super) fn widen_slots(segment: &[u8]) -> Vec<u8> {
+    let (slots, _) = segment.as_chunks::<{ SLOT_BYTES - RESPONSE_BYTES }>();
+    let mut widened = Vec::with_capacity(slots.len() * SLOT_BYTES);
+    for [row @ .., kind] in slots {
+        widened.extend_from_slice(row);
+        encode_response(ResponseFingerprint::NONE, &mut widened);
+        widened.push(*kind);
+    }
+    widened
 }
 
 fn segment_of(Position(position): Position) -> u64 {
@@ -154,12 +205,7 @@ impl Window {
             let (start, mut slots) = (chunk[0].position, Vec::with_capacity(chunk.len() * SLOT_BYTES));
             for row in chunk {
                 slots.resize((row.position.0 - start.0) as usize * SLOT_BYTES, 0);
-                row.encode(&mut slots);
-                slots.extend_from_slice(if row.flags.is_some() {
-                    &[WITH_FLAGS]
-                } else {
-                    &[0, WITHOUT_FLAGS]
-                });
+                row.write_slot(&mut slots);
             }
             let file = match segments.entry(segment_of(start)) {
                 Entry::Occupied(segment) => segment.into_mut(),
@@ -210,6 +256,15 @@ mod tests {
         (1..4_u64, 0..8_u64).prop_map(|(segment, offset)| Position(segment * SEGMENT_POSITIONS + offset - 4))
     }
 
+    #[test]
+    fn a_snapshots_row_keeps_its_response_unless_the_version_is_unknown() {
+        let record = |format| [&[9; 65][..], &[format, 0, 200, 1, 2]].concat();
+        let (row, mut encoded) = (WindowRow::decode(Position(0), &record(1)).unwrap(), Vec::new());
+        row.encode(&mut encoded);
+        assert_eq!((row.response, encoded), (Some(ResponseFingerprint::new(200, [1, 2])), record(1)));
+        assert_eq!(WindowRow::decode(Position(0), &record(2)), Some(WindowRow { response: None, ..row }));
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig { cases: 32, rng_seed: RngSeed::Fixed(1), ..Default::default() })]
 
@@ -229,7 +284,10 @@ mod tests {
                         model = model.split_off(&Position(segment_of(at)));
                     }
                     _ => {
-                        let content = vec![step; 64 + usize::from(step % 2)];
+                        let mut content = vec![step; 64 + usize::from(step % 2)];
+                        if step == 7 {
+                            content.extend([RESPONSE_FORMAT, 0, 200, 1, 2]);
+                        }
                         let row = |offset| WindowRow::decode(Position(at.0 + offset), &content).unwrap();
                         let mut rows = vec![row(0), row(1), row(2)];
                         rows.retain(|row| row.position != at.next() || model.contains_key(&row.position));

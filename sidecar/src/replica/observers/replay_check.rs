@@ -37,6 +37,8 @@ pub(crate) struct ReplayCheck {
     /// The snapshot that the application was restored from, if it may lack commands because of `compact`.
     pub(crate) compacted_snapshot: Option<Candidate>,
     contradictions: Vec<Contradiction>,
+    /// The first of a snapshot's commands to which this instance responded differently.
+    restore_mismatch: Option<Position>,
     reported_mismatch: Option<ReportedMismatch>,
 }
 
@@ -63,6 +65,7 @@ impl Observer for ReplayCheck {
             self.add_to_history(applied, UNCHECKED, String::new);
         } else if entry.resets_digest() {
             self.withdraw_mismatch();
+            self.restore_mismatch = None;
             self.state.history().reset_digests();
         } else if let Some(Note { agent, content: Content::History(record), .. }) =
             Note::read(entry.body(), &self.class)
@@ -75,6 +78,7 @@ impl Observer for ReplayCheck {
     fn reset(&mut self, reset: Reset<'_>) {
         if let Reset::Empty = reset {
             (self.contradictions, self.compacted_snapshot) = (Vec::new(), None);
+            self.restore_mismatch = None;
             self.state.set_contradiction(None);
         }
     }
@@ -90,6 +94,7 @@ impl ReplayCheck {
             accepted: watch::channel(None).1,
             compacted_snapshot: None,
             contradictions: Vec::new(),
+            restore_mismatch: None,
             reported_mismatch: None,
         }
     }
@@ -148,9 +153,10 @@ impl ReplayCheck {
                 first_difference = Some(candidate);
             }
         }
-        if let Some(position) = first_tolerated {
-            self.state.journal.save_mismatch(Some(DigestMismatch { position }))?;
-            self.report_mismatch(DigestMismatch { position });
+        // It is reported at the head, because an entry before that may reset the digests.
+        self.restore_mismatch = first_tolerated;
+        if first_difference.is_none() && self.reported_mismatch.is_none() {
+            self.state.journal.save_mismatch(first_tolerated.map(|position| DigestMismatch { position }))?;
         }
         self.contradictions = first_difference.into_iter().collect();
         self.save_contradictions()
@@ -215,7 +221,8 @@ impl ReplayCheck {
     }
 
     fn compare_digests(&mut self) -> Result<(), Error> {
-        let found = self.state.history().mismatch().filter(|position| !self.is_accepted(*position));
+        let mismatches = [self.restore_mismatch, self.state.history().mismatch()];
+        let found = mismatches.into_iter().flatten().find(|position| !self.is_accepted(*position));
         let is_accepted = self.reported_mismatch.is_some_and(|reported| self.is_accepted(reported.position));
         let is_withdrawn = found.is_none() && self.reported_mismatch.is_some_and(|reported| reported.in_log);
         if is_accepted || is_withdrawn {

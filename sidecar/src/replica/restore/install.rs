@@ -197,7 +197,7 @@ impl Installation<'_> {
                     mark_partly_restored(state, instance)?;
                 }
                 if !observers.replay_check.is_accepted(stored.position) {
-                    check.add(&stored, &class, outcome.status);
+                    check.add(&stored, &class, &outcome);
                 }
             }
         }

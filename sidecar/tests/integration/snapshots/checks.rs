@@ -92,3 +92,44 @@ fn without_a_valid_snapshot_or_the_log_an_agent_halts_until_the_replay_is_accept
     stores.restart_app(0);
     stores.until_equal();
 }
+
+/// Restarts the only member with an application that adds `offset` to its responses. Returns what it reports.
+fn restore_with_offset(stores: &mut Stores, offset: usize) -> Option<String> {
+    stores.members.all[0].kill();
+    stores.restart_app(0);
+    stores.app(0).state.length_offset.store(offset, SeqCst);
+    stores.members.start();
+    stores.members.until_ready();
+    assert_eq!(stores.snapshots(0)["restored"].as_u64(), stores.kept(0).pop());
+    // The replica concludes its replay before it applies the second of these.
+    stores.overwrite("last", 2);
+    stores.members.all[0].trouble("NotDeterministic")
+}
+
+/// Leaves no command after the newest snapshot, so that only the restore can notice a difference.
+fn take_snapshot(stores: &Stores) {
+    let response = stores.members.all[0].call("POST", "/v1/snapshots", "");
+    let position =
+        serde_json::from_str::<serde_json::Value>(&response.body).unwrap()["position"].as_u64().unwrap();
+    until("the snapshot", || stores.kept(0).pop() >= Some(position) && stores.snapshots(0)["busy"] == false);
+}
+
+#[test]
+fn a_changed_response_to_a_stored_command_is_reported_until_it_is_accepted() {
+    let mut stores = Stores::new(1, |document| enable(document, 1_000_000, &compacted())).running();
+    // These are under `compact`, so their responses may change.
+    (0..60).for_each(|n| stores.overwrite(&format!("k{n}"), 1));
+    take_snapshot(&stores);
+    let decision = stores.send(0, "POST", ("decision", "history"), "x");
+    let position: u64 = decision.header("decree-position").unwrap().parse().unwrap();
+    take_snapshot(&stores);
+    assert_eq!(restore_with_offset(&mut stores, 0), None);
+
+    // This one builds on the first, and knows the decision's response only from the restored window.
+    take_snapshot(&stores);
+    let message = restore_with_offset(&mut stores, 1).unwrap();
+    assert!(message.contains(&format!("at or before position {position}.")), "{message}");
+    assert!(!stores.has_trouble(0, "SnapshotRejected"));
+    stores.members.all[0].extend("acceptReplay", position.into());
+    until("the acceptance", || !stores.has_trouble(0, "NotDeterministic"));
+}

@@ -34,6 +34,8 @@ pub(super) struct AppState {
     pub(super) hangs: AtomicBool,
     /// Makes imports lose a key.
     pub(super) is_lossy: AtomicBool,
+    /// Makes each write report a length that is larger by this much, as another version might.
+    pub(super) length_offset: AtomicUsize,
 }
 
 impl StoreApp {
@@ -72,7 +74,7 @@ impl AppState {
         let value = data.entry(key.clone()).or_default();
         change(value);
         self.folder.iter().for_each(|folder| std::fs::write(folder.join(&key), &value).unwrap());
-        value.len().to_string()
+        (value.len() + self.length_offset.load(SeqCst)).to_string()
     }
 
     async fn respond<T>(&self, response: T) -> T {
