@@ -39,6 +39,8 @@ pub const READ_ONLY_LEVEL: u32 = 10;
 pub const ATTRIBUTES_LEVEL: u32 = 10;
 /// The protocol level that adds [`ClassExtensions::ignore_field_order`].
 pub const FIELD_ORDER_LEVEL: u32 = 11;
+/// The protocol level that adds [`ClassExtensions::imports`].
+pub const IMPORT_MARK_LEVEL: u32 = 11;
 
 /// The value of a `settings` control entry.
 ///
@@ -262,6 +264,9 @@ pub struct ClassExtensions {
     /// Digests and state hashes cover JSON with [sorted fields](crate::json_order). Needs [`FIELD_ORDER_LEVEL`].
     #[serde(skip_serializing_if = "is_false")]
     pub ignore_field_order: bool,
+    /// The log was started for `spec.import`. Set in any class, it applies to all. Needs [`IMPORT_MARK_LEVEL`].
+    #[serde(skip_serializing_if = "is_false")]
+    pub imports: bool,
     /// See [`Settings::origin`]. One class holds it for all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<Box<Origin>>,
@@ -300,6 +305,7 @@ impl ClassSettings {
         self.extensions.read_only &= level >= READ_ONLY_LEVEL;
         self.extensions.omit_invalid_attributes &= level >= ATTRIBUTES_LEVEL;
         self.extensions.ignore_field_order &= level >= FIELD_ORDER_LEVEL;
+        self.extensions.imports &= level >= IMPORT_MARK_LEVEL;
         if level < RECORDING_LEVEL {
             self.extensions.recorded.clear();
         }
