@@ -116,6 +116,16 @@ impl Outcome {
     pub(crate) fn is_stopped_stream(&self) -> bool {
         self.headers.last().is_some_and(|(name, _)| name == decree_wire::attributes::header::STREAM_STOPPED)
     }
+
+    /// Whether the application aborted the response after its headers.
+    pub(crate) fn is_aborted(&self) -> bool {
+        self.headers.last().is_some_and(|(name, _)| name == decree_wire::attributes::header::ABORTED)
+    }
+
+    /// Whether the body lacks its end.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.is_stopped_stream() || self.is_aborted()
+    }
 }
 
 /// The application's response to a batch.

@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout};
 use crate::log::Log;
 use crate::log::note::CallId;
 
+mod abort;
 mod command;
 mod election;
 mod ledger;
@@ -30,7 +31,7 @@ mod message;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use command::{CommandCalls, Error, Recording};
+pub(crate) use command::{AttemptCalls, CommandCalls, Error, FailedCall, Recording};
 use election::Candidate;
 pub(crate) use ledger::Responses;
 use ledger::{Ledger, Lookup};
@@ -64,6 +65,18 @@ impl RecordedDelivery {
         let result = attempt.await;
         *self.calls.in_delivery.lock() = None;
         result
+    }
+
+    /// Completes once the attempt after `failure` needs no backoff, because some agent has already begun it.
+    pub(crate) async fn retried(&self, FailedCall { retry, .. }: &FailedCall) {
+        let position = self.command.position;
+        let find = |ledger: &Ledger| {
+            (ledger.claim(position, retry).is_some() || ledger.look_up(position, retry) != Lookup::Open)
+                .then_some(())
+        };
+        if self.command.stored.is_none() {
+            self.calls.lookahead.read_until(position, find).await;
+        }
     }
 }
 
@@ -115,6 +128,17 @@ impl Calls {
         );
         (command.waiting_for()? >= REPORT_AFTER)
             .then(|| Trouble { reason: reason::WAITING_FOR_CALL.into(), message })
+    }
+
+    /// Whether the response with `status` that the application has just aborted is the outcome of the command at
+    /// `position`. `has_survived` tells whether the instance that aborted it is still listening.
+    pub(crate) async fn confirm_abort(
+        &self,
+        position: Position,
+        status: u16,
+        has_survived: impl Fn() -> bool,
+    ) -> bool {
+        abort::confirm(&self.lookahead, &self.agent, (position, status), has_survived).await
     }
 
     /// Returns the recorded response to a call. If this agent is elected, `call_upstream` gets the idempotency key and

@@ -588,10 +588,13 @@ fn append_error(identity: &Identity, error: log::Error) -> Error {
     }
 }
 
-/// Turns an outcome whose body was too large to retain into [`Error::Gone`].
+/// Turns an outcome whose body was too large to retain into [`Error::Gone`]. The same goes for the retry of an aborted
+/// response, because clients retry for as long as they get those.
 fn require_body(response: ProposalResponse) -> Result<ProposalResponse, Error> {
     match &response.outcome {
-        Some(Outcome { omitted: Some(_), .. }) => Err(Error::Gone { id: response.id, of: response.position }),
+        Some(outcome) if outcome.omitted.is_some() || response.duplicate && outcome.is_aborted() => {
+            Err(Error::Gone { id: response.id, of: response.position })
+        }
         Some(_) | None => Ok(response),
     }
 }

@@ -228,6 +228,8 @@ pub mod reason {
     pub const LAGGING: &str = "Lagging";
     /// The command in delivery is waiting for a recorded call.
     pub const WAITING_FOR_CALL: &str = "WaitingForCall";
+    /// The application rejects a command because its recorded call failed. The command is retried without limit.
+    pub const UPSTREAM_UNAVAILABLE: &str = "UpstreamUnavailable";
     /// The log's version is higher than the application supports.
     pub const VERSION_BEHIND: &str = "VersionBehind";
     /// A command failed on every delivery attempt.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use decree_wire::attributes::header::{HOOK, STREAM_STOPPED};
+use decree_wire::attributes::header::{ABORTED, HOOK, STREAM_STOPPED};
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::Full;
 use hyper::body::{Body, Incoming};
@@ -61,7 +61,7 @@ pub struct HttpApp {
     swapped: AtomicBool,
     tls: TlsDetector,
     hook: HookClient,
-    /// Without one, a response is read for as long as it lasts.
+    /// Without one, a response is read for as long as it lasts, and an aborted one is an error.
     arbiter: OnceLock<Arc<dyn StreamArbiter>>,
     live_responses: LiveResponses,
 }
@@ -175,7 +175,7 @@ impl HttpApp {
             self.drop_previous_credentials(&settings);
         }
         *slot = Some(connection)
-            .filter(|_| !self.closes_after_response.load(Ordering::Relaxed) && !outcome.is_stopped_stream());
+            .filter(|_| !self.closes_after_response.load(Ordering::Relaxed) && !outcome.is_incomplete());
         Ok(outcome)
     }
 
@@ -191,11 +191,10 @@ impl HttpApp {
             request_summary::record(delivery.command, &mut outcome);
         }
         match self.arbiter.get().filter(|_| body.size_hint().exact().is_none()) {
-            None => {
-                let (body, omitted) =
-                    response::body(body).await.map_err(|error| connection::describe(&error))?;
-                Ok(Outcome { body, omitted, ..outcome })
-            }
+            None => match response::body(body).await {
+                Ok((body, omitted)) => Ok(Outcome { body, omitted, ..outcome }),
+                Err(error) => self.aborted(outcome, delivery, connection::describe(&error)),
+            },
             Some(arbiter) => {
                 Box::pin(self.read_stream(outcome, (&head.headers, body), &**arbiter, delivery)).await
             }
@@ -213,21 +212,43 @@ impl HttpApp {
         let writer = BodyWriter::new();
         let position = delivery.map(|delivery| delivery.place.position);
         let read = stream::read(response, |data| writer.push(data), arbiter, position);
-        let stopped = match delivery.filter(|_| self.settings().target == Target::Replicate) {
-            None => read.await?,
+        let ended = match delivery.filter(|_| self.settings().target == Target::Replicate) {
+            None => read.await,
             Some(delivery) => {
                 // The limits start over once, when the replicas have agreed on where to stop.
                 let max_duration = 2 * arbiter.limits().timeout();
                 tokio::select! {
                     biased;
-                    stopped = read => stopped?,
+                    ended = read => ended,
                     never = self.live_responses.announce(delivery, (&outcome, &writer), max_duration) => never,
                 }
+            }
+        };
+        let stopped = match ended {
+            Ok(stopped) => stopped,
+            Err(stream::Error::Aborted(why)) => {
+                return self.aborted(Outcome { body: writer.abort(), ..outcome }, delivery, why);
+            }
+            Err(stream::Error::Timeout(limit)) => {
+                return Err(format!("the response did not end within {limit:?}"));
             }
         };
         outcome.headers.extend(stopped.map(|events| (STREAM_STOPPED.to_owned(), events.to_string().into())));
         let (body, omitted) = writer.finish();
         Ok(Outcome { body, omitted: omitted.filter(|_| stopped.is_none()), ..outcome })
+    }
+
+    /// Marks a response whose body broke off. The replica decides whether it is an outcome, which that of a batch never is.
+    fn aborted(
+        &self,
+        mut outcome: Outcome,
+        delivery: Option<&Delivery<'_>>,
+        why: String,
+    ) -> Result<Outcome, String> {
+        let Some(delivery) = delivery.filter(|_| self.arbiter.get().is_some()) else { return Err(why) };
+        tracing::warn!(position = %delivery.place.position, why, "the application aborted its response");
+        outcome.headers.push((ABORTED.to_owned(), Bytes::from_static(b"true")));
+        Ok(outcome)
     }
 
     /// Disconnects if the command needs a hook that this pod lacks, so that the next connection attempt reports it.

@@ -1,6 +1,6 @@
 //! The calls of one command in one replica: how they are numbered, and what became of them.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use decree_wire::delivery::Place;
@@ -37,6 +37,8 @@ pub(crate) struct Recording<'a> {
     pub(crate) upstreams: &'a [String],
     /// The responses in a snapshot. Otherwise they are in the log.
     pub(crate) stored: Option<&'a Responses>,
+    /// In a snapshot, the status of the command's own response if the application aborted it.
+    pub(crate) aborted_status: Option<u16>,
 }
 
 #[derive(Debug)]
@@ -51,12 +53,14 @@ pub(crate) struct CommandCalls {
 
 #[derive(Debug, Default)]
 struct State {
-    occurrences: HashMap<String, Occurrences>,
+    occurrences: BTreeMap<String, Occurrences>,
     /// The number of calls in this attempt, and of those that have no result yet.
     started: usize,
     pending: usize,
     /// When `pending` last became positive or zero.
     changed: Option<Instant>,
+    /// For how long `pending` was positive in this attempt, up to `changed`.
+    waited: Duration,
     missing: Option<(String, Error)>,
 }
 
@@ -66,7 +70,32 @@ struct Occurrences {
     /// The first number in this attempt.
     first: u32,
     next: u32,
-    has_last_failed: bool,
+    /// Set if the last of them has failed.
+    failure: Option<FailedCall>,
+}
+
+/// A call that failed in a way that may pass, and that the application did not repeat.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FailedCall {
+    pub(crate) upstream: String,
+    pub(crate) status: u16,
+    /// The same call in the next attempt.
+    pub(super) retry: CallId,
+}
+
+/// What the calls of an attempt contributed to its result.
+#[derive(Debug, Default)]
+pub(crate) struct AttemptCalls {
+    pub(crate) failure: Option<FailedCall>,
+    waited: Duration,
+}
+
+impl AttemptCalls {
+    /// The part of an attempt's duration that its calls do not explain. A failed call explains all of it, because
+    /// clients sleep between their own retries.
+    pub(crate) fn unexplained(&self, took: Duration) -> Duration {
+        if self.failure.is_some() { Duration::ZERO } else { took.saturating_sub(self.waited) }
+    }
 }
 
 /// A call that has no result yet.
@@ -78,7 +107,7 @@ pub(super) struct PendingCall<'a> {
 }
 
 impl CommandCalls {
-    pub(super) fn new(place: Place<'_>, Recording { upstreams, stored }: Recording<'_>) -> Self {
+    pub(super) fn new(place: Place<'_>, Recording { upstreams, stored, .. }: Recording<'_>) -> Self {
         Self {
             epoch: place.incarnation.clone(),
             position: place.position,
@@ -107,21 +136,27 @@ impl CommandCalls {
         (state.started, state.pending) = (state.started + 1, state.pending + 1);
         let occurrences = state.occurrences.entry(hash.clone()).or_default();
         let id = CallId { hash, occurrence: occurrences.next };
-        occurrences.next += 1;
+        (occurrences.next, occurrences.failure) = (occurrences.next + 1, None);
         Ok(PendingCall { id, upstream, command: self })
     }
 
     /// Prepares for another attempt at the command, which gets the same responses again. If the application has
     /// responded, a call that ended in a failure is made again instead, or the command could never succeed.
-    pub(crate) fn prepare_retry(&self, has_responded: bool) {
+    pub(crate) fn prepare_retry(&self, has_responded: bool) -> AttemptCalls {
         let mut state = self.state.lock();
         state.started = 0;
-        for Occurrences { first, next, has_last_failed } in state.occurrences.values_mut() {
-            if std::mem::take(has_last_failed) && has_responded {
-                *first = *next;
+        let mut ended = AttemptCalls { failure: None, waited: std::mem::take(&mut state.waited) };
+        if state.pending > 0 {
+            // A request timeout may have responded for a handler that continues once it has its answer.
+            ended.waited = Duration::ZERO;
+        }
+        for Occurrences { first, next, failure } in state.occurrences.values_mut() {
+            if let Some(failure) = failure.take().filter(|_| has_responded) {
+                (*first, ended.failure) = (*next, Some(failure));
             }
             *next = *first;
         }
+        ended
     }
 
     /// The upstream of a call whose record this replica could not get, and why.
@@ -148,7 +183,11 @@ impl PendingCall<'_> {
             Ok(response) => {
                 let occurrences = state.occurrences.entry(self.id.hash.clone()).or_default();
                 if occurrences.next == self.id.occurrence + 1 {
-                    occurrences.has_last_failed = response.is_failure();
+                    occurrences.failure = response.is_failure().then(|| FailedCall {
+                        upstream: self.upstream.clone(),
+                        status: response.status,
+                        retry: CallId { occurrence: self.id.occurrence + 1, ..self.id.clone() },
+                    });
                 }
             }
             Err(error @ (Error::NotRecorded | Error::Trimmed)) => {
@@ -165,8 +204,10 @@ impl Drop for PendingCall<'_> {
     fn drop(&mut self) {
         let mut state = self.command.state.lock();
         state.pending -= 1;
-        if state.pending == 0 {
-            state.changed = Some(Instant::now());
+        if state.pending == 0
+            && let Some(since) = state.changed.replace(Instant::now())
+        {
+            state.waited += since.elapsed();
         }
     }
 }

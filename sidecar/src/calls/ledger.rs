@@ -1,4 +1,5 @@
-//! What the log says about a class's calls: who makes each, and its response. No I/O.
+//! What the log says about a class's commands in delivery: who makes each call, its response, and whether the
+//! application aborts its own response. No I/O.
 //!
 //! The result for a call depends only on the entries after its command, so it is the same in every replica and replay.
 
@@ -48,6 +49,10 @@ struct CommandRecords {
     parts: BTreeMap<(CallId, String), (u32, Vec<u8>)>,
     responses: Responses,
     bytes: usize,
+    /// The first attempt that was aborted with each status.
+    aborts: BTreeMap<u16, String>,
+    /// The first status with which a second attempt was aborted.
+    aborted_status: Option<u16>,
 }
 
 #[derive(Debug)]
@@ -84,6 +89,11 @@ impl Ledger {
                 self.unfinished = note.position;
                 return self.commands.entry(note.position).or_default().observe(note, entry);
             }
+            (_, Some(Content::Aborted { position, status, attempt }))
+                if (self.unfinished..entry.position).contains(&position) =>
+            {
+                return self.commands.entry(position).or_default().add_abort(status, &attempt);
+            }
             (_, Some(Content::History(record))) if record.first().is_some() => record.last,
             (Body::Control(Control::Snapshot(SnapshotEntry { class: voter, step, .. })), _) => match step {
                 Step::Digest { round, .. } if voter == class => *round,
@@ -106,6 +116,13 @@ impl Ledger {
 
     pub(super) fn claim(&self, command: Position, id: &CallId) -> Option<&Claim> {
         self.commands.get(&command)?.claims.get(id)
+    }
+
+    /// The status of the aborted response that is a command's outcome, or `Some(None)` once an agent has finished the
+    /// command without one.
+    pub(super) fn aborted_status(&self, command: Position) -> Option<Option<u16>> {
+        let status = self.commands.get(&command).and_then(|records| records.aborted_status);
+        (status.is_some() || command < self.unfinished).then_some(status)
     }
 
     /// All responses of a command, once it can get no more.
@@ -131,6 +148,13 @@ impl CommandRecords {
                 }
                 _ => _ = self.claims.insert(id, Claim { caller, renewed: entry.position, challenged: None }),
             },
+        }
+    }
+
+    fn add_abort(&mut self, status: u16, attempt: &str) {
+        // A retried append can repeat a note.
+        if self.aborts.entry(status).or_insert_with(|| attempt.to_owned()) != attempt {
+            self.aborted_status.get_or_insert(status);
         }
     }
 
@@ -232,5 +256,15 @@ mod tests {
         let data = vec![0; MAX_COMMAND_BYTES / 2];
         let parts = (0..3).map(|index| call(COMMAND, "a", Some((index, 4, &data))));
         assert_eq!(result(parts), Lookup::Response(Bytes::new()));
+    }
+
+    #[test]
+    fn an_abort_is_the_outcome_if_two_attempts_report_it_before_any_agent_has_finished() {
+        let abort =
+            |status, attempt: &str| Content::Aborted { position: COMMAND, status, attempt: attempt.into() };
+        let decided = |notes: [Content; 3]| ledger(notes.map(|note| (0, note))).aborted_status(COMMAND);
+        assert_eq!(decided([abort(200, "a"), abort(200, "a"), abort(500, "b")]), None);
+        assert_eq!(decided([abort(200, "a"), abort(200, "b"), history(COMMAND)]), Some(Some(200)));
+        assert_eq!(decided([abort(200, "a"), history(COMMAND), abort(200, "b")]), Some(None));
     }
 }

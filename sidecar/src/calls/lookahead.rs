@@ -41,7 +41,7 @@ impl Lookahead {
         let entry = Note { agent: agent.into(), class: self.class.clone(), content }.entry();
         while let Err(error) = self.log.append(&entry).await {
             // An unavailable log is reported elsewhere.
-            tracing::debug!(%error, "cannot append a note about a recorded call");
+            tracing::debug!(%error, "cannot append a note about the command in delivery");
             sleep(RETRY_DELAY).await;
         }
     }
@@ -49,6 +49,12 @@ impl Lookahead {
     /// All responses of a command that has been applied. `None` if that part of the log is gone.
     pub(crate) async fn responses(&self, command: Position) -> Option<Responses> {
         self.read_until(command, |ledger| ledger.responses(command)).await
+    }
+
+    /// Waits until the log says whether the command's outcome is an aborted response, and returns its status if so.
+    /// `None` if that part of the log is gone.
+    pub(crate) async fn aborted_status(&self, command: Position) -> Option<Option<u16>> {
+        self.read_until(command, |ledger| ledger.aborted_status(command)).await
     }
 
     /// Reads the entries after `command` until `find` returns a value. `None` if they are gone.

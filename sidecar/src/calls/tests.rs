@@ -32,7 +32,7 @@ impl Fixture {
     fn agent(&self, stored: Option<&Responses>) -> RecordedDelivery {
         let calls = Calls::new(Arc::new(self.log.clone()), ("a-0".into(), "a".into()));
         let place = Place { incarnation: &Incarnation("i".into()), position: self.position, log_time: 0 };
-        calls.begin(place, Recording { upstreams: &["llm".into()], stored }).unwrap()
+        calls.begin(place, Recording { upstreams: &["llm".into()], stored, aborted_status: None }).unwrap()
     }
 
     async fn call(&self, agent: &RecordedDelivery, body: &str, seconds: u64) -> Result<Bytes, Error> {
@@ -190,4 +190,53 @@ async fn the_number_of_calls_in_an_attempt_is_limited() {
         assert_eq!(fixture.call(&agent, "q", 0).await, Err(Error::NotRecorded));
     }
     assert_eq!(fixture.call(&agent, "q", 0).await, Err(Error::TooMany));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_call_is_retried_without_backoff_only_once_the_log_has_the_retry() {
+    let fixture = Fixture::new().await;
+    fixture.status.store(503, Ordering::Relaxed);
+    for is_replay in [false, true] {
+        let agent = fixture.agent(None);
+        fixture.call(&agent, "q", 0).await.unwrap();
+        let failure = agent.command.prepare_retry(true).failure.unwrap();
+        assert_eq!((failure.upstream.as_str(), failure.status), ("llm", 503));
+        assert_eq!(timeout(Duration::from_secs(30), agent.retried(&failure)).await.is_ok(), is_replay);
+        assert_eq!(fixture.call(&agent, "q", 0).await, Ok("q 2".into()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn finished_calls_explain_a_slow_response_and_a_pending_one_does_not() {
+    let fixture = Fixture::new().await;
+    let agent = fixture.agent(None);
+    let unexplained =
+        || agent.command.prepare_retry(true).unexplained(Duration::from_millis(30_500)).as_secs();
+    fixture.call(&agent, "slow", 20).await.unwrap();
+    assert_eq!(unexplained(), 10);
+
+    fixture.status.store(504, Ordering::Relaxed);
+    fixture.call(&agent, "failing", 20).await.unwrap();
+    assert_eq!(unexplained(), 0);
+
+    fixture.call(&agent, "failing", 20).await.unwrap();
+    let mut repeated = pin!(fixture.call(&agent, "failing", 20));
+    timeout(Duration::from_secs(10), &mut repeated).await.unwrap_err();
+    assert_eq!(unexplained(), 30);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_abort_is_confirmed_by_a_second_one_but_never_by_a_crash() {
+    let fixture = Fixture::new().await;
+    let confirm = async |status, has_survived| {
+        fixture.agent(None).calls.confirm_abort(fixture.position, status, || has_survived).await
+    };
+    assert_eq!(tokio::join!(confirm(200, true), confirm(200, false)), (false, false));
+    assert!(confirm(200, true).await, "after a rebuild");
+    let head = fixture.log.head().await;
+    assert_eq!(
+        [confirm(200, true).await, confirm(500, true).await, confirm(200, false).await],
+        [true, false, false]
+    );
+    assert_eq!(fixture.log.head().await, head, "a replay appends nothing");
 }

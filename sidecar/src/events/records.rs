@@ -44,6 +44,9 @@ impl Origin {
 
     /// The application's own events, or else one event for the outcome.
     pub(super) fn records(&self, applied: &AppliedCommand) -> Vec<NewRecord> {
+        if applied.outcome.is_aborted() {
+            return vec![self.outcome(applied, None)];
+        }
         let is_batch = response_header(applied, CONTENT_TYPE).is_some_and(|value| {
             let media_type = value.split(|byte| *byte == b';').next().unwrap_or_default();
             media_type.trim_ascii().eq_ignore_ascii_case(BATCH_MEDIA_TYPE.as_bytes())
@@ -70,6 +73,11 @@ impl Origin {
             attribute(name::TIME, format_time(*log_time)),
         ];
         headers.extend(subject.clone().map(|subject| attribute("subject", subject)));
+        if outcome.is_aborted() {
+            // The part of the body that arrived differs between agents.
+            headers.push(attribute("decreeerror", "the application aborted its response"));
+            return self.record(applied, headers, Ok(Bytes::new()));
+        }
         let short = |name: &str| response_header(applied, name).filter(|value| value.len() <= 1024).cloned();
         // With the batch's own media type, a consumer would read the record in structured mode.
         let content_type = match batch_error {
@@ -313,5 +321,13 @@ mod tests {
         assert!(records(&at(9, json!({"tenant-id": 1})))[0].contains_key("ce_decreeerror"));
         let after = at(10, json!({"time": "yesterday", "tenant-id": 1, "region": "eu"}));
         assert_eq!(records(&after), records(&at(9, json!({"region": "eu"}))));
+    }
+
+    #[test]
+    fn an_aborted_response_is_one_event_with_an_error_and_no_data() {
+        let mut applied = applied(7, BATCH_MEDIA_TYPE, json!([event(&json!({}))]).to_string());
+        applied.outcome.headers.push(("decree-aborted".into(), "true".into()));
+        let [event] = &records(&applied)[..] else { panic!("expected one event") };
+        assert!(event["ce_decreeerror"].contains("aborted") && !event.contains_key("value"), "{event:?}");
     }
 }

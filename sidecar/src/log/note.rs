@@ -39,6 +39,13 @@ pub(crate) enum Content {
         why: String,
     },
     Call(CallNote),
+    /// An application aborted its response to the command at `position`, and kept listening.
+    Aborted {
+        position: Position,
+        status: u16,
+        /// A random ID of the delivery.
+        attempt: String,
+    },
 }
 
 /// A claim to make a recorded call or, with a part, its response.
@@ -165,6 +172,10 @@ mod tests {
             (call, call_json),
             (Content::History(record), r#""history":{"statuses":[[3,200],[9,404]],"last":9,"digest":7}"#),
             (stop, r#""streamStop":{"position":4,"stop":{"events":2,"idle":true}}"#),
+            (
+                Content::Aborted { position: Position(4), status: 200, attempt: "x".into() },
+                r#""aborted":{"position":4,"status":200,"attempt":"x"}"#,
+            ),
             (Content::Behind {}, r#""behind":{}"#),
             (Content::KeepsUp(false), r#""keepsUp":false"#),
         ] {

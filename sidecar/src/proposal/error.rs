@@ -47,9 +47,10 @@ pub enum Error {
         /// The position of the other command.
         of: Position,
     },
-    /// The command was applied, but its outcome was evicted or was too large to retain.
+    /// The command was applied, but its outcome was evicted, too large to retain, or aborted by the application.
     #[error(
-        "the command was applied at position {of}, but its outcome was not retained; do not send it again"
+        "the command was applied at position {of}, but its outcome was not retained or the application aborted \
+         the response; do not send it again"
     )]
     Gone {
         /// The command's id.

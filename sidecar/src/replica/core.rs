@@ -52,7 +52,7 @@ const LOOKAHEAD: usize = 1024;
 /// What the driver must do.
 #[derive(Debug)]
 pub(super) enum Effect {
-    /// Hash the application's state, because the next entry starts a new interval of log time.
+    /// Hash the application's state, because the next entry starts a new interval of log time or follows an abort.
     CheckState,
     /// Deliver these commands in one request, then call [`Core::responded`].
     Deliver(Vec<Arc<Decided>>),
@@ -96,6 +96,8 @@ pub(super) struct Core {
     chain: Chain,
     /// The state was checked before the first entry in the queue.
     is_state_checked: bool,
+    /// The last result is an aborted response, which the death of a worker process causes too.
+    follows_abort: bool,
     /// A batch that began with the first entry in the queue applied nothing.
     has_batch_failed: bool,
     effects: VecDeque<Effect>,
@@ -114,6 +116,7 @@ impl Core {
             log_time: decider.log_time(),
             chain,
             is_state_checked: false,
+            follows_abort: false,
             has_batch_failed: false,
             effects: VecDeque::new(),
             decider,
@@ -149,7 +152,10 @@ impl Core {
     /// Starts on the next entries. Call it only once every earlier effect has been performed.
     pub(super) fn step(&mut self, conditions: &Conditions<'_>) {
         let Some(first) = self.queue.front().cloned() else { return };
-        if conditions.is_state_check_due(self.log_time, &first) && !self.is_state_checked {
+        let is_state_suspect = self.follows_abort && conditions.state_check_interval_ms.is_some();
+        if (is_state_suspect || conditions.is_state_check_due(self.log_time, &first))
+            && !self.is_state_checked
+        {
             self.is_state_checked = true;
             return self.effects.push_back(Effect::CheckState);
         }
@@ -246,6 +252,7 @@ impl Core {
         (self.position, self.log_time) = (Some(applied.entry.position()), applied.entry.log_time);
         self.chain.clone_from(&applied.chain);
         (self.is_state_checked, self.has_batch_failed) = (false, false);
+        self.follows_abort = applied.exchange().is_some_and(|(_, outcome)| outcome.is_aborted());
         self.unrecorded.push(applied);
     }
 }

@@ -23,9 +23,10 @@ use crate::app::classify::{Counted, DeliveryMode, Disposition};
 use crate::app::instance;
 use crate::app::instance::verdict::{Observation, RecordedState, Verdict, verdict};
 use crate::app::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome};
-use crate::calls::{self, Calls, RecordedDelivery, Recording};
+use crate::calls::{AttemptCalls, Calls, Recording};
 
 mod batch;
+mod recorded;
 
 /// How long the first instance's listeners must stay unchanged. A starting application may open them one by
 /// one.
@@ -192,7 +193,7 @@ impl Dispatcher {
         let recorded = self.calls.as_ref().and_then(|calls| calls.begin(delivery.place, recording));
         let since = Instant::now();
         let mut backoff = Backoff::default();
-        let mut untried = true;
+        let (mut untried, mut upstream_failures) = (true, 0);
         // When the application began to refuse every attempt. An outage before that does not count.
         let mut refusing: Option<Instant> = None;
         loop {
@@ -222,15 +223,24 @@ impl Dispatcher {
             self.state.set_working(!std::mem::take(&mut self.silent));
             let sent = Instant::now();
             let responding = self.await_response(position, self.send(delivery));
-            let (response, is_rejected_batch) = match &recorded {
+            let (mut response, is_rejected_batch) = match &recorded {
                 Some(recorded) => recorded.attempt(responding).await,
                 None => responding.await,
             };
             let took = sent.elapsed();
             self.state.set_working(false);
-            if let Some(recorded) = &recorded {
-                self.check_calls(recorded, delivery, response.is_ok())?;
+            if let Some(status) =
+                response.as_ref().ok().filter(|sent| sent.is_aborted()).map(|sent| sent.status)
+                && !(policy.classify(self.mode, Ok(status), took) == Disposition::Outcome
+                    && self.confirm_abort(&intent, status, recording).await)
+            {
+                response = Err(DeliveryError::Lost(format!("the response with status {status} was aborted")));
             }
+            let calls = match &recorded {
+                Some(recorded) => self.check_calls(recorded, delivery, response.is_ok())?,
+                None => AttemptCalls::default(),
+            };
+            let took = calls.unexplained(took);
             let status = response.as_ref().map(|outcome| outcome.status);
             let disposition = if status == Ok(401) && self.is_credential_race(&instance, since, &mut untried)
             {
@@ -251,6 +261,16 @@ impl Dispatcher {
                     return Ok(outcome);
                 }
                 (Disposition::InDoubt, response) => self.in_doubt(&intent, policy, &response, took)?,
+                (Disposition::Again(_), _)
+                    if let Some(call) = recorded.as_ref().zip(calls.failure.as_ref()) =>
+                {
+                    // The attempt says nothing about the command, so it does not use up an extra attempt either.
+                    self.extra_attempt |= poison;
+                    (upstream_failures, refusing) = (upstream_failures + 1, None);
+                    self.record_retry(&intent, policy, Counted::No).await?;
+                    self.wait_for_upstream(delivery, call, (upstream_failures, since), stop).await?;
+                    continue;
+                }
                 (Disposition::Again(counted), response) => {
                     let counts = self.record_retry(&intent, policy, counted).await?;
                     // A 401, or a 503 that does not count, says nothing about this command.
@@ -261,7 +281,11 @@ impl Dispatcher {
                     let refused = is_overdue.then_some(Refused { position, counted: counts });
                     self.report_retry(delivery, since, &response, refused);
                     if counts {
-                        self.back_off_after_rejection(position, stop).await?;
+                        // After the last attempt, the halt is reported without delay.
+                        if self.attempts.poisoned != Some(position) {
+                            self.back_off(halt::rejection_backoff(self.attempts.rejections(position)), stop)
+                                .await?;
+                        }
                         continue;
                     }
                 }
@@ -272,36 +296,6 @@ impl Dispatcher {
             }
             backoff.pause(stop).await?;
         }
-    }
-
-    /// Reports the calls of an attempt that got no recorded response.
-    fn check_calls(
-        &self,
-        recorded: &RecordedDelivery,
-        delivery: &Delivery<'_>,
-        has_responded: bool,
-    ) -> Result<(), Halt> {
-        let position = delivery.place.position;
-        if has_responded && recorded.command.waiting_for().is_some() {
-            tracing::warn!(%position, "the application responded without waiting for a recorded call; a replay may differ");
-        }
-        recorded.command.prepare_retry(has_responded);
-        match recorded.command.take_missing() {
-            Some((_, calls::Error::Trimmed)) => {
-                self.state.clear_in_flight();
-                self.state.invalidate_state(diagnosis::CALL_TRIMMED.into());
-                return Err(Halt::StateUnknown);
-            }
-            Some((upstream, _)) => {
-                self.state.report_suspicion(diagnosis::call_not_recorded(
-                    position,
-                    delivery.command,
-                    &upstream,
-                ));
-            }
-            None => {}
-        }
-        Ok(())
     }
 
     /// Whether a 401 may be caused by a credential rotation. It must then not become the outcome, or the
@@ -507,16 +501,10 @@ impl Dispatcher {
         self.state.set_delivery_problem_and_refusal(Some(health), refused);
     }
 
-    /// Backs off after a rejection. Returns at once after the last attempt, so that the halt is reported
-    /// promptly.
-    async fn back_off_after_rejection(
-        &self,
-        position: Position,
-        stop: &CancellationToken,
-    ) -> Result<(), Halt> {
+    /// Backs off after a rejection.
+    async fn back_off(&self, pause: Duration, stop: &CancellationToken) -> Result<(), Halt> {
         let refused = Instant::now();
-        let pause = halt::rejection_backoff(self.attempts.rejections(position));
-        while self.attempts.poisoned != Some(position) && refused.elapsed() < pause {
+        while refused.elapsed() < pause {
             halt::sleep_or_stop(stop, RESTART_CHECK_INTERVAL.min(pause.saturating_sub(refused.elapsed())))
                 .await?;
             // Start the rebuild without delay if the application restarts.

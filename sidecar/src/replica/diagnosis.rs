@@ -151,6 +151,21 @@ pub(super) fn call_not_recorded(position: Position, command: &Command, upstream:
     trouble(reason::NOT_DETERMINISTIC, message)
 }
 
+pub(super) fn upstream_unavailable(
+    position: Position,
+    command: &Command,
+    upstream: &str,
+    status: u16,
+) -> Trouble {
+    let message = format!(
+        "A recorded call to upstream {upstream} got status {status}, and the application rejected the command at \
+         position {position} ({}). Later commands wait, and the sidecar retries until the upstream is back. If it \
+         fails only for this command, skip the command.",
+        describe(command)
+    );
+    trouble(reason::UPSTREAM_UNAVAILABLE, message)
+}
+
 pub(super) const CALL_TRIMMED: &str = "the log was trimmed past the responses to a command's recorded calls";
 
 /// Describes a command by its method and path, or else by its type. The query is left out, as it may hold secrets.

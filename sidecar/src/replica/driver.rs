@@ -106,7 +106,7 @@ impl<'a> Driver<'a> {
         observers.delivering();
         state.set_delivering(Some(Instant::now()));
         let outcomes = if batch.len() == 1 {
-            let recording = Recording { upstreams: &class.extensions.recorded, stored: None };
+            let recording = Recording { upstreams: &class.extensions.recorded, ..Recording::default() };
             let delivering = dispatcher.deliver(first, policy, recording, self.stop);
             delivering.instrument(log_span(first.command)).await.map(|outcome| vec![outcome])
         } else {

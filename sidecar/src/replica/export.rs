@@ -138,16 +138,16 @@ impl ReplicaExport {
             ));
         }
         let Some(past) = self.journal.delivered(place.position)? else { return Ok(None) };
+        let aborted_status =
+            if past.is_incomplete { aborted_status(place.position, lookahead)? } else { None };
+        let is_stopped = past.is_incomplete && aborted_status.is_none();
         Ok(Some(StoredCommand {
             position: place.position,
             log_time: place.log_time,
             identity: identity.clone(),
             succeeded: past.succeeded,
-            stream_stop: past
-                .is_stopped_stream
-                .then(|| self.stream_stop(place.position))
-                .transpose()?
-                .flatten(),
+            stream_stop: if is_stopped { self.stream_stop(place.position)? } else { None },
+            aborted_status,
             calls: stored_calls(entry, lookahead)?,
             response: past
                 .response
@@ -175,6 +175,13 @@ fn stored_calls(entry: &Decided, lookahead: &Lookahead) -> Result<StoredCalls, E
     let missing =
         || Error::Failed(format!("cannot find the recorded calls of the command at position {position}"));
     Ok(StoredCalls { upstreams, responses: found.and_then(Result::ok).flatten().ok_or_else(missing)? })
+}
+
+/// The status of a command's response, if the application aborted it. The notes lie where recorded calls would.
+fn aborted_status(position: Position, lookahead: &Lookahead) -> Result<Option<u16>, Error> {
+    let found = block_on(unconstrained(timeout(STALL_TIMEOUT, lookahead.aborted_status(position))));
+    let missing = || Error::Failed(format!("cannot find how the response at position {position} ended"));
+    found.and_then(Result::ok).flatten().ok_or_else(missing)
 }
 
 fn wait_for_log<T>(call: impl Future<Output = Result<T, log::Error>>) -> Result<T, Error> {

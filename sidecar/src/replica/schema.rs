@@ -296,7 +296,8 @@ impl DeliveryFlags {
     const SUCCEEDED: u8 = 1;
     /// The failure was the response to a redelivery, so the first delivery may have succeeded.
     const AMBIGUOUS: u8 = 2;
-    const STREAM_STOPPED: u8 = 4;
+    /// The response was stopped or aborted. Notes in the log say which.
+    const INCOMPLETE: u8 = 4;
 
     pub(crate) fn of(result: &ApplyResult, redelivered: bool) -> Self {
         let status = match (result.succeeded(), redelivered) {
@@ -304,16 +305,16 @@ impl DeliveryFlags {
             (false, true) => Self::AMBIGUOUS,
             (false, false) => 0,
         };
-        let is_stopped = matches!(result, ApplyResult::Applied(outcome) if outcome.is_stopped_stream());
-        Self(status | if is_stopped { Self::STREAM_STOPPED } else { 0 })
+        let is_incomplete = matches!(result, ApplyResult::Applied(outcome) if outcome.is_incomplete());
+        Self(status | if is_incomplete { Self::INCOMPLETE } else { 0 })
     }
 
     pub(crate) fn succeeded(self) -> Option<bool> {
         (self.0 & Self::AMBIGUOUS == 0).then_some(self.0 & Self::SUCCEEDED != 0)
     }
 
-    pub(crate) fn is_stopped_stream(self) -> bool {
-        self.0 & Self::STREAM_STOPPED != 0
+    pub(crate) fn is_incomplete(self) -> bool {
+        self.0 & Self::INCOMPLETE != 0
     }
 }
 

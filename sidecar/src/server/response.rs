@@ -68,7 +68,7 @@ pub(super) async fn abort() -> io::Result<Bytes> {
 }
 
 fn outcome_response(outcome: Outcome) -> Response {
-    let body = match outcome.is_stopped_stream() {
+    let body = match outcome.is_incomplete() {
         true => Body::from_stream(stream::iter([Ok(outcome.body)]).chain(stream::once(abort()))),
         false => Body::from(outcome.body),
     };

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::calls::{Recording, Responses};
 use crate::log::note::StreamStop;
 
-/// The version byte in front of an [`OriginalResponse`]. One of another version is ignored.
+/// The version byte in front of the [`OriginalResponse`] and the aborted status. Those of another version are ignored.
 const RESPONSE_FORMAT: u8 = 1;
 
 /// A command that the application processed.
@@ -28,6 +28,8 @@ pub(crate) struct StoredCommand {
     pub(crate) succeeded: Option<bool>,
     /// Where the response was cut off, if it was.
     pub(crate) stream_stop: Option<StreamStop>,
+    /// The status of the response, if the application aborted it.
+    pub(crate) aborted_status: Option<u16>,
     pub(crate) calls: StoredCalls,
     /// `None` if a restore does not compare the response.
     pub(crate) response: Option<OriginalResponse>,
@@ -49,12 +51,6 @@ pub(crate) struct OriginalResponse {
 pub(crate) struct StoredCalls {
     pub(crate) upstreams: Vec<String>,
     pub(crate) responses: Responses,
-}
-
-impl StoredCalls {
-    pub(crate) fn recording(&self) -> Recording<'_> {
-        Recording { upstreams: &self.upstreams, stored: Some(&self.responses) }
-    }
 }
 
 /// The postcard layout. It is separate from [`Command`], so that a new field there cannot change the format.
@@ -88,6 +84,11 @@ struct Trailer {
 type RequestLayout = (String, String, Vec<(String, Bytes)>);
 
 impl StoredCommand {
+    pub(crate) fn recording(&self) -> Recording<'_> {
+        let StoredCalls { upstreams, responses } = &self.calls;
+        Recording { upstreams, stored: Some(responses), aborted_status: self.aborted_status }
+    }
+
     /// Encodes the command. Its own ID, source and head are left out, because deliveries do not use them.
     pub(super) fn encode(self) -> io::Result<Vec<u8>> {
         let Self {
@@ -96,6 +97,7 @@ impl StoredCommand {
             identity: Identity { source, id },
             succeeded,
             stream_stop,
+            aborted_status,
             calls,
             response,
             command,
@@ -132,11 +134,11 @@ impl StoredCommand {
             payload,
         };
         let trailer = Trailer { failed: succeeded == Some(false), stream_stop };
-        let encoded = match response {
-            Some(response) => postcard::to_stdvec(&(layout, trailer, calls, RESPONSE_FORMAT, response)),
-            None if !calls.upstreams.is_empty() => postcard::to_stdvec(&(layout, trailer, calls)),
-            None if trailer != Trailer::default() => postcard::to_stdvec(&(layout, trailer)),
-            None => postcard::to_stdvec(&layout),
+        let encoded = match (response, aborted_status) {
+            (None, None) if !calls.upstreams.is_empty() => postcard::to_stdvec(&(layout, trailer, calls)),
+            (None, None) if trailer != Trailer::default() => postcard::to_stdvec(&(layout, trailer)),
+            (None, None) => postcard::to_stdvec(&layout),
+            response => postcard::to_stdvec(&(layout, trailer, calls, RESPONSE_FORMAT, response)),
         };
         encoded.map_err(io::Error::other)
     }
@@ -145,9 +147,9 @@ impl StoredCommand {
         let (stored, rest): (Layout, _) = postcard::take_from_bytes(record).map_err(io::Error::other)?;
         let (Trailer { failed, stream_stop }, rest) = take_or_default(rest)?;
         let (calls, rest) = take_or_default(rest)?;
-        let response = match rest {
-            [RESPONSE_FORMAT, rest @ ..] => Some(postcard::from_bytes(rest).map_err(io::Error::other)?),
-            _ => None,
+        let (response, aborted_status) = match rest {
+            [RESPONSE_FORMAT, rest @ ..] => postcard::from_bytes(rest).map_err(io::Error::other)?,
+            _ => (None, None),
         };
         // No valid record has this many, and a much larger count would overflow the delivery's `HeaderMap`.
         let headers = stored.extensions.len() + stored.request.as_ref().map_or(0, |(.., all)| all.len());
@@ -160,6 +162,7 @@ impl StoredCommand {
             identity: Identity { source: stored.source, id: stored.id },
             succeeded: (stored.succeeded || failed).then_some(stored.succeeded),
             stream_stop,
+            aborted_status,
             calls,
             response,
             command: Command {
@@ -202,6 +205,7 @@ mod tests {
             identity: Identity { source: "s".into(), id: "i".into() },
             succeeded: Some(true),
             stream_stop: None,
+            aborted_status: None,
             calls: StoredCalls::default(),
             response: None,
             command: Command {
@@ -236,7 +240,7 @@ mod tests {
         assert_eq!(StoredCommand::decode(&bytes).unwrap(), stored);
         assert_eq!(StoredCommand::decode(&[&bytes[..], b"\x7fnewer"].concat()).unwrap(), stored);
 
-        bytes.extend(b"\x01\x87\x80\xa0\x06\x03\x01\x01\x02/t\x00");
+        bytes.extend(b"\x01\x01\x87\x80\xa0\x06\x03\x01\x01\x02/t\x00\x01\xc8\x01");
         let response = Some(OriginalResponse {
             fingerprint: ResponseFingerprint::new(200, [0, 7]),
             digest_generation: 3,
@@ -244,7 +248,7 @@ mod tests {
             ignored_fields: vec!["/t".into()],
             ignores_field_order: false,
         });
-        let stored = StoredCommand { response, ..stored };
+        let stored = StoredCommand { response, aborted_status: Some(200), ..stored };
         assert_eq!(stored.clone().encode().unwrap(), bytes);
         assert_eq!(StoredCommand::decode(&bytes).unwrap(), stored);
     }
@@ -260,6 +264,7 @@ mod tests {
                 identity: Identity { source: "s".into(), id: "i".into() },
                 succeeded: Some(true),
                 stream_stop: None,
+                aborted_status: None,
                 calls: StoredCalls::default(),
                 response: None,
                 command: Command { request, ..Command::default() },

@@ -44,6 +44,7 @@ pub fn encode_stored_command(command: Command) -> Vec<u8> {
         identity,
         succeeded: Some(true),
         stream_stop: None,
+        aborted_status: None,
         calls: Default::default(),
         response: None,
         command,

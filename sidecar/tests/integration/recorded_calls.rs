@@ -8,7 +8,7 @@ use decree_wire::document::skips::Place;
 use decree_wire::position::{Incarnation, Position};
 use serde_json::json;
 
-use crate::support::client::until;
+use crate::support::client::{request, until};
 use fixture::{Class, KEY};
 
 #[test]
@@ -99,4 +99,64 @@ fn the_calls_after_a_skipped_command_are_replayed() {
     until("the rebuild", || class.until_equal().len() == 2);
     assert_eq!(class.answers(0), [answers[0].body.as_str(), &answers[2].body]);
     assert_eq!(class.calls().len(), 3);
+}
+
+/// Checks that a replay and a restore reach the same answers without a call. With one attempt for each command, a
+/// rejection that counted or a delivery in doubt would halt them.
+fn assert_rebuilds(class: &mut Class) {
+    let (answers, calls) = (class.until_equal(), class.calls().len());
+    class.restart_app(1);
+    assert_eq!(class.until_equal(), answers);
+    class.snapshot();
+    class.replace(2);
+    assert_eq!(class.until_equal(), answers);
+    assert!(class.members.all[2].status()["snapshots"]["restored"].is_number());
+    assert_eq!(class.calls().len(), calls);
+    assert!(class.members.all.iter().all(|member| member.trouble("NotDeterministic").is_none()));
+}
+
+#[test]
+fn a_class_resumes_after_its_upstream_has_failed_or_timed_out_more_often_than_max_attempts() {
+    let mut class = Class::with_max_attempts(3, 1);
+    for (round, outage) in ["/failing", "/silent"].into_iter().enumerate() {
+        *class.model.outage.lock() = Some(outage);
+        let before = class.calls().len();
+        class.members.all[0].commit(&format!("outage-{round}"), "/random?reject");
+        until("a second attempt", || class.calls().len() >= before + 2);
+        let named = |message: String| message.contains("upstream llm");
+        until("the report", || class.members.all[0].trouble("UpstreamUnavailable").is_some_and(named));
+        *class.model.outage.lock() = None;
+        until("the command is applied", || class.until_equal().len() == round + 1);
+        assert_eq!(class.members.all[0].trouble("UpstreamUnavailable"), None);
+    }
+    assert_rebuilds(&mut class);
+}
+
+#[test]
+fn a_response_that_every_replica_aborts_is_an_outcome_and_its_retry_is_final() {
+    let mut class = Class::with_max_attempts(3, 1);
+    class.ask(0, "/random");
+    class.until_equal();
+    let send = |n: usize| {
+        request(class.members.all[n].api(), "POST", "/v1/commands", &[("ce-id", "x")], "/failing?abort")
+    };
+    let (first, retry) = (send(0), send(1));
+    assert_eq!((first.status, first.header("decree-aborted")), (200, Some("true")), "{first:?}");
+    assert!(first.body.contains("from agent 0") && !first.body.ends_with("0\r\n\r\n"), "{first:?}");
+    assert_eq!(retry.status, 410, "{retry:?}");
+    class.ask(0, "/random");
+    assert_eq!(class.until_equal().len(), 3);
+    assert_rebuilds(&mut class);
+}
+
+#[test]
+fn an_only_replica_accepts_an_aborted_response_after_one_rebuild() {
+    let mut class = Class::with_max_attempts(1, 2);
+    class.members.all[0].commit("aborted", "/failing?abort");
+    until("the delivery is in doubt", || {
+        class.members.all[0].status()["replica"]["callsFor"] == "ContainerRestart"
+    });
+    class.restart_app(0);
+    class.ask(0, "/random");
+    assert_eq!((class.until_equal().len(), class.calls().len()), (2, 2));
 }

@@ -47,6 +47,11 @@ pub(super) struct BodyWriter(watch::Sender<State>);
 enum State {
     Receiving(Collector),
     Received,
+    /// The application aborted the body. Its last bytes are kept, because they often say why.
+    Aborted {
+        offset: usize,
+        tail: Bytes,
+    },
     Lost,
 }
 
@@ -94,6 +99,12 @@ impl LiveBody {
     pub(crate) async fn read(&mut self, offset: usize) -> Option<Bytes> {
         let state = self.0.wait_for(|state| state.buffer().is_none_or(|buffer| buffer.len() > offset)).await;
         let state = state.ok()?;
+        if let State::Aborted { offset: start, tail } = &*state {
+            return offset
+                .checked_sub(*start)
+                .filter(|read| *read < tail.len())
+                .map(|read| tail.slice(read..));
+        }
         let unread = state.buffer()?.get(offset..)?;
         Some(Bytes::copy_from_slice(&unread[..unread.len().min(CHUNK_BYTES)]))
     }
@@ -114,7 +125,7 @@ impl State {
     fn buffer(&self) -> Option<&[u8]> {
         match self {
             Self::Receiving(collector) => collector.buffer(),
-            Self::Received | Self::Lost => None,
+            Self::Received | Self::Aborted { .. } | Self::Lost => None,
         }
     }
 }
@@ -136,8 +147,16 @@ impl BodyWriter {
     pub(super) fn finish(self) -> (Bytes, Option<Omitted>) {
         match self.0.send_replace(State::Received) {
             State::Receiving(collector) => collector.finish(),
-            State::Received | State::Lost => Default::default(),
+            State::Received | State::Aborted { .. } | State::Lost => Default::default(),
         }
+    }
+
+    /// Fails the readers, and returns the body so far. It is empty if it is too large to keep.
+    pub(super) fn abort(self) -> Bytes {
+        let body = Bytes::copy_from_slice(self.0.borrow().buffer().unwrap_or_default());
+        let offset = body.len().saturating_sub(CHUNK_BYTES);
+        self.0.send_replace(State::Aborted { offset, tail: Bytes::copy_from_slice(&body[offset..]) });
+        body
     }
 }
 
@@ -215,5 +234,16 @@ mod tests {
         assert_eq!(body.read(0).await.unwrap().len(), CHUNK_BYTES);
         writer.push(b"x");
         assert_eq!((body.read(CHUNK_BYTES).await, body.has_succeeded()), (None, false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_gets_the_last_bytes_of_an_aborted_body() {
+        let writer = BodyWriter::new();
+        let mut body = announced(200, &writer, (7, "a")).await.unwrap().body;
+        writer.push(&vec![0; CHUNK_BYTES]);
+        writer.push(b"error");
+        assert_eq!(writer.abort().len(), CHUNK_BYTES + 5);
+        assert_eq!(body.read(CHUNK_BYTES).await.unwrap(), "error");
+        assert_eq!((body.read(CHUNK_BYTES + 5).await, body.succeeds().await), (None, false));
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use bytes::{Bytes, BytesMut};
-use decree_wire::attributes::header::STREAM_STOPPED;
+use decree_wire::attributes::header::{ABORTED, STREAM_STOPPED};
 use http::HeaderMap;
 use http_body_util::BodyExt;
 use hyper::body::Body;
@@ -38,7 +38,9 @@ pub(super) fn end_to_end(headers: &HeaderMap) -> Vec<(String, Bytes)> {
         .collect();
     headers
         .iter()
-        .filter(|(name, _)| *name != STREAM_STOPPED && !request_summary::is_summary(name.as_str()))
+        .filter(|(name, _)| {
+            *name != STREAM_STOPPED && *name != ABORTED && !request_summary::is_summary(name.as_str())
+        })
         .filter(|(name, _)| !HOP_BY_HOP.contains(&name.as_str()) && !listed.contains(name.as_str()))
         .map(|(name, value)| (name.to_string(), Bytes::copy_from_slice(value.as_bytes())))
         .collect()

@@ -45,17 +45,23 @@ pub(crate) trait StreamArbiter: Send + Sync + fmt::Debug {
     fn ended(&self, position: Position, stop: StreamStop, events: u64);
 }
 
+/// Why a response has no end.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Error {
+    /// The application closed the connection.
+    Aborted(String),
+    /// It had to be read to its end, and exceeded this limit.
+    Timeout(Duration),
+}
+
 /// Passes `body` to `out` until it ends or is stopped. Returns the number of events if it was stopped. `position` is
 /// `None` for the response to a batch, which is useless without its end.
-///
-/// # Errors
-/// If the connection is lost, or a stream that must end does not. The delivery is then in doubt.
 pub(super) async fn read<B>(
     (headers, mut body): (&HeaderMap, B),
     mut out: impl FnMut(&[u8]),
     arbiter: &dyn StreamArbiter,
     position: Option<Position>,
-) -> Result<Option<u64>, String>
+) -> Result<Option<u64>, Error>
 where
     B: Body<Data = Bytes, Error: std::error::Error + 'static> + Unpin,
 {
@@ -93,7 +99,7 @@ where
                 }
                 (Some(Some(_)), _) => break true,
                 (Some(None), _) | (None, None) => {
-                    return Err(format!("the response did not end within {:?}", limits.timeout()));
+                    return Err(Error::Timeout(limits.timeout()));
                 }
                 (None, Some(position)) => {
                     let idle = idle_at <= total_at;
@@ -109,7 +115,7 @@ where
             // This replica must not pass the event that it proposes.
             frame = body.frame(), if !is_proposing => {
                 let Some(frame) = frame else { break false };
-                let Ok(data) = frame.map_err(|error| describe(&error))?.into_data() else { continue };
+                let Ok(data) = frame.map_err(|error| Error::Aborted(describe(&error)))?.into_data() else { continue };
                 // Several events can arrive in one piece.
                 let limit = decision.flatten().map(|stop| stop.events).filter(|events| counter.events < *events);
                 let (length, has_data) = counter.feed(&data, limit);

@@ -1,4 +1,6 @@
 //! Selects the entries of an export: all up to the chosen point, and then the notes about those commands.
+//!
+//! The export ends earlier, before a command whose recorded calls stay open.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -7,17 +9,18 @@ use std::time::Duration;
 use decree_wire::control::Control;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::position::Position;
+use decree_wire::settings::Settings;
 use tokio::time::Instant;
 
+use super::open_calls::{Calls, OpenCalls};
+use super::reader::ExportReader;
 use super::request::{Point, is_within};
+use super::source::Source;
 use crate::backup::error::Error;
-use crate::backup::format::header::Trailer;
+use crate::backup::format::header::{Header, Trailer};
 use crate::log::note::{CallNote, Content, Note};
-use crate::log::{self, NewEntry, Reader, StoredEntry};
+use crate::log::{NewEntry, StoredEntry};
 
-const READ_TIMEOUT: Duration = Duration::from_millis(200);
-/// How long the log may return nothing, although the entries are known to exist.
-const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait at the log's end for the record of the last commands' statuses.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
 /// How much log time after that record may still bring a correction.
@@ -25,10 +28,11 @@ const CORRECTION_MS: i64 = 10_000;
 
 #[derive(Debug)]
 pub(super) struct Selection {
-    reader: Box<dyn Reader>,
+    reader: ExportReader,
     ready: VecDeque<StoredEntry>,
-    /// The reader's next position, and when it last advanced.
-    read: (Position, Instant),
+    open_calls: OpenCalls,
+    /// The position of the export's newest snapshot, before which it cannot end.
+    newest_snapshot: Option<Position>,
     until: Option<Point>,
     /// From the log's head at the start of the export to the first position of a new engine.
     margin: Range<Position>,
@@ -45,26 +49,31 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    pub(super) fn new(
-        reader: Box<dyn Reader>,
-        start: Trailer,
-        (until, margin): (Option<Point>, Range<Position>),
-        (classes, is_live): (Vec<String>, bool),
-    ) -> Self {
-        Self {
+    /// `start` and `settings` are those at the header's start, and `head` is the log's.
+    pub(super) async fn open(
+        source: Source,
+        header: &Header,
+        (start, settings): (Trailer, &Settings),
+        (until, head): (Option<Point>, Position),
+    ) -> Result<Self, Error> {
+        let reader = ExportReader::open(&*source.log, header.start()).await?;
+        let mut selection = Self {
             reader,
             ready: VecDeque::new(),
-            read: (Position(0), Instant::now()),
+            is_live: source.is_live(),
+            open_calls: OpenCalls::new(source, header),
+            newest_snapshot: header.snapshots().iter().map(|manifest| manifest.id.position).max(),
             until,
-            margin,
-            is_live,
+            margin: head..header.first_position,
             reached_head: None,
             is_past_end: false,
             trailer: start,
             last_command: None,
-            recorded: classes.into_iter().map(|class| (class, None)).collect(),
+            recorded: BTreeMap::new(),
             recorded_at: None,
-        }
+        };
+        selection.adopt(settings);
+        Ok(selection)
     }
 
     pub(super) fn trailer(&self) -> Trailer {
@@ -74,15 +83,23 @@ impl Selection {
     /// The next entry of the export. After the last one, it keeps returning `None`.
     pub(super) async fn next(&mut self) -> Result<Option<StoredEntry>, Error> {
         loop {
-            let Some(&StoredEntry { entry: Entry { position, log_time, .. }, .. }) = self.ready.front()
+            let Some(&StoredEntry { entry: Entry { position, log_time, ref body }, .. }) = self.ready.front()
             else {
                 if self.is_at_end() {
                     return Ok(None);
                 }
-                self.fill().await?;
+                let entries = self.reader.read(self.needed_end()).await?;
+                self.ready.extend(entries);
                 continue;
             };
             self.is_past_end |= position >= self.margin.start || !is_within(self.until, position, log_time);
+            if !self.is_past_end && matches!(body, Body::Command(_)) {
+                match self.open_calls.wait(position, log_time).await? {
+                    Calls::Closed => {}
+                    Calls::Abandoned => _ = self.trailer.unfinished.get_or_insert(position),
+                    Calls::Open => self.end_before(position)?,
+                }
+            }
             if self.is_past_end && self.is_recorded() {
                 self.recorded_at.get_or_insert(log_time);
             }
@@ -94,6 +111,27 @@ impl Selection {
             if let Some(selected) = self.ready.pop_front().and_then(|stored| self.select(stored)) {
                 return Ok(Some(selected));
             }
+        }
+    }
+
+    /// Fails for a read-only engine, because a migration would lose the commands that only waited for the commit.
+    fn end_before(&mut self, command: Position) -> Result<(), Error> {
+        if self.open_calls.is_read_only || self.newest_snapshot >= Some(command) {
+            return Err(Error::Unavailable(format!(
+                "the command at position {command} may still make recorded calls; export again once it is finished, or \
+                 pass --until {}",
+                self.trailer.last
+            )));
+        }
+        (self.is_past_end, self.trailer.unfinished) = (true, Some(command));
+        Ok(())
+    }
+
+    fn adopt(&mut self, settings: &Settings) {
+        self.trailer.read_only = settings.is_read_only();
+        self.open_calls.adopt(settings);
+        for class in settings.classes.keys() {
+            self.recorded.entry(class.clone()).or_default();
         }
     }
 
@@ -116,7 +154,7 @@ impl Selection {
                 self.trailer.commands += 1;
                 self.last_command = Some(*position);
             }
-            Body::Control(Control::Settings(settings)) => self.trailer.read_only = settings.is_read_only(),
+            Body::Control(Control::Settings(settings)) => self.adopt(settings),
             Body::Control(_) | Body::Void(_) => {}
         }
         Some(stored)
@@ -128,35 +166,25 @@ impl Selection {
     }
 
     fn is_at_end(&mut self) -> bool {
-        if self.read.0 < self.margin.start {
+        if self.reader.next < self.needed_end() {
             return false;
         }
         let waited = self.reached_head.get_or_insert_with(Instant::now).elapsed();
         !self.is_live || self.is_recorded() || waited >= RECORD_TIMEOUT
     }
 
-    async fn fill(&mut self) -> Result<(), Error> {
-        let started = Instant::now();
-        let batch = self.reader.next(READ_TIMEOUT).await.map_err(|error| match error {
-            log::Error::Trimmed { .. } => Error::Unavailable(
-                "the log was trimmed during the export; export again, or set spec.snapshots.retain".into(),
-            ),
-            error => error.into(),
-        })?;
-        if batch.next > self.read.0 {
-            self.read = (batch.next, Instant::now());
-        } else if self.reached_head.is_none() && started.duration_since(self.read.1) > STALL_TIMEOUT {
-            return Err(Error::Unavailable(format!("the log returned nothing for {STALL_TIMEOUT:?}")));
-        }
-        self.ready.extend(batch.entries);
-        Ok(())
+    /// The selected commands and their recorded calls lie before this position.
+    fn needed_end(&self) -> Position {
+        self.margin.start.max(self.open_calls.end())
     }
 }
 
 /// What a note says about the commands up to `last`, if anything.
 fn limit_to(mut note: Note, last: Position) -> Option<Note> {
     let is_relevant = match &mut note.content {
-        Content::Call(CallNote { position, .. }) | Content::StreamStop { position, .. } => *position <= last,
+        Content::Call(CallNote { position, .. })
+        | Content::StreamStop { position, .. }
+        | Content::Aborted { position, .. } => *position <= last,
         Content::History(record) => {
             record.statuses.retain(|(first, _)| *first <= last);
             record.corrections.retain(|(position, _)| *position <= last);

@@ -16,6 +16,8 @@ use crate::replica::schema::Chain;
 
 /// Digests are reported at the first entry past each multiple of this.
 const STRIDE: u64 = 256;
+/// Replaces the hash of a body that the application aborted.
+const ABORTED_BODY: [u8; 32] = [0xff; 32];
 
 impl Chain {
     /// Adds an idempotent command by position only, because a redelivery may produce a different response.
@@ -40,6 +42,8 @@ impl Chain {
     ) -> Option<ResponseFingerprint> {
         let body: Option<[u8; 32]> = match (coverage, &outcome.omitted) {
             (DigestOf::None, _) => return None,
+            // How much of the body arrived depends on timing.
+            _ if outcome.is_aborted() => Some(ABORTED_BODY),
             (DigestOf::Status, _) => None,
             // How many comments were read before the end depends on timing.
             (DigestOf::Outcome, _) if outcome.is_stopped_stream() => None,
@@ -145,5 +149,25 @@ mod tests {
         assert_eq!(hash(one, true), hash(reordered, true));
         assert_ne!(hash(one, true), hash(other, true));
         assert_ne!(hash(one, false), hash(reordered, false));
+    }
+
+    #[test]
+    fn the_digest_of_an_aborted_response_covers_its_status_and_the_abort() {
+        for coverage in [DigestOf::Outcome, DigestOf::Status] {
+            let aborted = |status, body| {
+                let (mut chain, headers) = (Chain::default(), vec![("decree-aborted".into(), "true".into())]);
+                chain.add_outcome(
+                    Position(0),
+                    &Outcome { headers, ..outcome(status, body) },
+                    coverage,
+                    &[],
+                    false,
+                );
+                chain.hash
+            };
+            assert_eq!(aborted(200, "a"), aborted(200, "ab"));
+            assert_ne!(aborted(200, "a"), aborted(201, "a"));
+            assert_ne!(aborted(200, "a"), chain(coverage, &[(0, 200, "a")]));
+        }
     }
 }

@@ -168,6 +168,7 @@ mod tests {
             identity: Identity { source: "s".into(), id: "i".into() },
             succeeded: Some(true),
             stream_stop: None,
+            aborted_status: None,
             calls: Default::default(),
             response: fingerprint.map(|fingerprint| original_response(fingerprint, &command, then)),
             command,

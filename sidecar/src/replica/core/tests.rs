@@ -403,3 +403,16 @@ fn the_records_of_an_import_halt_an_engine_that_expects_none() {
         "{found:?}"
     );
 }
+
+#[test]
+fn the_state_is_checked_once_after_an_aborted_response() {
+    let mut fixture = Fixture::new([command(1, 1), command(2, 2), command(3, 3)]);
+    fixture.state_check_interval_ms = Some(60_000);
+    assert_eq!(fixture.step(), ["deliver [1]"]);
+    let headers = vec![("decree-aborted".into(), "true".into())];
+    fixture.core.responded(vec![Outcome { headers, ..outcome(200) }], false);
+    fixture.perform();
+    assert_eq!([fixture.step(), fixture.step()], [["CheckState"], ["deliver [2]"]]);
+    fixture.respond(1);
+    assert_eq!(fixture.step(), ["deliver [3]"]);
+}

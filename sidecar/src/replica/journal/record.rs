@@ -101,7 +101,7 @@ impl Journal {
 fn window_row(applied: &Applied, update: &Update<'_>) -> Option<WindowRow> {
     let (key, fingerprint) = applied.entry.window_row()?;
     let flags = applied.result.as_ref().map(|result| DeliveryFlags::of(result, applied.is_redelivery));
-    let flags = flags.filter(|flags| update.history_from.is_some() || flags.is_stopped_stream());
+    let flags = flags.filter(|flags| update.history_from.is_some() || flags.is_incomplete());
     Some(WindowRow {
         position: applied.entry.position(),
         fingerprint,

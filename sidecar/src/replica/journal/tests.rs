@@ -294,7 +294,7 @@ fn a_journal_of_format_1_is_migrated_and_then_refused_by_older_sidecars() {
             Some((Position(5), Fingerprint([9; 32])))
         );
         assert_eq!(results(&journal), [(5, result.clone())]);
-        assert!(journal.freeze().delivered(Position(5)).unwrap().unwrap().is_stopped_stream);
+        assert!(journal.freeze().delivered(Position(5)).unwrap().unwrap().is_incomplete);
         assert!(Database::builder(&path).open().is_err() && !path.join("keyspaces").exists());
     }
     std::fs::write(path.join("version"), "decree journal 4\n").unwrap();
@@ -328,7 +328,7 @@ fn a_journal_of_format_2_keeps_its_window_wherever_the_migration_was_interrupted
             let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
             assert_eq!([0, 1, 2].map(|n| find(&journal, n)), [Some(0), None, Some(2)]);
             let first = journal.freeze().delivered(Position(0)).unwrap().unwrap();
-            assert_eq!((first.succeeded, first.is_stopped_stream, first.response), (Some(true), true, None));
+            assert_eq!((first.succeeded, first.is_incomplete, first.response), (Some(true), true, None));
         }
     }
 }

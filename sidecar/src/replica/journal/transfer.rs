@@ -76,7 +76,7 @@ impl FrozenJournal {
         let Some(WindowRow { flags, response, .. }) = row else { return Ok(None) };
         let mut delivery = PastDelivery {
             succeeded: flags.and_then(DeliveryFlags::succeeded),
-            is_stopped_stream: flags.is_some_and(DeliveryFlags::is_stopped_stream),
+            is_incomplete: flags.is_some_and(DeliveryFlags::is_incomplete),
             response,
         };
         if delivery.succeeded != Some(true) {
@@ -96,7 +96,7 @@ impl FrozenJournal {
 pub(in super::super) struct PastDelivery {
     /// Whether the status was 2xx, if that is known.
     pub(in super::super) succeeded: Option<bool>,
-    pub(in super::super) is_stopped_stream: bool,
+    pub(in super::super) is_incomplete: bool,
     /// What the digest covered of the response, if anything and if that is known.
     pub(in super::super) response: Option<ResponseFingerprint>,
 }

@@ -7,6 +7,7 @@ use decree_wire::command::Command;
 use decree_wire::digest_ignore;
 use decree_wire::document::backtest::{Backtest, CommandOutcome};
 use decree_wire::entry::Body;
+use decree_wire::json_order;
 use decree_wire::position::Position;
 use decree_wire::settings::{ClassSettings, DigestOf};
 use sha2::{Digest, Sha256};
@@ -70,6 +71,7 @@ fn compared(command: &Command, outcome: &Outcome, settings: [&ClassSettings; 2])
     let ignored = settings.map(|class| class.ignored_fields(command)).concat();
     let hashed = |bytes: u64, hash: &[u8]| format!("({bytes} bytes, SHA-256 {})", hex::encode(hash));
     let body = match &outcome.omitted {
+        _ if outcome.is_aborted() => "(aborted)".into(),
         _ if coverage.contains(&DigestOf::Status) || outcome.is_stopped_stream() => String::new(),
         // The hash of such a body includes the ignored fields.
         Some(_) if !ignored.is_empty() => String::new(),
@@ -78,7 +80,10 @@ fn compared(command: &Command, outcome: &Outcome, settings: [&ClassSettings; 2])
             let body = digest_ignore::remove(&outcome.body, &ignored);
             match std::str::from_utf8(&body) {
                 Ok(text) if text.len() <= MAX_BODY_BYTES => text.to_owned(),
-                _ => hashed(body.len() as u64, &Sha256::digest(&body)),
+                _ => {
+                    let body = json_order::sorted(&body).unwrap_or_else(|| body.to_vec());
+                    hashed(body.len() as u64, &Sha256::digest(&body))
+                }
             }
         }
     };

@@ -190,8 +190,7 @@ impl Installation<'_> {
                     .iter()
                     .for_each(|streams| streams.follow_snapshot(stored.stream_stop));
                 let (delivery, policy) = restore::delivery(&stored, (self.lineage, &values.settings), &class);
-                let outcome =
-                    dispatcher.deliver(&delivery, policy, stored.calls.recording(), self.stop).await?;
+                let outcome = dispatcher.deliver(&delivery, policy, stored.recording(), self.stop).await?;
                 // Until this is recorded, the open delivery intent marks the instance.
                 if let Some(instance) = dispatcher.connected().filter(|_| state.recorded().life.is_none()) {
                     mark_partly_restored(state, instance)?;

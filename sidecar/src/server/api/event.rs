@@ -120,7 +120,9 @@ pub(super) fn outcome(outcome: &Outcome) -> Map<String, Value> {
     if let Some(content_type) = content_type.and_then(|(_, value)| std::str::from_utf8(value).ok()) {
         out.insert("contenttype".into(), json!(content_type));
     }
-    let is_shown = |name: &str| name == header::STREAM_STOPPED || !name.starts_with(header::RESERVED);
+    let is_shown = |name: &str| {
+        [header::STREAM_STOPPED, header::ABORTED].contains(&name) || !name.starts_with(header::RESERVED)
+    };
     let headers = outcome.headers.iter().filter(|(name, _)| is_shown(name));
     out.insert(
         "headers".into(),

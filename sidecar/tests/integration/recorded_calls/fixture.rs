@@ -1,4 +1,5 @@
-//! A class whose application calls a model at the path in each command, and stores the answer.
+//! A class whose application calls a model at the path in each command, and stores the answer. The query `reject` or
+//! `abort` says what it does with its own response if the call fails.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,6 +31,15 @@ pub(super) struct Model {
     calls: Mutex<Vec<HeaderMap>>,
     /// Makes responses stream blanks without an end.
     pub(super) is_holding: AtomicBool,
+    /// The path whose behavior every call gets instead of its own.
+    pub(super) outage: Mutex<Option<&'static str>>,
+}
+
+/// A response that is aborted after `start`.
+fn broken(start: String) -> Response {
+    let pause = stream::once(tokio::time::sleep(Duration::from_millis(100)));
+    let error = pause.map(|()| Err(std::io::Error::other("broken")));
+    Body::from_stream(stream::iter([Ok(start)]).chain(error)).into_response()
 }
 
 async fn respond(State(model): State<Arc<Model>>, request: Request) -> Response {
@@ -37,15 +47,13 @@ async fn respond(State(model): State<Arc<Model>>, request: Request) -> Response 
     let random = |bytes: usize| (0..bytes / 36).map(|_| uuid::Uuid::new_v4().to_string()).collect::<String>();
     let start = || stream::iter([Ok::<_, std::io::Error>(random(36))]);
     let pause = || tokio::time::sleep(Duration::from_millis(100));
-    match request.uri().path() {
+    let outage = *model.outage.lock();
+    match outage.unwrap_or(request.uri().path()) {
         "/large" => random(2 << 20).into_response(),
         "/oversized" => "x".repeat((4 << 20) + 1).into_response(),
         "/silent" => std::future::pending().await,
         "/stalled" => Body::from_stream(start().chain(stream::pending())).into_response(),
-        "/broken" => {
-            let error = stream::once(pause()).map(|()| Err(std::io::Error::other("broken")));
-            Body::from_stream(start().chain(error)).into_response()
-        }
+        "/broken" => broken(random(36)),
         "/failing" => (StatusCode::INTERNAL_SERVER_ERROR, random(36)).into_response(),
         _ => {
             let held =
@@ -74,6 +82,7 @@ impl App {
         let answers = Arc::<Mutex<Vec<String>>>::default();
         let stored = Arc::clone(&answers);
         let apply = async move |path: String| {
+            let on_failure = path.split_once('?').map(|(_, query)| query.to_owned());
             let call = move || {
                 let headers = [("x-agent", &*agent.to_string()), ("authorization", "placeholder")];
                 let body = if path == "/without-prompt" { "" } else { prompt };
@@ -81,8 +90,16 @@ impl App {
             };
             let TestResponse { status, body, .. } = tokio::task::spawn_blocking(call).await.unwrap();
             let answer = format!("{status} {body:.100} {:x}", Sha256::digest(&body));
+            let on_failure = on_failure.as_deref().filter(|_| status != 200);
+            if on_failure == Some("reject") {
+                return StatusCode::SERVICE_UNAVAILABLE.into_response();
+            }
             stored.lock().push(answer.clone());
-            answer
+            if on_failure == Some("abort") {
+                broken(format!("from agent {agent}"))
+            } else {
+                answer.into_response()
+            }
         };
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
@@ -106,6 +123,10 @@ pub(super) struct Class {
 
 impl Class {
     pub(super) fn start(agents: usize) -> Self {
+        Self::with_max_attempts(agents, 8)
+    }
+
+    pub(super) fn with_max_attempts(agents: usize, max_attempts: u32) -> Self {
         let (runtime, model) = (Runtime::new().unwrap(), Arc::<Model>::default());
         let address = runtime.block_on(web::serve(Router::new().fallback(respond).with_state(model.clone())));
         let breaker = json!({"timeoutMs": 600_000});
@@ -117,6 +138,7 @@ impl Class {
             document.classes[0].overdue_after_ms = 1000;
             let settings = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings;
             settings.level = Some(RECORDING_LEVEL);
+            settings.classes.get_mut("a").unwrap().max_attempts = max_attempts;
             settings.classes.get_mut("a").unwrap().extensions.recorded = vec!["llm".into()];
         });
         let apps = members.all.iter().map(|member| {

@@ -16,7 +16,7 @@ use crate::remediation::detector::suspect::{AgentView, Liveness, View};
 use crate::remediation::volumes;
 
 /// Problems that agents report, each of which becomes a warning of the same name.
-const FEATURE_TROUBLES: [&str; 20] = [
+const FEATURE_TROUBLES: [&str; 21] = [
     reason::APPLICATION_USES_TLS,
     reason::HOOK_NOT_LOADED,
     reason::PRE_FORK_SERVER,
@@ -35,6 +35,7 @@ const FEATURE_TROUBLES: [&str; 20] = [
     reason::ARCHIVE_STALLED,
     reason::CONDITIONAL_WRITES_UNSUPPORTED,
     reason::STREAM_STOPPED,
+    reason::UPSTREAM_UNAVAILABLE,
     reason::IMPORT_PENDING,
     reason::IMPORT_FAILED,
 ];

@@ -41,7 +41,7 @@ fn event_stream() -> HeaderMap {
 async fn read_chunks(
     arbiter: &Arbiter,
     chunks: impl Iterator<Item = &'static str> + Send + 'static,
-) -> (Result<Option<u64>, String>, u64) {
+) -> (Result<Option<u64>, Error>, u64) {
     let chunks = stream::iter(chunks).then(|chunk| async move {
         sleep(Duration::from_secs(10)).await;
         Ok::<_, std::io::Error>(chunk)

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use decree_crds::engine::status::AttemptsStatus;
+use decree_wire::heartbeat::reason;
 use decree_wire::position::{Incarnation, Position};
 
 use crate::controller::engine::observed::Fetched;
@@ -68,6 +69,9 @@ fn blocking_command(
         };
         attempts.iter().filter(matching).any(|attempt| i64::from(attempt.times) + 1 >= max_attempts)
     };
-    let refused = heartbeat.refused.filter(|refused| !refused.counted).map(|refused| refused.position);
+    // An outage would otherwise skip one command after another.
+    let is_outage = heartbeat.troubles.iter().any(|trouble| trouble.reason == reason::UPSTREAM_UNAVAILABLE);
+    let refused =
+        heartbeat.refused.filter(|refused| !refused.counted && !is_outage).map(|refused| refused.position);
     heartbeat.poisoned.or(heartbeat.in_doubt.filter(is_exhausted)).or(refused)
 }
