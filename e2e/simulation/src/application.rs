@@ -8,6 +8,7 @@ use bytes::Bytes;
 use decree_sidecar::app::instance::{self, InstanceDetector, InstanceId};
 use decree_sidecar::app::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome};
 use decree_sidecar::simulation::{self, RecordedUpstreams};
+use decree_wire::attributes::header::ABORTED;
 use decree_wire::position::Position;
 use parking_lot::Mutex;
 
@@ -126,10 +127,18 @@ impl Application {
         let upstreams = self.upstreams.lock().clone();
         if let Some(upstreams) = upstreams {
             for delivery in batch {
-                upstream::consult(&self.process, &upstreams, self.class, delivery.place.position).await;
+                if !upstream::consult(&self.process, &upstreams, self.class, delivery.place.position).await {
+                    return Ok(vec![outcome(503, Bytes::new())]);
+                }
             }
         }
         self.process.perform("crashes at a delivery", || self.handle(batch)).await
+    }
+
+    /// Closes the connection before the end of `response`.
+    fn abort(&self, response: Outcome) -> Outcome {
+        self.container.lock().connected = None;
+        Outcome { headers: vec![(ABORTED.into(), "true".into())], ..response }
     }
 
     fn unreachable() -> HealthError {
@@ -164,7 +173,24 @@ impl App for Application {
     }
 
     async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
-        Ok(self.deliver_all(&[*delivery]).await?.remove(0))
+        let position = delivery.place.position;
+        let always_aborts = {
+            let mut world = self.process.world.lock();
+            let always_aborts = world.scenario.classes[self.class].aborts && position.0 % 30 == 10;
+            let rate = world.scenario.delivery_failure_rate / 4.0;
+            // The command is not applied, so a replica that took this for its outcome would differ from the model.
+            if !always_aborts && world.injects(rate) && world.accidental_aborts.insert(position) {
+                world.count("accidental aborts");
+                return Ok(self.abort(outcome(200, Bytes::new())));
+            }
+            always_aborts
+        };
+        let response = self.deliver_all(&[*delivery]).await?.remove(0);
+        if always_aborts && response.status == 200 {
+            self.process.world.lock().count("aborted responses");
+            return Ok(self.abort(response));
+        }
+        Ok(response)
     }
 
     async fn deliver_batch(&self, batch: &[Delivery<'_>]) -> Result<BatchResponse, DeliveryError> {

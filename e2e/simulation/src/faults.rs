@@ -1,5 +1,9 @@
 //! The faults that strike between two steps. Crashes at an effect and failed deliveries are injected where they occur.
 
+use std::time::Duration;
+
+use decree_sidecar::simulation;
+
 use crate::cluster::Cluster;
 use crate::operator::Operator;
 use crate::scenario::CLASSES;
@@ -22,7 +26,7 @@ impl Faults {
                 }
             }
             let rate = world.scenario.fault_rate;
-            world.injects(rate).then(|| world.rng.u8(..15))
+            world.injects(rate).then(|| world.rng.u8(..17))
         };
         match fault {
             None => {}
@@ -39,6 +43,10 @@ impl Faults {
             Some(11) => operator.planner.restart(),
             Some(12) => cluster.world.lock().is_bucket_down = true,
             Some(13) => self.are_events_down = true,
+            Some(14..16) => {
+                let mut world = cluster.world.lock();
+                world.upstream_outage_end = simulation::now() + Duration::from_secs(world.rng.u64(2..30));
+            }
             Some(_) => {
                 self.is_log_down = true;
                 cluster.world.lock().log.set_unavailable(true);

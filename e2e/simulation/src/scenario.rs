@@ -35,6 +35,8 @@ pub(crate) struct Class {
     pub(crate) is_opaque: bool,
     /// Some of its commands make recorded calls.
     pub(crate) makes_calls: bool,
+    /// It aborts its responses to some commands, unless it takes batches.
+    pub(crate) aborts: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -72,6 +74,7 @@ impl Scenario {
             exports_state: rng.bool(),
             is_opaque: rng.bool(),
             makes_calls: rng.u8(..4) == 0,
+            aborts: rng.u8(..3) == 0,
         };
         Self {
             classes: [class(2..=3), class(1..=2)],

@@ -3,43 +3,64 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use decree_sidecar::simulation::{CallError, RecordedUpstreams};
+use decree_sidecar::simulation::{self, CallError, RecordedUpstreams};
 use decree_wire::position::Position;
 
 use crate::process::Process;
 use crate::scenario::{ClassId, UPSTREAM};
 
+/// The request that fails during an outage. The others show that a retry does not repeat what has succeeded.
+const FRAGILE: &str = "b";
+
 /// Makes the calls of the command at `position`: none, or two different ones in parallel and the first one again.
+/// Returns `false` if the upstream was down.
 pub(crate) async fn consult(
     process: &Process,
     upstreams: &RecordedUpstreams,
     class: ClassId,
     position: Position,
-) {
-    if position.0.is_multiple_of(5) {
-        let call = |number, request| call(process, upstreams, (class, position, number), request);
-        tokio::join!(biased; call(0, "a"), call(1, "b"));
-        call(2, "a").await;
-    }
+) -> bool {
+    let call = |number, request| call(process, upstreams, (class, position, number), request);
+    !position.0.is_multiple_of(5)
+        || tokio::join!(biased; call(0, "a"), call(1, FRAGILE)) == (true, true) && call(2, "a").await
 }
 
-async fn call(process: &Process, upstreams: &RecordedUpstreams, id: (ClassId, Position, u8), request: &str) {
+async fn call(
+    process: &Process,
+    upstreams: &RecordedUpstreams,
+    id: (ClassId, Position, u8),
+    request: &str,
+) -> bool {
     let upstream = async {
-        let (answer, millis) = {
+        let (status, answer, millis) = {
             let mut world = process.world.lock();
             world.count("upstream calls");
             if world.answers.contains_key(&id) {
                 world.fail(&format!("call {id:?} reached the upstream after a replica had its response"));
             }
-            (world.rng.u64(..), if world.injects(0.02) { 8000 } else { world.rng.u64(..50) })
+            if request == FRAGILE && simulation::now() < world.upstream_outage_end {
+                let failures = world.failed_calls.entry((id.0, id.1)).or_default();
+                *failures += 1;
+                if *failures == world.scenario.classes[id.0].max_attempts + 1 {
+                    world.count("outages beyond maxAttempts");
+                }
+                if world.rng.u8(..3) == 0 { (504, 0, 2000) } else { (503, 0, 0) }
+            } else {
+                (200, world.rng.u64(..), if world.injects(0.02) { 8000 } else { world.rng.u64(..50) })
+            }
         };
         tokio::time::sleep(Duration::from_millis(millis)).await;
-        process.perform("crashes at an upstream call", || Bytes::copy_from_slice(&answer.to_be_bytes())).await
+        process
+            .perform("crashes at an upstream call", || {
+                (status, Bytes::copy_from_slice(&u64::to_be_bytes(answer)))
+            })
+            .await
     };
-    let response = upstreams.call(UPSTREAM, request.as_bytes(), upstream).await;
+    let response = upstreams.call_with_status(UPSTREAM, request.as_bytes(), upstream).await;
     let mut world = process.world.lock();
     match response {
-        Ok(answer) if *world.answers.entry(id).or_insert_with(|| answer.clone()) == answer => {
+        Ok((500.., _)) => return false,
+        Ok((_, answer)) if *world.answers.entry(id).or_insert_with(|| answer.clone()) == answer => {
             world.count("recorded responses");
         }
         Err(CallError::Trimmed) => {}
@@ -47,4 +68,5 @@ async fn call(process: &Process, upstreams: &RecordedUpstreams, id: (ClassId, Po
         Err(_) if world.model.skipped().contains(&id.1) => {}
         other => world.fail(&format!("call {id:?} got {other:?}, which is not its first answer")),
     }
+    true
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use decree_sidecar::log::memory::MemoryLog;
@@ -74,6 +75,11 @@ pub(crate) struct World {
     pub(crate) model: Model,
     /// The first response that any application got to each of a command's calls.
     pub(crate) answers: BTreeMap<(ClassId, Position, u8), Bytes>,
+    pub(crate) upstream_outage_end: Duration,
+    /// How many of each command's calls met an outage.
+    pub(crate) failed_calls: BTreeMap<(ClassId, Position), u32>,
+    /// The commands whose response one application has aborted by accident.
+    pub(crate) accidental_aborts: BTreeSet<Position>,
     pub(crate) damage: [Damage; 2],
     pub(crate) report: Report,
     /// The first invariant that was broken.
@@ -99,6 +105,9 @@ impl World {
             has_lost_data: false,
             model: Model::default(),
             answers: BTreeMap::new(),
+            upstream_outage_end: Duration::ZERO,
+            failed_calls: BTreeMap::new(),
+            accidental_aborts: BTreeSet::new(),
             damage: Default::default(),
             report: Report::default(),
             violation: None,

@@ -29,6 +29,9 @@ fn a_thousand_seeds_keep_every_invariant_and_exercise_every_fault() {
         "rebuilds for events",
         "recorded responses",
         "crashes at an upstream call",
+        "outages beyond maxAttempts",
+        "aborted responses",
+        "accidental aborts",
     ] {
         assert!(report.counts.get(what) >= Some(&10), "too few {what}: {report:?}");
     }

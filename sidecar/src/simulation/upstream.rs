@@ -29,11 +29,27 @@ impl RecordedUpstreams {
         request: &[u8],
         upstream: impl Future<Output = Bytes>,
     ) -> Result<Bytes, CallError> {
+        Ok(self.call_with_status(name, request, async { (200, upstream.await) }).await?.1)
+    }
+
+    /// Like [`Self::call`], for an upstream that also chooses the status.
+    ///
+    /// # Errors
+    /// If the call is not recorded.
+    pub async fn call_with_status(
+        &self,
+        name: &str,
+        request: &[u8],
+        upstream: impl Future<Output = (u16, Bytes)>,
+    ) -> Result<(u16, Bytes), CallError> {
         let command =
             self.0.command(name, None).ok_or_else(|| CallError::Other("was passed through".into()))?;
-        let upstream = async { RecordedResponse { status: 200, headers: Vec::new(), body: upstream.await } };
+        let upstream = async {
+            let (status, body) = upstream.await;
+            RecordedResponse { status, headers: Vec::new(), body }
+        };
         match self.0.call(&command, RequestHash::of(name, "POST", "/", request), |_| upstream).await {
-            Ok(response) => Ok(response.body),
+            Ok(response) => Ok((response.status, response.body)),
             Err(calls::Error::Trimmed) => Err(CallError::Trimmed),
             Err(error) => Err(CallError::Other(error.to_string())),
         }
