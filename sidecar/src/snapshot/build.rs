@@ -62,8 +62,10 @@ impl Base {
     /// A rejected snapshot is a base only if nothing else has the commands before it.
     pub(super) fn of(capture: &Capture, catalog: &Catalog, keep: u32, has_whole_log: bool) -> Option<Self> {
         let is_copied = matches!(capture.state, CapturedState::Copied(_));
+        let oldest = catalog.oldest_base(&capture.id.class, keep)?;
         let usable = catalog.of(&capture.id.class).filter(|manifest| {
             let has_commands = matches!(manifest.state, AppState::Commands { .. })
+                && manifest.id.position >= oldest
                 && manifest.id.position.next() >= capture.export.history_start();
             manifest.respects(&capture.skips, &catalog.lineage) && (has_commands || is_copied)
         });

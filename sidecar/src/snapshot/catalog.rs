@@ -107,6 +107,13 @@ impl Catalog {
         self.of(class).filter(|manifest| self.is_trusted(manifest))
     }
 
+    /// The position of the oldest snapshot that a new one of commands may build on. Any before the newest `keep`
+    /// trusted ones is only retained, and neither the journal nor the local log reaches back to it.
+    pub(super) fn oldest_base(&self, class: &str, keep: u32) -> Option<Position> {
+        let recent = self.trusted_of(class).nth_back(keep.saturating_sub(1) as usize);
+        recent.or_else(|| self.of(class).next()).map(|manifest| manifest.id.position)
+    }
+
     /// Whether any snapshot is damaged or not trusted.
     pub(super) fn has_doubtful(&self) -> bool {
         self.damaged().next().is_some() || !self.snapshots.iter().all(|manifest| self.is_trusted(manifest))
@@ -237,6 +244,16 @@ mod tests {
         let garbage = catalog(&snapshots).garbage("a", 2, &[Position(10)], false);
         let thinned = &snapshots[1];
         assert_eq!(garbage, [thinned.name(), thinned.outcomes.name.clone(), thinned.values.name.clone()]);
+    }
+
+    #[test]
+    fn a_retained_snapshot_is_a_base_only_in_place_of_a_doubtful_one() {
+        let snapshots = [10, 20, 30, 40].map(|position| manifest("a", position));
+        let mut catalog = catalog(&snapshots);
+        let oldest = |catalog: &Catalog| [1, 2, 9].map(|keep| catalog.oldest_base("a", keep).unwrap().0);
+        assert_eq!((oldest(&catalog), catalog.oldest_base("b", 2)), ([40, 30, 10], None));
+        catalog.rejected.insert(snapshots[3].name(), "why".into());
+        assert_eq!(oldest(&catalog), [30, 20, 10]);
     }
 
     #[test]

@@ -118,7 +118,9 @@ impl Snapshots {
             return None;
         }
         let catalog = self.0.catalog.borrow();
-        let oldest = catalog.as_ref().and_then(|catalog| catalog.of(&settings.class).next());
-        Some(oldest.map_or(Position(0), |oldest| oldest.id.position))
+        let oldest = catalog
+            .as_ref()
+            .and_then(|catalog| catalog.oldest_base(&settings.class, settings.configured.keep));
+        Some(oldest.unwrap_or_default())
     }
 }
