@@ -33,6 +33,7 @@ pub(crate) mod local;
 pub(crate) mod manifest;
 pub(crate) mod observe;
 pub(crate) mod part;
+mod publish;
 mod relocate;
 mod restorable;
 pub(crate) mod retention;

@@ -12,14 +12,13 @@ use decree_wire::snapshot::{SnapshotEntry, Step};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::build::{self, Base};
+use super::Snapshots;
 use super::capture::Capture;
 use super::error::{Error, blocking};
-use super::manifest::Manifest;
+use super::publish::Published;
 use super::rounds::{LEASE, Usage};
 use super::settings::Settings;
 use super::vote::Vote;
-use super::{Snapshots, checked_json};
 use crate::log::NewEntry;
 use crate::log::note::{Content, Note};
 use crate::util::ambient::{now_ms, random_id};
@@ -194,10 +193,11 @@ impl Snapshots {
         let Ok(Ok((round, capture))) = timeout(REPLICA_TIMEOUT, elected).await else { return Ok(()) };
         self.0.busy.store(true, Ordering::Relaxed);
         let save = async {
+            let log_start = self.log()?.earliest().await.ok();
             let capture = capture.await.map_err(|_| Error::failed("the replica stopped"))??;
             self.confirm_vote(&capture).await?;
             wait_for_events(&capture).await?;
-            self.publish(Arc::new(capture)).await
+            self.publish(Arc::new(capture), log_start).await
         };
         let renew_lease = async {
             loop {
@@ -211,10 +211,13 @@ impl Snapshots {
             saved = Box::pin(save) => saved,
             never = renew_lease => never,
         };
-        if let Err(error) = self.append(Step::End { round, saved: saved.is_ok() }).await {
+        if let Err(error) = self.append(Step::End { round, saved: saved == Ok(Published::Stored) }).await {
             tracing::info!(%error, %round, "cannot announce the end of a snapshot");
         }
-        saved
+        if saved? == Published::Lost {
+            tracing::info!(%round, "abandoned a snapshot because its base was pruned or trimmed meanwhile");
+        }
+        Ok(())
     }
 
     /// Waits for the votes of the other agents, and fails if this replica is not in the majority.
@@ -233,26 +236,5 @@ impl Snapshots {
             }
             sleep(POLL_INTERVAL / 4).await;
         }
-    }
-
-    async fn publish(&self, capture: Arc<Capture>) -> Result<(), Error> {
-        let Settings { agent, class, configured, .. } =
-            self.settings().ok_or_else(|| Error::failed("snapshots are off"))?;
-        let (store, before) = (self.store()?, self.refresh().await?);
-        // The rules may be why a snapshot failed its check, and this one is going to replace the log.
-        let may_compact = before.of(&class).all(|manifest| !before.is_rejected(manifest));
-        let base = Base::of(&capture, &before, configured.keep, may_compact || self.has_whole_log().await?);
-        let manifest = build::build(capture.clone(), (base, may_compact), &*store, (agent, now_ms())).await?;
-        for part in manifest.parts().filter(|part| !before.has(&part.name)) {
-            store.upload(&part.name, &capture.staging.path(&part.name)).await?;
-        }
-        drop(capture);
-        store.write(&manifest.name(), checked_json::encode(&manifest)?).await?;
-        self.0.saves.fetch_add(1, Ordering::Relaxed);
-        tracing::info!(position = %manifest.id.position, bytes = manifest.bytes(), "stored a snapshot");
-        let after = self.refresh().await?;
-        // An agent that stored a snapshot at the same time may be deleting files that this one references.
-        let is_known = |found: &Manifest| *found == manifest || before.snapshots.contains(found);
-        if after.of(&class).all(is_known) { self.prune(&after, &class).await } else { Ok(()) }
     }
 }

@@ -1,0 +1,84 @@
+//! Builds and stores a confirmed capture, and tells a failure from a round that other agents have overtaken.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use decree_wire::position::Position;
+
+use super::build::{self, Base};
+use super::capture::Capture;
+use super::catalog::Catalog;
+use super::error::Error;
+use super::manifest::{Manifest, SnapshotId};
+use super::settings::Settings;
+use super::{Snapshots, checked_json};
+use crate::util::ambient::now_ms;
+
+#[cfg(test)]
+mod tests;
+
+/// How a round ended for the agent that won it, unless it failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Published {
+    Stored,
+    /// Files or entries that it needed were deleted meanwhile, because newer snapshots replace them.
+    Lost,
+}
+
+impl Snapshots {
+    /// `log_start` is where the log started when the round began, if that is known.
+    pub(super) async fn publish(
+        &self,
+        capture: Arc<Capture>,
+        log_start: Option<Position>,
+    ) -> Result<Published, Error> {
+        let Settings { agent, class, configured, .. } =
+            self.settings().ok_or_else(|| Error::failed("snapshots are off"))?;
+        let (store, before) = (self.store()?, self.refresh().await?);
+        // The rules may be why a snapshot failed its check, and this one is going to replace the log.
+        let may_compact = before.of(&class).all(|manifest| !before.is_rejected(manifest));
+        let base = Base::of(&capture, &before, configured.keep, may_compact || self.has_whole_log().await?);
+        let manifest =
+            match build::build(capture.clone(), (base, may_compact), &*store, (agent, now_ms())).await {
+                Ok(manifest) => manifest,
+                Err(error @ (Error::Damaged(_) | Error::Unavailable(_))) => return Err(error),
+                Err(error) => {
+                    let is_lost = self.is_overtaken(&capture.id, &before).await
+                        || self.is_trimmed_since(log_start).await;
+                    return if is_lost { Ok(Published::Lost) } else { Err(error) };
+                }
+            };
+        for part in manifest.parts().filter(|part| !before.has(&part.name)) {
+            store.upload(&part.name, &capture.staging.path(&part.name)).await?;
+        }
+        drop(capture);
+        store.write(&manifest.name(), checked_json::encode(&manifest)?).await?;
+        let after = self.refresh().await?;
+        if !after.snapshots.contains(&manifest) && has_overtaken(&manifest.id, &before, &after) {
+            return Ok(Published::Lost);
+        }
+        self.0.saves.fetch_add(1, Ordering::Relaxed);
+        tracing::info!(position = %manifest.id.position, bytes = manifest.bytes(), "stored a snapshot");
+        // An agent that stored a snapshot at the same time may be deleting files that this one references.
+        let is_known = |found: &Manifest| *found == manifest || before.snapshots.contains(found);
+        if after.of(&class).all(is_known) {
+            self.prune(&after, &class).await?;
+        }
+        Ok(Published::Stored)
+    }
+
+    async fn is_overtaken(&self, id: &SnapshotId, before: &Catalog) -> bool {
+        self.refresh().await.is_ok_and(|after| has_overtaken(id, before, &after))
+    }
+
+    async fn is_trimmed_since(&self, start: Option<Position>) -> bool {
+        let (Some(start), Ok(log)) = (start, self.log()) else { return false };
+        log.earliest().await.is_ok_and(|now| now > start)
+    }
+}
+
+/// Whether the class has a later snapshot than `id`, or has had one pruned between two listings.
+fn has_overtaken(id: &SnapshotId, before: &Catalog, after: &Catalog) -> bool {
+    after.trusted_of(&id.class).any(|other| other.id.position > id.position)
+        || before.of(&id.class).any(|other| !after.files.contains_key(&other.name()))
+}
