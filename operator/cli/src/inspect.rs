@@ -64,5 +64,19 @@ pub(crate) fn describe(summary: &Summary) -> String {
     rows.push(("spec.import.firstPosition", summary.first_position.to_string()));
     let rows: Vec<_> =
         rows.iter().map(|(name, value)| [format!("{name}:"), excerpt(value, VALUE_LENGTH)]).collect();
-    table(&rows)
+    table(&rows) + &unfinished_warning(summary).unwrap_or_default()
+}
+
+fn unfinished_warning(summary: &Summary) -> Option<String> {
+    let position = summary.unfinished?;
+    Some(match position > summary.last {
+        true => format!(
+            "warning: the export ends before the command at position {position}, which could still make recorded calls. \
+             Export again to include it and the later ones."
+        ),
+        false => format!(
+            "warning: a class may have stopped in the command at position {position}. A new engine makes the calls that \
+             have no recorded response."
+        ),
+    })
 }

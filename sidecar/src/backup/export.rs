@@ -19,9 +19,13 @@ use crate::snapshot::store::{Store, fetch_or_mark};
 use crate::util::ambient::{now_ms, random_id};
 
 mod base;
+mod open_calls;
+mod reader;
 pub(super) mod request;
 mod selection;
 pub(crate) mod source;
+#[cfg(test)]
+mod tests;
 
 use base::Base;
 use request::{Point, Request};
@@ -45,8 +49,7 @@ impl Export {
     pub(crate) async fn plan(source: Source, request: Request) -> Result<Self, Error> {
         let log = &source.log;
         let lineage = Lineage { incarnation: log.incarnation().await?, ancestors: log.ancestors().await? };
-        // The committed entries of a group that lost its quorum are still worth a backup.
-        let head = log.head().await.or_else(|error| log.own_end().ok_or(error))?;
+        let head = source.head().await?;
         if let Some(Point::Position(until)) = request.until
             && until >= head
         {
@@ -65,7 +68,6 @@ impl Export {
             cursors: request.cursors,
             spec: request.spec,
         };
-        let classes = history.classes.clone();
         let content = Content::History(Box::new(history));
         let header = Header { id: random_id().to_string(), created: now_ms(), first_position, content };
         let staged = match &source.snapshots {
@@ -74,9 +76,7 @@ impl Export {
             )),
             Some(_) | None => None,
         };
-        let reader = log.read(header.start()).await?;
-        let selection =
-            Selection::new(reader, start, (request.until, head..first_position), (classes, source.is_live));
+        let selection = Selection::open(source, &header, (start, &settings), (request.until, head)).await?;
         Ok(Self { header, selection, staged })
     }
 

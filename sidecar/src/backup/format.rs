@@ -10,6 +10,7 @@
 //! Integers are big-endian. `Header`, `Section` and `End` hold JSON. An `Abort` frame replaces the rest of a file
 //! that could not be completed. The entries come first, because a busy log is trimmed while a large snapshot is sent.
 
+pub(super) mod classes;
 pub(super) mod entry;
 pub(super) mod frame;
 pub(super) mod header;

@@ -25,6 +25,8 @@ mod imported_log;
 mod scan;
 mod snapshots;
 mod state;
+#[cfg(test)]
+mod tests;
 mod unpack;
 mod upload;
 

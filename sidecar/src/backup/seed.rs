@@ -76,7 +76,7 @@ pub fn seed_from_requests(
         last: Position(last),
         time: log_time,
         commands: last,
-        read_only: false,
+        ..Trailer::default()
     }))
 }
 

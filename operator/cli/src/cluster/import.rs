@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use decree_crds::{DecisionEngine, labels};
+use decree_sidecar::backup::Summary;
 use decree_wire::heartbeat::reason;
 use kube::ResourceExt;
 use serde_json::json;
@@ -12,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::agents::{self, Agent};
 use super::approval;
-use super::client::{self, Cluster, Target, refusal_code};
+use super::client::{self, Cluster, Target, engine_conditions, refusal_code};
 use crate::inspect;
 use crate::output::{self, Output};
 use crate::sidecar::status_code;
@@ -55,7 +56,7 @@ pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
     );
     let summary = inspect::verify(path)?;
     let cluster = Cluster::connect(target).await?;
-    let engine = Box::pin(prepare(&cluster, name, summary.first_position.0)).await?;
+    let engine = Box::pin(prepare(&cluster, name, &summary)).await?;
     Box::pin(upload(&cluster, &engine, options)).await.context("cannot import")?;
     output::note("The export is in the log. Waiting for the agents to apply it...");
     Box::pin(wait_until_ready(&cluster, &engine, options)).await?;
@@ -65,9 +66,9 @@ pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Checks that the engine waits for an upload, and makes sure that its own log starts at `needed` or later.
-async fn prepare(cluster: &Cluster, name: &str, needed: u64) -> Result<DecisionEngine> {
-    let mut attempts = 0;
+/// Checks that the engine can take the export, and makes sure that its own log starts after it.
+async fn prepare(cluster: &Cluster, name: &str, export: &Summary) -> Result<DecisionEngine> {
+    let (needed, mut attempts) = (export.first_position.0, 0);
     loop {
         let engine = cluster.engine(name).await?;
         let Some(import) = &engine.spec.import else {
@@ -80,6 +81,9 @@ async fn prepare(cluster: &Cluster, name: &str, needed: u64) -> Result<DecisionE
             import.s3.is_none(),
             "engine {name} imports the object in spec.import.s3. Remove that field to upload a file instead."
         );
+        if let Some(conflict) = engine_conditions(&engine).iter().find(|own| own.reason == "ImportConflict") {
+            bail!("engine {name} cannot import. {}", conflict.message);
+        }
         if let Some(first) = import.first_position {
             ensure!(
                 first.unsigned_abs() >= needed,
@@ -88,6 +92,9 @@ async fn prepare(cluster: &Cluster, name: &str, needed: u64) -> Result<DecisionE
             );
             return Ok(engine);
         }
+        // The sidecar checks this too. Once an import is complete, classes may be added.
+        export
+            .check_classes(&engine.spec.agents.iter().map(|agent| agent.class.clone()).collect::<Vec<_>>())?;
         let patch = json!({
             "metadata": {"resourceVersion": engine.resource_version()},
             "spec": {"import": {"firstPosition": needed}},

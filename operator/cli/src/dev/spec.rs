@@ -51,7 +51,7 @@ impl LocalSpec {
         let object = choose(engines, |object| object.name(), options.engine.as_deref(), "engine")?;
         let declared = object.engine().map_err(|errors| invalid(object, &errors))?.spec.agents;
         let classes = local_classes(&declared, options)?;
-        export.map_or(Ok(()), |export| ensure_exported(&classes, export))?;
+        export.map_or(Ok(()), |export| ensure_exported(&classes, &declared, export))?;
 
         let mut changed =
             Object { source: format!("{} with the flags", object.source), value: object.value.clone() };
@@ -191,17 +191,21 @@ fn localize(engine: &mut DecisionEngine, notices: &mut Vec<String>) {
     }
 }
 
-/// An only class takes the place of the export's only class. Otherwise the names must match.
-fn ensure_exported(classes: &[LocalClass], export: &Export) -> Result<()> {
+/// An only class takes the place of the export's only class, unless the spec has that one too. Otherwise the names must
+/// match.
+fn ensure_exported(classes: &[LocalClass], declared: &[Agent], export: &Export) -> Result<()> {
+    let names: Vec<_> = classes.iter().map(|class| class.name.clone()).collect();
     let exported = &export.summary.classes;
-    for LocalClass { name, .. } in classes.iter().filter(|_| exported.len() > 1) {
+    if let [name] = names.as_slice()
+        && (exported.len() > 1 || declared.iter().any(|agent| exported.contains(&agent.class)))
+    {
         ensure!(
             exported.contains(name),
             "the export has no class {name}. Choose one with --class: {}",
             exported.join(", ")
         );
     }
-    Ok(())
+    Ok(export.summary.check_classes(&names)?)
 }
 
 fn invalid(object: &Object, errors: &[String]) -> anyhow::Error {

@@ -222,3 +222,25 @@ fn dev_starts_from_an_export_and_resumes_with_or_without_it() {
     pay(run(&from), "new", 50);
     pay(run("--replicate=POST /"), "newer", 70);
 }
+
+#[test]
+fn a_class_that_the_export_lacks_does_not_get_the_history_of_another() {
+    let (directory, screening) = (tempfile::tempdir().unwrap(), example("screening"));
+    export_history(directory.path(), &[], &[("/payments", 10)]);
+    let class = |name| format!("  - {{class: {name}, app: {{port: 8000}}, apply: {{path: /}}}}\n");
+    std::fs::write(
+        directory.path().join("engine.yaml"),
+        format!("{ENGINE}{}{}", class("app"), class("audit")),
+    )
+    .unwrap();
+
+    let [credit, audit] = ["credit", "audit"].map(|class| format!("--run={class}='{screening}' 100"));
+    let (code, _, error) =
+        run(directory.path(), &["dev", "-f=engine.yaml", "--from", EXPORT, &credit, &audit]);
+    assert!(code == 1 && error.contains("no class credit or audit, only app"), "{error}");
+    let (code, _, error) = run(
+        directory.path(),
+        &["replay", EXPORT, "-f=engine.yaml", "--class=credit", "--", &screening, "100"],
+    );
+    assert!(code == 2 && error.contains("no class credit. Choose one with --class: app"), "{error}");
+}

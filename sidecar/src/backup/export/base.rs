@@ -99,8 +99,8 @@ impl Base {
             start: Trailer {
                 last: first.id.position,
                 time: *log_time,
-                commands: 0,
                 read_only: settings.is_read_only(),
+                ..Trailer::default()
             },
         }))
     }

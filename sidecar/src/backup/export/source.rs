@@ -1,11 +1,14 @@
 //! What an export is read from.
 
+use std::fmt::Debug;
 use std::sync::Arc;
 
 use decree_wire::document::skips::Skips;
+use decree_wire::heartbeat::State;
 use decree_wire::position::{EngineName, Position};
 
-use crate::log::Log;
+use crate::log::{self, Log};
+use crate::replica::Handle;
 use crate::snapshot::staging::StagingArea;
 use crate::snapshot::store::Store;
 
@@ -19,6 +22,43 @@ pub(crate) struct Source {
     pub(crate) snapshots: Option<(Arc<dyn Store>, StagingArea)>,
     pub(crate) skips: Skips,
     pub(crate) accepted_replay: Option<Position>,
-    /// Whether agents are running, and about to record the statuses of the last commands.
-    pub(crate) is_live: bool,
+    pub(crate) agents: Agents,
+}
+
+/// Whether the engine's agents may still add notes about the last commands.
+#[derive(Clone, Debug)]
+pub(crate) enum Agents {
+    /// They may, and one of them exports.
+    Running {
+        class: String,
+        replica: Arc<dyn OwnReplica>,
+    },
+    /// They may, but not to this copy of the log.
+    Unknown,
+    Stopped,
+}
+
+/// The replica of the agent that exports.
+pub(crate) trait OwnReplica: Debug + Send + Sync {
+    /// The last position that it has processed, and whether it is working on the next ones.
+    fn reached(&self) -> (Option<Position>, bool);
+}
+
+impl OwnReplica for Handle {
+    fn reached(&self) -> (Option<Position>, bool) {
+        self.with_progress(|progress| {
+            (progress.position, !matches!(progress.state, State::Halted | State::Waiting))
+        })
+    }
+}
+
+impl Source {
+    pub(super) fn is_live(&self) -> bool {
+        matches!(self.agents, Agents::Running { .. })
+    }
+
+    /// The log's next position. The committed entries of a group that lost its quorum are still worth a backup.
+    pub(super) async fn head(&self) -> Result<Position, log::Error> {
+        self.log.head().await.or_else(|error| self.log.own_end().ok_or(error))
+    }
 }

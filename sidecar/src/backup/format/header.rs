@@ -49,6 +49,7 @@ pub(crate) struct History {
     pub(crate) level: u32,
     /// The origin for a new engine, still without the gap of its import.
     pub(crate) origin: Origin,
+    /// The classes at the export's start. Its settings entries can change them.
     pub(crate) classes: Vec<String>,
     /// One for each class, or none if the entries begin at the log's start.
     pub(crate) snapshots: Vec<Manifest>,
@@ -80,6 +81,9 @@ pub(crate) struct Trailer {
     pub(crate) commands: u64,
     /// Whether the engine was read-only there.
     pub(crate) read_only: bool,
+    /// See `Summary::unfinished`. Only from protocol level 11.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unfinished: Option<Position>,
 }
 
 /// How a part's content is structured.

@@ -1,11 +1,13 @@
 //! Describes an export to its user.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use decree_wire::position::{EngineName, Position};
 use serde::{Deserialize, Serialize};
 
+use super::classes::Classes;
 use super::header::{Content, Header, Trailer};
+use crate::backup::error::Error;
 use crate::snapshot::manifest::AppState;
 
 /// What a verified export holds. Times are in milliseconds since the Unix epoch.
@@ -19,8 +21,11 @@ pub struct Summary {
     pub engine: Option<EngineName>,
     /// When the export was created.
     pub created: i64,
-    /// The exported engine's classes.
+    /// The exported engine's classes at the export's end.
     pub classes: Vec<String>,
+    /// The classes that only earlier entries have.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub removed_classes: BTreeSet<String>,
     /// The snapshots that the entries follow. Without any, the entries begin at the log's start.
     pub snapshots: Vec<SnapshotSummary>,
     /// The number of commands among the entries, including duplicates.
@@ -31,6 +36,10 @@ pub struct Summary {
     pub time: i64,
     /// Whether the engine was read-only there.
     pub read_only: bool,
+    /// A command that may not have made all its recorded calls. If it is after `last`, the export ends early because of
+    /// it. Otherwise a class had stopped at it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfinished: Option<Position>,
     /// For each class, the first position whose events were not emitted.
     pub cursors: BTreeMap<String, Position>,
     /// The lowest `spec.import.firstPosition` of an engine that imports it.
@@ -55,9 +64,22 @@ pub struct SnapshotSummary {
 }
 
 impl Summary {
+    /// Checks that an engine with these classes can import the export.
+    ///
+    /// # Errors
+    /// Fails if the export lacks one of them, unless its only class is renamed.
+    pub fn check_classes(&self, classes: &[String]) -> Result<(), Error> {
+        self.final_classes().check(classes)
+    }
+
+    pub(crate) fn final_classes(&self) -> Classes {
+        Classes { current: self.classes.clone(), removed: self.removed_classes.clone() }
+    }
+
     pub(super) fn new(
         header: &Header,
-        Trailer { last, time, commands, read_only }: Trailer,
+        Trailer { last, time, commands, read_only, unfinished }: Trailer,
+        classes: Classes,
         bytes: u64,
     ) -> Self {
         let describe = |class: Option<&String>, position, state: &AppState| {
@@ -83,12 +105,14 @@ impl Summary {
             id: header.id.clone(),
             engine: history.map(|history| history.engine.clone()),
             created: header.created,
-            classes: history.map(|history| history.classes.clone()).unwrap_or_default(),
+            classes: classes.current,
+            removed_classes: classes.removed,
             snapshots,
             commands,
             last,
             time,
             read_only,
+            unfinished,
             cursors: history.map(|history| history.cursors.clone()).unwrap_or_default(),
             first_position: header.first_position,
             bytes,

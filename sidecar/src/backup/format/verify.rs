@@ -8,6 +8,7 @@ use decree_wire::entry::{Body, Entry};
 use decree_wire::position::Position;
 use sha2::{Digest, Sha256};
 
+use super::classes::Classes;
 use super::entry;
 use super::frame::{Frame, FrameReader, Kind};
 use super::header::{Header, PartKind, Section, Trailer};
@@ -59,7 +60,13 @@ pub(crate) fn verify_rest(
 ) -> Result<(Summary, Frame), Error> {
     let mut sections =
         Sections { frames, forward, data: Bytes::new(), boundary: None, failure: None, hash: Sha256::new() };
-    let mut entries = EntryCheck { header, next: header.start(), has_settings: false, last_effect: None };
+    let mut entries = EntryCheck {
+        header,
+        next: header.start(),
+        has_settings: false,
+        last_effect: None,
+        classes: Classes::at_start(header),
+    };
     let mut parts = header.parts().into_iter();
     loop {
         let frame = sections.next()?;
@@ -74,7 +81,7 @@ pub(crate) fn verify_rest(
             Kind::End if parts.next().is_none() => {
                 let trailer = frame.json()?;
                 entries.finish(trailer).map_err(Error::malformed)?;
-                return Ok((Summary::new(header, trailer, sections.frames.offset), frame));
+                return Ok((Summary::new(header, trailer, entries.classes, sections.frames.offset), frame));
             }
             Kind::End => Err(io::Error::other("a snapshot's file is missing")),
             Kind::Header | Kind::Data | Kind::Abort => Err(io::Error::other("its frames are out of order")),
@@ -212,6 +219,7 @@ struct EntryCheck<'a> {
     has_settings: bool,
     /// The last entry that is not a note or a barrier.
     last_effect: Option<Position>,
+    classes: Classes,
 }
 
 impl EntryCheck<'_> {
@@ -231,6 +239,7 @@ impl EntryCheck<'_> {
             if !matches!(entry.body, Body::Control(Control::Barrier(_))) {
                 self.last_effect = Some(entry.position);
             }
+            self.classes.observe(&entry);
             visit(entry);
         }
         first.map_or(Ok(()), |_| Err(io::Error::other("a section has no entries")))

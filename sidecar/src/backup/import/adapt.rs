@@ -9,9 +9,10 @@ use decree_wire::document::snapshots::Source;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::origin::Origin;
 use decree_wire::position::Position;
-use decree_wire::settings::Settings;
+use decree_wire::settings::{IMPORT_LEVEL, Settings};
 
 use crate::backup::error::Error;
+use crate::backup::format::classes::Classes;
 use crate::backup::format::entry::fingerprint;
 use crate::backup::format::header::{Content, Header};
 use crate::log::note::Note;
@@ -29,12 +30,12 @@ pub(super) struct Adapter {
 }
 
 impl Adapter {
-    pub(super) fn new(header: &Header, own: Settings, gap: Range<Position>) -> Self {
+    pub(super) fn new(header: &Header, exported: &Classes, own: Settings, gap: Range<Position>) -> Self {
         let mut origin = header
             .history()
             .map_or_else(|| Origin::new(own.engine.clone()), |history| history.origin.clone());
         origin.add_gap(gap);
-        let renamed = renamed(header, &own.classes.keys().cloned().collect::<Vec<_>>());
+        let renamed = exported.renamed(&own.classes.keys().cloned().collect::<Vec<_>>());
         Self { own, origin, renamed }
     }
 
@@ -81,16 +82,21 @@ impl Adapter {
     }
 }
 
-fn renamed(header: &Header, classes: &[String]) -> Option<(String, String)> {
-    match (header.history()?.classes.as_slice(), classes) {
-        ([old], [new]) if old != new => Some((old.clone(), new.clone())),
-        _ => None,
-    }
+/// Whether the adapter needs the classes at the export's end. Otherwise those at its start do.
+pub(super) fn needs_final_classes(header: &Header, own: &Settings) -> bool {
+    let initial = header.history().filter(|_| !renames_by_initial_classes(header, own.level()));
+    initial.is_some_and(|history| own.classes.keys().any(|class| !history.classes.contains(class)))
+}
+
+/// Whether the export and a log at `level` both predate level 11. Such a log may hold an import already, which must keep
+/// the names with which it was first applied.
+pub(super) fn renames_by_initial_classes(header: &Header, level: u32) -> bool {
+    header.history().is_some_and(|history| history.level.max(level) <= IMPORT_LEVEL)
 }
 
 /// Checks that an engine with these `classes` can start from the export. `sources` is `None` if its snapshots are off.
 pub(super) fn check_fit(
-    header: &Header,
+    (header, exported): (&Header, &Classes),
     first_position: Position,
     classes: &[String],
     sources: Option<&BTreeMap<String, Source>>,
@@ -103,6 +109,7 @@ pub(super) fn check_fit(
             header.first_position
         ));
     }
+    exported.check(classes)?;
     let states: Vec<(&String, &AppState)> = match (&header.content, classes) {
         (_, []) => return refuse("the log's settings list no class".into()),
         (Content::Seed { state: None, .. }, _) => Vec::new(),
@@ -118,15 +125,13 @@ pub(super) fn check_fit(
         }
         (Content::History(history), _) if history.snapshots.is_empty() => Vec::new(),
         (Content::History(history), _) => {
-            let is_renamed = renamed(header, classes).is_some();
+            let renamed = exported.renamed(classes);
             let mut states = Vec::new();
             for class in classes {
-                let Some(manifest) =
-                    history.snapshots.iter().find(|own| is_renamed || own.id.class == *class)
-                else {
+                let name = renamed.as_ref().map_or(class, |(old, _)| old);
+                let Some(manifest) = history.snapshots.iter().find(|own| own.id.class == *name) else {
                     return refuse(format!(
-                        "the export has no snapshot of class {class}, only of {}; create the engine again with those classes",
-                        history.classes.join(", ")
+                        "the export has no snapshot of class {name}; run decree snapshot, and export again"
                     ));
                 };
                 states.push((class, &manifest.state));

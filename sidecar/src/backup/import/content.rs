@@ -5,13 +5,13 @@ use std::sync::Arc;
 use decree_wire::position::Position;
 
 use super::adapt::Adapter;
-use super::unpack::section_name;
+use super::unpack::open_section;
 use crate::backup::error::Error;
 use crate::backup::format::entry;
 use crate::backup::format::frame::Chain;
 use crate::backup::format::header::{Content, Header};
 use crate::log::StoredEntry;
-use crate::snapshot::part::{Part, PartReader};
+use crate::snapshot::part::PartReader;
 use crate::snapshot::staging::Staging;
 
 /// Size limits of one batch.
@@ -57,8 +57,7 @@ impl Cursor {
         while entries.len() < BATCH && bytes < BATCH_BYTES {
             let Some(record) = self.open.as_mut().map(PartReader::record).transpose()?.flatten() else {
                 let Some(first) = sections.get(self.section) else { break };
-                let part = Part { name: section_name(*first), bytes: 0, sha256: String::new() };
-                (self.open, self.section) = (Some(PartReader::open(staging, &part)?), self.section + 1);
+                (self.open, self.section) = (Some(open_section(staging, *first)?), self.section + 1);
                 continue;
             };
             let length = record.len();

@@ -9,14 +9,16 @@ use decree_wire::position::Position;
 use decree_wire::settings::Settings;
 use tokio::time::{Instant, sleep};
 
-use super::adapt::Adapter;
+use super::adapt::{Adapter, needs_final_classes};
 use super::content::ImportedContent;
 use super::snapshots;
 use super::state::{Progress, Shared, State, Target};
 use super::unpack::Unpacked;
 use crate::backup::error::Error;
+use crate::backup::format::classes::Classes;
 use crate::backup::format::frame::{Chain, Kind};
 use crate::backup::format::header::{Header, Trailer};
+use crate::log::note::{Content, Note};
 use crate::log::{self, Batch};
 
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
@@ -64,8 +66,12 @@ async fn unpack(shared: &Shared) -> Result<Option<ImportedContent>, Error> {
             }
         }
     };
+    let classes = match needs_final_classes(&unpacked.header, &settings) {
+        true => unpacked.final_classes().await?,
+        false => Classes::at_start(&unpacked.header),
+    };
     let Unpacked { id, header, staging, sections, .. } = unpacked;
-    let adapter = Adapter::new(&header, settings, last.next()..end);
+    let adapter = Adapter::new(&header, &classes, settings, last.next()..end);
     snapshots::store(shared, &header, &adapter, &staging).await?;
     let Target { class, events, .. } = &shared.target;
     // A seed's requests were made before the engine existed.
@@ -124,7 +130,17 @@ impl Scan<'_> {
         let record = match body {
             Body::Command(record) if record.is_import() && !self.is_ended() => record,
             Body::Control(Control::Settings(settings)) => {
-                self.settings.get_or_insert(settings);
+                let first = self.settings.get_or_insert_with(|| settings.clone());
+                let added = settings.classes.into_keys().find(|class| !first.classes.contains_key(class));
+                let level = first.level();
+                self.update(|progress| {
+                    (progress.level, progress.added_class) = (level, added);
+                    true
+                });
+                return Ok(());
+            }
+            body if matches!(Note::of_any_class(&body), Some(Note { content: Content::History(_), .. })) => {
+                self.update(|progress| !std::mem::replace(&mut progress.has_history, true));
                 return Ok(());
             }
             _ => return Ok(()),

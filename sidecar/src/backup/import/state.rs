@@ -54,6 +54,12 @@ pub(super) enum State {
 pub(super) struct Progress {
     /// The engine's classes, once the scan has found the settings and reached the log's end.
     pub(super) classes: Option<Vec<String>>,
+    /// The protocol level of the log's first settings.
+    pub(super) level: u32,
+    /// A class that the last settings have, but the first ones lack. The export is adapted to the first.
+    pub(super) added_class: Option<String>,
+    /// Whether agents have applied commands of this log.
+    pub(super) has_history: bool,
     /// The export that was started last, and the number of its frames.
     pub(super) export: Option<(Chain, u64)>,
     /// Who appended the last of them, and when it was read.

@@ -5,8 +5,11 @@ use tokio::fs::File;
 use tokio::io::AsyncWriteExt;
 
 use crate::backup::error::{Error, blocking};
+use crate::backup::format::classes::Classes;
+use crate::backup::format::entry;
 use crate::backup::format::frame::{Chain, Frame, Kind, MAX_PAYLOAD};
 use crate::backup::format::header::{Header, Section, Trailer};
+use crate::snapshot::part::{Part, PartReader};
 use crate::snapshot::staging::Staging;
 
 /// The number of frames between two checks of the free disk space.
@@ -29,13 +32,34 @@ pub(super) struct Unpacked {
 }
 
 /// The staged name of the section of entries that starts at `first`. No part has such a name.
-pub(super) fn section_name(first: Position) -> String {
+fn section_name(first: Position) -> String {
     format!("entries-{first}")
+}
+
+/// Opens the staged section of entries that starts at `first`.
+pub(super) fn open_section(staging: &Staging, first: Position) -> Result<PartReader, Error> {
+    Ok(PartReader::open(staging, &Part { name: section_name(first), bytes: 0, sha256: String::new() })?)
 }
 
 impl Unpacked {
     pub(super) fn new(id: Chain, header: Header, staging: Staging) -> Self {
         Self { id, chain: id, frames: 1, header, staging, sections: Vec::new(), end: None, file: None }
+    }
+
+    /// Reads all entries to find the classes at the export's end.
+    pub(super) async fn final_classes(&self) -> Result<Classes, Error> {
+        let (staging, sections) = (self.staging.clone(), self.sections.clone());
+        let mut classes = Classes::at_start(&self.header);
+        blocking(move || {
+            for first in sections {
+                let mut section = open_section(&staging, first)?;
+                while let Some(record) = section.record()? {
+                    classes.observe(&entry::decode(record.into())?.entry);
+                }
+            }
+            Ok(classes)
+        })
+        .await
     }
 
     /// Adds the next frame, which is at `position`. The agent that appended it has verified it.

@@ -12,9 +12,10 @@ use futures::stream::BoxStream;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::adapt::check_fit;
+use super::adapt::{check_fit, renames_by_initial_classes};
 use super::state::{Progress, Shared, State};
 use crate::backup::error::{Error, blocking};
+use crate::backup::format::classes::Classes;
 use crate::backup::format::frame::{Chain, Frame, FrameReader};
 use crate::backup::format::summary::Summary;
 use crate::backup::format::verify::{read_header, verify_rest};
@@ -41,25 +42,43 @@ pub(super) async fn run(
         let (header, first) = read_header(&mut frames)?;
         let writer = format!("/decree/import/{}/{}", shared.target.agent, random_id().simple());
         let mut upload = Upload { shared: &shared, id: frames.chain(), writer, sent: 0, is_started: false };
-        if let Some(Progress { classes: Some(classes), .. }) =
-            runtime.block_on(upload.wait(|progress| progress.classes.is_some()))?
-        {
-            let snapshots = shared.target.snapshots.settings();
-            check_fit(
-                &header,
-                first_position,
-                &classes,
-                snapshots.as_ref().map(|own| &own.configured.sources),
-            )?;
+        let progress = runtime.block_on(upload.wait(|progress| progress.classes.is_some()))?;
+        let is_old = progress.as_ref().is_some_and(|own| renames_by_initial_classes(&header, own.level));
+        let own = progress.map(own_classes).transpose()?;
+        let snapshots = shared.target.snapshots.settings();
+        let sources = snapshots.as_ref().map(|own| &own.configured.sources);
+        let check = |exported: &Classes| {
+            own.iter().try_for_each(|own| check_fit((&header, exported), first_position, own, sources))
+        };
+        // Refuse early, unless the entries may still add a class that the engine has.
+        let initial = Classes::at_start(&header);
+        if header.history().is_none() || own.iter().flatten().all(|class| initial.current.contains(class)) {
+            check(&initial)?;
         }
         runtime.block_on(upload.append(&first))?;
         let (summary, last) =
             verify_rest(frames, &header, |frame| runtime.block_on(upload.append(frame)), |_| {})?;
+        let exported = summary.final_classes();
+        check(&exported)?;
+        if is_old && own.iter().any(|own| initial.renamed(own) != exported.renamed(own)) {
+            let why = "the classes change within the export; export again with this version of Decree";
+            return Err(Error::Refused(why.into()));
+        }
         runtime.block_on(upload.append(&last))?;
         runtime.block_on(upload.wait(|_| false))?;
         Ok(summary)
     })
     .await
+}
+
+/// The classes of a log without a complete import. Fails if it must not get one.
+fn own_classes(Progress { classes, added_class, has_history, .. }: Progress) -> Result<Vec<String>, Error> {
+    let why = match added_class {
+        _ if has_history => "the log has the commands of an earlier engine".to_owned(),
+        Some(class) => format!("the engine was created without class {class}"),
+        None => return Ok(classes.unwrap_or_default()),
+    };
+    Err(Error::Refused(format!("{why}; import into a new engine with another name")))
 }
 
 struct Upload<'a> {

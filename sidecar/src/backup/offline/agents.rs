@@ -18,7 +18,7 @@ use crate::backend::raft::stopped;
 use crate::backend::raft::types::LogId;
 use crate::backup::error::{Error, blocking};
 use crate::backup::export::request::Request;
-use crate::backup::export::source::Source;
+use crate::backup::export::source::{Agents, Source};
 use crate::backup::overlay::Overlay;
 use crate::snapshot::local::LocalStore;
 use crate::snapshot::s3::S3Store;
@@ -78,7 +78,7 @@ fn open(agents: &[AgentDirs], area: StagingArea) -> Result<(Source, Arc<ReadOnly
         snapshots: Some((Overlay::of(store), area)),
         skips: document.skips,
         accepted_replay: extensions.accept_replay,
-        is_live: false,
+        agents: Agents::Stopped,
     };
     Ok((source, log))
 }

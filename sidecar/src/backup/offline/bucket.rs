@@ -15,7 +15,7 @@ use crate::backend::raft::archive::read::Archive;
 use crate::backend::raft::storage::genesis::Genesis;
 use crate::backup::error::Error;
 use crate::backup::export::request::Request;
-use crate::backup::export::source::Source;
+use crate::backup::export::source::{Agents, Source};
 use crate::backup::overlay::Overlay;
 use crate::snapshot::catalog::Catalog;
 use crate::snapshot::manifest::Lineage;
@@ -52,7 +52,7 @@ pub async fn export_from_bucket(
         snapshots: Some((store, area.clone())),
         skips,
         accepted_replay: None,
-        is_live: false,
+        agents: Agents::Unknown,
     };
     write::export(source, (log, &area), request, out).await
 }

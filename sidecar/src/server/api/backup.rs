@@ -8,6 +8,7 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
+use decree_wire::document::Order;
 use decree_wire::position::Position;
 use futures::{StreamExt, TryStreamExt};
 use http::{StatusCode, header};
@@ -16,7 +17,7 @@ use super::state::ApiState;
 use crate::agent::Agent;
 use crate::backend::raft::archive::fallback::FallbackLog;
 use crate::backup::export::Export;
-use crate::backup::export::source::Source;
+use crate::backup::export::source::{Agents, Source};
 use crate::backup::{self, Error, Summary, pipe, reexport};
 use crate::server::problem::Problem;
 
@@ -36,7 +37,10 @@ pub(super) async fn export(State(state): State<ApiState>, request: Request) -> R
         snapshots: features.snapshots.settings().map(|_| store()).transpose()?,
         skips: state.agent.document().map(|document| document.skips.clone()).unwrap_or_default(),
         accepted_replay: features.extensions().extensions.accept_replay,
-        is_live: true,
+        agents: Agents::Running {
+            class: state.agent.class().map(|class| class.name).unwrap_or_default(),
+            replica: Arc::new(engine.replica.clone()),
+        },
     };
     let export = Box::pin(plan(&state.agent, source, request)).await?;
     let chunks = pipe::stream_of(move |out| {
@@ -77,6 +81,16 @@ pub(super) async fn import(
             "this engine has its own history; import into a new engine that has spec.import".into(),
         )
     })?;
+    // Until then, the topic may be an earlier engine's log, whose agents would halt at the export's records.
+    let lacks_topic = state.agent.document().is_some_and(|document| match document.order() {
+        Some(Order::Kafka(kafka)) => kafka.topic_id.is_none(),
+        Some(Order::Pulsar(pulsar)) => pulsar.topic_id.is_none(),
+        Some(Order::Group(_)) | None => false,
+    });
+    if lacks_topic {
+        let why = "the operator has not accepted the log topic; see the engine's conditions";
+        return Err(Error::Unavailable(why.into()).into());
+    }
     let export = request.into_body().into_data_stream().map_err(io::Error::other);
     Ok(Json(import.upload(export.boxed()).await?))
 }

@@ -1,0 +1,201 @@
+//! Waits until a command can make no more recorded calls, so that an export has all of its responses.
+//!
+//! A response to every call so far proves nothing, because the command may make another. A class has finished a command
+//! if the exporting replica has, or if the log has its history record, a later snapshot or a later command's call.
+//! Duplicates and replays leave no such proof, and neither does a class that is halted or has no pods. A class that
+//! stays silent therefore counts as stopped, and does not keep the others' commands out of the export.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use decree_wire::control::Control;
+use decree_wire::entry::{Body, Entry};
+use decree_wire::position::Position;
+use decree_wire::settings::Settings;
+use tokio::time::{Instant, sleep};
+
+use super::reader::ExportReader;
+use super::source::{Agents, Source};
+use crate::backup::error::Error;
+use crate::backup::format::header::Header;
+use crate::log::note::{Content, Note};
+use crate::util::ambient::now_ms;
+
+/// How long an export waits, for all its commands together. The client gets no data meanwhile.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a working class may be silent after a call. This exceeds the backoff between delivery attempts.
+const SILENCE_AFTER_CALL_MS: i64 = 45_000;
+/// The same before a command's first call. This exceeds the longest delay of a history record.
+const SILENCE_MS: i64 = 15_000;
+
+/// The state of a command's calls. Among several classes, the greatest counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Calls {
+    Closed,
+    /// A class made calls, and stopped without proof that it had finished the command.
+    Abandoned,
+    Open,
+}
+
+/// What the log shows of a class's work.
+#[derive(Clone, Copy, Debug, Default)]
+struct ClassProgress {
+    /// Every command before this position is finished.
+    unfinished: Position,
+    /// The last command that made a call.
+    calling: Option<Position>,
+    /// The time until which its last note shows it to be working.
+    active_until: i64,
+}
+
+/// The state of the engine at one moment.
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    time: i64,
+    /// See `OwnReplica::reached`.
+    own: (Option<Position>, bool),
+    /// Read last, so that every note up to that moment lies before it.
+    head: Position,
+    /// Whether the export has waited long enough.
+    is_final: bool,
+}
+
+/// Reads ahead of an export. It reads nothing unless a class records calls.
+#[derive(Debug)]
+pub(super) struct OpenCalls {
+    source: Source,
+    reader: Option<ExportReader>,
+    /// The classes that record the current command's calls.
+    recording: Vec<String>,
+    classes: BTreeMap<String, ClassProgress>,
+    sample: Option<Sample>,
+    /// When the export began. No selected command is newer, whatever the log's clock says.
+    started: i64,
+    deadline: Option<Instant>,
+    /// The export cannot hold a note from this position on.
+    limit: Position,
+    /// The first command that has a call beyond that limit.
+    overflowed: Option<Position>,
+    /// Whether the last settings that were read are read-only.
+    pub(super) is_read_only: bool,
+}
+
+impl OpenCalls {
+    pub(super) fn new(source: Source, header: &Header) -> Self {
+        let classes = header.snapshots().iter().map(|manifest| {
+            let unfinished = manifest.id.position.next();
+            (manifest.id.class.clone(), ClassProgress { unfinished, ..ClassProgress::default() })
+        });
+        Self {
+            source,
+            reader: None,
+            recording: Vec::new(),
+            classes: classes.collect(),
+            sample: None,
+            started: header.created,
+            deadline: None,
+            limit: header.first_position,
+            overflowed: None,
+            is_read_only: false,
+        }
+    }
+
+    /// Applies `settings` to the commands that follow.
+    pub(super) fn adopt(&mut self, settings: &Settings) {
+        let classes = settings.classes.iter().filter(|_| !settings.is_read_only());
+        let recording = classes.filter(|(_, class)| !class.extensions.recorded.is_empty());
+        self.recording = recording.map(|(name, _)| name.clone()).collect();
+    }
+
+    /// The responses of all closed commands lie before this position.
+    pub(super) fn end(&self) -> Position {
+        self.reader.as_ref().map(|reader| reader.next).unwrap_or_default()
+    }
+
+    /// Returns [`Calls::Open`] only if waiting longer is not possible. Positions must increase.
+    pub(super) async fn wait(&mut self, command: Position, log_time: i64) -> Result<Calls, Error> {
+        loop {
+            if self.overflowed.is_some_and(|first| first <= command) {
+                return Ok(Calls::Open);
+            }
+            let reached = self.sample.filter(|sample| self.end() >= sample.head);
+            let states = self.recording.iter().map(|class| self.state(class, (command, log_time), reached));
+            let calls = states.max().unwrap_or(Calls::Closed);
+            if calls != Calls::Open || reached.is_some_and(|sample| sample.is_final) {
+                return Ok(calls);
+            }
+            if reached.is_some() {
+                self.deadline.get_or_insert_with(|| Instant::now() + WAIT_TIMEOUT);
+                sleep(POLL_INTERVAL).await;
+            }
+            match self.sample.filter(|_| reached.is_none()) {
+                Some(sample) => self.read(command, sample.head).await?,
+                None => self.take_sample().await?,
+            }
+        }
+    }
+
+    /// `sample` is `None` until the log has been read up to its head.
+    fn state(&self, class: &str, (command, log_time): (Position, i64), sample: Option<Sample>) -> Calls {
+        let progress = self.classes.get(class).copied().unwrap_or_default();
+        if command < progress.unfinished {
+            return Calls::Closed;
+        }
+        let Some(Sample { time, own: (reached, is_working), .. }) = sample else { return Calls::Open };
+        let active_until = progress.active_until.max(log_time.min(self.started).saturating_add(SILENCE_MS));
+        match &self.source.agents {
+            Agents::Running { class: own, .. } if own == class && reached >= Some(command) => Calls::Closed,
+            Agents::Running { class: own, .. } if own == class && is_working => Calls::Open,
+            Agents::Running { .. } | Agents::Unknown if time < active_until => Calls::Open,
+            _ if progress.calling == Some(command) => Calls::Abandoned,
+            _ => Calls::Closed,
+        }
+    }
+
+    async fn take_sample(&mut self) -> Result<(), Error> {
+        let (own, is_final) = match &self.source.agents {
+            Agents::Running { replica, .. } => {
+                (replica.reached(), self.deadline.is_some_and(|deadline| Instant::now() >= deadline))
+            }
+            Agents::Unknown | Agents::Stopped => ((None, false), true),
+        };
+        self.sample = Some(Sample { time: now_ms(), own, head: self.source.head().await?, is_final });
+        Ok(())
+    }
+
+    async fn read(&mut self, command: Position, head: Position) -> Result<(), Error> {
+        let reader = match self.reader.take() {
+            Some(reader) => reader,
+            None => ExportReader::open(&*self.source.log, command).await?,
+        };
+        let entries = self.reader.insert(reader).read(head).await?;
+        entries.iter().for_each(|stored| self.observe(&stored.entry));
+        Ok(())
+    }
+
+    fn observe(&mut self, entry: &Entry) {
+        if let Body::Control(Control::Settings(settings)) = &entry.body {
+            self.is_read_only = settings.is_read_only();
+        }
+        let Some(Note { class, content, .. }) = Note::of_any_class(&entry.body) else { return };
+        let progress = self.classes.entry(class).or_default();
+        // A note about a later position was meant for a log that has lost its end.
+        let unfinished = progress.unfinished..entry.position;
+        let silence = match content {
+            Content::Call(call) if unfinished.contains(&call.position) => {
+                (progress.unfinished, progress.calling) = (call.position, Some(call.position));
+                if entry.position >= self.limit {
+                    self.overflowed = Some(call.position.min(self.overflowed.unwrap_or(call.position)));
+                }
+                SILENCE_AFTER_CALL_MS
+            }
+            Content::History(record) if record.first().is_some() && unfinished.contains(&record.last) => {
+                progress.unfinished = record.last.next();
+                SILENCE_MS
+            }
+            _ => return,
+        };
+        progress.active_until = entry.log_time.min(now_ms()).saturating_add(silence);
+    }
+}
