@@ -178,8 +178,10 @@ impl Outcome {
         let problem = self.problems.first().map(|problem| problem.reason);
         let has_agents = plan::agents(&fetched.pods).next().is_some();
         let periodic = context.engine_cache().requeue_delay(name, has_agents, Instant::now());
-        let requested =
-            [self.applied.again, self.remediation.again, self.quotas.requeue].into_iter().flatten();
+        let read_only = plan::read_only::recheck(&self.plan.alerts);
+        let requested = [self.applied.again, self.remediation.again, self.quotas.requeue, read_only]
+            .into_iter()
+            .flatten();
         Next::Requeue { delay: requested.fold(periodic, Duration::min), problem }
     }
 }

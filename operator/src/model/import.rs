@@ -37,3 +37,19 @@ pub(crate) fn conflict() -> Problem {
             .into(),
     )
 }
+
+/// The problem of an importing engine that finds a topic whose settings predate the mark of an import.
+pub(crate) fn unproven(adopt_field: &str) -> Problem {
+    let message = format!(
+        "An earlier engine with this name left a log that does not show whether it was started for an import. If that \
+         engine had this spec.import, set {adopt_field}: true. Otherwise import into an engine with another name."
+    );
+    Problem { message, ..conflict() }
+}
+
+/// The problem of an engine without `spec.import` that finds the log of an importing one.
+pub(crate) fn missing() -> Problem {
+    let message = "An earlier engine with this name started this log for an import. Create this engine again with that \
+                   engine's spec.import, or under another name.";
+    Problem { message: message.into(), ..conflict() }
+}

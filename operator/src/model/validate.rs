@@ -46,6 +46,7 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
         spec.upstreams.iter().filter(|upstream| upstream.record).map(|upstream| upstream.name.clone());
     classes.iter_mut().for_each(|class| class.settings.extensions.recorded = recorded.clone().collect());
     classes.iter_mut().for_each(|class| class.settings.extensions.read_only = spec.read_only);
+    classes.iter_mut().for_each(|class| class.settings.extensions.imports = spec.import.is_some());
     class::check_enrichments(spec, &mut errors);
     errors.require(!spec.agents.is_empty(), "spec.agents must have at least one class");
     unique(classes.iter().map(|class| &class.name), "spec.agents[].class", &mut errors);
@@ -288,6 +289,14 @@ agents:
         for part in ["but expire is repeated", "spec.schedules[expire].cron \"0 0 30 2 *\" is never due"] {
             assert!(message.contains(part), "{part} in {message}");
         }
+    }
+
+    #[test]
+    fn the_settings_of_an_importing_engine_say_so_from_level_11() {
+        let spec = "{consensusGroup: {name: g}, import: {}, agents: [{class: a, app: {port: 80}, apply: {path: /}}]}";
+        let engine = validate(&object(spec)).unwrap();
+        let imports = |level| engine.settings_at("c", Some(level)).classes["a"].extensions.imports;
+        assert_eq!([10, 11].map(imports), [false, true]);
     }
 
     #[test]

@@ -2,6 +2,8 @@
 
 mod adoption;
 mod cutover;
+mod open_call;
 mod point_in_time;
 mod proposals;
+mod refusals;
 mod volumes;

@@ -4,7 +4,7 @@ pub mod acls;
 pub(super) mod action;
 pub(super) mod events;
 pub mod group;
-mod import;
+pub(super) mod import;
 pub(super) mod level;
 pub mod log;
 pub mod mirror;

@@ -20,7 +20,7 @@ use crate::controller::engine::mirror::{GroupTopics, wanted};
 use crate::controller::engine::observed::Fetched;
 use crate::controller::engine::plan::action::{Action, Plan};
 use crate::controller::engine::plan::group::{self, Verdict};
-use crate::controller::engine::plan::{level, mirror, settings};
+use crate::controller::engine::plan::{import, level, mirror, settings};
 use crate::model::conditions::Problem;
 use crate::model::sidecar_config::Log;
 use crate::model::spec::Engine;
@@ -144,7 +144,20 @@ impl RaftLog<'_> {
         let mut recorded = plan.log.take().filter(|log| log.incarnation == id).and_then(|log| log.settings);
         match verdict {
             Verdict::Settled(position, first) => {
-                settings::plan(self.engine, fetched, (position, &first), (&id, &mut recorded), plan);
+                match import::group_conflict(fetched, genesis.position(0), &first)
+                    .filter(|_| recorded.is_none())
+                {
+                    Some(problem) => plan.problems.push(problem),
+                    None => {
+                        _ = settings::plan(
+                            self.engine,
+                            fetched,
+                            (position, &first),
+                            (&id, &mut recorded),
+                            plan,
+                        )
+                    }
+                }
             }
             Verdict::Unsettled => {
                 plan.actions.push(Action::AppendSettings(level::first_settings(self.engine, fetched)))

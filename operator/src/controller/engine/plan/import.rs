@@ -1,11 +1,56 @@
-//! Reports an import that no agent reports yet. No I/O.
+//! Keeps an import out of an earlier engine's log, and reports an import that no agent reports yet. No I/O.
 
 use decree_wire::heartbeat::reason::IMPORT_PENDING;
+use decree_wire::position::Position;
+use decree_wire::settings::{IMPORT_LEVEL, IMPORT_MARK_LEVEL, Settings};
 
+use super::log::Verdict;
 use crate::controller::engine::observed::Fetched;
-use crate::model::conditions::Alert;
+use crate::model::conditions::{Alert, Problem};
 use crate::model::import;
 use crate::remediation::detector::suspect::Liveness;
+
+/// Whether the log with these settings was started for an import. `None` if they predate the mark, but not imports.
+fn is_for_import(settings: &Settings) -> Option<bool> {
+    let is_marked = settings.classes.values().any(|class| class.extensions.imports);
+    (!(IMPORT_LEVEL..IMPORT_MARK_LEVEL).contains(&settings.level())).then_some(is_marked)
+}
+
+/// Refuses a topic whose positions would change under this spec. The agents then do not get its ID, and so do not use it.
+pub(crate) fn check_topic(
+    verdict: Verdict,
+    fetched: &Fetched,
+    (adopt, adopt_field): (bool, &str),
+) -> Verdict {
+    let Verdict::Ours { topic, settings: Some((_, first)) } = &verdict else { return verdict };
+    // The spec cannot gain or lose its import, so a topic is checked only until the status has its settings.
+    if topic.settings.is_some() {
+        return verdict;
+    }
+    let is_own = topic.created || fetched.recorded_topic().is_some_and(|recorded| recorded.id == topic.id);
+    // Nothing else started a log at that level.
+    let has_level_for_import = topic.trimmed.is_none()
+        && first.events.is_none()
+        && first.classes.values().all(|class| !class.extensions.omit_invalid_attributes);
+    Verdict::Refused(match (&fetched.object.spec.import, is_for_import(first)) {
+        (None, Some(true)) => import::missing(),
+        (None, _) | (Some(_), Some(true)) => return verdict,
+        (Some(_), Some(false)) => import::conflict(),
+        (Some(_), None) if is_own => return verdict,
+        (Some(spec), None) if spec.first_position.is_none() => import::conflict(),
+        (Some(_), None) if has_level_for_import || adopt => return verdict,
+        (Some(_), None) => import::unproven(adopt_field),
+    })
+}
+
+/// Like [`check_topic`], for a group's log that starts at `start` and has the settings `first`.
+pub(crate) fn group_conflict(fetched: &Fetched, start: Position, first: &Settings) -> Option<Problem> {
+    if fetched.object.spec.import.is_none() {
+        return (is_for_import(first) == Some(true)).then(import::missing);
+    }
+    let starts_earlier = import::first_position(&fetched.object.spec).is_none_or(|first| start < first);
+    (starts_earlier || is_for_import(first) == Some(false)).then(import::conflict)
+}
 
 /// Returns a warning until an agent has processed an entry. There may be no pods, and a group sends no heartbeats
 /// before it starts.
@@ -25,18 +70,32 @@ pub(super) fn pending(fetched: &Fetched) -> Option<Alert> {
 
 #[cfg(test)]
 mod tests {
+    use decree_crds::engine::status::TopicStatus;
     use decree_wire::document::FILE;
     use decree_wire::document::extensions::Extensions;
     use decree_wire::heartbeat::{Heartbeat, Trouble};
-    use decree_wire::position::Position;
-    use decree_wire::settings::Settings;
 
     use super::super::tests::{action_names, fetched, importing, provisioned};
     use super::super::{Action, plan};
     use super::*;
     use crate::backend::log::Scan;
-    use crate::model::spec::example;
+    use crate::model::spec::{Engine, example};
     use crate::remediation::detector::suspect::{self, example_view};
+
+    fn engine() -> Engine {
+        let mut engine = example();
+        engine.classes[0].settings.extensions.imports = true;
+        engine
+    }
+
+    /// A new engine with a first position, and a topic that begins with `settings`.
+    fn recreated(settings: Settings) -> Fetched {
+        importing(Some(700), with_first(Scan::Settings { position: 0, settings: Box::new(settings) }))
+    }
+
+    fn with_events(level: u32) -> Settings {
+        Settings { events: Some(Default::default()), ..example().settings_at("cluster", Some(level)) }
+    }
 
     fn with_first(scan: Scan) -> Fetched {
         let mut topics = provisioned();
@@ -45,28 +104,64 @@ mod tests {
     }
 
     #[test]
-    fn a_waiting_engine_gets_its_secret_and_settings_at_level_10_without_any_agent() {
-        let planned = plan(&example(), &with_first(Scan::None { next: 0 }));
+    fn a_waiting_engine_gets_its_secret_and_settings_at_level_11_without_any_agent() {
+        let planned = plan(&engine(), &with_first(Scan::None { next: 0 }));
         let [Action::ApplySecret(secret), Action::Hurry, _, Action::AppendSettings(first)] =
             &planned.actions[..]
         else {
             panic!("{planned:?}")
         };
         assert!(Extensions::read(&secret.data.as_ref().unwrap()[FILE].0).unwrap().import.is_some());
-        assert_eq!((first.level, planned.problems.len()), (Some(10), 0));
+        assert_eq!((first.level, planned.problems.len()), (Some(11), 0));
         let [Alert { reason: "ImportPending", message }] = &planned.alerts[..] else { panic!("{planned:?}") };
         assert!(message.ends_with("decree import policy -n shop -f FILE"), "{message}");
 
-        let settled = plan(&example(), &with_first(Scan::Settings { position: 0, settings: first.clone() }));
-        assert_eq!(settled.topic.unwrap().settings.unwrap().level, Some(10));
+        let settled = plan(&engine(), &with_first(Scan::Settings { position: 0, settings: first.clone() }));
+        assert_eq!(settled.topic.unwrap().settings.unwrap().level, Some(11));
     }
 
     #[test]
     fn the_log_of_an_earlier_engine_is_left_alone() {
-        let settings = Box::new(Settings { level: Some(9), ..example().settings("cluster") });
-        let refused = plan(&example(), &with_first(Scan::Settings { position: 0, settings }));
-        assert_eq!(refused.problems[0].reason, "ImportConflict");
-        assert_eq!(action_names(&refused), ["secret", "hurry", "service"]);
+        for (level, first_position) in (9..=11).flat_map(|level| [(level, None), (level, Some(700))]) {
+            let refused = plan(&engine(), &importing(first_position, recreated(with_events(level))));
+            assert_eq!((refused.problems[0].reason, &refused.topic), ("ImportConflict", &None), "{level}");
+            assert_eq!(action_names(&refused), ["secret", "hurry", "service"]);
+        }
+    }
+
+    #[test]
+    fn the_log_of_an_import_is_continued_only_with_spec_import() {
+        let mut state = recreated(engine().settings_at("cluster", Some(11)));
+        assert_eq!(plan(&engine(), &state).problems, []);
+        state.object.spec.import = None;
+        assert_eq!(plan(&example(), &state).problems, [import::missing()]);
+    }
+
+    #[test]
+    fn an_unmarked_log_at_level_10_needs_a_status_an_adoption_or_no_other_reason_for_that_level() {
+        let is_accepted = |first: Settings, topic: TopicStatus, adopt| {
+            let verdict = Verdict::Ours { topic, settings: Some((0, Box::new(first.clone()))) };
+            check_topic(verdict.clone(), &recreated(first), (adopt, "adopt")) == verdict
+        };
+        let (plain, new) = (|| engine().settings_at("cluster", Some(10)), TopicStatus::default);
+        assert!(is_accepted(plain(), new(), false));
+        assert!(!is_accepted(plain(), TopicStatus { trimmed: Some(5), ..new() }, false));
+        assert!(is_accepted(
+            with_events(10),
+            TopicStatus { settings: Some(Default::default()), ..new() },
+            false
+        ));
+        assert!(is_accepted(with_events(10), new(), true) && !is_accepted(with_events(11), new(), true));
+    }
+
+    #[test]
+    fn a_groups_log_must_start_at_the_first_position_and_not_lack_the_mark() {
+        let conflict =
+            |start, first| group_conflict(&importing(Some(700), fetched(None)), Position(start), &first);
+        assert_eq!(conflict(700, engine().settings_at("cluster", Some(11))), None);
+        assert_eq!(conflict(700, with_events(10)), None);
+        assert_eq!(conflict(0, with_events(10)), Some(import::conflict()));
+        assert_eq!(conflict(1 << 40, with_events(11)), Some(import::conflict()));
     }
 
     #[test]

@@ -1,11 +1,15 @@
 //! Decides when the log's settings become read-only, and reports that. No I/O.
 //!
 //! A client that waits only for the commit could be acknowledged for a command that the settings make void. They are
-//! therefore appended only after every agent has stopped its writes.
+//! therefore appended only after every agent has stopped its writes. The condition becomes true once the agents have
+//! reached them, because until then an earlier command may still record a call.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use decree_wire::heartbeat::State;
 use decree_wire::heartbeat::reason::READ_ONLY;
+use decree_wire::position::Position;
 use decree_wire::settings::Settings;
 use k8s_openapi::api::core::v1::Pod;
 
@@ -13,7 +17,10 @@ use crate::controller::conditions::{READ_ONLY_PENDING, is_true};
 use crate::controller::engine::observed::Fetched;
 use crate::kubernetes::pods;
 use crate::model::conditions::Alert;
-use crate::remediation::detector::suspect::AgentView;
+use crate::model::import;
+use crate::remediation::detector::suspect::{AgentView, Liveness};
+
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The settings with writes allowed.
 pub(super) fn writable(mut settings: Settings) -> Settings {
@@ -22,21 +29,55 @@ pub(super) fn writable(mut settings: Settings) -> Settings {
 }
 
 /// Postpones `read_only` while an agent may still write. It stays on once the effective settings have it, which
-/// `is_in_effect` tells if they are known.
+/// `is_in_effect` tells if they are known. `effective_at` is their position in a group, or their offset in a topic.
 pub(super) fn await_agents(
     wanted: Settings,
     fetched: &Fetched,
-    is_in_effect: Option<bool>,
+    (is_in_effect, effective_at): (Option<bool>, u64),
     alerts: &mut Vec<Alert>,
 ) -> Settings {
     if !fetched.object.spec.read_only || is_in_effect == Some(true) {
-        alerts.extend(fetched.object.spec.read_only.then(in_effect));
+        alerts.extend(fetched.object.spec.read_only.then(|| await_commands(fetched, effective_at)));
         return wanted;
     }
     let obstacle = obstacle(fetched);
     let wanted = if obstacle.is_some() { writable(wanted) } else { wanted };
     alerts.extend(is_in_effect.map(|_| pending(obstacle)));
     wanted
+}
+
+/// The condition of a log whose settings at `effective_at` are read-only. Once true, it stays true.
+fn await_commands(fetched: &Fetched, effective_at: u64) -> Alert {
+    let spec = &fetched.object.spec;
+    let shift = import::first_position(spec).filter(|_| spec.consensus_group.is_none()).unwrap_or_default();
+    let end = Position(effective_at.saturating_add(shift.0));
+    let agents = || running(fetched).filter_map(|pod| agent_of(fetched, pod));
+    let is_finished = |agent: &AgentView| agent.heartbeat.as_ref().and_then(|own| own.position) >= Some(end);
+    let is_class_finished = |class: &str| agents().any(|agent| agent.class == class && is_finished(agent));
+    // An agent that starts or rebuilds gets the responses that another one of its class has recorded.
+    let is_awaited = |agent: &AgentView| {
+        let is_running = agent.liveness == Liveness::Live
+            && agent.heartbeat.as_ref().is_some_and(|own| own.state == State::Running);
+        !is_finished(agent) && agent.halted().is_none() && (is_running || !is_class_finished(&agent.class))
+    };
+    if let Some(names) = pod_names(fetched, is_awaited).filter(|_| !was_in_effect(fetched)) {
+        return pending(Some(format!(
+            "Waiting for {names} to finish the commands before position {end}. If this persists, check these pods and \
+             the other conditions."
+        )));
+    }
+    let halted = agents().filter(|agent| agent.halted().is_some() && !is_class_finished(&agent.class));
+    let (halted, mut alert) = (pods::format_names(halted.map(|agent| agent.class.as_str())), in_effect());
+    if !halted.is_empty() {
+        alert.message +=
+            &format!(" These classes are halted, and have not finished their commands: {halted}.");
+    }
+    alert
+}
+
+/// When to reconcile again for a pending condition. The agents' positions do not trigger that.
+pub(crate) fn recheck(alerts: &[Alert]) -> Option<Duration> {
+    alerts.iter().any(|alert| alert.reason == READ_ONLY_PENDING).then_some(RECHECK_INTERVAL)
 }
 
 /// Reports the condition if this round has not found the effective settings. It stays true if it was.
@@ -64,18 +105,21 @@ fn obstacle(fetched: &Fetched) -> Option<String> {
     if fetched.object.spec.conflict_free.is_some() && running(fetched).next().is_none() {
         return Some("Redis may hold updates that are not in the log. Start a pod to append them.".into());
     }
-    let has_stopped = |pod: &Pod| {
-        let agent = pod.metadata.uid.as_ref().and_then(|uid| fetched.view.agents.get(uid));
-        agent.is_some_and(AgentView::has_stopped_writes)
-    };
-    let writing = running(fetched).filter(|pod| !has_stopped(pod));
-    let names: Vec<&str> = writing.map(|pod| pod.metadata.name.as_deref().unwrap_or_default()).collect();
-    (!names.is_empty()).then(|| {
-        format!(
-            "Waiting for {} to stop writing. If this persists, check these pods and the other conditions.",
-            pods::format_names(names)
-        )
-    })
+    let names = pod_names(fetched, |agent| !agent.has_stopped_writes())?;
+    Some(format!(
+        "Waiting for {names} to stop writing. If this persists, check these pods and the other conditions."
+    ))
+}
+
+fn agent_of<'a>(fetched: &'a Fetched, pod: &Pod) -> Option<&'a AgentView> {
+    fetched.view.agents.get(pod.metadata.uid.as_ref()?)
+}
+
+/// Lists the running pods whose agent is unknown or awaited, if there are any.
+fn pod_names(fetched: &Fetched, is_awaited: impl Fn(&AgentView) -> bool) -> Option<String> {
+    let awaited = running(fetched).filter(|pod| agent_of(fetched, pod).is_none_or(&is_awaited));
+    let names: Vec<&str> = awaited.map(|pod| pod.metadata.name.as_deref().unwrap_or_default()).collect();
+    (!names.is_empty()).then(|| pods::format_names(names))
 }
 
 fn in_effect() -> Alert {
@@ -96,13 +140,13 @@ mod tests {
     use k8s_openapi::jiff::Timestamp;
     use serde_json::json;
 
-    use super::super::tests::{action_names, fetched, provisioned};
+    use super::super::tests::{action_names, fetched, importing, provisioned};
     use super::super::{Action, Plan, level, plan};
     use super::*;
     use crate::controller::cache::engines::SettingsScan;
     use crate::controller::conditions;
     use crate::model::spec::{Engine, example};
-    use crate::remediation::detector::suspect::{self, Liveness, example_view};
+    use crate::remediation::detector::suspect::{self, example_view};
 
     fn engine() -> Engine {
         let mut engine = example();
@@ -124,7 +168,12 @@ mod tests {
         state.view = example_view(agents.iter().map(|(name, has_stopped)| {
             let report = || Trouble { reason: reason::WRITES_STOPPED.into(), message: String::new() };
             let troubles = has_stopped.then(report).into_iter().collect();
-            Heartbeat { level: 10, troubles, ..suspect::example(&format!("uid-{name}")) }
+            Heartbeat {
+                level: 10,
+                troubles,
+                position: Some(Position(5)),
+                ..suspect::example(&format!("uid-{name}"))
+            }
         }));
         state
     }
@@ -165,6 +214,47 @@ mod tests {
         let planned = plan(&engine(), &stopped());
         assert_eq!(appended(&planned), Some(read_only()));
         assert_eq!(condition(planned, &stopped()).reason, READ_ONLY_PENDING, "not read back yet");
+    }
+
+    /// A log that is read-only from position 5, and agents `a` and `b` with these classes, states and positions.
+    fn finishing(agents: [(&str, State, u64); 2]) -> Fetched {
+        let mut fetched = observed(read_only(), &[("a", true), ("b", true)]);
+        for (agent, (class, state, position)) in fetched.view.agents.values_mut().zip(agents) {
+            let heartbeat = agent.heartbeat.as_mut().unwrap();
+            (agent.class, heartbeat.state, heartbeat.position) =
+                (class.into(), state, Some(Position(position)));
+        }
+        fetched
+    }
+
+    #[test]
+    fn the_condition_waits_for_the_commands_of_running_agents_and_names_halted_classes() {
+        for (other, reason, words) in [
+            (("opa", State::Running, 3), READ_ONLY_PENDING, "Waiting for b to finish"),
+            (("audit", State::Rebuilding, 3), READ_ONLY_PENDING, "Waiting for b to finish"),
+            (("audit", State::Halted, 3), READ_ONLY, "have not finished their commands: audit."),
+        ] {
+            let state = finishing([("opa", State::Running, 5), other]);
+            let alert = condition(plan(&engine(), &state), &state);
+            assert!(alert.reason == reason && alert.message.contains(words), "{other:?}: {alert:?}");
+            assert_eq!(recheck(&[alert]).is_some(), reason == READ_ONLY_PENDING);
+        }
+        for other in [("audit", State::Running, 5), ("opa", State::Rebuilding, 3), ("opa", State::Halted, 3)]
+        {
+            let state = finishing([("opa", State::Running, 5), other]);
+            assert_eq!(condition(plan(&engine(), &state), &state), in_effect(), "{other:?}");
+        }
+    }
+
+    #[test]
+    fn the_wait_includes_the_first_position_of_an_imported_topic_and_is_not_repeated() {
+        let mut state =
+            importing(Some(700), finishing([("opa", State::Running, 705), ("opa", State::Running, 704)]));
+        assert!(
+            await_commands(&state, 5).message.contains("for b to finish the commands before position 705")
+        );
+        state.object.status.get_or_insert_default().conditions = conditions::example(&[(READ_ONLY, "True")]);
+        assert_eq!(await_commands(&state, 5), in_effect());
     }
 
     #[test]

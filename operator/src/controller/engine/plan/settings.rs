@@ -3,14 +3,13 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use decree_crds::engine::status::{SettingsStatus, TopicStatus};
-use decree_wire::settings::{IMPORT_LEVEL, Settings, TOTALS_LEVEL, VERSION_LEVEL};
+use decree_wire::settings::{Settings, TOTALS_LEVEL, VERSION_LEVEL};
 
 use super::action::{Action, Plan};
 use super::{level, read_only, version};
 use crate::controller::cache::engines::SettingsScan;
 use crate::controller::engine::observed::Fetched;
 use crate::model::conditions::Problem;
-use crate::model::import;
 use crate::model::spec::Engine;
 use crate::remediation::outdated;
 
@@ -59,12 +58,6 @@ pub(crate) fn plan(
     (id, recorded): (&str, &mut Option<SettingsStatus>),
     plan: &mut Plan,
 ) -> Option<Settings> {
-    // The log of an importing engine has this level from its start, so another log has other positions.
-    let initial_level = level::known(recorded.as_ref(), None).max(first.1.level);
-    if fetched.object.spec.import.is_some() && initial_level < Some(IMPORT_LEVEL) {
-        plan.problems.push(import::conflict());
-        return None;
-    }
     let scan = fetched.read.as_ref();
     // In a trimmed log, the first entry can be the only one that has the version and the level.
     let known = version::known(recorded.as_ref(), scan).max(first.1.version);
@@ -78,7 +71,9 @@ pub(crate) fn plan(
     let scanned = scan.and_then(|scan| scan.last.as_ref()).map(|(_, settings)| &**settings);
     let wanted = level::await_hooks(wanted, fetched, scanned.or(recorded.is_none().then_some(first.1)));
     let is_in_effect = is_read_only(&wanted, first.1, recorded.as_ref(), fetched);
-    let wanted = read_only::await_agents(wanted, fetched, is_in_effect, &mut plan.alerts);
+    let recorded_at = recorded.as_ref().and_then(|recorded| u64::try_from(recorded.position).ok());
+    let effective_at = scan.and_then(|scan| Some(scan.last.as_ref()?.0)).max(recorded_at).unwrap_or(first.0);
+    let wanted = read_only::await_agents(wanted, fetched, (is_in_effect, effective_at), &mut plan.alerts);
     let step = step(&wanted, first, recorded.as_ref(), scan);
     // The log's version and level are unknown until the scan finishes.
     if !matches!(step, Step::Read(_)) {

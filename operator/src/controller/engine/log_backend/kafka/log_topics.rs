@@ -9,7 +9,7 @@ use crate::controller::cache::engines::ObservedTopics;
 use crate::controller::engine::observed::Fetched;
 use crate::controller::engine::plan::action::{Action, Plan};
 use crate::controller::engine::plan::log::{self, Evidence, Verdict};
-use crate::controller::engine::plan::{settings, trim};
+use crate::controller::engine::plan::{import, settings, trim};
 use crate::model::conditions::Problem;
 use crate::model::spec::{Engine, Kafka};
 
@@ -24,6 +24,7 @@ pub(super) fn plan(
     let covered = log.and_then(|log| trim::covered_offset(engine, fetched, &log.id));
     let evidence = Evidence { covered, ..Evidence::of(engine, fetched, topics) };
     let verdict = log::classify(&engine.name, kafka, &fetched.cluster, &evidence);
+    let verdict = import::check_topic(verdict, fetched, (kafka.adopt, "spec.kafka.topic.adopt"));
     let lacks_topic = matches!(verdict, Verdict::Absent) || topics.heartbeats.is_none();
     if let Some(problem) = replication::insufficient_brokers(kafka, topics.brokers).filter(|_| lacks_topic) {
         return plan.problems.push(problem);

@@ -10,7 +10,7 @@ use crate::controller::cache::engines::ObservedTopics;
 use crate::controller::engine::observed::Fetched;
 use crate::controller::engine::plan::action::{Action, Plan};
 use crate::controller::engine::plan::log::{self, Evidence, TopicSpec, Verdict};
-use crate::controller::engine::plan::settings;
+use crate::controller::engine::plan::{import, settings};
 use crate::model::conditions::Alert;
 use crate::model::spec::{Engine, Pulsar};
 
@@ -46,7 +46,9 @@ fn classify(engine: &Engine, pulsar: &Pulsar, fetched: &Fetched, topics: &Observ
         adopt_field: "spec.pulsar.adopt",
         id_changed_by: "truncated, or deleted and recreated",
     };
-    log::classify_topic(&engine.name, spec, &fetched.cluster, &Evidence::of(engine, fetched, topics))
+    let verdict =
+        log::classify_topic(&engine.name, spec, &fetched.cluster, &Evidence::of(engine, fetched, topics));
+    import::check_topic(verdict, fetched, (spec.adopt, spec.adopt_field))
 }
 
 /// The topics that are missing or may lose messages. A log that does not exist yet is not among them.
