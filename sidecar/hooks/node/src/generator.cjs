@@ -3,7 +3,7 @@
 
 const { createHash } = require('node:crypto');
 
-const GENERATOR_VERSION = '1';
+const GENERATOR_VERSIONS = [1, 2];
 const ENTROPY_BYTES = 32;
 const INTEGER_BYTES = 6;
 const INTEGER_RANGE = 2 ** (8 * INTEGER_BYTES);
@@ -154,4 +154,4 @@ function rotateLeft(word, bits) {
   return (word << bits) | (word >>> (32 - bits));
 }
 
-module.exports = { ENTROPY_BYTES, GENERATOR_VERSION, Generator };
+module.exports = { ENTROPY_BYTES, GENERATOR_VERSIONS, Generator };

@@ -2,12 +2,12 @@
 'use strict';
 
 const { timingSafeEqual } = require('node:crypto');
-const { GENERATOR_VERSION } = require('./generator.cjs');
+const { GENERATOR_VERSIONS } = require('./generator.cjs');
 
 const HEADER_NAME = 'decree-hook';
-const COMMAND_FIELDS = new RegExp(`^${GENERATOR_VERSION} (\\d+) (\\d{1,15}) ([0-9a-fA-F]{64})$`);
+const COMMAND_FIELDS = new RegExp(`^(${GENERATOR_VERSIONS.join('|')}) (\\d+) (\\d{1,15}) ([0-9a-fA-F]{64})$`);
 
-/** @typedef {'probe' | { position: string, time: number, entropy: Buffer }} Instruction */
+/** @typedef {'probe' | { version: number, position: string, time: number, entropy: Buffer }} Instruction */
 
 /**
  * Returns what the sidecar asks for, or `undefined` if the value is not authentic or not understood.
@@ -22,7 +22,8 @@ function parseHeader(value, token) {
   const fields = value.slice(token.length + 1);
   if (fields === 'probe') return 'probe';
   const match = COMMAND_FIELDS.exec(fields);
-  return match === null ? undefined : { position: match[1], time: Number(match[2]), entropy: Buffer.from(match[3], 'hex') };
+  if (match === null) return undefined;
+  return { version: Number(match[1]), position: match[2], time: Number(match[3]), entropy: Buffer.from(match[4], 'hex') };
 }
 
 module.exports = { HEADER_NAME, parseHeader };

@@ -3,7 +3,7 @@
 
 const { IncomingMessage, ServerResponse } = require('node:http');
 const { Server } = require('node:net');
-const { GENERATOR_VERSION } = require('./generator.cjs');
+const { GENERATOR_VERSIONS } = require('./generator.cjs');
 const { HEADER_NAME, parseHeader } = require('./header.cjs');
 const { endStartup } = require('./math.cjs');
 const { patch } = require('./patch.cjs');
@@ -97,7 +97,7 @@ function hookRequestEvents() {
 
     const instruction = exchange.takeInstruction();
     if (instruction === 'probe' && request.method === 'GET' && request.url === PROBE_PATH) {
-      response.writeHead(204, { [HEADER_NAME]: GENERATOR_VERSION }).end();
+      response.writeHead(204, { [HEADER_NAME]: GENERATOR_VERSIONS.join() }).end();
       return true;
     }
     if (typeof instruction === 'object') {

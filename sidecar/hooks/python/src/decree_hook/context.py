@@ -37,8 +37,9 @@ process = Process()
 class Request:
     """A request of any kind. Only a command has the attributes that `command` sets."""
 
-    __slots__ = ("borrowed_from", "entropy", "expires", "in_flight", "is_command", "position", "time", "waits")
+    __slots__ = ("borrowed_from", "entropy", "expires", "generator", "in_flight", "is_command", "position", "time", "waits")
 
+    generator: int
     entropy: Entropy
     position: int
     # The log time, in nanoseconds since the epoch.
@@ -56,10 +57,10 @@ class Request:
         self.borrowed_from: tuple[int, ...] = ()
 
     @classmethod
-    def command(cls, position: int, time: int, entropy: Entropy) -> Request:
+    def command(cls, generator: int, position: int, time: int, entropy: Entropy) -> Request:
         request = cls()
         request.is_command, request.entropy, request.expires = True, entropy, _NEVER
-        request.position, request.time, request.waits = position, time, {}
+        request.generator, request.position, request.time, request.waits = generator, position, time, {}
         # Commands arrive one at a time, so the previous one has its response even if its handler still runs.
         previous, process.latest_command = process.latest_command, request
         if previous is not None:

@@ -19,8 +19,6 @@ if TYPE_CHECKING:
 
     T = TypeVar("T")
 
-VERSION = 1
-
 real_urandom = os.urandom
 
 

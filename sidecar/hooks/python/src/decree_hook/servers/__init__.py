@@ -6,7 +6,7 @@ import re
 from hmac import compare_digest
 
 from ..context import Request, Scope, current, process
-from ..entropy import VERSION, Entropy
+from ..entropy import Entropy
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -15,9 +15,9 @@ if TYPE_CHECKING:
 
 HEADER = "decree-hook"
 PROBE_PATH = "/.decree/hook"
-SUPPORTED_VERSIONS = str(VERSION)
+SUPPORTED_VERSIONS = "1,2"
 
-_COMMAND = re.compile(rf"{VERSION} ([0-9]{{1,20}}) ([0-9]{{1,20}}) ([0-9a-fA-F]{{64}})")
+_COMMAND = re.compile(r"([12]) ([0-9]{1,20}) ([0-9]{1,20}) ([0-9a-fA-F]{64})")
 
 
 def begin(values: Iterable[str], method: str, path: str) -> Request | None:
@@ -32,7 +32,9 @@ def begin(values: Iterable[str], method: str, path: str) -> Request | None:
                 process.serving = True
                 return None
             if command := _COMMAND.fullmatch(fields):
-                return Request.command(int(command[1]), int(command[2]) * 1_000_000, Entropy(bytes.fromhex(command[3])))
+                generator, position, milliseconds = map(int, command.group(1, 2, 3))
+                entropy = Entropy(bytes.fromhex(command[4]))
+                return Request.command(generator, position, milliseconds * 1_000_000, entropy)
     return Request()
 
 
