@@ -2,6 +2,7 @@
 
 pub mod budget;
 pub mod crds;
+pub(crate) mod env_defaults;
 pub mod group;
 pub mod network_policy;
 pub mod revoked;

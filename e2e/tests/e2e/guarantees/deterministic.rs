@@ -86,6 +86,9 @@ fn wait_for_settings(namespace: &Namespace, after: Option<u64>) -> Result<u64> {
     })
 }
 
+/// A module that stops Node if the kubelet has left a reference in its options.
+const REFUSE_REFERENCE: &str = "data:text/javascript,if (process.env.NODE_OPTIONS && process.env.NODE_OPTIONS.includes('NODE_OPTIONS')) process.exit(1)";
+
 /// Starts three agents, and returns them with a client of their Service.
 fn start(namespace: &Namespace) -> Result<(Client, Vec<Agent>)> {
     let packages = namespace.cluster().parts().ensure_pouchdb(&Progress::new())?;
@@ -95,7 +98,7 @@ fn start(namespace: &Namespace) -> Result<(Client, Vec<Agent>)> {
     let container = json!({
         "name": "pouchdb",
         "image": image.name(),
-        "args": ["/node_modules/pouchdb-server/bin/pouchdb-server", "--in-memory", "--host", "127.0.0.1", "--no-stdout-logs"],
+        "args": ["--import", REFUSE_REFERENCE, "/node_modules/pouchdb-server/bin/pouchdb-server", "--in-memory", "--host", "127.0.0.1", "--no-stdout-logs"],
         "workingDir": "/tmp",
         // Injection refers to NODE_OPTIONS for such a container, although this source does not define it.
         "envFrom": [{"configMapRef": {"name": "absent", "optional": true}}],

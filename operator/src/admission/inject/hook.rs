@@ -3,7 +3,9 @@
 use decree_crds::engine::deterministic::Deterministic;
 use decree_wire::hook::{DIRECTORY, Runtime};
 use decree_wire::pod::path;
-use k8s_openapi::api::core::v1::{Container, EnvVar};
+use k8s_openapi::api::core::v1::{Container, EnvFromSource, EnvVar, SecretEnvSource};
+
+use crate::resources::env_defaults;
 
 /// The application's `env` with the hook. The existing value of each variable is kept.
 pub(super) fn environment(application: &Container, hook: &Deterministic) -> Vec<EnvVar> {
@@ -29,7 +31,7 @@ pub(super) fn environment(application: &Container, hook: &Deterministic) -> Vec<
             };
             let from_image =
                 from_image.iter().filter(|value| !value.is_empty()).map(|value| value.replace('$', "$$"));
-            // If no source defines the variable, the reference stays as it is, and both runtimes ignore it.
+            // If no source defines the variable, Python ignores the reference. For Node, see `sources`.
             let from_source = application.env_from.iter().flatten().next().map(|_| format!("$({name})"));
             let existing: Vec<_> = from_image.chain(from_source).collect();
             variables.push(literal(name, with_hook(&existing.join(separator))));
@@ -41,6 +43,21 @@ pub(super) fn environment(application: &Container, hook: &Deterministic) -> Vec<
         }
     }
     variables
+}
+
+/// The application's `envFrom` after the [defaults](env_defaults), if the injected `variables` need them.
+pub(super) fn sources(
+    application: &Container,
+    variables: &[EnvVar],
+    engine: &str,
+) -> Option<Vec<EnvFromSource>> {
+    let options =
+        variables.iter().rfind(|variable| variable.name == Runtime::Node.variable())?.value.as_ref()?;
+    env_defaults::VARIABLES.iter().any(|name| options.contains(&format!("$({name})"))).then(|| {
+        let secret = SecretEnvSource { name: env_defaults::name(engine), optional: Some(true) };
+        let defaults = EnvFromSource { secret_ref: Some(secret), ..EnvFromSource::default() };
+        std::iter::once(defaults).chain(application.env_from.iter().flatten().cloned()).collect()
+    })
 }
 
 fn literal(name: &str, value: String) -> EnvVar {
@@ -67,6 +84,21 @@ mod tests {
             injected("{runtime: Node, nodeOptions: --title=$(A)}", "env: [{name: A, value: b}]"),
             ["A=b", r#"NODE_OPTIONS=--require "/run/decree/hook/node/register.cjs" --title=$$(A)"#]
         );
+    }
+
+    #[test]
+    fn a_reference_in_node_options_has_a_default_that_other_sources_override() {
+        let secrets = |container: &str| -> Vec<String> {
+            let container: Container = serde_yaml::from_str(&format!("{{name: app, {container}}}")).unwrap();
+            let variables = environment(&container, &serde_yaml::from_str("runtime: Node").unwrap());
+            let found = sources(&container, &variables, "shop").unwrap_or_default();
+            found.into_iter().map(|source| source.secret_ref.unwrap().name).collect()
+        };
+        assert_eq!(secrets("envFrom: [{secretRef: {name: a}}]"), ["decree-shop.env", "a"]);
+        let optional =
+            "env: [{name: NODE_OPTIONS, valueFrom: {secretKeyRef: {name: a, key: b, optional: true}}}]";
+        assert_eq!(secrets(optional), ["decree-shop.env"]);
+        assert!(secrets("env: [{name: NODE_OPTIONS, value: --no-warnings}]").is_empty());
     }
 
     #[test]

@@ -77,10 +77,11 @@ pub(super) fn load_hook(pod: &Pod, injection: &Injection, settings: &Determinist
     edit.add(&["spec", "initContainers", &sidecar_index(pod).to_string(), "env", "-"], runtime);
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers).enumerate();
     for (index, application) in containers.filter(|(_, container)| container.name == injection.application) {
-        edit.add(
-            &["spec", "containers", &index.to_string(), "env"],
-            hook::environment(application, settings),
-        );
+        let variables = hook::environment(application, settings);
+        if let Some(sources) = hook::sources(application, &variables, &injection.engine) {
+            edit.add(&["spec", "containers", &index.to_string(), "envFrom"], sources);
+        }
+        edit.add(&["spec", "containers", &index.to_string(), "env"], variables);
     }
     Patch(edit.0)
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use decree_crds::labels;
 use decree_wire::document::extensions::Extensions;
 use decree_wire::document::{Document, FILE};
+use decree_wire::hook::Runtime;
 use decree_wire::shown::truncate;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
@@ -68,8 +69,15 @@ pub(super) fn plan(
         Some(existing) if !resources::belongs_to(&existing.metadata, &engine.name.name) => {
             plan.problems.push(Problem::needs_action("SecretConflict", conflict(&existing.name_any())));
         }
-        Some(existing) if resources::is_up_to_date(&desired, existing) => {}
+        Some(existing) if resources::is_up_to_date(&desired, existing) => {
+            if agents(&fetched.pods)
+                .any(|pod| pod.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Pending"))
+            {
+                plan.actions.extend(env_defaults(engine, fetched));
+            }
+        }
         Some(_) | None => {
+            plan.actions.extend(env_defaults(engine, fetched));
             plan.actions.push(Action::ApplySecret(Box::new(desired)));
             // Agents are blocked until they see these changes, or accept writes that they should refuse.
             let stored = stored_extensions(fetched).unwrap_or_default();
@@ -81,6 +89,17 @@ pub(super) fn plan(
             plan.actions.extend(is_urgent.then_some(Action::Hurry));
         }
     }
+}
+
+/// Writes the defaults for a Node class's variables. They are constant, so the operator never reads them. It writes
+/// them before the configuration, without which no pod starts, and again while a pod is starting.
+fn env_defaults(engine: &Engine, fetched: &Fetched) -> Option<Action> {
+    let mut hooks = fetched.object.spec.agents.iter().filter_map(|agent| agent.app.deterministic.as_ref());
+    hooks.any(|hook| Runtime::from(hook.runtime) == Runtime::Node).then(|| {
+        let mut secret = resources::env_defaults::secret(engine);
+        secret.metadata.owner_references.get_or_insert_default().extend(secret_owners(&fetched.pods));
+        Action::ApplySecret(Box::new(secret))
+    })
 }
 
 fn stored_extensions(fetched: &Fetched) -> Option<Extensions> {
@@ -157,6 +176,21 @@ mod tests {
         let data = data.unwrap();
         assert_eq!(Extensions::read(&data[FILE].0).unwrap().upstream_headers["llm"], file);
         assert_eq!(data[file].0, b"{}");
+    }
+
+    #[test]
+    fn a_node_class_gets_empty_defaults_before_its_configuration() {
+        let mut fetched = fetched(Some(Ok(provisioned())));
+        let agent = json!({"class": "opa", "app": {"port": 1, "deterministic": {"runtime": "Node"}}});
+        fetched.object.spec.agents = vec![serde_json::from_value(agent).unwrap()];
+        let plan = super::super::plan(&example(), &fetched);
+        let [Action::ApplySecret(defaults), Action::ApplySecret(config), ..] = plan.actions.as_slice() else {
+            panic!("{plan:?}")
+        };
+        assert_eq!(defaults.name_any(), format!("{}.env", config.name_any()));
+        assert!(defaults.data.as_ref().unwrap()["NODE_OPTIONS"].0.is_empty());
+        fetched.secret = Some(config.as_ref().clone());
+        assert!(!action_names(&super::super::plan(&example(), &fetched)).contains(&"secret"));
     }
 
     /// Stores the planned Secret, and returns whether the change is urgent.
