@@ -92,15 +92,17 @@ impl Installed {
     pub(crate) fn diagnosis(&self) -> String {
         let is_python = self.directory.join("python").exists();
         let runtime = if is_python { Runtime::Python } else { Runtime::Node };
+        let hidden =
+            if is_python { "; a sitecustomize module earlier on that path can hide the hook" } else { "" };
         match fs::read_to_string(self.directory.join(STATUS).join("loaded")).as_deref().map(str::trim) {
             Err(_) => format!(
                 "no {runtime} process has loaded the hook; check app.deterministic.runtime, and that the \
-                 application's command neither replaces nor ignores {}",
+                 application's command neither replaces nor ignores {}{hidden}",
                 runtime.variable()
             ),
             Ok("") => format!(
                 "a {runtime} process loaded the hook, but the hook does not handle the requests on the \
-                 application's port; use a supported server, and check that it gets {}",
+                 application's port; use a supported server, and check that it gets {}{hidden}",
                 runtime.variable()
             ),
             Ok(reason) => format!("the hook cannot run: {}", reason.chars().take(300).collect::<String>()),
