@@ -176,5 +176,9 @@ mod tests {
         assert_eq!(Control::decode(SETTINGS, encoded.as_bytes()), keyed);
         let newer = encoded.replace(r#""generator":1"#, r#""generator":2"#);
         assert!(matches!(Control::decode(SETTINGS, newer.as_bytes()), Control::Unknown { .. }));
+        let raised = newer.replace(r#""level":8"#, r#""level":11"#);
+        assert!(matches!(Control::decode(SETTINGS, raised.as_bytes()), Control::Settings(_)));
+        let unknown = raised.replace(r#""generator":2"#, r#""generator":3"#);
+        assert!(matches!(Control::decode(SETTINGS, unknown.as_bytes()), Control::Unknown { .. }));
     }
 }

@@ -12,12 +12,36 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// The version of the rules by which hooks turn log time and entropy into values.
+/// The first version of the rules by which hooks turn log time and entropy into values.
 pub const GENERATOR: u32 = 1;
+/// The protocol level that adds generator 2, in which each task and thread job has its own random values.
+pub const GENERATOR_2_LEVEL: u32 = 11;
 /// The hook's directory, within the directory of the sidecar's Unix socket.
 pub const DIRECTORY: &str = "hook";
 /// The path of the request that checks whether the hook handles the application's requests.
 pub const PROBE_PATH: &str = "/.decree/hook";
+
+/// The newest generator that a log at this protocol `level` can use. Every earlier one stays valid.
+#[must_use]
+pub fn newest_generator(level: u32) -> u32 {
+    if level >= GENERATOR_2_LEVEL { 2 } else { GENERATOR }
+}
+
+/// The value of a command's [entropy attribute](crate::attributes::name::ENTROPY), which snapshots store:
+/// `GENERATOR:ENTROPY`, or only the entropy for generator 1.
+#[must_use]
+pub fn encode_entropy(generator: u32, entropy: String) -> String {
+    if generator == GENERATOR { entropy } else { format!("{generator}:{entropy}") }
+}
+
+/// The generator and the entropy in a result of [`encode_entropy`].
+#[must_use]
+pub fn decode_entropy(attribute: &str) -> Option<(u32, &str)> {
+    match attribute.split_once(':') {
+        Some((generator, entropy)) => Some((generator.parse().ok()?, entropy)),
+        None => Some((GENERATOR, attribute)),
+    }
+}
 
 /// A runtime for which Decree has a hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +118,15 @@ mod tests {
             Runtime::Node.value(r#"/a "b""#, "--max-old-space-size=64"),
             r#"--require "/a \"b\"/node/register.cjs" --max-old-space-size=64"#
         );
+    }
+
+    #[test]
+    fn the_entropy_attribute_is_stable() {
+        for (generator, stored) in [(1, "ab"), (2, "2:ab")] {
+            assert_eq!(encode_entropy(generator, "ab".into()), stored);
+            assert_eq!(decode_entropy(stored), Some((generator, "ab")));
+        }
+        assert_eq!(decode_entropy("x:ab"), None);
     }
 
     #[test]

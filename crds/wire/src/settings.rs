@@ -145,10 +145,13 @@ impl Settings {
     /// Why a replica of this build could not give commands their entropy under these settings, if it could not.
     pub(crate) fn entropy_error(&self) -> Option<String> {
         let mut hooks = self.classes.values().filter_map(|class| class.extensions.deterministic.as_ref());
-        hooks.find_map(|hook| match (hook.generator, &hook.key) {
-            (crate::hook::GENERATOR, Some(_)) => None,
-            (crate::hook::GENERATOR, None) => Some("a deterministic class has no entropy key".to_owned()),
-            (generator, _) => Some(format!("this build does not have generator {generator}")),
+        let known = crate::hook::GENERATOR..=crate::hook::newest_generator(self.level());
+        hooks.find_map(|hook| match (known.contains(&hook.generator), &hook.key) {
+            (true, Some(_)) => None,
+            (true, None) => Some("a deterministic class has no entropy key".to_owned()),
+            (false, _) => {
+                Some(format!("protocol level {} has no generator {}", self.level(), hook.generator))
+            }
         })
     }
 }
@@ -285,7 +288,7 @@ impl ClassExtensions {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct HookSettings {
-    /// See [`crate::hook::GENERATOR`].
+    /// See [`crate::hook::newest_generator`].
     pub generator: u32,
     /// Always set in the log. See [`Settings::with_new_key`].
     #[serde(default, skip_serializing_if = "Option::is_none")]

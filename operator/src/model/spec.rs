@@ -200,6 +200,9 @@ impl Engine {
             let mut settings = class.settings.clone();
             settings.extensions.omit_invalid_attributes = class.batch.is_some();
             settings.extensions.ignore_field_order = true;
+            if let Some(hook) = &mut settings.extensions.deterministic {
+                hook.generator = decree_wire::hook::newest_generator(level.unwrap_or(BASE_LEVEL));
+            }
             settings.at_level(level.unwrap_or(BASE_LEVEL))
         };
         Settings {

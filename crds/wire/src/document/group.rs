@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::group::{Durability, Genesis};
+use crate::hook::{GENERATOR, newest_generator};
 use crate::position::Incarnation;
 use crate::settings::{
     ATTRIBUTES_LEVEL, DETERMINISTIC_LEVEL, FIELD_ORDER_LEVEL, READ_ONLY_LEVEL, RECORDING_LEVEL,
@@ -157,6 +158,13 @@ impl Group {
             check(
                 !has_extensions || settings.level() >= DETERMINISTIC_LEVEL,
                 "a class's extensions require group.fixed.settings.level 8",
+            );
+            let generators = GENERATOR..=newest_generator(settings.level());
+            let mut hooks =
+                settings.classes.values().filter_map(|class| class.extensions.deterministic.as_ref());
+            check(
+                hooks.all(|hook| generators.contains(&hook.generator)),
+                "deterministic.generator must be 1, or 2 with group.fixed.settings.level 11",
             );
             check(
                 settings.level() >= READ_ONLY_LEVEL

@@ -1,11 +1,11 @@
 //! Checks that the application has loaded its hook, and passes each command's time and entropy to it.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use decree_wire::attributes::{header, name};
-use decree_wire::hook::{GENERATOR, PROBE_PATH};
+use decree_wire::hook::{GENERATOR, PROBE_PATH, decode_entropy};
 use http::header::HOST;
 use http::{HeaderValue, Request};
 use http_body_util::Full;
@@ -24,8 +24,11 @@ pub(super) struct HookClient {
     installed: OnceLock<Installed>,
     /// The hook has responded since the application was last found unreachable.
     is_verified: AtomicBool,
-    /// A command needed a hook, and this pod has none.
-    is_missing: AtomicBool,
+    /// The newest generator of the hook that last responded, or 0. An application that outlives an upgrade of its
+    /// sidecar still has the earlier hook, which would ignore a header with a newer generator.
+    supported: AtomicU32,
+    /// The newest generator that a command has needed, or 0.
+    needed: AtomicU32,
 }
 
 /// A command has entropy, which this pod cannot pass on.
@@ -46,18 +49,25 @@ impl HookClient {
 
     /// Succeeds if the application may receive commands: its hook responds, or it needs none.
     pub(super) async fn check(&self, port: u16) -> Result<(), HealthError> {
+        let needed = self.needed.load(Ordering::Relaxed);
         let Some(hook) = self.installed.get() else {
-            return match self.is_missing.load(Ordering::Relaxed) {
-                false => Ok(()),
-                true => Err(HealthError::hook(
+            return match needed {
+                0 => Ok(()),
+                _ => Err(HealthError::hook(
                     "the log has commands that were applied with a hook, and this pod has none; set \
                      agents[].app.deterministic and recreate the pod",
                 )),
             };
         };
-        if !self.is_verified.load(Ordering::Relaxed) {
-            probe(hook, port).await?;
+        if !self.is_verified.load(Ordering::Relaxed) || !self.supports(needed) {
+            let newest = probe(hook, port).await?;
+            self.supported.store(newest, Ordering::Relaxed);
             self.is_verified.store(true, Ordering::Relaxed);
+        }
+        if !self.supports(needed) {
+            return Err(HealthError::hook(&format!(
+                "the application has loaded an older hook, without generator {needed}; restart the application"
+            )));
         }
         Ok(())
     }
@@ -65,12 +75,17 @@ impl HookClient {
     /// The `decree-hook` header for a delivery, if the command has entropy.
     pub(super) fn header(&self, delivery: &Delivery<'_>) -> Result<Option<HeaderValue>, Missing> {
         let Delivery { command, place, .. } = delivery;
-        let Some(entropy) = command.extensions.get(name::ENTROPY) else { return Ok(None) };
-        let value = self.installed.get().and_then(|hook| {
-            sensitive(format!("{} {GENERATOR} {} {} {entropy}", hook.token(), place.position, place.log_time))
+        let Some(attribute) = command.extensions.get(name::ENTROPY) else { return Ok(None) };
+        let (generator, entropy) = decode_entropy(attribute).ok_or(Missing)?;
+        self.needed.fetch_max(generator, Ordering::Relaxed);
+        let value = self.installed.get().filter(|_| self.supports(generator)).and_then(|hook| {
+            sensitive(format!("{} {generator} {} {} {entropy}", hook.token(), place.position, place.log_time))
         });
-        self.is_missing.store(value.is_none(), Ordering::Relaxed);
         value.map(Some).ok_or(Missing)
+    }
+
+    fn supports(&self, generator: u32) -> bool {
+        generator <= self.supported.load(Ordering::Relaxed)
     }
 }
 
@@ -80,7 +95,8 @@ fn sensitive(text: String) -> Option<HeaderValue> {
     Some(value)
 }
 
-async fn probe(hook: &Installed, port: u16) -> Result<(), HealthError> {
+/// Returns the hook's newest generator.
+async fn probe(hook: &Installed, port: u16) -> Result<u32, HealthError> {
     let mut connection = Connection::open(port).await.map_err(|error| connect_error(port, &error))?;
     let request = Request::get(PROBE_PATH)
         .header(HOST, format!("127.0.0.1:{port}"))
@@ -99,8 +115,22 @@ async fn probe(hook: &Installed, port: u16) -> Result<(), HealthError> {
         }
     };
     let generators = response.headers().get(header::HOOK).and_then(|value| value.to_str().ok());
-    match generators.unwrap_or_default().split(',').any(|version| version.trim().parse() == Ok(GENERATOR)) {
-        true => Ok(()),
-        false => Err(HealthError::hook(&hook.diagnosis())),
+    newest_listed(generators.unwrap_or_default()).ok_or_else(|| HealthError::hook(&hook.diagnosis()))
+}
+
+/// The newest generator that `list` has together with all earlier ones, which a replay may need.
+fn newest_listed(list: &str) -> Option<u32> {
+    let listed: Vec<u32> = list.split(',').filter_map(|version| version.trim().parse().ok()).collect();
+    (GENERATOR..u32::MAX).take_while(|generator| listed.contains(generator)).last()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_generator_counts_only_with_all_earlier_ones() {
+        let lists = ["", "1", "1,2", "2, 1", "2", "1,3"];
+        assert_eq!(lists.map(newest_listed), [None, Some(1), Some(2), Some(2), None, Some(1)]);
     }
 }

@@ -8,6 +8,7 @@ use decree_wire::command::{Command, Fingerprint, Identity};
 use decree_wire::delivery::Place;
 use decree_wire::document::skips::Skips;
 use decree_wire::entry::{Body, Entry};
+use decree_wire::hook::encode_entropy;
 use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::settings::{ClassSettings, Settings};
 use decree_wire::{ancestor, record, validity};
@@ -234,12 +235,12 @@ impl Decider {
         let action = self.fire_schedule(&mut input).unwrap_or(action);
         let (action, totals) = self.merge_totals(action, &mut input.entry.body);
         if let (Action::Deliver, Body::Command(command)) = (&action, &mut input.entry.body)
-            && let Some(key) =
-                settings.class.extensions.deterministic.as_ref().and_then(|hook| hook.key.as_ref())
+            && let Some(hook) = &settings.class.extensions.deterministic
+            && let Some(key) = &hook.key
         {
             // As part of the command it reaches a snapshot's stored commands, whose restore then needs no key.
             let entropy = key.entropy(original_epoch(&self.role.lineage, &settings.log, position), position);
-            command.extensions.insert(name::ENTROPY.to_owned(), entropy);
+            command.extensions.insert(name::ENTROPY.to_owned(), encode_entropy(hook.generator, entropy));
         }
         if let (Action::Deliver, Body::Command(command)) = (&action, &mut input.entry.body)
             && settings.class.extensions.omit_invalid_attributes

@@ -249,7 +249,7 @@ fn results_and_digests_do_not_depend_on_batches_or_on_when_entries_arrive() {
 fn extensions_entry(position: u64, extensions: serde_json::Value) -> StoredEntry {
     let rules = serde_json::json!([{"methods": ["POST"], "pathPrefix": "/"}]);
     let settings = serde_json::json!({
-        "engine": {"namespace": "shop", "name": "policy"}, "cluster": "c", "level": 8, "dedup": Dedup::default(),
+        "engine": {"namespace": "shop", "name": "policy"}, "cluster": "c", "level": 11, "dedup": Dedup::default(),
         "classes": {"a": {"digest": "Outcome", "maxAttempts": 8, "rules": rules, "extensions": extensions}},
     });
     entry(position, Body::Control(Control::decode("settings", settings.to_string().as_bytes())))
@@ -273,6 +273,20 @@ fn commands_have_entropy_only_between_the_settings_entries_that_turn_it_on_and_o
     assert_ne!(found[1], found[2]);
     assert_eq!(found, entropies("a"));
     assert_ne!(found[1], entropies("b")[1]);
+}
+
+#[test]
+fn a_command_has_the_generator_of_the_settings_before_it() {
+    let mut decider = decider(Dedup::default(), Position(0));
+    for (position, generator) in [(0, 1_u32), (2, 2)] {
+        let hook = serde_json::json!({"deterministic": {"generator": generator, "key": "a".repeat(64)}});
+        decider.decide(decider.identify(extensions_entry(position, hook)), None);
+        let next = entry(position + 1, Body::Command(Command::default()));
+        let decided = decider.decide(decider.identify(next), None);
+        let attribute = &decided.command().unwrap().extensions["decreeentropy"];
+        let (found, entropy) = decree_wire::hook::decode_entropy(attribute).unwrap();
+        assert_eq!((found, entropy.len()), (generator, 64));
+    }
 }
 
 #[test]

@@ -301,6 +301,17 @@ mod tests {
     }
 
     #[test]
+    fn a_log_below_level_11_keeps_generator_1() {
+        let mut engine = example();
+        engine.classes[0].settings.extensions.deterministic = Some(HookSettings::default());
+        for (level, generator) in [(8, 1), (10, 1), (11, 2)] {
+            let settings = engine.settings_at("c", Some(level));
+            let hook = settings.classes["opa"].extensions.deterministic.as_ref();
+            assert_eq!(hook.unwrap().generator, generator);
+        }
+    }
+
+    #[test]
     fn schedules_wait_for_their_own_level() {
         let mut engine = example();
         engine.classes[0].settings.extensions.schedules.insert("expire".into(), Default::default());
