@@ -14,5 +14,6 @@ pub(crate) mod quantity;
 mod released_names;
 mod rules;
 pub mod sidecar_config;
+pub mod skip;
 pub mod spec;
 pub mod validate;

@@ -36,6 +36,7 @@ mod overrides;
 mod ports;
 mod process;
 mod program;
+mod progress;
 pub(crate) mod replay;
 mod runtime;
 mod settings;
@@ -67,7 +68,9 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     }
     options.run_upstream.iter().try_for_each(|flag| flag.value.ensure_exists())?;
     let mut ports = Ports::default();
-    let state = StateDir::open(&options, &spec, export.as_ref().map(|export| &export.summary), &mut ports)?;
+    let mut state =
+        StateDir::open(&options, &spec, export.as_ref().map(|export| &export.summary), &mut ports)?;
+    spec.notices.extend(state.start_run(&options.skip)?);
     spec.rename(&state.saved.id, &state.saved.engine, &state.saved.class);
     state.save_spec(&crate::export::spec::portable(&spec.engine.spec))?;
     // The path of a Unix socket is limited to 108 bytes, which the state directory may exceed.
@@ -113,6 +116,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
             result = Box::pin(start) => result?,
             _ = join_all(fronts) => {}
         }
+        Box::pin(monitor::save_last_progress(&agents, &state)).await;
         anyhow::Ok(())
     };
     let (supervised, observed) =

@@ -11,6 +11,8 @@ use kube::core::{Selector, SelectorExt};
 
 use crate::model::spec::{Class, Engine};
 
+pub use crate::model::conditions::format_names;
+
 #[doc(hidden)]
 pub use crate::compat::support_names::in_kubernetes_pods::*;
 
@@ -87,17 +89,6 @@ pub fn selector(engine: &Engine, class: &Class) -> LabelSelector {
 pub fn selects(selector: Option<&LabelSelector>, pod: &Pod) -> bool {
     let selector = selector.cloned().and_then(|selector| Selector::try_from(selector).ok());
     selector.is_some_and(|selector| selector.matches(pod.labels()))
-}
-
-/// Formats a sorted, deduplicated list of at most ten names, to keep messages short.
-pub fn format_names<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
-    const MAX_NAMES: usize = 10;
-    let mut names: Vec<&str> = names.into_iter().collect();
-    names.sort_unstable();
-    names.dedup();
-    let omitted = names.len().saturating_sub(MAX_NAMES);
-    let shown = names.iter().take(MAX_NAMES).copied().collect::<Vec<_>>().join(", ");
-    if omitted == 0 { shown } else { format!("{shown} and {omitted} more") }
 }
 
 /// A test pod of the example engine.

@@ -12,6 +12,17 @@ pub struct Problem {
     pub cure: Resolution,
 }
 
+/// Formats a sorted, deduplicated list of at most ten names, to keep messages short.
+pub fn format_names<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
+    const MAX_NAMES: usize = 10;
+    let mut names: Vec<&str> = names.into_iter().collect();
+    names.sort_unstable();
+    names.dedup();
+    let omitted = names.len().saturating_sub(MAX_NAMES);
+    let shown = names.iter().take(MAX_NAMES).copied().collect::<Vec<_>>().join(", ");
+    if omitted == 0 { shown } else { format!("{shown} and {omitted} more") }
+}
+
 /// Collects the validation errors of a spec.
 #[derive(Debug, Default)]
 pub struct ValidationErrors(Vec<String>);

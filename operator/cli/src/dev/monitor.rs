@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::agent::Agent;
 use super::class::{Class, Statuses};
 use super::console::announce;
+use super::progress::Progress;
 use super::state::StateDir;
 use super::upstream::LocalUpstream;
 use super::{credentials, hook, runtime, settings};
@@ -49,6 +50,10 @@ pub(super) async fn run(
     loop {
         let statuses =
             join_all(agents.iter().zip(&mut connections).map(|(agent, open)| poll(agent, open))).await;
+        // Before a halt is announced, so that the advised --skip finds it.
+        let mut progress = updated_progress(state, agents.iter().copied().zip(&statuses));
+        find_unaffected_classes(&mut progress, classes, &statuses, settings).await;
+        save_progress(state, progress);
         let pids = agents.iter().flat_map(|agent| [agent.sidecar_pid.get(), agent.application_pid.get()]);
         let pids: Vec<_> = pids.chain(upstreams.iter().map(|upstream| upstream.pid.get())).collect();
         if pids != listed {
@@ -68,7 +73,7 @@ pub(super) async fn run(
         }
         report_dropped_credentials(&statuses, &mut advised_flags);
         for ((agent, reporter), status) in agents.iter().zip(&mut reporters).zip(&statuses) {
-            reporter.update(agent, &status.clone().unwrap_or_default(), has_started);
+            reporter.update(agent, &status.clone().unwrap_or_default(), state, has_started);
         }
         if !has_started && are_ready(&statuses) {
             has_started = true;
@@ -82,6 +87,50 @@ pub(super) async fn run(
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+fn updated_progress<'a>(
+    state: &StateDir,
+    statuses: impl Iterator<Item = (&'a Agent, &'a Option<Status>)>,
+) -> Progress {
+    let mut progress = state.progress();
+    for (agent, status) in statuses {
+        progress.update(&agent.name, &agent.class, status.as_ref().unwrap_or(&Status::default()));
+    }
+    progress
+}
+
+/// Finds out which classes have passed a blocking command only because they take nothing but HTTP requests.
+async fn find_unaffected_classes(
+    progress: &mut Progress,
+    classes: &[Class<'_>],
+    statuses: &Statuses,
+    settings: Option<&Settings>,
+) {
+    for position in progress.blocking() {
+        let mut agents = classes.iter().flat_map(|class| class.agents).zip(statuses);
+        let past = agents.find(|(_, status)| status.as_ref().and_then(Status::position) >= Some(position));
+        let Some((agent, _)) = past.filter(|_| !progress.unaffected.contains_key(&position)) else {
+            continue;
+        };
+        let read = async { Connection::to(agent.api).await?.entries(Some(position)).await?.next().await };
+        if let Ok(Ok(entry)) = timeout(STATUS_TIMEOUT, Box::pin(read)).await {
+            let launches = classes.iter().map(|class| class.launch);
+            let unaffected =
+                launches.filter(|launch| launch.apply_path.is_none() && !entry.may_be_request(settings));
+            progress.unaffected.insert(position, unaffected.map(|launch| launch.class.clone()).collect());
+        }
+    }
+}
+
+fn save_progress(state: &StateDir, progress: Progress) {
+    state.save_progress(progress).unwrap_or_else(|error| announce(&format!("{error:#}")));
+}
+
+/// Records the commands that were applied since the last poll.
+pub(super) async fn save_last_progress(agents: &[Agent], state: &StateDir) {
+    let statuses = join_all(agents.iter().map(async |agent| poll(agent, &mut None).await)).await;
+    save_progress(state, updated_progress(state, agents.iter().zip(&statuses)));
 }
 
 fn are_ready(statuses: &Statuses) -> bool {
@@ -168,7 +217,7 @@ struct Reporter {
 }
 
 impl Reporter {
-    fn update(&mut self, agent: &Agent, status: &Status, has_started: bool) {
+    fn update(&mut self, agent: &Agent, status: &Status, state: &StateDir, has_started: bool) {
         let name = &agent.name;
         if status.is_leader() && !self.was_leader {
             announce(&format!("{name} is the leader"));
@@ -193,11 +242,18 @@ impl Reporter {
             }
             // The sidecar's own advice is for Kubernetes.
             match (status.blocked_at(), trouble.reason.as_str()) {
-                (Some(position), reason::POISONED) => announce(&format!(
-                    "{name} has halted: the command at position {position} keeps failing. Fix the application and \
-                     run decree dev again, or add --skip {position}."
-                )),
-                (Some(position), reason::APPLICATION_OVERDUE) => {
+                (Some(position), reason::POISONED) => {
+                    let skip = if state.may_skip(position) {
+                        format!(", or add --skip {position}")
+                    } else {
+                        String::new()
+                    };
+                    announce(&format!(
+                        "{name} has halted: the command at position {position} keeps failing. Fix the application \
+                         and run decree dev again{skip}."
+                    ));
+                }
+                (Some(position), reason::APPLICATION_OVERDUE) if state.may_skip(position) => {
                     announce(&format!(
                         "{name}: {} To skip it, run decree dev again with --skip {position}.",
                         trouble.message

@@ -101,7 +101,7 @@ pub(crate) struct Options {
     /// Delete the log of earlier runs
     #[arg(long)]
     pub(super) reset: bool,
-    /// Skip the poison command at this position, permanently
+    /// Skip the poison command at this position, permanently. Refused if an agent has applied it
     #[arg(long, value_name = "POSITION", conflicts_with = "reset")]
     pub(super) skip: Vec<u64>,
     /// Accept that a replay differs from the recorded history up to this position, permanently

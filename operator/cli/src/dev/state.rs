@@ -2,13 +2,14 @@
 //!
 //! ```text
 //!   decree.json      the group's identity, peer ports, export, skipped commands and accepted differences
+//!   progress.json    how far each agent got, which decides on --skip
 //!   spec.json        the part of the engine's spec that an export carries
 //!   agents.json      the running agents' addresses and process IDs
 //!   upstreams.json   the same for the programs of --run-upstream
 //!   agent-N/         the sidecar's configuration and log, and the application's files; CLASS-N/ with several classes
 //! ```
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};
 use std::io::{ErrorKind, Write};
@@ -17,12 +18,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use decree_sidecar::backup::Summary;
-use decree_wire::document::skips;
 use decree_wire::position::Position;
 use serde::{Deserialize, Serialize};
 
 use super::options::Options;
 use super::ports::Ports;
+use super::progress::Progress;
 use super::spec::LocalSpec;
 
 const FORMAT: u32 = 1;
@@ -31,6 +32,8 @@ const SEVERAL_CLASSES_FORMAT: u32 = 2;
 /// Adds [`Saved::import`], without which the log cannot be read.
 const IMPORT_FORMAT: u32 = 3;
 const SAVED: &str = "decree.json";
+const PROGRESS: &str = "progress.json";
+const PROGRESS_FORMAT: u32 = 1;
 const SPEC: &str = "spec.json";
 const AGENTS: &str = "agents.json";
 const UPSTREAMS: &str = "upstreams.json";
@@ -40,7 +43,16 @@ pub(super) struct StateDir {
     root: PathBuf,
     pub(super) saved: Saved,
     pub(super) is_new: bool,
+    progress: RefCell<Progress>,
     _lock: File,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SavedProgress {
+    format: u32,
+    /// The [`Saved::id`] of the log that it describes.
+    id: String,
+    progress: Progress,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -98,9 +110,56 @@ impl StateDir {
             saved.update(options, is_new)?;
             write(&root, SAVED, &saved)?;
             fs::write(root.join(".gitignore"), "*\n")?;
-            Ok(Self { root, saved, is_new, _lock: lock })
+            let progress = read_progress(&root, &saved).unwrap_or_default().into();
+            Ok(Self { root, saved, is_new, progress, _lock: lock })
         };
         open().with_context(|| format!("cannot use the state directory {}", options.state_dir.display()))
+    }
+
+    /// Adds `skips` to the skipped commands, unless one is refused, and returns warnings about them.
+    pub(super) fn start_run(&mut self, skips: &[u64]) -> Result<Vec<String>> {
+        let mut warnings = Vec::new();
+        for &position in skips {
+            if !self.saved.skipped.contains(&position) {
+                warnings.extend(self.permit_skip(position)?);
+                self.saved.skipped.insert(position);
+            }
+        }
+        self.progress.get_mut().start_run();
+        write(&self.root, SAVED, &self.saved).with_context(|| format!("cannot write {SAVED}"))?;
+        Ok(warnings)
+    }
+
+    /// Whether the next run would accept `--skip` for `position`, as things stand.
+    pub(super) fn may_skip(&self, position: u64) -> bool {
+        self.permit_skip(position).is_ok()
+    }
+
+    fn permit_skip(&self, position: u64) -> Result<Option<String>> {
+        let is_imported = self.saved.import.as_ref().is_some_and(|import| position < import.first_position.0);
+        self.progress.borrow().permit_skip(position, self.saved.skipped.len(), is_imported)
+    }
+
+    pub(super) fn progress(&self) -> Progress {
+        self.progress.borrow().clone()
+    }
+
+    /// Stores `progress` if it has changed. That is too frequent for a sync, and a lost file only refuses skips.
+    pub(super) fn save_progress(&self, progress: Progress) -> Result<()> {
+        if self.progress.replace(progress.clone()) == progress {
+            return Ok(());
+        }
+        let (saved, path) = (
+            SavedProgress { format: PROGRESS_FORMAT, id: self.saved.id.clone(), progress },
+            self.root.join(PROGRESS),
+        );
+        let temporary = path.with_added_extension("new");
+        let written =
+            fs::write(&temporary, serde_json::to_vec(&saved)?).and_then(|()| fs::rename(&temporary, &path));
+        // An outdated record could permit a wrong skip.
+        written
+            .inspect_err(|_| drop(fs::remove_file(&path)))
+            .with_context(|| format!("cannot write {PROGRESS}"))
     }
 
     pub(super) fn agent_dir(&self, name: &str) -> PathBuf {
@@ -212,12 +271,6 @@ impl Saved {
         ensure!(!is_new || options.skip.is_empty(), "it has no log, so there is nothing to --skip");
         ensure!(!is_new || options.accept_replay.is_none(), "it has no log, so there is no replay to accept");
         self.accepted_replay = options.accept_replay.or(self.accepted_replay);
-        self.skipped.extend(&options.skip);
-        ensure!(
-            self.skipped.len() <= skips::MAX_SKIPPED,
-            "a log can have at most {} skipped commands",
-            skips::MAX_SKIPPED
-        );
         Ok(())
     }
 }
@@ -250,6 +303,12 @@ fn read(root: &Path, reset: bool) -> Result<Option<Saved>> {
         remove_dir(&root.join(name))?;
     }
     Ok(None)
+}
+
+fn read_progress(root: &Path, saved: &Saved) -> Option<Progress> {
+    let SavedProgress { format, id, progress } =
+        serde_json::from_slice(&fs::read(root.join(PROGRESS)).ok()?).ok()?;
+    (format == PROGRESS_FORMAT && id == saved.id).then_some(progress)
 }
 
 /// Deletes a directory if it exists.

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use bytes::BytesMut;
-use decree_wire::attributes::TYPE_CONTROL_PREFIX;
+use decree_wire::attributes::{TYPE_CONTROL_PREFIX, TYPE_SCHEDULE, TYPE_TOTALS};
 use decree_wire::command::{Command, Request};
 use decree_wire::settings::Settings;
 use http_body_util::BodyExt;
@@ -48,6 +48,17 @@ impl Entry {
 
     pub(crate) fn is_control(&self) -> bool {
         self.id.is_none() && self.kind.starts_with(TYPE_CONTROL_PREFIX)
+    }
+
+    /// Whether a class with `replicate` may receive the command, which it does only as an HTTP request.
+    pub(crate) fn may_be_request(&self, settings: Option<&Settings>) -> bool {
+        match self.kind.as_str() {
+            TYPE_SCHEDULE => true,
+            TYPE_TOTALS => {
+                settings.and_then(|own| own.totals.as_ref()).is_none_or(|own| own.deliver.is_some())
+            }
+            _ => self.method.is_some(),
+        }
     }
 
     /// The value of a settings entry, without its entropy key.

@@ -119,27 +119,24 @@ fn a_poison_command_halts_the_agent_and_is_named() {
 }
 
 #[test]
-fn a_cluster_manifest_runs_with_its_snapshots_and_a_skip_is_kept() {
+fn a_cluster_manifest_runs_with_its_snapshots() {
     let (directory, credit) = (tempfile::tempdir().unwrap(), example("credit"));
     let engine =
         ENGINE.replace("consensusGroup: {name: credit}", "kafka: {bootstrapServers: ['kafka.invalid:9092']}");
     let engine = engine.replace("8000", "8000, deliverHeaders: {secret: {name: token}}");
     let secret = "{apiVersion: v1, kind: Secret, metadata: {name: token}, stringData: {X-Token: t}}";
     let path = directory.path().join("engine.yaml");
-    let run = |engine: &str, flags: &[&str]| {
+    let run = |engine: &str| {
         std::fs::write(&path, format!("\u{feff}{secret}\n---\n{engine}").replace('\n', "\r\n")).unwrap();
-        start(directory.path(), &[&["-f", path.to_str().unwrap()], flags, &[&credit]].concat())
+        start(directory.path(), &["-f", path.to_str().unwrap(), &credit])
     };
-    let session = run(&engine, &[]);
+    let session = run(&engine);
     assert!(session.output().contains("spec.kafka is ignored"));
-    pay(&session, "unwanted", 500);
-    let lookup = format!("http://{}/v1/commands/unwanted", session.settled().unwrap()[0].0.api);
-    let unwanted =
-        client().get(lookup).call().unwrap().body_mut().read_json::<Value>().unwrap()["position"].to_string();
+    pay(&session, "first", 500);
     drop(session);
 
     let with_snapshots = format!("{ENGINE}  snapshots: {{everyCommands: 5}}\n");
-    let session = run(&with_snapshots, &["--skip", &unwanted]);
+    let session = run(&with_snapshots);
     (0..10).for_each(|number| drop(pay(&session, &number.to_string(), 1)));
     let snapshots = |session: &Session| -> Vec<Value> {
         session.agents().unwrap().iter().map(|agent| agent.status().unwrap()["snapshots"].clone()).collect()
@@ -148,7 +145,7 @@ fn a_cluster_manifest_runs_with_its_snapshots_and_a_skip_is_kept() {
         .unwrap();
     drop(session);
 
-    let session = run(&with_snapshots, &[]);
-    assert_spent(&session, 10);
+    let session = run(&with_snapshots);
+    assert_spent(&session, 510);
     assert!(snapshots(&session).iter().all(|own| own["restored"].is_number()));
 }

@@ -1,13 +1,19 @@
-"""An order service with the usual causes of divergence. It uses only the standard library."""
+"""An order service with the usual causes of divergence. It uses only the standard library.
+
+Its arguments are the names of orders that it rejects with 503.
+"""
 import json
 import os
 import random
+import sys
 import time
 import uuid
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 AGENT = os.environ["DECREE_AGENT"]
 orders = []
+# Equal in every copy, but in another order.
+SHUFFLED = dict(sorted({"a": 1, "b": 2}.items(), reverse=AGENT.endswith("1")))
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -33,6 +39,13 @@ class Handler(BaseHTTPRequestHandler):
             self.respond({}, headers=[("Set-Cookie", f"id=private-{uuid.uuid4()}")])
         elif self.path == "/write/timed":
             self.respond({"elapsed": int(AGENT[-1])})
+        elif self.path == "/write/shuffled":
+            self.respond(SHUFFLED)
+        elif self.path == "/write/named" and body in sys.argv[1:]:
+            self.respond({}, 503)
+        elif self.path == "/write/named":
+            orders.append(body)
+            self.respond({})
         elif self.path == "/write/admin":
             self.respond({}, 200 if self.headers["Cookie"] else 403)
         else:
@@ -52,6 +65,8 @@ class Handler(BaseHTTPRequestHandler):
             self.end_headers()
             for line in self.rfile:
                 self.wfile.write(line)
+        elif self.path == "/shuffled":
+            self.respond(SHUFFLED)
         elif self.path == "/now":
             self.respond({"now": time.time(), "count": len(orders)})
         else:

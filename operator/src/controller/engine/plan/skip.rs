@@ -12,7 +12,7 @@ mod log;
 use decree_crds::engine::status::PlaceStatus;
 use decree_crds::labels;
 use decree_wire::ancestor;
-use decree_wire::document::skips::{MAX_SKIPPED, Place, Skips, Withheld};
+use decree_wire::document::skips::{Place, Skips, Withheld};
 use decree_wire::heartbeat::reason;
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::shown::truncate;
@@ -26,6 +26,7 @@ use super::snapshots;
 use crate::controller::engine::observed::Fetched;
 use crate::kubernetes::pods;
 use crate::model::conditions::Alert;
+use crate::model::skip::Refusal;
 use crate::model::spec::{Backend, Engine};
 use crate::remediation::poison;
 
@@ -132,7 +133,8 @@ pub fn next(engine: &Engine, fetched: &Fetched, stored: &Skips, log: Option<Log<
     // An operator that has just become the leader does not know yet where the agents are.
     let is_informed =
         fetched.pods.is_empty() || fetched.view.agents.values().any(|agent| agent.heartbeat.is_some());
-    alerts.extend(request.filter(|position| is_informed && !is_blocking(position)).map(nothing_blocked));
+    let unblocked = request.filter(|position| is_informed && !is_blocking(position));
+    alerts.extend(unblocked.map(|position| with_remedy(Refusal::NotBlocked, position, "")));
     let old = annotated.filter(|at| {
         is_skipped(at) && !skips.skipped.contains(&log.place(*at)) && is_blocked_at(fetched, log, *at)
     });
@@ -145,19 +147,15 @@ pub fn next(engine: &Engine, fetched: &Fetched, stored: &Skips, log: Option<Log<
     alerts.extend(overdue.map(|position| Alert { reason: "AgentOverdue", ..remedy(position) }));
 
     let before = skips.withheld.take();
-    if wanted.is_some() && skips.skipped.len() >= MAX_SKIPPED {
-        alerts.push(refused(format!(
-            "This log has reached the limit of {MAX_SKIPPED} skipped commands. Fix the application, or create a new \
-             engine."
-        )));
-    } else if let Some(place) = wanted.map(|position| log.place(position)) {
+    if let Some(place) = wanted.map(|position| log.place(position)) {
         let before = before.filter(|withheld| withheld.place == place);
-        match step(engine, fetched, log, before, &place) {
+        match step(engine, fetched, log, before, &place, skips.skipped.len()) {
             Step::Hold(withheld, alert) => {
                 let automatic = withheld.of_itself || manual_request.is_none();
                 skips.withheld = Some(Withheld { of_itself: automatic, ..withheld });
                 alerts.push(alert);
             }
+            Step::Drop(alert) => alerts.push(alert),
             Step::Skip => skips.skipped.push(place),
         }
     }
@@ -186,31 +184,38 @@ fn drop_stale(skips: &mut Skips, log: Log<'_>, annotated: Option<Position>) {
 enum Step {
     /// Hold the command until every agent has responded.
     Hold(Withheld, Alert),
+    /// Do not hold it, because it can never be skipped.
+    Drop(Alert),
     /// Skip it permanently.
     Skip,
 }
 
-/// Advances the skip protocol for one command. `before` is its existing hold, if any.
-fn step(engine: &Engine, fetched: &Fetched, log: Log<'_>, before: Option<Withheld>, place: &Place) -> Step {
+/// Advances the skip protocol for one command. `before` is its existing hold, if any, and `skipped` the number of
+/// earlier skips.
+fn step(
+    engine: &Engine,
+    fetched: &Fetched,
+    log: Log<'_>,
+    before: Option<Withheld>,
+    place: &Place,
+    skipped: usize,
+) -> Step {
     let position = place.position;
     let now = fetched.now.as_millisecond();
     let new_hold = || Withheld { place: place.clone(), asked: now, released: false, of_itself: false };
     let is_held = before.as_ref().is_some_and(|withheld| !withheld.released);
     let withheld = before.unwrap_or_else(new_hold);
-    // An agent that is restoring a snapshot with the command reports that it has not applied it.
     let stranded = snapshots::stranded_by_skip(engine, fetched, position);
-    if !stranded.is_empty() {
-        return Step::Hold(Withheld { released: true, ..withheld }, in_snapshots(position, &stranded));
-    }
     let responses = hold_responses(fetched, log, &withheld);
-    let HoldResponses { applied, missing, .. } = &responses;
-    match (applied.as_slice(), is_held, missing.as_slice()) {
-        ([], true, []) => Step::Skip,
-        ([], true, missing) => Step::Hold(withheld, pending(position, missing)),
+    let alert = |refusal| with_remedy(refusal, position, &deletion_advice(engine, &responses));
+    match (Refusal::find(skipped, &stranded, &responses.applied), is_held, responses.missing.as_slice()) {
+        (Some(Refusal::Limit), ..) => Step::Drop(alert(Refusal::Limit)),
+        (Some(refusal), ..) => Step::Hold(Withheld { released: true, ..withheld }, alert(refusal)),
+        (None, true, []) => Step::Skip,
+        (None, true, missing) => Step::Hold(withheld, pending(position, missing)),
         // Start a new hold. Either there was none, or it was released and the agents that had applied the
         // command are gone. The others may have applied it since, so their old responses do not count.
-        ([], false, missing) => Step::Hold(new_hold(), pending(position, missing)),
-        _ => Step::Hold(Withheld { released: true, ..withheld }, has_applied(engine, position, &responses)),
+        (None, false, missing) => Step::Hold(new_hold(), pending(position, missing)),
     }
 }
 
@@ -289,14 +294,6 @@ fn invalid_annotation(value: &str, annotated: Option<Position>) -> Option<Alert>
     })
 }
 
-fn nothing_blocked(position: Position) -> Alert {
-    refused(format!(
-        "The command at position {position} was not skipped because no agent is blocked on it. Use the \
-         position shown in the AgentHalted or AgentOverdue condition, or remove the annotation {}.",
-        labels::SKIP
-    ))
-}
-
 fn stale_annotation(position: Position) -> Alert {
     refused(format!(
         "The annotation {} was set for position {position} of a log that no longer exists. To apply it to \
@@ -305,36 +302,35 @@ fn stale_annotation(position: Position) -> Alert {
     ))
 }
 
-fn has_applied(engine: &Engine, position: Position, responses: &HoldResponses) -> Alert {
+/// `deletion_advice` is added if agents have applied the command.
+fn with_remedy(refusal: Refusal<'_>, position: Position, deletion_advice: &str) -> Alert {
+    let remove = format!("remove the annotation {}.", labels::SKIP);
+    let remedy = match refusal {
+        Refusal::NotBlocked => {
+            format!("Use the position shown in the AgentHalted or AgentOverdue condition, or {remove}")
+        }
+        Refusal::Limit => "Fix the application, or create a new engine.".to_owned(),
+        Refusal::InSnapshots(_) => format!("Deleting pods does not help. Fix the application and {remove}"),
+        Refusal::Applied(_) => format!("Fix the application and {remove} {deletion_advice}"),
+    };
+    refused(format!("{} {remedy}", refusal.explain(position)))
+}
+
+/// Whether the pods that have applied the command can be deleted.
+fn deletion_advice(engine: &Engine, responses: &HoldResponses) -> String {
     let HoldResponses { applied, not_applied, missing } = responses;
     let has_majority_left = not_applied.len() * 2 > applied.len() + not_applied.len() + missing.len();
-    let remedy = match &engine.order {
+    match &engine.order {
         Backend::Group(group) if !has_majority_left => {
-            format!(". Do not delete these pods: group {group} could lose its log with them.")
+            format!("Do not delete these pods: group {group} could lose its log with them.")
         }
         _ => format!(
-            ". Alternatively, to discard the state that only these pods have and let the skip proceed, run: \
+            "Alternatively, to discard the state that only these pods have and let the skip proceed, run: \
              kubectl -n {} delete pod {}",
             engine.name.namespace,
             applied.join(" ")
         ),
-    };
-    refused(format!(
-        "The command at position {position} was not skipped because {names} already applied it, and other \
-         agents may now apply it too. Fix the application and remove the annotation {}{remedy}",
-        labels::SKIP,
-        names = pods::format_names(applied.iter().map(String::as_str)),
-    ))
-}
-
-fn in_snapshots(position: Position, classes: &[&str]) -> Alert {
-    refused(format!(
-        "The command at position {position} was not skipped because the snapshots of class {} include it, and no \
-         agent reports an earlier one to rebuild from. Deleting pods does not help. Fix the application and remove \
-         the annotation {}.",
-        classes.join(" and class "),
-        labels::SKIP
-    ))
+    }
 }
 
 fn pending(position: Position, missing: &[String]) -> Alert {

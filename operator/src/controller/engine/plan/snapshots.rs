@@ -10,8 +10,8 @@ use crate::controller::engine::observed::Fetched;
 use crate::model::conditions::Alert;
 use crate::model::credentials::Data;
 use crate::model::extensions::StoredLocations;
-use crate::model::import;
 use crate::model::spec::{Backend, Engine};
+use crate::model::{import, skip};
 use crate::remediation::detector::suspect::Liveness;
 use crate::resources;
 
@@ -102,17 +102,15 @@ pub(super) fn stranded_by_skip<'a>(
     fetched: &Fetched,
     position: Position,
 ) -> Vec<&'a str> {
-    let has_earlier = |class: &str| {
-        let reports = live(fetched).filter(|heartbeat| heartbeat.class == class);
-        // The agent with the most recent listing counts.
-        let oldest = reports.filter_map(|heartbeat| heartbeat.snapshot?.trim_before).max();
-        oldest.is_some_and(|oldest| oldest < position)
+    let is_stranded = |class: &&str| {
+        let own = live(fetched).filter(|heartbeat| heartbeat.class == *class);
+        skip::is_stranded(position, newest(class, fetched), own.filter_map(|heartbeat| heartbeat.snapshot))
     };
     // An export may start at a snapshot.
     let is_imported = import::first_position(&fetched.object.spec) > Some(position);
     let may_lack_start = is_imported || may_be_trimmed(engine, fetched);
     let classes = engine.classes.iter().map(|class| class.name.as_str()).filter(|_| may_lack_start);
-    classes.filter(|class| newest(class, fetched) >= Some(position) && !has_earlier(class)).collect()
+    classes.filter(is_stranded).collect()
 }
 
 #[cfg(test)]

@@ -1,0 +1,103 @@
+//! `decree dev --skip` with two classes, which may reject different commands.
+
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::session::{Session, client, until};
+use crate::support::{ENGINE, ORDERS, SECOND_CLASS, run, start, wait_output};
+
+/// An engine whose class `credit` rejects the order `poison`. The class `audit` also rejects `odd`.
+struct Engine {
+    directory: TempDir,
+    flags: [String; 4],
+}
+
+impl Engine {
+    fn new(audit: &str) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, manifest) = (
+            directory.path().join("engine.yaml"),
+            format!("{ENGINE}{audit}  snapshots: {{everyCommands: 5}}\n"),
+        );
+        std::fs::write(&path, manifest.replace("8000", "8000, maxAttempts: 1")).unwrap();
+        let flags = [
+            format!("-f={}", path.display()),
+            "--agents=1".into(),
+            format!("--run=credit=python3 '{ORDERS}' poison"),
+            format!("--run=audit=python3 '{ORDERS}' poison odd"),
+        ];
+        Self { directory, flags }
+    }
+
+    fn arguments<'a>(&'a self, first: &[&'a str]) -> Vec<&'a str> {
+        first.iter().copied().chain(self.flags.iter().map(String::as_str)).collect()
+    }
+
+    fn start(&self, flags: &[&str]) -> Session {
+        start(self.directory.path(), &self.arguments(flags))
+    }
+
+    fn refusal(&self, position: &str) -> String {
+        let arguments = self.arguments(&["dev", "--listen=0", "--state-dir=state", "--skip", position]);
+        let (code, _, error) = run(self.directory.path(), &arguments);
+        assert!(code == 1 && error.contains("SkipRefused"), "{error}");
+        error
+    }
+}
+
+/// Waits until the class `audit` has halted, and returns the position.
+fn halted_at(session: &Session) -> String {
+    let prefix = "audit-0 has halted: the command at position ";
+    wait_output(session, prefix);
+    session.output().split_once(prefix).unwrap().1.split(' ').next().unwrap().to_owned()
+}
+
+fn assert_orders(session: &Session, expected: &[&str]) {
+    for (agent, _) in session.settled().unwrap() {
+        assert_eq!(agent.get("/orders").unwrap()["orders"], json!(expected), "{}", agent.name);
+    }
+}
+
+#[test]
+fn a_write_that_another_class_acknowledged_is_not_skipped() {
+    let mut engine = Engine::new(SECOND_CLASS);
+    let session = engine.start(&[]);
+    assert_eq!(session.write("POST", "/write/named", "odd", "odd").unwrap().0, 200);
+    let position = halted_at(&session);
+    drop(session);
+    assert!(engine.refusal(&position).contains("credit-0 already applied it"));
+    assert!(engine.refusal("1000").contains("no agent is blocked on it"));
+
+    engine.flags[3] = format!("--run=audit=python3 '{ORDERS}'");
+    assert_orders(&engine.start(&[]), &["odd"]);
+}
+
+#[test]
+fn a_command_that_no_class_applied_stays_skipped_in_later_runs_and_snapshots() {
+    let (engine, orders) = (Engine::new(SECOND_CLASS), ["a", "b", "c", "d", "e"]);
+    let session = engine.start(&[]);
+    drop(client().post(format!("{}/write/named", session.url)).send("poison"));
+    let position = halted_at(&session);
+    wait_output(&session, &format!("or add --skip {position}."));
+    drop(session);
+
+    let session = engine.start(&["--skip", &position]);
+    orders.iter().for_each(|order| drop(session.write("POST", "/write/named", order, order).unwrap()));
+    for agent in session.agents().unwrap() {
+        until("a snapshot", || Ok(agent.status()?["snapshots"]["newest"]["position"].as_u64())).unwrap();
+    }
+    drop(session);
+    assert_orders(&engine.start(&[]), &orders);
+    assert_orders(&engine.start(&["--skip", &position]), &orders);
+}
+
+#[test]
+fn a_class_that_never_receives_the_command_does_not_prevent_its_skip() {
+    let engine = Engine::new("  - {class: audit, app: {port: 8000}, apply: {path: /write/named}}\n");
+    let session = engine.start(&[]);
+    let audit = session.agents().unwrap().remove(1);
+    drop(client().post(format!("http://{}/v1/commands", audit.api)).header("ce-id", "odd").send("odd"));
+    let position = halted_at(&session);
+    drop(session);
+    assert_orders(&engine.start(&["--skip", &position]), &[]);
+}
