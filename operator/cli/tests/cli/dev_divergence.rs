@@ -5,10 +5,9 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::session::{Session, client};
-use crate::support::{DECREE, start, wait_output};
+use crate::session::{Session, client, until};
+use crate::support::{DECREE, ORDERS, start, wait_output};
 
-const ORDERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/orders.py");
 const SOCKET_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn run(directory: &Path, flags: &[&str]) -> Session {
@@ -122,4 +121,30 @@ fn the_hook_applies_to_an_existing_log_which_then_needs_it() {
     }
 
     assert_eq!(states(&run(directory.path(), &["--deterministic=python"])), before);
+}
+
+#[test]
+fn the_order_of_json_fields_is_no_difference_in_a_command_a_read_or_the_state() {
+    let directory = tempfile::tempdir().unwrap();
+    let session = run(directory.path(), &["--compare-reads", "--state-check=/shuffled"]);
+    post(&session, "/write/shuffled", "while the digests are equal");
+    until("equal digests and state hashes", || {
+        let replicas = session.settled()?;
+        let is_equal = |key: &str| {
+            replicas.iter().all(|(_, own)| own[key].is_object() && own[key] == replicas[0].1[key])
+        };
+        Ok((is_equal("digest") && is_equal("stateCheck")).then_some(()))
+    })
+    .unwrap();
+
+    // Commands and reads are each compared in order, so the last one's message comes after any other.
+    for path in ["/write/timed", "/write/shuffled", "/write/login"] {
+        post(&session, path, path);
+    }
+    for path in ["/shuffled", "/now"] {
+        client().get(format!("{}{path}", session.url)).call().unwrap().body_mut().read_to_string().unwrap();
+    }
+    wait_output(&session, "header set-cookie");
+    wait_output(&session, "field /now changes");
+    assert!(!session.output().contains("/shuffled"), "{}", session.output());
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use decree_sidecar::mask;
+use decree_wire::json_order;
 use serde_json::Value;
 
 use super::response::Response;
@@ -21,7 +22,7 @@ pub(crate) enum Place {
     Field(String),
     /// The body, where no field explains the difference.
     Body,
-    /// The bodies are equal as JSON, but not as text.
+    /// The bodies are equal as JSON, but a number or a string is written differently.
     Layout,
     /// A header whose value clients send back, so that every copy must know it.
     Header(String),
@@ -64,7 +65,7 @@ impl fmt::Display for Place {
             Self::Status => f.write_str("the status"),
             Self::Field(pointer) => write!(f, "field {pointer}"),
             Self::Body => f.write_str("the body"),
-            Self::Layout => f.write_str("the order of fields"),
+            Self::Layout => f.write_str("the notation of a value"),
             Self::Header(name) | Self::OtherHeader(name) => write!(f, "header {name}"),
         }
     }
@@ -117,6 +118,11 @@ fn in_header(name: &str, responses: &[Response]) -> Option<Difference> {
 
 fn in_bodies(responses: &[Response]) -> Vec<Difference> {
     if all_equal(responses.iter().map(|response| (&response.data, response.omitted_bytes))) {
+        return Vec::new();
+    }
+    let sorted: Option<Vec<_>> =
+        responses.iter().map(|own| json_order::sorted(own.data.as_bytes())).collect();
+    if sorted.is_some_and(all_equal) {
         return Vec::new();
     }
     let (documents, texts): (Vec<_>, Vec<_>) = responses.iter().map(|response| parse(&response.data)).unzip();
@@ -214,9 +220,16 @@ mod tests {
     fn what_no_field_explains_is_a_difference_of_the_body() {
         assert_eq!(in_bodies(["<p>1", "<p>2"], &[]), ["the body: <p>1 | <p>2"]);
         assert!(in_bodies(["id: 1\ndata: {}", "id: 2\ndata: {}"], &[])[0].starts_with("the body"));
-        assert!(
-            in_bodies([r#"{"a":1,"b":2}"#, r#"{"b":2,"a":1}"#], &[])[0].starts_with("the order of fields")
-        );
+        assert!(in_bodies(["[1.0]", "[1.00]"], &[])[0].starts_with("the notation"));
+    }
+
+    #[test]
+    fn the_order_of_fields_is_no_difference_but_that_of_items_is() {
+        let bodies = [r#"{"a":[{"x":1,"y":2}],"b":2}"#, r#"{"b":2,"a":[{"y":2,"x":1}]}"#];
+        assert_eq!(in_bodies(bodies, &[]), [""; 0]);
+        let events = bodies.map(|body| format!("data: {body}\n\ndata: [DONE]\n\n"));
+        assert_eq!(in_bodies([&events[0], &events[1]], &[]), [""; 0]);
+        assert_eq!(in_bodies(["[1,2]", "[2,1]"], &[]), ["field /0: 1 | 2", "field /1: 2 | 1"]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use decree_sidecar::mask;
-use decree_wire::attributes::header::STREAM_STOPPED;
+use decree_wire::attributes::header::{ABORTED, STREAM_STOPPED};
 use decree_wire::digest_ignore;
 use regex::{Captures, Regex};
 use serde::Deserialize;
@@ -39,6 +39,9 @@ impl Response {
 
     /// This response without the parts of its body that the digest leaves out.
     pub(crate) fn without(self, ignored: &[String]) -> Self {
+        if self.header(ABORTED).is_some() {
+            return Self { data: "(aborted)".into(), omitted_bytes: None, ..self };
+        }
         let is_stopped = self.header(STREAM_STOPPED).is_some();
         if is_stopped || self.omitted_bytes.is_some() && !ignored.is_empty() {
             return Self { data: String::new(), omitted_bytes: None, ..self };
