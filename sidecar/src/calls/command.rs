@@ -19,7 +19,7 @@ pub(super) const MAX_CALLS: usize = 1000;
 /// Why a call has no recorded response. Each message continues the phrase "the call to upstream NAME".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Error {
-    #[error("was not made when this command was first applied; the application is not deterministic")]
+    #[error("has no record, because its request has changed since this command was first applied")]
     NotRecorded,
     #[error("was still pending when the command's delivery ended")]
     Ended,

@@ -63,9 +63,8 @@ pub(super) fn not_deterministic(position: Position, compacted: Option<Position>)
              compact match only PUT requests that replace their resource. Otherwise its responses depend on more \
              than the commands."
         ),
-        None => "It is another version, or its responses depend on more than the commands, such as a clock, \
-                 randomness or another service. Use the decree-time and decree-seed headers, or set digest to Status \
-                 or None on the class or the rule."
+        None => "It is another version, or its responses depend on more than the commands. Compare them with what \
+                 clients were told, and go back to the earlier version unless the change is intended."
             .into(),
     };
     let message = format!(
@@ -143,9 +142,9 @@ pub(super) fn stream_differs(position: Position, request: &str, read: u64, recor
 
 pub(super) fn call_not_recorded(position: Position, command: &Command, upstream: &str) -> Trouble {
     let message = format!(
-        "For the command at position {position} ({}), the application made a call to upstream {upstream} that it did \
-         not make originally, and got status 502. Keep the time and random values out of the request, or set \
-         app.deterministic. Without that, calls for reads need an upstream without record.",
+        "For the command at position {position} ({}), the request to upstream {upstream} has changed since it was \
+         recorded, or is new, so the call got status 502. Go back to the version and configuration that sent the \
+         original request, such as the same prompt and model. If those are unchanged, find what varies in the request.",
         describe(command)
     );
     trouble(reason::NOT_DETERMINISTIC, message)
@@ -429,6 +428,16 @@ pub(super) fn ended() -> Trouble {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_missing_call_is_blamed_on_its_request_and_no_advice_hides_a_difference() {
+        let missing = call_not_recorded(Position(9), &Command::default(), "llm").message;
+        assert!(missing.contains("the request to upstream llm has changed"), "{missing}");
+        for message in [missing, not_deterministic(Position(9), None).message] {
+            let misleading = ["clock", "time", "app.deterministic", "digest"];
+            assert!(!misleading.iter().any(|word| message.contains(word)), "{message}");
+        }
+    }
 
     #[test]
     fn a_difference_after_a_compacted_snapshot_is_not_blamed_on_clocks() {

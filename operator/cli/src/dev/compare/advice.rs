@@ -7,7 +7,8 @@ use decree_sidecar::mask;
 use decree_wire::hook::Runtime;
 use regex::Regex;
 
-use super::difference::{Difference, Place};
+use super::difference::{Difference, Place, with_wildcards};
+use super::response::Response;
 use crate::dev::hook;
 
 /// More fields than this are hardly noise.
@@ -16,6 +17,13 @@ const MAX_IGNORED_FIELDS: usize = 8;
 const MAX_EXAMINED_WORDS: usize = 10_000;
 const DURATION_NAME: &str = r"(?x) (?i:duration|elapsed|latency|performance|timing|timer|took|uptime)
     | (?i:(exec|process|query|response|run)[a-z_]*time) | [/_](ms|us|ns|millis)$ | [a-z](Ms|Millis)$";
+/// The last segment of a pointer to an ID or to a model's answer, whatever its parents and its value suggest.
+const RESULT_NAME: &str = r"(?x) [a-z](Id|ID)s?(/\*)*$ | (?i:predicted|estimated|forecast)[^/]*(/\*)*$ | ^(/\*)+$
+    | (?i:[/_-](id|uuid|key|answer|content|text|completion|output|reply|result|score)s?)(/\*)*$";
+/// Parts of the `Server` headers of the servers that the Python hook supports.
+const PYTHON_SERVERS: [&str; 6] = ["python", "gunicorn", "uvicorn", "waitress", "hypercorn", "daphne"];
+const RECORD_CALLS: &str =
+    "If the values come from a model or another service, record its calls with --upstream and --record.";
 const DURATION_VALUE: &str = r#"^"[0-9.]+ ?(ns|µs|us|ms|s)"$"#;
 /// A fraction, a long number, a time of day, or a word that is long or mixes letters with digits.
 const GENERATED_WORD: &str = r"[0-9]\.[0-9]|[0-9]{5}|[0-9]:[0-9]{2}|[[:word:]-]{16}|[0-9][a-zA-Z][[:word:]-]{4}|[[:word:]-]{4}[a-zA-Z][0-9]";
@@ -33,52 +41,75 @@ pub(super) enum Source {
 pub(super) enum Hook {
     On,
     Off(Runtime),
+    /// The runtime has a hook, but that does not see the requests of the server on the application's port.
+    Bypassed(Runtime),
     Unavailable,
 }
 
+impl Hook {
+    /// Takes into account which server sent `responses`. A Python or Node process may leave its port to native code.
+    pub(super) fn for_server_of(self, responses: &[Response]) -> Self {
+        let is_python = |response: &Response| {
+            let server = response.header("server").unwrap_or_default().to_ascii_lowercase();
+            // Apache lists its modules, such as `mod_wsgi/5.0 Python/3.12`.
+            PYTHON_SERVERS.iter().any(|name| server.contains(name)) && !server.starts_with("apache")
+        };
+        // `node:http` does not name itself, but its native replacement does.
+        let is_native = |response: &Response| response.header("uwebsockets").is_some();
+        match self {
+            Self::Off(Runtime::Python) if !responses.iter().any(is_python) => Self::Bypassed(Runtime::Python),
+            Self::Off(runtime) if responses.iter().any(is_native) => Self::Bypassed(runtime),
+            other => other,
+        }
+    }
+}
+
 /// Says what causes the differences and what to do. Flags are on a line of their own, quoted for a shell.
+///
+/// Only durations are ever left out. Ignoring an ID, an answer or a whole body would hide that the states differ.
 pub(super) fn advise(source: Source, differences: &[Difference], hook: Hook) -> String {
     let (durations, others): (Vec<_>, Vec<_>) = differences.iter().partition(|found| is_duration(found));
-    let is_generated = others.iter().any(|found| looks_generated(found));
-    let ignore_durations = ignore_flags(source, &durations);
-    let ignore_all = ignore_flags(source, &differences.iter().collect::<Vec<_>>());
-    // Earlier commands keep their settings, so their replay would differ again.
-    let reset = if source == Source::Command { " --reset" } else { "" };
-    let cause = match hook {
-        _ if others.is_empty() => "The application reports how long it took, which differs between copies.".into(),
+    let ignore = ignore_flags(source, &durations);
+    if others.is_empty() {
+        return about_durations(source, ignore);
+    }
+    let use_headers =
+        "must take the time and random numbers from the request headers decree-time and decree-seed.";
+    match hook {
         Hook::Off(runtime) => {
-            let cause = match is_generated {
-                true => "The values look like IDs, times or random numbers. To make them equal in every copy,",
+            let cause = match others.iter().any(|found| looks_generated(found)) {
+                true => {
+                    "Otherwise they look like IDs, times or random numbers. To make them equal in every copy,"
+                }
                 false => "If it uses the clock or random numbers,",
             };
-            let ignore = ignore_durations.map(|flags| format!(" {flags}")).unwrap_or_default();
+            let ignore = ignore.map(|flags| format!(" {flags}")).unwrap_or_default();
             let flags = format!("{}{ignore} --reset", hook::flag(runtime));
-            return format!("The application is not deterministic. {cause} {}", run_again(&flags));
+            format!("The application is not deterministic. {RECORD_CALLS} {cause} {}", run_again(&flags))
         }
-        Hook::On => "The application is not deterministic, although the hook is on. The hook does not cover native \
-                     code, background jobs, other services or values from start-up."
-            .to_owned(),
-        Hook::Unavailable => "The application is not deterministic. Decree can replace the clock and random numbers \
-                              only in Python and Node, so this program must take them from the request headers \
-                              decree-time and decree-seed."
-            .to_owned(),
-    };
-    // Ignoring an ID, or a result that follows from the state, would only hide the divergence.
-    let condition =
-        if others.is_empty() { "To leave that out," } else { "If the difference is not in its state," };
-    let only_body = differences.iter().all(|found| found.place != Place::Status);
-    match (source, ignore_all) {
-        (_, Some(flags)) => format!("{cause} {condition} {}", run_again(&format!("{flags}{reset}"))),
-        (Source::Command, None) if only_body => {
-            format!(
-                "{cause} {condition} set digest: Status in the manifest, or {}",
-                run_again("--digest Status --reset")
-            )
-        }
-        (Source::StateCheck, None) if others.is_empty() => {
-            format!("{cause} Check a path that leaves that out.")
-        }
-        _ => cause,
+        Hook::On => format!(
+            "The application is not deterministic, although the hook is on. The hook does not cover native code, \
+             background jobs or values from start-up. {RECORD_CALLS}"
+        ),
+        Hook::Bypassed(runtime) => format!(
+            "The application is not deterministic. It runs on {runtime}, but its response headers name no server that \
+             the hook supports. If native code serves its port, it {use_headers} {RECORD_CALLS}"
+        ),
+        Hook::Unavailable => format!(
+            "The application is not deterministic. Decree has hooks only in Python and Node, so this program \
+             {use_headers} {RECORD_CALLS}"
+        ),
+    }
+}
+
+fn about_durations(source: Source, ignore: Option<String>) -> String {
+    let cause = "The application reports how long it took, which differs between copies.";
+    // Earlier commands keep their settings, so their replay would differ again.
+    let reset = if source == Source::Command { " --reset" } else { "" };
+    match (source, ignore) {
+        (_, Some(flags)) => format!("{cause} To leave that out, {}", run_again(&format!("{flags}{reset}"))),
+        (Source::StateCheck, None) => format!("{cause} Check a path that leaves that out."),
+        (_, None) => format!("{cause} Leave out those fields with --digest-ignore."),
     }
 }
 
@@ -103,7 +134,11 @@ fn ignore_flags(source: Source, differences: &[&Difference]) -> Option<String> {
 fn is_duration(Difference { place, values }: &Difference) -> bool {
     static NAME: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(DURATION_NAME).ok());
     static VALUE: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(DURATION_VALUE).ok());
+    static RESULT: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(RESULT_NAME).ok());
     let Place::Field(pointer) = place else { return false };
+    if matches(&RESULT, &with_wildcards(pointer)) {
+        return false;
+    }
     // A larger number is a point in time, such as `created_ms`.
     let is_small = |value: &str| value.trim_matches('"').parse::<f64>().is_ok_and(|number| number < 1e9);
     values.iter().all(|value| matches(&VALUE, value) || matches(&NAME, pointer) && is_small(value))
@@ -176,16 +211,46 @@ mod tests {
     }
 
     #[test]
-    fn the_hook_is_not_advised_if_it_is_on_or_does_not_exist() {
-        let id = [field("/id", ["0.1", "0.2"])];
-        assert_eq!(flags(Source::Command, &id, Hook::On), "--digest-ignore '/id' --reset");
-        let advice = advise(Source::Command, &id, Hook::Unavailable);
-        assert!(
-            advice.contains("only in Python and Node") && !advice.contains("--deterministic"),
-            "{advice}"
-        );
-        let other = |place| [Difference { place, values: vec!["1".into(), "2".into()] }];
-        assert_eq!(flags(Source::Command, &other(Place::Body), Hook::On), "--digest Status --reset");
-        assert_eq!(flags(Source::Command, &other(Place::Status), Hook::On), "");
+    fn an_id_an_answer_or_a_whole_body_is_never_to_be_ignored() {
+        let whole = |place| Difference { place, values: vec!["1".into(), "2".into()] };
+        for found in [
+            field("/id", ["0.1", "0.2"]),
+            field("/timers/0/id", ["17", "4"]),
+            field("/timerId", ["17", "4"]),
+            field("/choices/0/message/content", [r#""Yes""#, r#""No""#]),
+            field("/answer", [r#""5 s""#, r#""7 s""#]),
+            field("/predicted_duration", ["17", "4"]),
+            field("/0", [r#""5s""#, r#""7s""#]),
+            whole(Place::Body),
+            whole(Place::Status),
+        ] {
+            for hook in [PYTHON, Hook::On, Hook::Bypassed(Runtime::Python), Hook::Unavailable] {
+                for source in [Source::Command, Source::Read, Source::StateCheck] {
+                    let advice = advise(source, std::slice::from_ref(&found), hook);
+                    assert!(!advice.contains("digest") && advice.contains("--record"), "{found:?}: {advice}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_hook_is_advised_only_if_it_is_off_and_would_see_the_requests() {
+        let node = Hook::Off(Runtime::Node);
+        for (hook, (name, value), is_advised) in [
+            (PYTHON, ("server", "uvicorn"), true),
+            (PYTHON, ("server", "WSGIServer/0.2 CPython/3.12.1"), true),
+            (PYTHON, ("server", "granian"), false),
+            (PYTHON, ("server", "Apache/2.4 mod_wsgi/5.0 Python/3.12"), false),
+            (PYTHON, ("content-type", "application/json"), false),
+            (node, ("content-type", "application/json"), true),
+            (node, ("uwebsockets", "20"), false),
+            (Hook::On, ("server", "uvicorn"), false),
+            (Hook::Unavailable, ("server", "uvicorn"), false),
+        ] {
+            let responses = [Response { headers: vec![(name.into(), value.into())], ..Response::default() }];
+            let advice =
+                advise(Source::Command, &[field("/id", ["0.1", "0.2"])], hook.for_server_of(&responses));
+            assert_eq!(advice.contains("--deterministic"), is_advised, "{hook:?}, {value}: {advice}");
+        }
     }
 }

@@ -103,7 +103,8 @@ impl Reports {
             return announce(&format!("more responses differ; only {MAX_REPORTS} kinds are shown"));
         }
         announce(&describe(subject, &finding));
-        let advice = advise(subject.source, &finding.differences, self.hook);
+        let advice =
+            advise(subject.source, &finding.differences, self.hook.for_server_of(&finding.responses));
         // The last line has the flags.
         if self.advice.borrow_mut().insert(advice.lines().last().unwrap_or_default().into()) {
             announce(&advice);

@@ -238,8 +238,9 @@ fn diverged(class: &str, agreement: &Agreement) -> Option<Alert> {
         let request = request.as_ref().map(|request| format!(" ({request})"));
         format!("the command at position {position}{}", request.unwrap_or_default())
     };
-    let responses = "If only the responses differ (timestamps, random IDs), set digest to Status or None on the rule \
-                     or the class. Otherwise make the application use decree-time and decree-seed.";
+    let responses = "If only a duration differs, list its field in the rule's digestIgnore. A differing ID, time or \
+                     model's answer is usually part of the state, so make the application deterministic (see \
+                     docs/troubleshooting.md#diverged).";
     let state = "Delete each pod whose state is wrong, one at a time, to rebuild it from the log.";
     let (what, advice) = match difference {
         Difference::Status(request) => {
