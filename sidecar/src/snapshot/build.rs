@@ -172,7 +172,8 @@ async fn commands(
         let mut compactor = Compactor::new(&rules);
         if rules.iter().any(|rule| rule.compact) {
             each(&mut |stored| {
-                compactor.push(&stored.command, stored.succeeded == Some(true));
+                let succeeded = stored.succeeded == Some(true) && stored.aborted_status.is_none();
+                compactor.push(&stored.command, succeeded);
                 Ok(())
             })?;
         }
