@@ -9,11 +9,12 @@
 //! ```
 
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use decree_wire::delivery::Place;
+use decree_wire::document::backtest::LiveCalls;
 use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::position::Position;
 use parking_lot::Mutex;
@@ -23,6 +24,7 @@ use crate::log::Log;
 use crate::log::note::CallId;
 
 mod abort;
+mod backtest;
 mod command;
 mod election;
 mod ledger;
@@ -31,6 +33,7 @@ mod message;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use backtest::CallBudget;
 pub(crate) use command::{AttemptCalls, CommandCalls, Error, FailedCall, Recording};
 use election::Candidate;
 pub(crate) use ledger::Responses;
@@ -49,6 +52,7 @@ pub(crate) struct Calls {
     agent: String,
     lookahead: Lookahead,
     in_delivery: Mutex<Option<Arc<CommandCalls>>>,
+    backtest: OnceLock<Arc<CallBudget>>,
 }
 
 /// The delivery of a command that may make recorded calls. Dropping it ends the waits of its calls.
@@ -69,6 +73,9 @@ impl RecordedDelivery {
 
     /// Completes once the attempt after `failure` needs no backoff, because some agent has already begun it.
     pub(crate) async fn retried(&self, FailedCall { retry, .. }: &FailedCall) {
+        if self.command.has_live_calls() {
+            return std::future::pending().await;
+        }
         let position = self.command.position;
         let find = |ledger: &Ledger| {
             (ledger.claim(position, retry).is_some() || ledger.look_up(position, retry) != Lookup::Open)
@@ -89,7 +96,22 @@ impl Drop for RecordedDelivery {
 
 impl Calls {
     pub(crate) fn new(log: Arc<dyn Log>, (agent, class): (String, String)) -> Arc<Self> {
-        Arc::new(Self { agent, lookahead: Lookahead::new(log, class), in_delivery: Mutex::default() })
+        Arc::new(Self {
+            agent,
+            lookahead: Lookahead::new(log, class),
+            in_delivery: Mutex::default(),
+            backtest: OnceLock::new(),
+        })
+    }
+
+    /// Lets the application depart from the history: it may abort any response, and make the calls that `live` allows.
+    pub(crate) fn start_backtest(&self, live: LiveCalls) -> Arc<CallBudget> {
+        Arc::clone(self.backtest.get_or_init(|| Arc::new(CallBudget::new(live))))
+    }
+
+    /// `None` outside a backtest.
+    pub(crate) fn backtest(&self) -> Option<&CallBudget> {
+        self.backtest.get().map(Arc::as_ref)
     }
 
     /// Starts the delivery of a command, unless it has no recorded upstreams.
@@ -138,6 +160,9 @@ impl Calls {
         status: u16,
         has_survived: impl Fn() -> bool,
     ) -> bool {
+        if self.backtest().is_some() {
+            return abort::survives(has_survived).await;
+        }
         abort::confirm(&self.lookahead, &self.agent, (position, status), has_survived).await
     }
 
@@ -149,19 +174,33 @@ impl Calls {
         request: RequestHash,
         call_upstream: impl FnOnce(String) -> F,
     ) -> Result<RecordedResponse, Error> {
-        let pending = command.start(request)?;
+        let may_call_live = self.backtest().is_some_and(|budget| budget.covers(&request.upstream));
+        let (pending, mut call_upstream) = (command.start(request)?, Some(call_upstream));
         let encoded = match &command.stored {
             Some(stored) => stored.get(&pending.id).cloned().ok_or(Error::NotRecorded),
-            None => self.resolve(command, &pending.id, call_upstream).await,
+            None => self.resolve(command, &pending.id, &mut call_upstream).await,
         };
+        if may_call_live
+            && encoded == Err(Error::NotRecorded)
+            && let Some(call_upstream) = call_upstream
+        {
+            command.set_has_live_calls();
+            let response = Box::pin(call_upstream(self.idempotency_key(command, &pending.id))).await;
+            return pending.finish(Ok(response));
+        }
         pending.finish(encoded.and_then(|encoded| RecordedResponse::decode(&encoded).ok_or(Error::TooLarge)))
     }
 
+    fn idempotency_key(&self, command: &CommandCalls, id: &CallId) -> String {
+        message::idempotency_key(&command.epoch, self.lookahead.class(), command.position, id)
+    }
+
+    /// Takes `call_upstream` if this agent is elected.
     async fn resolve<F: Future<Output = RecordedResponse>>(
         &self,
         command: &CommandCalls,
         id: &CallId,
-        call_upstream: impl FnOnce(String) -> F,
+        call_upstream: &mut Option<impl FnOnce(String) -> F>,
     ) -> Result<Bytes, Error> {
         let mut logged = pin!(self.logged_response(command, id));
         let candidate = Candidate::new(&self.lookahead, &self.agent, command.position, id);
@@ -170,7 +209,8 @@ impl Calls {
             result = &mut logged => return result,
             () = candidate.win() => {}
         }
-        let key = message::idempotency_key(&command.epoch, self.lookahead.class(), command.position, id);
+        let Some(call_upstream) = call_upstream.take() else { return logged.await };
+        let key = self.idempotency_key(command, id);
         let mut calling = pin!(candidate.record(call_upstream(key)));
         let result = tokio::select! {
             biased;

@@ -22,7 +22,7 @@ use crate::app::App;
 use crate::app::classify::DeliveryMode;
 use crate::app::instance::verdict::{Observation, RecordedState, Verdict, verdict};
 use crate::app::instance::{InstanceDetector, InstanceId};
-use crate::calls::Calls;
+use crate::calls::{CallBudget, Calls};
 use crate::events::Events;
 use crate::log::Log;
 
@@ -211,7 +211,7 @@ impl Replica {
     }
 
     /// Makes the replica write its outcomes to a file, if `decree replay` asks for that.
-    pub(crate) fn with_backtest(mut self, backtest: Option<Backtest>) -> Self {
+    pub(crate) fn with_backtest(mut self, backtest: Option<(Backtest, Arc<CallBudget>)>) -> Self {
         self.context.observers.outcome_file.backtest = backtest;
         self
     }

@@ -1,6 +1,6 @@
 //! Collects the statuses that an export's history records hold.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use decree_wire::entry::Entry;
 use decree_wire::position::Position;
@@ -16,14 +16,30 @@ struct ClassStatuses {
     /// By its first position, the position after each run and its status. Runs do not overlap.
     runs: BTreeMap<Position, (Position, u16)>,
     corrections: BTreeMap<Position, u16>,
+    /// The attempts that were aborted, by command and status. Two of them make the abort the outcome.
+    aborts: BTreeMap<(Position, u16), BTreeSet<String>>,
 }
 
 impl RecordedStatuses {
-    /// Adds the entry, if it is a history record.
+    /// Adds the entry, if it is a history record or reports an aborted response.
     pub fn observe(&mut self, entry: &Entry) {
-        if let Some(Note { class, content: Content::History(record), .. }) = Note::of_any_class(&entry.body) {
-            self.0.entry(class).or_default().add(&record);
+        let Some(Note { class, content, .. }) = Note::of_any_class(&entry.body) else { return };
+        let class = self.0.entry(class).or_default();
+        match content {
+            Content::History(record) => class.add(&record),
+            Content::Aborted { position, status, attempt } if class.get(position).is_none() => {
+                class.aborts.entry((position, status)).or_default().insert(attempt);
+            }
+            _ => {}
         }
+    }
+
+    /// Whether `class` aborted its response to the command at `position`, after sending the recorded status.
+    #[must_use]
+    pub fn is_aborted(&self, class: &str, position: Position) -> bool {
+        let attempts =
+            self.0.get(class).and_then(|class| class.aborts.get(&(position, class.get(position)?)));
+        attempts.is_some_and(|attempts| attempts.len() > 1)
     }
 
     /// The recorded status of the command at `position`, if `class` has one that may be compared.

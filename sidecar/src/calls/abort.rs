@@ -18,6 +18,12 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait for another replica's report before the application is rebuilt.
 const SECOND_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Whether the application is still running after its abort, which was then not a crash.
+pub(super) async fn survives(has_survived: impl Fn() -> bool) -> bool {
+    sleep(EXIT_TIME).await;
+    has_survived()
+}
+
 /// Reports an abort, unless the log has decided already. Returns whether it is the command's outcome.
 pub(super) async fn confirm(
     lookahead: &Lookahead,
@@ -26,9 +32,9 @@ pub(super) async fn confirm(
     has_survived: impl Fn() -> bool,
 ) -> bool {
     let reporting = async {
-        sleep(EXIT_TIME).await;
+        let is_running = survives(&has_survived).await;
         let note = Content::Aborted { position, status, attempt: random_id().simple().to_string() };
-        if has_survived() && timeout(APPEND_TIMEOUT, lookahead.append(agent, note)).await.is_ok() {
+        if is_running && timeout(APPEND_TIMEOUT, lookahead.append(agent, note)).await.is_ok() {
             sleep(SECOND_REPORT_TIMEOUT).await;
         }
     };

@@ -62,6 +62,8 @@ struct State {
     /// For how long `pending` was positive in this attempt, up to `changed`.
     waited: Duration,
     missing: Option<(String, Error)>,
+    /// A backtest has made a call that is not in the log, so the log says nothing about retries.
+    has_live_calls: bool,
 }
 
 /// The numbers of the calls with one hash.
@@ -157,6 +159,14 @@ impl CommandCalls {
             *next = *first;
         }
         ended
+    }
+
+    pub(super) fn set_has_live_calls(&self) {
+        self.state.lock().has_live_calls = true;
+    }
+
+    pub(super) fn has_live_calls(&self) -> bool {
+        self.state.lock().has_live_calls
     }
 
     /// The upstream of a call whose record this replica could not get, and why.

@@ -124,13 +124,16 @@ pub async fn run(
     checks.update(&agent, &class);
     let names = (agent.pod().name.clone(), class.name.clone());
     let calls = agent.features().calls.get_or_init(|| Calls::new(log.clone(), names.clone())).clone();
+    let extensions = agent.features().extensions().extensions;
+    let backtest = (extensions.backtest.clone())
+        .map(|backtest| (backtest, calls.start_backtest(extensions.live_calls.clone().unwrap_or_default())));
     let streams = Arc::new(Streams::new(log.clone(), names, checks.stream_limits.subscribe(), calls.clone()));
     app.limit_streams(streams.clone());
     let replica = replica
         .with_state_checker(StateChecker::new(app.clone(), checks.state_check.subscribe()))
         .with_history(agent.pod().name.clone(), checks.accepted.subscribe())
         .with_streams(streams)
-        .with_backtest(agent.features().extensions().extensions.backtest.clone())
+        .with_backtest(backtest)
         .with_calls(calls);
 
     // These tasks stop together, since no read barrier can complete without the replica. If the replica or

@@ -10,6 +10,8 @@ use crate::settings::ClassSettings;
 
 /// How much of a request target and of a payload is kept to describe a command.
 const EXCERPT_BYTES: usize = 200;
+/// Stands in [`CommandOutcome::body`] for a response that the application aborted.
+pub const ABORTED_BODY: &str = "(aborted)";
 
 /// Makes a sidecar write each command's outcome to a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +20,18 @@ pub struct Backtest {
     pub file: PathBuf,
     /// What these settings leave out of the digest is not compared, like what the log's settings leave out.
     pub class: ClassSettings,
+}
+
+/// Lets a backtest make the calls that have no record.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LiveCalls {
+    /// The names of the upstreams that may be called.
+    pub upstreams: Vec<String>,
+    /// Limit on the calls to all of them.
+    pub limit: u64,
+    /// A file that grows by one byte before each call, including those that the limit refuses.
+    pub counter: PathBuf,
 }
 
 /// A command, and the part of the application's response that is compared.

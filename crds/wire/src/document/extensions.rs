@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::backtest::Backtest;
+use super::backtest::{Backtest, LiveCalls};
 use super::features::Upstream;
 use super::proxy_extensions::ProxyExtensions;
 use super::snapshots::S3;
@@ -55,6 +55,10 @@ pub struct Extensions {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backtest: Option<Backtest>,
+    /// Set only by `decree replay --upstream`.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub live_calls: Option<LiveCalls>,
 }
 
 /// How an engine starts from an export.

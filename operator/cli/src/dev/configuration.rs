@@ -12,7 +12,7 @@ use decree_operator::model::extensions::{self, StoredLocations};
 use decree_operator::model::sidecar_config::{self, Log};
 use decree_operator::model::spec::Engine;
 use decree_operator::model::validate::validate;
-use decree_wire::document::backtest::Backtest;
+use decree_wire::document::backtest::{Backtest, LiveCalls};
 use decree_wire::document::extensions::{Extensions, Import};
 use decree_wire::document::group::{Fixed, FixedMember, Group, IdentityFiles};
 use decree_wire::document::skips::Place;
@@ -110,7 +110,8 @@ impl Configuration {
 
     /// Makes the sidecar write its outcomes to `file`, and accept any difference from the imported history. `key` is
     /// for an export that has no entropy key of its own.
-    pub(super) fn set_backtest(&mut self, file: &Path, key: &EntropyKey) {
+    pub(super) fn set_backtest(&mut self, file: &Path, key: &EntropyKey, live_calls: Option<LiveCalls>) {
+        self.extensions.live_calls = live_calls;
         let backtest = |launch: &Launch| Backtest { file: file.into(), class: launch.settings.clone() };
         self.extensions.backtest = self.launches.first().map(backtest);
         self.extensions.accept_replay =

@@ -70,13 +70,19 @@ async fn replay(options: &Options) -> Result<Option<Report>> {
         }
     })?;
     let mut local = options.for_local_run(&export.summary);
-    let mut spec = LocalSpec::of(&local, Some(&export), isolation::isolate)?;
+    let mut spec = LocalSpec::of(&local, Some(&export), |spec| isolation::isolate(spec, options))?;
 
     let (stop, signaled) = (CancellationToken::new(), signaled()?);
     let (mut ports, key, mut subjects) = (Ports::default(), EntropyKey::random(), Vec::new());
     let baseline = options.baseline.clone().map(|program| ("baseline", program));
     for program in [("program", Program(options.command.clone()))].into_iter().chain(baseline) {
-        subjects.push(Subject::prepare(program, (&mut local, &mut spec), (&export, &key), &mut ports)?);
+        subjects.push(Subject::prepare(
+            program,
+            (&mut local, &mut spec),
+            (&export, &key),
+            options.max_calls,
+            &mut ports,
+        )?);
     }
     let supervise = subjects.iter().map(|subject| Box::pin(subject.supervise(&local, &stop)));
     let work = async {
@@ -109,6 +115,10 @@ async fn compare(
     if let (Some(path), [program, baseline], false) = (&options.queries, subjects, report.has_failure()) {
         Box::pin(queries::compare(path, [baseline, program], timeout, &mut report)).await?;
     }
+    report.calls = subjects
+        .iter()
+        .filter_map(|subject| Some((subject.agent.name.clone(), subject.calls_made()?)))
+        .collect();
     ensure!(!report.is_empty(), "there is nothing to compare. {}", report.caveats().join(" "));
     Ok(report)
 }

@@ -40,7 +40,7 @@ impl LocalSpec {
     pub(super) fn of(
         options: &Options,
         export: Option<&Export>,
-        adjust: fn(&mut DecisionEngineSpec),
+        adjust: impl FnOnce(&mut DecisionEngineSpec),
     ) -> Result<Self> {
         let objects = if options.filename.is_empty() {
             vec![implied::engine(options, export)?]

@@ -14,5 +14,6 @@ mod dev_skip;
 mod export;
 mod proxy;
 mod replay;
+mod replay_calls;
 mod support;
 mod validate;

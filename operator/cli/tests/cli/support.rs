@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 use crate::session::{Session, until};
 
 pub(crate) const DECREE: &str = env!("CARGO_BIN_EXE_decree");
+pub(crate) const ASSISTANT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/assistant.py");
 pub(crate) const ORDERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/orders.py");
 
 pub(crate) const ENGINE: &str = "\

@@ -52,8 +52,11 @@ impl Dispatcher {
         recording: Recording<'_>,
     ) -> bool {
         let has_survived = || self.state.observe() == Observation::Life(intent.instance.clone());
+        let is_backtest = self.calls.as_ref().is_some_and(|calls| calls.backtest().is_some());
         match &self.calls {
-            _ if recording.stored.is_some() => recording.aborted_status == Some(status) && has_survived(),
+            _ if recording.stored.is_some() && !is_backtest => {
+                recording.aborted_status == Some(status) && has_survived()
+            }
             Some(calls) => Box::pin(calls.confirm_abort(intent.position, status, has_survived)).await,
             None => false,
         }

@@ -2,10 +2,11 @@
 
 use std::fs::File;
 use std::io::{self, Write};
+use std::sync::Arc;
 
 use decree_wire::command::Command;
 use decree_wire::digest_ignore;
-use decree_wire::document::backtest::{Backtest, CommandOutcome};
+use decree_wire::document::backtest::{ABORTED_BODY, Backtest, CommandOutcome};
 use decree_wire::entry::Body;
 use decree_wire::json_order;
 use decree_wire::position::Position;
@@ -13,6 +14,7 @@ use decree_wire::settings::{ClassSettings, DigestOf};
 use sha2::{Digest, Sha256};
 
 use crate::app::Outcome;
+use crate::calls::CallBudget;
 use crate::replica::core::applied::Applied;
 use crate::replica::journal::Error;
 use crate::replica::observer::Observer;
@@ -22,7 +24,7 @@ const MAX_BODY_BYTES: usize = 64 << 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct OutcomeFile {
-    pub(crate) backtest: Option<Backtest>,
+    pub(crate) backtest: Option<(Backtest, Arc<CallBudget>)>,
     file: Option<File>,
     /// A rebuild applies the entries up to here again. Their first outcomes count.
     last: Option<Position>,
@@ -30,17 +32,18 @@ pub(crate) struct OutcomeFile {
 
 impl Observer for OutcomeFile {
     fn delivering(&mut self) {
-        if let Some(backtest) = self.backtest.as_ref().filter(|_| self.file.is_none()) {
+        if let Some((backtest, _)) = self.backtest.as_ref().filter(|_| self.file.is_none()) {
             // The first write tries again, and reports the error.
             self.file = File::create(&backtest.file).ok();
         }
     }
 
     fn applied(&mut self, applied: &Applied) -> Result<(), Error> {
-        let Some(backtest) = &self.backtest else { return Ok(()) };
+        let Some((backtest, budget)) = &self.backtest else { return Ok(()) };
         let (entry, position) = (&applied.entry, applied.entry.position());
         let Body::Command(command) = entry.body() else { return Ok(()) };
-        if Some(position) <= self.last {
+        // An outcome after a refused call says nothing about the program.
+        if Some(position) <= self.last || budget.is_exceeded() {
             return Ok(());
         }
         self.last = Some(position);
@@ -71,7 +74,7 @@ fn compared(command: &Command, outcome: &Outcome, settings: [&ClassSettings; 2])
     let ignored = settings.map(|class| class.ignored_fields(command)).concat();
     let hashed = |bytes: u64, hash: &[u8]| format!("({bytes} bytes, SHA-256 {})", hex::encode(hash));
     let body = match &outcome.omitted {
-        _ if outcome.is_aborted() => "(aborted)".into(),
+        _ if outcome.is_aborted() => ABORTED_BODY.into(),
         _ if coverage.contains(&DigestOf::Status) || outcome.is_stopped_stream() => String::new(),
         // The hash of such a body includes the ignored fields.
         Some(_) if !ignored.is_empty() => String::new(),

@@ -5,15 +5,28 @@ use std::time::Duration;
 use decree_crds::DecisionEngineSpec;
 use decree_crds::engine::snapshots::Snapshots;
 
+use super::options::Options;
+
+/// The longest that the CRD allows.
+const MAX_UPSTREAM_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Longer than any history.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// Keeps only the listed fields, so that a new one is left out by default.
 ///
-/// The log's own settings still say which calls are recorded and how totals and schedules are delivered. A sidecar
-/// without upstreams has no address to connect to, and fails every call that has no record.
-pub(super) fn isolate(spec: &mut DecisionEngineSpec) {
-    let DecisionEngineSpec { version, consensus_group, mut agents, snapshots, .. } = std::mem::take(spec);
+/// The log's own settings still say which calls are recorded and how totals and schedules are delivered. Only the
+/// upstreams of `--upstream` remain. The sidecar has no address for any other, and fails its calls that have no record.
+pub(super) fn isolate(spec: &mut DecisionEngineSpec, options: &Options) {
+    let DecisionEngineSpec { version, consensus_group, mut agents, snapshots, mut upstreams, .. } =
+        std::mem::take(spec);
+    upstreams.retain(|upstream| options.upstream.iter().any(|flag| flag.name == upstream.name));
+    for upstream in &mut upstreams {
+        upstream.record = false;
+        // An export does not have the timeouts, and a model can need more than the default.
+        if options.filename.is_empty() {
+            upstream.timeout = Duration::from_secs(options.command_timeout).min(MAX_UPSTREAM_TIMEOUT).into();
+        }
+    }
     for class in &mut agents {
         class.app.state_check = None;
         if let Some(replicate) = &mut class.replicate {
@@ -30,6 +43,12 @@ pub(super) fn isolate(spec: &mut DecisionEngineSpec) {
         every: NEVER.into(),
         ..Snapshots::default()
     });
-    *spec =
-        DecisionEngineSpec { version, consensus_group, agents, snapshots, ..DecisionEngineSpec::default() };
+    *spec = DecisionEngineSpec {
+        version,
+        consensus_group,
+        agents,
+        snapshots,
+        upstreams,
+        ..DecisionEngineSpec::default()
+    };
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use decree_sidecar::backup::Summary;
 use decree_wire::hook::Runtime;
 
-use crate::dev::options::{Digest, Options as DevOptions, Rule, parse_pointer, parse_rule};
+use crate::dev::options::{Digest, Header, Named, Options as DevOptions, Rule, parse_pointer, parse_rule};
 use crate::dev::program::Program;
 use crate::output::Output;
 
@@ -19,7 +19,8 @@ Exit status: 0 if nothing differs, 1 on a difference, 2 on an error.
 
 Examples:
   decree replay policy.decree -- python new.py
-  decree replay policy.decree --baseline 'python old.py' --queries reads.jsonl -- python new.py";
+  decree replay policy.decree --baseline 'python old.py' --queries reads.jsonl -- python new.py
+  decree replay chat.decree --baseline 'python old.py' --upstream llm=http://127.0.0.1:8000/v1 -- python new.py";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -34,7 +35,7 @@ pub(crate) struct Options {
     pub(super) queries: Option<PathBuf>,
     /// Manifests with a DecisionEngine and its Secrets, in place of the export's description
     #[arg(short, long, value_name = "FILE", conflicts_with_all = ["replicate", "digest"])]
-    filename: Vec<PathBuf>,
+    pub(super) filename: Vec<PathBuf>,
     /// The engine to use, if the manifests have several
     #[arg(long, value_name = "NAME", requires = "filename")]
     engine: Option<String>,
@@ -53,6 +54,16 @@ pub(crate) struct Options {
     /// Load the hook that gives each command its original clock and random numbers: python or node
     #[arg(long, value_name = "RUNTIME")]
     deterministic: Option<Runtime>,
+    /// Send this upstream's calls that have no record to this URL. Repeat it for several. Without it, nothing is called
+    #[arg(long, value_name = "NAME=URL")]
+    pub(super) upstream: Vec<Named<String>>,
+    /// Add a header to those calls, with values from the environment: 'llm=Authorization: Bearer $KEY'. Repeat it for
+    /// several
+    #[arg(long, value_name = "NAME=HEADER", requires = "upstream")]
+    upstream_header: Vec<Named<Header>>,
+    /// Stop when the program needs more of those calls than this. The baseline may make as many
+    #[arg(long, value_name = "N", default_value_t = 100, requires = "upstream")]
+    pub(super) max_calls: u64,
     /// How long a program may take to open its port
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     start_timeout: u64,
@@ -78,6 +89,8 @@ impl Options {
         local.class.clone_from(&self.class);
         local.replicate.clone_from(&self.replicate);
         local.digest_ignore.clone_from(&self.digest_ignore);
+        local.upstream.clone_from(&self.upstream);
+        local.upstream_header.clone_from(&self.upstream_header);
         local.command.clone_from(&self.command);
         (local.digest, local.deterministic) = (self.digest, self.deterministic);
         (local.start_timeout, local.verbose) = (self.start_timeout, self.verbose);

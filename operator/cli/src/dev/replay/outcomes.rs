@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, ErrorKind};
 
 use anyhow::{Context, Result, ensure};
 use decree_sidecar::backup::RecordedStatuses;
-use decree_wire::document::backtest::CommandOutcome;
+use decree_wire::document::backtest::{ABORTED_BODY, CommandOutcome};
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
 
@@ -36,7 +36,9 @@ pub(super) async fn compare(
         let (own, expected) = match lines.as_slice() {
             [Some(own)] => {
                 let status = recorded.get(export.class(class), own.position);
-                (own, status.map(|status| Response { status, ..Response::default() }))
+                let is_aborted = recorded.is_aborted(export.class(class), own.position);
+                let data = if is_aborted { ABORTED_BODY.into() } else { String::new() };
+                (own, status.map(|status| Response { status, data, ..Response::default() }))
             }
             [Some(own), Some(baseline)] => {
                 ensure!(own.position == baseline.position, "the programs received different commands");

@@ -48,6 +48,10 @@ pub(super) async fn compare(
         let mut responses = [Response::default(), Response::default()];
         for (subject, response) in subjects.iter().zip(&mut responses) {
             let sent = timeout(limit, send(subject.agent.application, request.clone())).await;
+            if let Some(failure) = subject.exceeded_calls() {
+                report.add_failure(origin, &subject.agent.name, &failure);
+                return Ok(());
+            }
             match sent.unwrap_or_else(|_| Err(anyhow!("timed out after {limit:?}"))) {
                 Ok(received) => *response = Response { headers: Vec::new(), ..received }.without(&ignored),
                 Err(error) => {

@@ -1,8 +1,8 @@
 //! The result of a replay: the first difference in full, and counts of all of them. No I/O.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use decree_wire::document::backtest::CommandOutcome;
+use decree_wire::document::backtest::{ABORTED_BODY, CommandOutcome};
 use decree_wire::position::Position;
 use serde::Serialize;
 
@@ -51,6 +51,8 @@ pub(super) struct Report {
     /// Those that are duplicates, void, skipped or left out of the digest.
     pub(super) excluded: u64,
     pub(super) queries: u64,
+    /// With `--upstream`, the number of live calls by the program and by the baseline.
+    pub(super) calls: BTreeMap<String, u64>,
     /// The number of commands and queries that differ.
     differences: u64,
     first: Option<Finding>,
@@ -116,7 +118,8 @@ impl Report {
     /// Compares the expected and the actual response to a request.
     pub(super) fn compare(&mut self, (origin, request): (Origin, &CommandOutcome), responses: [Response; 2]) {
         let statuses = [responses[0].status, responses[1].status];
-        if self.against == Reference::Recorded && statuses[0] == statuses[1] {
+        let aborted = responses.each_ref().map(|response| response.data == ABORTED_BODY);
+        if self.against == Reference::Recorded && statuses[0] == statuses[1] && aborted[0] == aborted[1] {
             return;
         }
         let differences = between(&responses);
@@ -125,6 +128,8 @@ impl Report {
         }
         let kind = |place: &Place| match place {
             Place::Status => format!("status {} -> {}", statuses[0], statuses[1]),
+            _ if aborted == [false, true] => "complete -> aborted".into(),
+            _ if aborted == [true, false] => "aborted -> complete".into(),
             place => excerpt(&place.generalized().to_string(), VALUE_LENGTH),
         };
         self.count(request, differences.iter().map(|found| kind(&found.place)).collect());
@@ -182,7 +187,7 @@ impl Report {
         }
     }
 
-    /// Sentences about what was not compared.
+    /// Sentences about the live calls, and about what was not compared.
     pub(super) fn caveats(&self) -> Vec<String> {
         let Self { commands, unrecorded, excluded, .. } = self;
         let caveats = [
@@ -201,7 +206,10 @@ impl Report {
             (*commands == 0 && !self.has_failure()).then(|| "The export has no commands to replay.".into()),
             self.failure.as_ref().map(|_| "Nothing after the failure was compared.".into()),
         ];
-        caveats.into_iter().flatten().collect()
+        let calls = self.calls.iter().map(|(name, count)| {
+            format!("The {name} made {} that had no record.", counted(*count, ["call", "calls"]))
+        });
+        calls.chain(caveats.into_iter().flatten()).collect()
     }
 
     pub(super) fn describe(&self) -> String {

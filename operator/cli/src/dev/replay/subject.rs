@@ -4,7 +4,8 @@ use std::cell::{Cell, OnceCell};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+use decree_wire::document::backtest::LiveCalls;
 use decree_wire::entropy::EntropyKey;
 use decree_wire::heartbeat::{Trouble, reason};
 use tempfile::TempDir;
@@ -51,6 +52,8 @@ pub(super) struct Subject {
     pub(super) position: Cell<Option<u64>>,
     /// Outcomes after this position came after a timeout, and do not count.
     pub(super) cutoff: Cell<u64>,
+    /// Set with `--upstream`.
+    live_calls: Option<LiveCalls>,
     /// Why the program has ended.
     exit: OnceCell<String>,
     _directory: TempDir,
@@ -62,6 +65,7 @@ impl Subject {
         (name, program): (&str, Program),
         (options, spec): (&mut Options, &mut LocalSpec),
         (export, key): (&Export, &EntropyKey),
+        max_calls: u64,
         ports: &mut Ports,
     ) -> Result<Self> {
         program.ensure_exists()?;
@@ -78,7 +82,13 @@ impl Subject {
         let mut agents = Agent::create_all(&state, directory.path(), ports)?;
         agents.iter_mut().for_each(|agent| agent.name = name.into());
         let mut configuration = Configuration::render(spec, &state.saved, &agents, &[])?;
-        configuration.set_backtest(&outcome_file, key);
+        let live_calls = (!options.upstream.is_empty()).then(|| {
+            let mut live = LiveCalls::default();
+            live.upstreams = options.upstream.iter().map(|flag| flag.name.clone()).collect();
+            (live.limit, live.counter) = (max_calls, options.state_dir.join("calls"));
+            live
+        });
+        configuration.set_backtest(&outcome_file, key, live_calls.clone());
         configuration.install(&agents)?;
         let (agent, mut launch) = agents.pop().zip(configuration.launches.pop()).context("no class runs")?;
         launch.program = program;
@@ -90,9 +100,21 @@ impl Subject {
             outcome_file,
             position: Cell::new(None),
             cutoff: Cell::new(u64::MAX),
+            live_calls,
             exit: OnceCell::new(),
             _directory: directory,
         })
+    }
+
+    /// The number of live calls, or `None` if none are allowed.
+    pub(super) fn calls_made(&self) -> Option<u64> {
+        self.live_calls.as_ref().map(|live| calls_requested(live).min(live.limit))
+    }
+
+    /// The program's failure, if it has asked for too many live calls.
+    pub(super) fn exceeded_calls(&self) -> Option<String> {
+        let live = self.live_calls.as_ref().filter(|live| calls_requested(live) > live.limit)?;
+        Some(format!("needs more calls than --max-calls {}", live.limit))
     }
 
     /// Runs both processes until `stop` is canceled. Cancels it if one of them cannot start.
@@ -115,6 +137,14 @@ impl Subject {
             let progress = (status.position().max(self.position.get()), self.outcome_file.exists());
             if progress != (self.position.replace(progress.0), has_delivered) {
                 (advanced, has_delivered) = (Instant::now(), progress.1);
+            }
+            if let Some(failure) = self.exceeded_calls() {
+                ensure!(
+                    self.outcome_file.exists(),
+                    "before the first command, the {} {failure}",
+                    self.agent.name
+                );
+                return Ok(Some(failure));
             }
             // The log's own first entries follow the imported ones.
             if progress.0 >= Some(export.summary.first_position.0) && !self.agent.is_starting.get() {
@@ -164,6 +194,10 @@ impl Subject {
             ),
         }
     }
+}
+
+fn calls_requested(live: &LiveCalls) -> u64 {
+    live.counter.metadata().map_or(0, |counter| counter.len())
 }
 
 fn troubles(status: &Status) -> impl Iterator<Item = &Trouble> {

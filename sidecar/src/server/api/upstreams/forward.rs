@@ -24,6 +24,13 @@ pub(super) struct Destination {
 impl Destination {
     pub(super) async fn send(&self, mut request: Request) -> Result<Response, Error> {
         let features = self.agent.features();
+        if let Some(live) = &features.extensions().extensions.live_calls
+            && live.upstreams.contains(&self.name)
+        {
+            let budget = features.calls.get().and_then(|calls| calls.backtest());
+            let budget = budget.ok_or_else(|| Error::Failed("the backtest has not started".into()))?;
+            budget.take().map_err(|error| Error::Failed(error.to_string()))?;
+        }
         let (parent, trace_state) = trace_context(request.headers());
         let mut span =
             features.tracing.start("upstream", SpanKind::Client, parent.as_deref(), trace_state.as_deref());

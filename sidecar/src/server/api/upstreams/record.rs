@@ -70,7 +70,7 @@ async fn call_upstream(destination: Destination, mut request: Request, key: Stri
             sleep(CONFIGURATION_POLL_INTERVAL).await;
         }
     };
-    // A backtest never gets any upstreams.
+    // A backtest's configuration never changes.
     if destination.agent.features().extensions().extensions.backtest.is_none() {
         let _ = timeout(CONFIGURATION_TIMEOUT, configured).await;
     }
