@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use futures::future::join_all;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -104,24 +104,44 @@ pub(crate) async fn run(options: Options) -> Result<()> {
         monitor::run(&classes, &upstreams, &state, configuration.settings()).await;
         anyhow::Ok(())
     };
-    let observe = async {
-        let _stop_all = stop.clone().drop_guard();
+    let serve_until_signal = async {
         tokio::select! {
             biased;
-            () = stop.cancelled() => {}
-            () = signaled => {
-                console::announce("stopping");
-                monitor::wait_for_history(&agents).await;
-            }
-            result = Box::pin(start) => result?,
+            () = signaled => console::announce("stopping"),
             _ = join_all(fronts) => {}
         }
+        monitor::wait_for_history(&agents).await;
+        if options.check_replay { check_replay(&classes, &options).await } else { Ok(()) }
+    };
+    let observe = async {
+        let _stop_all = stop.clone().drop_guard();
+        let result = tokio::select! {
+            biased;
+            () = stop.cancelled() => Ok(()),
+            result = Box::pin(serve_until_signal) => result,
+            result = Box::pin(start) => result,
+        };
         Box::pin(monitor::save_last_progress(&agents, &state)).await;
-        anyhow::Ok(())
+        result
     };
     let (supervised, observed) =
         tokio::join!(Box::pin(supervise(&classes, &upstreams, &options, &stop)), Box::pin(observe));
     supervised.and(observed)
+}
+
+/// Checks one class at a time, so that the group keeps its quorum. Another signal cancels it.
+async fn check_replay(classes: &[Class<'_>], options: &Options) -> Result<()> {
+    let (canceled, start_timeout) = (signaled()?, Duration::from_secs(options.start_timeout));
+    let check = async {
+        for class in classes {
+            compare::replayed::check(class, start_timeout).await?;
+        }
+        anyhow::Ok(())
+    };
+    tokio::select! {
+        result = Box::pin(check) => result.context("the replay check failed"),
+        () = canceled => bail!("the replay check was canceled"),
+    }
 }
 
 /// Serves the clients of a class, and compares its copies. Runs until dropped.

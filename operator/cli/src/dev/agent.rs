@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use serde::Serialize;
+use tokio::sync::Notify;
 
 use super::ports::Ports;
 use super::state::StateDir;
@@ -26,6 +27,9 @@ pub(super) struct Agent {
     /// The application is about to be started, or has not opened its port since.
     #[serde(skip)]
     pub(super) is_starting: Cell<bool>,
+    /// Makes the supervisor replace both processes, as if the pod were deleted.
+    #[serde(skip)]
+    pub(super) replace: Notify,
     #[serde(skip)]
     root: PathBuf,
     #[serde(skip)]
@@ -53,6 +57,7 @@ impl Agent {
                 application_pid: Cell::default(),
                 sidecar_pid: Cell::default(),
                 is_starting: Cell::new(true),
+                replace: Notify::new(),
                 socket_dir: sockets.join(&name),
                 root: state.agent_dir(&name),
                 class: class.to_owned(),

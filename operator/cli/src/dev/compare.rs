@@ -5,6 +5,8 @@
 //!   relay ─▶ reads ─▶ sample ─┼─▶ difference ─▶ report, with advice
 //!            state ─▶ sample ─┘
 //! ```
+//!
+//! `replayed` repeats the comparison of commands and state with a fresh copy.
 
 use decree_wire::hook::Runtime;
 use decree_wire::settings::ClassSettings;
@@ -12,19 +14,18 @@ use tokio::sync::watch;
 
 use super::agent::Agent;
 use super::class::Statuses;
-use super::runtime;
 
 mod advice;
 mod commands;
 pub(super) mod difference;
 pub(super) mod reads;
 pub(super) mod relay;
+pub(super) mod replayed;
 mod report;
 pub(super) mod response;
 mod sample;
 mod state;
 
-use advice::Hook;
 use report::Reports;
 
 /// Runs until dropped. `hook` is the one that is installed, and `queue` has the reads to compare.
@@ -35,10 +36,7 @@ pub(super) async fn run(
     mut statuses: watch::Receiver<Statuses>,
 ) {
     drop(statuses.wait_for(|all| !sample::ready(agents, all).is_empty()).await);
-    let reports = Reports::new(match hook {
-        Some(_) => Hook::On,
-        None => runtime::detect(agents).await.map_or(Hook::Unavailable, Hook::Off),
-    });
+    let reports = Reports::new(agents, hook).await;
     tokio::join!(
         commands::run(agents, class, statuses.clone(), &reports),
         reads::run(agents, class, queue, statuses.clone(), &reports),

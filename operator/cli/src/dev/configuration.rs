@@ -56,6 +56,7 @@ pub(super) struct Launch {
     pub(super) apply_batch: Option<String>,
     /// Whether the application's files are its snapshot.
     pub(super) has_volume: bool,
+    pub(super) has_state_check: bool,
     pub(super) version: u32,
     pub(super) hook: Option<Runtime>,
     pub(super) environment: Vec<(String, String)>,
@@ -100,6 +101,7 @@ impl Configuration {
                 apply_path: class.apply.as_ref().map(|apply| apply.path.clone()),
                 apply_batch: validated.batch.map(|batch| batch.to_string()),
                 has_volume: sources.and_then(|all| all.get(&local.name)) == Some(&Source::Volume {}),
+                has_state_check: class.app.state_check.is_some(),
                 version: engine.version.unwrap_or(1),
                 hook: class.app.deterministic.as_ref().map(|hook| hook.runtime.into()),
                 environment: variables.clone().map(|own| (own.name.clone(), own.value.clone())).collect(),

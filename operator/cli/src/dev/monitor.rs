@@ -81,7 +81,10 @@ pub(super) async fn run(
         }
         let mut statuses = statuses.into_iter();
         for (class, is_reported) in classes.iter().zip(&mut hook_reported) {
-            let own = statuses.by_ref().take(class.agents.len()).collect();
+            let own: Statuses = statuses.by_ref().take(class.agents.len()).collect();
+            if let Some(ready) = own.iter().flatten().find(|status| status.ready) {
+                class.ready_at.get_or_init(|| ready.position().unwrap_or_default());
+            }
             report_missing_hook(class, &own, is_reported).await;
             class.statuses.send_replace(own);
         }

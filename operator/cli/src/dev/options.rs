@@ -76,6 +76,9 @@ pub(crate) struct Options {
     /// Repeat each read on all copies at one position, and compare the responses
     #[arg(long)]
     pub(super) compare_reads: bool,
+    /// At Ctrl-C, replay the history into a fresh copy, and fail if it differs from the copies that ran live
+    #[arg(long)]
+    pub(super) check_replay: bool,
     /// Add an upstream, or replace its URL. Repeat it for several
     #[arg(long, value_name = "NAME=URL")]
     pub(super) upstream: Vec<Named<String>>,

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::options::Options;
 
 /// The shortest that the CRD allows, so that a report follows its cause closely.
-const STATE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const STATE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Whether any of these flags is given.
 pub(super) fn are_set(options: &Options) -> bool {

@@ -77,6 +77,16 @@ impl LocalSpec {
             ensure_reads_can_be_compared(&engine.spec.agents, &classes)?;
         }
 
+        if options.check_replay {
+            ensure!(
+                classes.iter().all(|class| class.agents > 1),
+                "--check-replay needs at least two agents in each class"
+            );
+            for check in engine.spec.agents.iter_mut().filter_map(|class| class.app.state_check.as_mut()) {
+                check.every = overrides::STATE_CHECK_INTERVAL.into();
+            }
+        }
+
         let group_name = engine.spec.consensus_group.as_ref().map(|group| group.name.as_str());
         let group =
             match objects.iter().find(|object| object.kind() == GROUP && Some(object.name()) == group_name) {

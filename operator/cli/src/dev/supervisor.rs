@@ -68,7 +68,12 @@ impl<'a> Supervisor<'a> {
             let (uid, pod) = (uuid::Uuid::new_v4().to_string(), stop.child_token());
             remove_dir(&self.agent.files_dir())?;
             std::fs::create_dir(self.agent.files_dir())?;
-            let (sidecar, application) = tokio::join!(
+            let replace = async {
+                pod.run_until_cancelled(self.agent.replace.notified()).await;
+                pod.cancel();
+            };
+            let ((), sidecar, application) = tokio::join!(
+                replace,
                 cancel_on_exit(&pod, Box::pin(self.keep_sidecar(&uid, &pod))),
                 cancel_on_exit(&pod, Box::pin(self.keep_application(&uid, &variables, &pod))),
             );

@@ -58,6 +58,8 @@ pub(crate) struct Replica {
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Snapshots {
     pub(crate) newest: Option<SnapshotReport>,
+    /// The position of the snapshot that the application was restored from.
+    pub(crate) restored: Option<u64>,
     pub(crate) failed: u64,
     /// The earliest log time that can be exported, in milliseconds. `None` while the log has its start.
     pub(crate) restorable_from: Option<i64>,

@@ -3,6 +3,7 @@
 //! Equal digests prove that the statuses and bodies up to their position were equal. They do not cover headers, such
 //! as the ID of a new session, so the responses are fetched anyway unless the comparison is far behind.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -62,6 +63,33 @@ pub(super) async fn run(
         let Err(error) = comparison.compare_entries().await;
         comparison.next.take_if(|_| status_code(&error) == Some(410));
         sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Compares the commands at `positions` once, and returns their number. The caller limits the time.
+pub(super) async fn compare_range(
+    agents: &[Agent],
+    class: &ClassSettings,
+    statuses: watch::Receiver<Statuses>,
+    reports: &Reports,
+    positions: RangeInclusive<u64>,
+) -> Result<u64> {
+    if positions.is_empty() {
+        return Ok(0);
+    }
+    let connections = agents.iter().map(|_| None).collect();
+    let mut comparison = Comparison { agents, connections, statuses, class, next: None, reports };
+    let source = agents.first().context("no agent runs")?;
+    let (mut entries, mut count) = (Connection::to(source.api).await?.entries(None).await?, 0);
+    loop {
+        let entry = entries.next().await?;
+        if entry.id.is_some() && positions.contains(&entry.position) {
+            comparison.compare(&entry).await?;
+            count += 1;
+        }
+        if entry.position >= *positions.end() {
+            return Ok(count);
+        }
     }
 }
 

@@ -3,10 +3,14 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
+use decree_wire::hook::Runtime;
+
 use super::advice::{Hook, Source, advise};
 use super::difference::{Difference, Place, with_wildcards};
 use super::response::{Response, excerpts, hide_credentials};
+use crate::dev::agent::Agent;
 use crate::dev::console::announce;
+use crate::dev::runtime;
 use crate::output::excerpt;
 
 /// Limits on the reports of divergence, and on the other messages, in one run.
@@ -62,9 +66,18 @@ pub(super) struct Reports {
 }
 
 impl Reports {
-    pub(super) fn new(hook: Hook) -> Self {
+    /// `hook` is the one that is installed in `agents`.
+    pub(super) async fn new(agents: &[Agent], hook: Option<Runtime>) -> Self {
+        let hook = match hook {
+            Some(_) => Hook::On,
+            None => runtime::detect(agents).await.map_or(Hook::Unavailable, Hook::Off),
+        };
         let (kinds, count, advice, notes) = Default::default();
         Self { hook, kinds, count, advice, notes }
+    }
+
+    pub(super) fn has_divergence(&self) -> bool {
+        self.count.get() > 0
     }
 
     /// Whether a difference at `place` would be reported.
