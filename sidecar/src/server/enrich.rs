@@ -16,6 +16,7 @@ use crate::server::problem::Problem;
 use crate::util::ambient;
 
 mod call;
+mod decompress;
 mod splice;
 
 use call::Caller;

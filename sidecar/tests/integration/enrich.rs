@@ -217,3 +217,16 @@ fn a_command_of_an_apply_class_is_enriched_once_even_if_it_is_retried_before_it_
     until("it is delivered", || member.application.received() == [r#"{"risk":1.10}"#]);
     assert_eq!(propose(("ce-enrichedbydecree", &"0".repeat(64)), "{}").status, 400);
 }
+
+#[test]
+fn a_compressed_response_is_read_up_to_the_size_limit() {
+    let model = Model::start();
+    let rules = [("/a", "/compressed"), ("/b", "/mislabeled"), ("/c", "/compressed-huge")];
+    let rules = rules.map(|(prefix, path)| (prefix, json!([risk(path)])));
+    let group = replicating(1, &rules, &with_model(&model), |_| {});
+    for path in ["/a", "/b"] {
+        assert_eq!(post(&group.all[0], path, &[], "").body, r#"{"risk":7} taken"#);
+    }
+    let refused = post(&group.all[0], "/c", &[], "");
+    assert!(refused.status == 502 && refused.body.contains("more than"), "{refused:?}");
+}

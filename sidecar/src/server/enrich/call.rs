@@ -10,6 +10,7 @@ use http::{HeaderValue, Method, Request, StatusCode, header};
 use opentelemetry::trace::SpanKind;
 use serde_json::value::RawValue;
 
+use super::decompress::decompress;
 use crate::agent::Agent;
 use crate::server::body::{BodyBudget, BodyLimit, BufferedRequest};
 use crate::upstream;
@@ -23,6 +24,8 @@ pub(super) enum Error {
     Status(StatusCode),
     #[error("sent a response that is not JSON: {0}")]
     NotJson(#[from] serde_json::Error),
+    #[error("sent a response that cannot be decompressed: {0}")]
+    Encoding(std::io::Error),
     #[error("sent a response of more than {0} bytes")]
     TooLarge(usize),
     #[error("did not finish its response")]
@@ -80,6 +83,7 @@ impl Caller<'_> {
         for name in [header::CONTENT_TYPE, header::ACCEPT] {
             headers.insert(name, HeaderValue::from_static("application/json"));
         }
+        headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         for (name, value) in [(TRACEPARENT, traceparent), (TRACESTATE, tracestate)] {
             if let Some(Ok(value)) = value.map(HeaderValue::from_str) {
                 headers.insert(name, value);
@@ -92,12 +96,22 @@ impl Caller<'_> {
         if !response.status().is_success() {
             return Err(Error::Status(response.status()));
         }
-        let read = self.budget.read_up_to(BodyLimit { bytes: self.limit, advice: "" }, response.into_body());
+        let (parts, body) = response.into_parts();
+        let read = self.budget.read_up_to(BodyLimit { bytes: self.limit, advice: "" }, body);
         let mut buffered = read.await.map_err(|problem| match problem.status() {
             StatusCode::PAYLOAD_TOO_LARGE => Error::TooLarge(self.limit),
             StatusCode::TOO_MANY_REQUESTS => Error::OverBudget,
             _ => Error::Incomplete,
         })?;
+        match decompress(&parts.headers, &buffered.bytes, self.limit) {
+            Ok(Some(plain)) if plain.len() > self.limit => return Err(Error::TooLarge(self.limit)),
+            Ok(Some(plain)) => buffered = self.budget.reserve(plain.into()).map_err(|_| Error::OverBudget)?,
+            // Some servers label a plain body with an encoding, such as `utf-8`.
+            Err(error) if serde_json::from_slice::<&RawValue>(&buffered.bytes).is_err() => {
+                return Err(Error::Encoding(error));
+            }
+            Ok(None) | Err(_) => {}
+        }
         let value = serde_json::from_slice::<&RawValue>(&buffered.bytes)?.get();
         buffered.bytes = buffered.bytes.slice_ref(value.as_bytes());
         Ok(buffered)

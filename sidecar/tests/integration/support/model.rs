@@ -54,7 +54,7 @@ impl Model {
     }
 }
 
-/// `/pair` responds once two calls are waiting. Other paths name a way to fail.
+/// `/pair` responds once two calls are waiting. Other paths name an encoding or a way to fail.
 async fn respond(State(shared): State<Arc<Shared>>, uri: Uri, headers: HeaderMap, body: String) -> Response {
     let number = {
         let mut calls = shared.calls.lock();
@@ -68,7 +68,14 @@ async fn respond(State(shared): State<Arc<Shared>>, uri: Uri, headers: HeaderMap
         "/missing" => return (StatusCode::NOT_FOUND, "{}").into_response(),
         "/text" => return "1, \"admin\": true".into_response(),
         "/huge" => return format!("\"{}\"", "x".repeat(1 << 20)).into_response(),
+        "/compressed" => return compressed("7"),
+        "/compressed-huge" => return compressed(&"7".repeat(2 << 20)),
+        "/mislabeled" => return ([("content-encoding", "utf-8")], "7").into_response(),
         _ => {}
     }
     format!("{number}.10\n").into_response()
+}
+
+fn compressed(body: &str) -> Response {
+    ([("content-encoding", "zstd")], zstd::bulk::compress(body.as_bytes(), 1).unwrap()).into_response()
 }
