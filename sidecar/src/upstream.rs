@@ -14,13 +14,16 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
+use crate::config::watcher::LoadedExtensions;
+
 mod breaker;
 mod client;
 mod error;
 mod guard;
+mod sigv4;
 
 use breaker::State;
-use client::Upstream;
+use client::{Config, Upstream};
 pub(crate) use error::Error;
 pub(crate) use guard::UpstreamStatus;
 
@@ -34,18 +37,20 @@ impl Upstreams {
         &self,
         wanted: &[Settings],
         certificates: &BTreeMap<String, Tls>,
-        mut headers: BTreeMap<String, HeaderMap>,
+        mut loaded: LoadedExtensions,
     ) {
         let mut current = self.0.write();
         let next = wanted.iter().map(|settings| {
-            let tls = certificates.get(&settings.name).cloned().unwrap_or_default();
-            let unchanged = current
-                .get(&settings.name)
-                .map(|(old, _)| old)
-                .filter(|old| old.settings == *settings && old.tls == tls);
-            let upstream =
-                unchanged.cloned().unwrap_or_else(|| Arc::new(Upstream::new(settings.clone(), tls)));
-            (settings.name.clone(), (upstream, headers.remove(&settings.name).unwrap_or_default()))
+            let name = &settings.name;
+            let config = Config {
+                settings: settings.clone(),
+                tls: certificates.get(name).cloned().unwrap_or_default(),
+                egress: loaded.extensions.upstream_egress.remove(name).unwrap_or_default(),
+                access_key: loaded.upstream_keys.remove(name),
+            };
+            let unchanged = current.get(name).map(|(old, _)| old).filter(|old| old.config == config);
+            let upstream = unchanged.cloned().unwrap_or_else(|| Arc::new(Upstream::new(config)));
+            (name.clone(), (upstream, loaded.upstream_headers.remove(name).unwrap_or_default()))
         });
         *current = next.collect();
     }
@@ -65,7 +70,10 @@ impl Upstreams {
 
     /// The time limit of upstream `name`, if it is configured.
     pub(crate) fn timeout(&self, name: &str) -> Option<Duration> {
-        self.0.read().get(name).map(|(upstream, _)| Duration::from_millis(upstream.settings.timeout_ms))
+        self.0
+            .read()
+            .get(name)
+            .map(|(upstream, _)| Duration::from_millis(upstream.config.settings.timeout_ms))
     }
 
     pub(crate) fn status(&self) -> Vec<UpstreamStatus> {

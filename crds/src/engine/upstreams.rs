@@ -6,6 +6,7 @@ use kube::KubeSchema;
 use kube::core::Duration;
 use serde::{Deserialize, Serialize};
 
+use super::kafka::SecretName;
 use super::telemetry::Headers;
 use super::tls::ClientTls;
 
@@ -41,6 +42,29 @@ pub struct Upstream {
     /// position. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub record: bool,
+    /// Connects to an `https://` URL through the sidecar's `HTTPS_PROXY`, unless `NO_PROXY` exempts the host. Set those
+    /// in `sidecar.env`. Default: false.
+    #[serde(rename = "useProxy", default, skip_serializing_if = "std::ops::Not::not")]
+    pub use_proxy: bool,
+    /// Signs each call with AWS Signature Version 4, in place of the application's own signature.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sigv4: Option<SigV4>,
+}
+
+/// How calls are signed for an AWS service.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SigV4 {
+    /// The service's signing name, such as `bedrock` or `sagemaker`.
+    #[schemars(length(min = 1, max = 64), pattern(r"^[-a-zA-Z0-9]+$"))]
+    pub service: String,
+    /// The service's region, such as `us-east-1`.
+    #[schemars(length(min = 1, max = 64), pattern(r"^[-a-zA-Z0-9]+$"))]
+    pub region: String,
+    /// Secret with the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`.
+    /// Default: the pod's workload identity.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret: Option<SecretName>,
 }
 
 impl Default for Upstream {
@@ -53,6 +77,8 @@ impl Default for Upstream {
             tls: None,
             headers: None,
             record: false,
+            use_proxy: false,
+            sigv4: None,
         }
     }
 }

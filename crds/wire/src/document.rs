@@ -10,6 +10,7 @@ use crate::settings::{EVENTS_LEVEL, SNAPSHOT_LEVEL, Settings};
 #[doc(hidden)]
 pub mod backtest;
 pub mod batch;
+pub mod egress;
 pub mod enrich;
 pub mod extensions;
 pub mod features;

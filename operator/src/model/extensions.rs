@@ -7,6 +7,7 @@ use decree_crds::engine::DecisionEngineSpec;
 use decree_crds::engine::agents::App;
 use decree_crds::engine::upstreams::Upstream;
 use decree_crds::{DecisionEngine, labels};
+use decree_wire::document::egress::Egress;
 use decree_wire::document::extensions::{Extensions, Import, StreamLimits};
 use decree_wire::document::proxy_extensions::ProxyExtensions;
 use decree_wire::document::snapshots::{S3, Snapshots};
@@ -34,6 +35,8 @@ pub fn render(object: &DecisionEngine) -> Extensions {
     for Upstream { name, .. } in object.spec.upstreams.iter().filter(|upstream| upstream.headers.is_some()) {
         extensions.upstream_headers.insert(name.clone(), feature_files::upstream_headers(name));
     }
+    let upstreams = object.spec.upstreams.iter().map(|upstream| (upstream.name.clone(), egress(upstream)));
+    extensions.upstream_egress = upstreams.filter(|(_, egress)| *egress != Egress::default()).collect();
     extensions.accept_replay = accepted_replay(object).and_then(Result::ok);
     extensions.import = import(&object.spec);
     if let Some(import) = &mut extensions.import {
@@ -45,6 +48,17 @@ pub fn render(object: &DecisionEngine) -> Extensions {
         extensions.max_replay_ms = snapshots.max_replay.map(milliseconds);
     }
     extensions
+}
+
+pub(crate) fn egress(upstream: &Upstream) -> Egress {
+    let mut egress = Egress::default();
+    egress.use_proxy = upstream.use_proxy;
+    if let Some(spec) = &upstream.sigv4 {
+        let sigv4 = egress.sigv4.insert(Default::default());
+        (sigv4.service, sigv4.region) = (spec.service.clone(), spec.region.clone());
+        sigv4.access_key = spec.secret.as_ref().map(|_| feature_files::upstream_access_key(&upstream.name));
+    }
+    egress
 }
 
 /// `spec.import` as the sidecars read it.

@@ -24,6 +24,11 @@ pub(crate) fn upstream_headers(upstream: &str) -> String {
     format!("upstream-{upstream}-headers.json")
 }
 
+/// The name of the file with the key that signs an upstream's calls.
+pub(crate) fn upstream_access_key(upstream: &str) -> String {
+    format!("upstream-{upstream}-access-key.json")
+}
+
 /// A server that the sidecar can reach over TLS.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Server<'a> {
@@ -112,6 +117,12 @@ fn sources(spec: &DecisionEngineSpec) -> Vec<Source<'_>> {
             field: format!("{}.headers.secret", Server::Upstream(&upstream.name).field()),
             secret: &headers.secret.name,
             content: Content::Headers,
+        }));
+        sources.extend(upstream.sigv4.iter().flat_map(|sigv4| &sigv4.secret).map(|secret| Source {
+            file: upstream_access_key(&upstream.name),
+            field: format!("{}.sigv4.secret", Server::Upstream(&upstream.name).field()),
+            secret: &secret.name,
+            content: Content::AccessKey,
         }));
         add_tls(&mut sources, Server::Upstream(&upstream.name), upstream.tls.as_ref());
     }

@@ -70,11 +70,7 @@ impl Features {
         self.import.get().into_iter().for_each(|import| import.configure(self.extensions().import));
         self.quota.configure(features.quota.unwrap_or_default());
         self.configure_snapshots(pod, document, credentials);
-        self.upstreams.configure(
-            &features.upstreams,
-            &credentials.upstream_tls,
-            self.extensions().upstream_headers,
-        );
+        self.upstreams.configure(&features.upstreams, &credentials.upstream_tls, self.extensions());
         self.crdts.configure(features.conflict_free.clone().map(|configured| crdt::Settings {
             engine: document.engine.clone(),
             configured,

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use decree_kafka::{ClientCertificate, Connection, Mechanism, OAuth, Sasl, Tls};
 use decree_wire::document::features::Features;
 use decree_wire::document::group::IdentityFiles;
-use decree_wire::document::snapshots::S3;
+use decree_wire::document::snapshots::{AccessKey, S3};
 use decree_wire::document::{self, Document};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
@@ -126,11 +126,13 @@ pub(super) fn text_of<'a>(
     }
 }
 
+pub(super) fn load_access_key(name: &String, text: ReadText<'_>) -> Result<AccessKey, Error> {
+    let invalid = |_| Error::Invalid(name.clone(), "expected a JSON object with id and secret".into());
+    serde_json::from_str(&text(name)?).map_err(invalid)
+}
+
 pub(super) fn load_bucket(s3: &S3, text: ReadText<'_>) -> Result<Bucket, Error> {
-    let access_key = s3.access_key.as_ref().map(|name| {
-        let invalid = |_| Error::Invalid(name.clone(), "expected a JSON object with id and secret".into());
-        serde_json::from_str(&text(name)?).map_err(invalid)
-    });
+    let access_key = s3.access_key.as_ref().map(|name| load_access_key(name, text));
     let tls = s3.tls.as_ref().map(|files| load_tls(files, text)).transpose()?.unwrap_or_default();
     Ok(Bucket { s3: s3.clone(), access_key: access_key.transpose()?, tls })
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use decree_wire::document::extensions::Extensions;
 use decree_wire::document::proxy_extensions::ProxyExtensions;
+use decree_wire::document::snapshots::AccessKey;
 use decree_wire::document::{self, Document};
 use http::HeaderMap;
 use tokio::sync::watch;
@@ -41,6 +42,8 @@ pub(crate) struct LoadedExtensions {
     pub(crate) previous_buckets: Vec<Bucket>,
     /// The content of [`Extensions::upstream_headers`].
     pub(crate) upstream_headers: BTreeMap<String, HeaderMap>,
+    /// The access keys that [`Extensions::upstream_egress`] names.
+    pub(crate) upstream_keys: BTreeMap<String, AccessKey>,
     /// [`Extensions::import`], with its credentials.
     pub(crate) import: import::Settings,
     /// This class's entry in [`Extensions::proxies`], shared with the requests that use it.
@@ -144,6 +147,12 @@ fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials, L
     for (upstream, file) in &extensions.upstream_headers {
         upstream_headers.insert(upstream.clone(), credentials::headers(file, &text(file)?)?);
     }
+    let mut upstream_keys = BTreeMap::new();
+    for (upstream, egress) in &extensions.upstream_egress {
+        if let Some(file) = egress.access_key() {
+            upstream_keys.insert(upstream.clone(), credentials::load_access_key(file, &text)?);
+        }
+    }
     let proxy = document.class(class).and_then(|class| extensions.proxies.get(&class.name));
     let proxy = Arc::new(proxy.cloned().unwrap_or_default());
     let configured = extensions.import.clone().unwrap_or_default();
@@ -152,7 +161,7 @@ fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials, L
     Ok((
         document,
         credentials,
-        LoadedExtensions { extensions, previous_buckets, upstream_headers, import, proxy },
+        LoadedExtensions { extensions, previous_buckets, upstream_headers, upstream_keys, import, proxy },
     ))
 }
 

@@ -28,6 +28,7 @@ mod conditional;
 mod endpoint;
 mod http;
 mod preconditions;
+pub(crate) mod workload_identity;
 
 use preconditions::Preconditions;
 pub(crate) use preconditions::Version;
@@ -165,7 +166,7 @@ impl S3Store {
 
 /// S3's error code, or else the root cause. The full message has timings and request IDs, and each change to it
 /// would cause a status write.
-fn cause(error: &object_store::Error) -> String {
+pub(crate) fn cause(error: &object_store::Error) -> String {
     let text = error.to_string();
     if let Some((code, _)) = text.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")) {
         return truncate(code).to_string();

@@ -10,7 +10,9 @@ use axum::BoxError;
 use axum::body::Body;
 use bytes::Bytes;
 use decree_kafka::Tls;
+use decree_wire::document::egress::Egress;
 use decree_wire::document::features::Upstream as Settings;
+use decree_wire::document::snapshots::AccessKey;
 use http::{Request, Response, Uri, Version, header};
 use http_body_util::BodyExt;
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
@@ -19,23 +21,36 @@ use tokio::time::{Sleep, sleep, timeout};
 
 use super::error::Error;
 use super::guard::{Call, Guard};
+use super::sigv4::Signer;
 use crate::util::https::{self, HttpsClient};
+
+/// Everything whose change replaces an upstream.
+#[derive(Debug, PartialEq)]
+pub(super) struct Config {
+    pub(super) settings: Settings,
+    pub(super) tls: Tls,
+    pub(super) egress: Egress,
+    pub(super) access_key: Option<AccessKey>,
+}
 
 /// One configured upstream.
 #[derive(Debug)]
 pub(super) struct Upstream {
-    pub(super) settings: Settings,
-    pub(super) tls: Tls,
+    pub(super) config: Config,
     pub(super) guard: Guard,
     /// The error if the certificates are unusable.
     client: Result<HttpsClient, String>,
+    signer: Option<Arc<Signer>>,
 }
 
 impl Upstream {
-    pub(super) fn new(settings: Settings, tls: Tls) -> Self {
+    pub(super) fn new(config: Config) -> Self {
+        let Config { settings, tls, egress, access_key } = &config;
         let url = settings.url.parse::<Uri>().map_err(|error| error.to_string());
-        let client = url.and_then(|url| https::client(&url, &tls));
-        Self { guard: Guard::new(settings.name.clone(), settings.breaker), client, settings, tls }
+        let build = if egress.use_proxy { https::proxied_client } else { https::client };
+        let client = url.and_then(|url| build(&url, tls));
+        let signer = egress.sigv4.clone().map(|scope| Arc::new(Signer::new(scope, access_key.clone())));
+        Self { guard: Guard::new(settings.name.clone(), settings.breaker), client, signer, config }
     }
 
     /// Sends `request` to `target`, a path and query relative to the upstream's URL.
@@ -44,16 +59,16 @@ impl Upstream {
         target: &str,
         mut request: Request<Body>,
     ) -> Result<Response<Body>, Error> {
-        *request.uri_mut() = resolve(&self.settings.url, target)?;
+        *request.uri_mut() = resolve(&self.config.settings.url, target)?;
         *request.version_mut() = Version::HTTP_11;
         // The client sets `Host` from the URL, and the listener has already handled `Expect`.
         request.headers_mut().remove(header::HOST);
         request.headers_mut().remove(header::EXPECT);
         let client = self.client.clone().map_err(Error::Failed)?;
-        let limit = Duration::from_millis(self.settings.timeout_ms);
+        let limit = Duration::from_millis(self.config.settings.timeout_ms);
         // The call outlives a caller that gives up. Otherwise a caller with a shorter timeout than the
         // upstream's would keep the breaker from ever seeing a failure.
-        let call = tokio::spawn(exchange(client, request, limit, self.guard.admit()?));
+        let call = tokio::spawn(exchange(client, self.signer.clone(), request, limit, self.guard.admit()?));
         call.await.map_err(|error| Error::Failed(error.to_string()))?
     }
 }
@@ -71,10 +86,16 @@ fn resolve(base: &str, target: &str) -> Result<Uri, Error> {
 
 async fn exchange(
     client: HttpsClient,
-    request: Request<Body>,
+    signer: Option<Arc<Signer>>,
+    mut request: Request<Body>,
     limit: Duration,
     mut call: Call,
 ) -> Result<Response<Body>, Error> {
+    if let Some(signer) = signer {
+        let signed = signer.sign(request, limit).await;
+        request =
+            signed.inspect_err(|error| call.success = matches!(error, Error::Failed(_)).then_some(false))?;
+    }
     let caller_failed = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&caller_failed);
     let request = request.map(|body| {

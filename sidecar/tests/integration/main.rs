@@ -38,4 +38,5 @@ mod sigkill;
 mod sigkill_both;
 mod snapshots;
 mod traces;
+mod upstream_egress;
 mod upstreams;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::backtest::{Backtest, LiveCalls};
+use super::egress::{self, Egress};
 use super::features::Upstream;
 use super::proxy_extensions::ProxyExtensions;
 use super::snapshots::S3;
@@ -36,6 +37,9 @@ pub struct Extensions {
     /// By upstream name, the file with the headers to add to each call, as a JSON object.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub upstream_headers: BTreeMap<String, String>,
+    /// The proxy and signature settings, by upstream name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub upstream_egress: BTreeMap<String, Egress>,
     /// Set if the engine starts from an export. It must never be added or removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub import: Option<Import>,
@@ -131,6 +135,10 @@ impl Extensions {
         let extensions: Self = serde_json::from_slice(bytes)?;
         let mut errors = Vec::new();
         let UpstreamNames { upstreams } = serde_json::from_slice(bytes)?;
+        for Upstream { name, url, .. } in &upstreams {
+            let error = extensions.upstream_egress.get(name).and_then(|egress| egress.validation_error(url));
+            errors.extend(error.map(|error| format!("upstreamEgress.{name}.{error}")));
+        }
         let upstreams: Vec<_> = upstreams.iter().map(|upstream| upstream.name.as_str()).collect();
         for (class, proxy) in &extensions.proxies {
             let found = [proxy.validation_errors(), proxy.enrichment_errors(&upstreams)].concat();
@@ -164,14 +172,19 @@ impl Extensions {
     /// The level of a sidecar that does not ignore any key that it must not ignore.
     fn level(&self) -> u32 {
         let enriches = self.proxies.values().any(ProxyExtensions::enriches);
-        let needed = [self.import.as_ref().map(|_| IMPORT_LEVEL), enriches.then_some(enrich::LEVEL)];
+        let needed = [
+            self.import.as_ref().map(|_| IMPORT_LEVEL),
+            enriches.then_some(enrich::LEVEL),
+            (!self.upstream_egress.is_empty()).then_some(egress::LEVEL),
+        ];
         needed.into_iter().flatten().max().unwrap_or(0)
     }
 
     /// Returns the names of all files that these keys reference.
     pub fn files(&self) -> impl Iterator<Item = &String> {
         let buckets = self.previous_buckets.iter().chain(self.import.iter().flat_map(|import| &import.s3));
-        buckets.flat_map(S3::files).chain(self.upstream_headers.values())
+        let keys = self.upstream_egress.values().filter_map(Egress::access_key);
+        buckets.flat_map(S3::files).chain(self.upstream_headers.values()).chain(keys)
     }
 }
 

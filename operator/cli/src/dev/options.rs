@@ -92,6 +92,12 @@ pub(crate) struct Options {
     /// Repeat it for several
     #[arg(long, value_name = "NAME=HEADER")]
     pub(super) upstream_header: Vec<Named<Header>>,
+    /// Reach this upstream through $HTTPS_PROXY, unless $NO_PROXY exempts it. Repeat it for several
+    #[arg(long, value_name = "NAME")]
+    pub(super) upstream_proxy: Vec<String>,
+    /// Sign an upstream's calls with the credentials in the AWS_* variables: llm=bedrock/us-east-1. Repeat it for several
+    #[arg(long, value_name = "NAME=SERVICE/REGION")]
+    pub(super) upstream_sigv4: Vec<Named<SigningScope>>,
     /// The number of copies, of every class or of one [default: 3]
     #[arg(long, value_name = "[CLASS=]N", value_parser = parse_agents)]
     agents: Vec<ForClass<u8>>,
@@ -169,6 +175,23 @@ impl FromStr for Header {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (name, value) = text.split_once(':').ok_or("expected a header, such as 'X-Api-Key: $KEY'")?;
         Ok(Self { name: parse_header(name)?, value: value.trim().into() })
+    }
+}
+
+/// `SERVICE/REGION`, as in an upstream's `sigv4`.
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct SigningScope {
+    service: String,
+    region: String,
+}
+
+impl FromStr for SigningScope {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (service, region) =
+            text.split_once('/').ok_or("expected a service and a region, such as bedrock/us-east-1")?;
+        Ok(Self { service: service.into(), region: region.into() })
     }
 }
 
@@ -299,6 +322,7 @@ mod tests {
             "--agents=a=10",
             "--upstream=http://a/?b=c",
             "--upstream-header=a=value",
+            "--upstream-sigv4=a=bedrock",
             "another-command",
         ] {
             assert!(Options::of(&["-f=x", "--run=a=app", flag]).is_err(), "{flag}");

@@ -40,11 +40,19 @@ pub(super) fn apply(
             upstream["url"] = json!(url);
         }
         if !url.is_some_and(|url| url.starts_with("https://")) {
-            remove(upstream, "tls");
+            for field in ["tls", "useProxy", "sigv4"] {
+                remove(upstream, field);
+            }
         }
     }
     for name in &options.record {
         find(&mut upstreams, name)?["record"] = json!(true);
+    }
+    for name in &options.upstream_proxy {
+        find(&mut upstreams, name)?["useProxy"] = json!(true);
+    }
+    for Named { name, value: scope } in &options.upstream_sigv4 {
+        find(&mut upstreams, name)?["sigv4"] = json!(scope);
     }
     for Named { name, value: header } in &options.upstream_header {
         let secret = format!("upstream-header.{name}");
@@ -149,5 +157,15 @@ mod tests {
             let error = applied(flags, &json!([{"name": "a"}])).unwrap_err();
             assert!(format!("{error:#}").contains(expected), "{error:#}");
         }
+    }
+
+    #[test]
+    fn the_proxy_and_the_signature_are_set_by_flags_and_dropped_for_a_stand_in() {
+        let flags = ["--upstream=a=https://a", "--upstream-proxy=a", "--upstream-sigv4=a=bedrock/eu-west-1"];
+        let (real, _) = applied(&flags, &Value::Null).unwrap();
+        let sigv4 = json!({"service": "bedrock", "region": "eu-west-1"});
+        assert_eq!(real, json!([{"name": "a", "url": "https://a", "useProxy": true, "sigv4": sigv4}]));
+        let (local, _) = applied(&["--upstream=a=http://b"], &real).unwrap();
+        assert_eq!(local, json!([{"name": "a", "url": "http://b"}]));
     }
 }

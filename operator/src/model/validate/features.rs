@@ -15,7 +15,7 @@ use kube::ResourceExt;
 
 use super::class;
 use crate::model::conditions::ValidationErrors;
-use crate::model::extensions::milliseconds;
+use crate::model::extensions::{egress, milliseconds};
 use crate::model::feature_files::{self, Server};
 use crate::model::{quantity, rules};
 
@@ -31,6 +31,11 @@ pub(super) fn features(object: &DecisionEngine, errors: &mut ValidationErrors) -
         snapshots: spec.snapshots.as_ref().map(|settings| snapshots(settings, &spec.agents)),
         events: events(object),
     };
+    for upstream in &spec.upstreams {
+        if let Some(error) = egress(upstream).validation_error(&upstream.url) {
+            errors.require(false, format!("spec.upstreams[{}].{error}", upstream.name));
+        }
+    }
     for error in features.validation_errors() {
         errors.require(false, format!("spec.{error}"));
     }
@@ -270,5 +275,24 @@ agents:
         ];
         let snapshots = features(&DecisionEngine::new("e", spec), &mut ValidationErrors::default()).snapshots;
         assert_eq!(snapshots, Some(Snapshots { sources: sources.into(), ..Snapshots::default() }));
+    }
+
+    #[test]
+    fn an_upstream_gets_its_proxy_setting_and_its_signing_key() {
+        let yaml = "upstreams:
+- {name: plain, url: 'https://a'}
+- {name: llm, url: 'https://b', useProxy: true, sigv4: {service: bedrock, region: eu-west-1, secret: {name: aws}}}";
+        let key = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "key")];
+        let key = Data::from(key.map(|(name, value)| (name.into(), value.into())));
+        let (spec, secrets) = (spec(yaml), Secrets::from([("aws".into(), Some(key))]));
+        let mut found = credentials::resolve(&spec, &secrets);
+        feature_files::resolve(&spec, &secrets, &mut found);
+        let rendered = crate::model::extensions::render(&DecisionEngine::new("e", spec));
+        assert!(rendered.upstream_egress.len() == 1 && rendered.upstream_egress["llm"].use_proxy);
+        assert_eq!(found.files[rendered.files().next().unwrap()], br#"{"id":"id","secret":"key"}"#);
+
+        converted(yaml).unwrap();
+        assert!(converted(&yaml.replace("https", "http")).unwrap_err().contains("[llm].useProxy requires"));
+        assert!(converted(&yaml.replace("eu-west-1", "eu/1")).unwrap_err().contains("[llm].sigv4 must"));
     }
 }
