@@ -275,6 +275,9 @@ impl Agent {
         troubles.extend(self.0.features.crdts.troubles());
         troubles.extend(self.0.features.snapshots.troubles());
         troubles.extend(self.0.features.calls.get().and_then(|calls| calls.trouble()));
+        if self.engine().is_some_and(|engine| !engine.replica.normalizes_calls()) {
+            troubles.extend(self.0.features.calls.get().and_then(|calls| calls.level_request()));
+        }
         troubles.extend(self.0.features.events.trouble());
         let takes_batches = self.class().is_ok_and(|class| class.batch.is_some());
         troubles.extend(self.0.features.events.invalid_attributes().trouble(takes_batches));

@@ -9,6 +9,7 @@
 //! ```
 
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use decree_wire::delivery::Place;
 use decree_wire::document::backtest::LiveCalls;
 use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::position::Position;
+use decree_wire::settings::NORMALIZED_CALLS_LEVEL;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
@@ -52,6 +54,7 @@ pub(crate) struct Calls {
     agent: String,
     lookahead: Lookahead,
     in_delivery: Mutex<Option<Arc<CommandCalls>>>,
+    needs_level: AtomicBool,
     backtest: OnceLock<Arc<CallBudget>>,
 }
 
@@ -100,6 +103,7 @@ impl Calls {
             agent,
             lookahead: Lookahead::new(log, class),
             in_delivery: Mutex::default(),
+            needs_level: AtomicBool::default(),
             backtest: OnceLock::new(),
         })
     }
@@ -139,6 +143,22 @@ impl Calls {
     /// When the command in delivery last waited for a call.
     pub(crate) fn last_wait(&self) -> Option<Instant> {
         self.in_delivery.lock().as_ref()?.last_wait()
+    }
+
+    /// Notes a call that [`NORMALIZED_CALLS_LEVEL`] would have treated differently.
+    pub(crate) fn request_level(&self) {
+        self.needs_level.store(true, Ordering::Relaxed);
+    }
+
+    /// What to report while the log is below that level.
+    pub(crate) fn level_request(&self) -> Option<Trouble> {
+        self.needs_level.load(Ordering::Relaxed).then(|| Trouble {
+reason: reason::CALLS_NOT_NORMALIZED.into(),
+message: format!(
+                "A recorded call had a Location header or a multipart body, which can make replicas differ. Both are \
+                 handled from protocol level {NORMALIZED_CALLS_LEVEL}. Upgrade any older sidecars."
+),
+})
     }
 
     /// Reports a long wait, which explains this agent's lag.

@@ -7,12 +7,13 @@ use std::time::Duration;
 use axum::body::Body;
 use decree_kafka::Tls;
 use decree_wire::document::features::Upstream as Settings;
-use http::{HeaderMap, Request, Response};
+use http::{HeaderMap, Request, Response, Uri};
 use parking_lot::RwLock;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use url::Url;
 
 use crate::config::watcher::LoadedExtensions;
 
@@ -60,12 +61,37 @@ impl Upstreams {
         &self,
         name: &str,
         target: &str,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, Error> {
+        self.send_to(name, self.url(name, target)?, request).await
+    }
+
+    /// The URL of `target` in upstream `name`.
+    pub(crate) fn url(&self, name: &str, target: &str) -> Result<Uri, Error> {
+        client::resolve(&self.0.read().get(name).ok_or(Error::Unknown)?.0.config.settings.url, target)
+    }
+
+    /// The name and base URL of each upstream.
+    pub(crate) fn base_urls(&self) -> Vec<(String, Url)> {
+        let all = self.0.read();
+        all.iter()
+            .filter_map(|(name, (upstream, _))| {
+                Some((name.clone(), upstream.config.settings.url.parse().ok()?))
+            })
+            .collect()
+    }
+
+    /// Sends `request` with the credentials of upstream `name`, so `url` must have that upstream's origin.
+    pub(crate) async fn send_to(
+        &self,
+        name: &str,
+        url: Uri,
         mut request: Request<Body>,
     ) -> Result<Response<Body>, Error> {
         let (upstream, headers) = self.0.read().get(name).cloned().ok_or(Error::Unknown)?;
         // They replace the placeholder key that a client library insists on.
         request.headers_mut().extend(headers);
-        upstream.send(target, request).await
+        upstream.send(url, request).await
     }
 
     /// The time limit of upstream `name`, if it is configured.

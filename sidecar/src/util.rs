@@ -4,6 +4,7 @@ pub(crate) mod ambient;
 pub(crate) mod file_lock;
 pub(crate) mod https;
 pub(crate) mod memtable;
+pub(crate) mod multipart;
 pub(crate) mod observed_stream;
 pub(crate) mod space;
 

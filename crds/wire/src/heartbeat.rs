@@ -270,6 +270,8 @@ pub mod reason {
     pub const SETS_NOT_RECLAIMED: &str = "SetsNotReclaimed";
     /// A batch or an emitted event had an invalid attribute. The operator responds by raising the log's protocol level.
     pub const INVALID_ATTRIBUTES: &str = "InvalidAttributes";
+    /// A recorded call had a `Location` or a multipart body. The operator responds by raising the log's protocol level.
+    pub const CALLS_NOT_NORMALIZED: &str = "CallsNotNormalized";
     /// The Pulsar brokers reject the agent's token or its permissions, or their certificate is not trusted.
     pub const PULSAR_REFUSES: &str = "PulsarRefuses";
     /// The class's events cannot be written to Kafka.

@@ -41,6 +41,8 @@ pub const ATTRIBUTES_LEVEL: u32 = 10;
 pub const FIELD_ORDER_LEVEL: u32 = 11;
 /// The protocol level that adds [`ClassExtensions::imports`].
 pub const IMPORT_MARK_LEVEL: u32 = 11;
+/// The protocol level from which a recorded call follows redirects, and its identity ignores a multipart boundary.
+pub const NORMALIZED_CALLS_LEVEL: u32 = 11;
 
 /// The value of a `settings` control entry.
 ///

@@ -35,6 +35,8 @@ pub(crate) enum Error {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Recording<'a> {
     pub(crate) upstreams: &'a [String],
+    /// Whether calls follow redirects and ignore multipart boundaries.
+    pub(crate) normalizes: bool,
     /// The responses in a snapshot. Otherwise they are in the log.
     pub(crate) stored: Option<&'a Responses>,
     /// In a snapshot, the status of the command's own response if the application aborted it.
@@ -47,6 +49,7 @@ pub(crate) struct CommandCalls {
     pub(super) position: Position,
     pub(super) stored: Option<Responses>,
     pub(super) ended: CancellationToken,
+    pub(crate) normalizes: bool,
     upstreams: Vec<String>,
     state: Mutex<State>,
 }
@@ -109,18 +112,29 @@ pub(super) struct PendingCall<'a> {
 }
 
 impl CommandCalls {
-    pub(super) fn new(place: Place<'_>, Recording { upstreams, stored, .. }: Recording<'_>) -> Self {
+    pub(super) fn new(
+        place: Place<'_>,
+        Recording { upstreams, stored, normalizes, .. }: Recording<'_>,
+    ) -> Self {
         Self {
             epoch: place.incarnation.clone(),
             position: place.position,
             stored: stored.cloned(),
             ended: CancellationToken::new(),
+            normalizes,
             upstreams: upstreams.to_vec(),
             state: Mutex::default(),
         }
     }
 
-    pub(super) fn records(&self, upstream: &str) -> bool {
+    /// Chooses between the hash of a multipart request's bytes and that of its parts. A snapshot does not have each
+    /// command's protocol level, but its responses show which hash was used.
+    pub(crate) fn choose_hash(&self, exact: RequestHash, of_parts: Option<RequestHash>) -> RequestHash {
+        let is_stored = || self.stored.iter().flatten().any(|(id, _)| id.hash == exact.hash);
+        of_parts.filter(|_| self.normalizes && !is_stored()).unwrap_or(exact)
+    }
+
+    pub(crate) fn records(&self, upstream: &str) -> bool {
         self.upstreams.iter().any(|recorded| recorded == upstream)
     }
 

@@ -4,10 +4,12 @@ use std::io::Read;
 
 use bytes::Bytes;
 use decree_wire::position::{Incarnation, Position};
+use mime::{MULTIPART, Mime};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::log::note::CallId;
+use crate::util::multipart;
 
 /// Limit on the body of a recorded response.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 4 << 20;
@@ -24,19 +26,35 @@ pub(crate) struct RequestHash {
 
 impl RequestHash {
     pub(crate) fn of(upstream: &str, method: &str, target: &str, body: &[u8]) -> Self {
-        let hash = hash(&[upstream.as_bytes(), method.as_bytes(), target.as_bytes(), body]);
+        let hash = hash([upstream.as_bytes(), method.as_bytes(), target.as_bytes(), body]);
         Self { upstream: upstream.to_owned(), hash }
+    }
+
+    /// The hash of a multipart request without its boundary, which clients draw at random. `None` for other requests.
+    pub(crate) fn of_parts(
+        upstream: &str,
+        method: &str,
+        target: &str,
+        content_type: &str,
+        body: &[u8],
+    ) -> Option<Self> {
+        let media = content_type.parse::<Mime>().ok().filter(|media| media.type_() == MULTIPART)?;
+        let (delimiter, mut start) = (multipart::delimiter(&media)?, 0);
+        let ends = multipart::offsets(body, delimiter.as_bytes()).chain([body.len()]);
+        let parts = ends.map(|end| &body[std::mem::replace(&mut start, end + delimiter.len())..end]);
+        let hash = hash([upstream, method, target].map(str::as_bytes).into_iter().chain(parts));
+        Some(Self { upstream: upstream.to_owned(), hash })
     }
 }
 
 /// The `Idempotency-Key` of a call. Every agent of the class derives the same one.
 pub(super) fn idempotency_key(epoch: &Incarnation, class: &str, position: Position, id: &CallId) -> String {
     let (position, occurrence) = (position.0.to_be_bytes(), id.occurrence.to_be_bytes());
-    hash(&[epoch.0.as_bytes(), class.as_bytes(), &position, id.hash.as_bytes(), &occurrence])
+    hash([epoch.0.as_bytes(), class.as_bytes(), &position, id.hash.as_bytes(), &occurrence])
 }
 
 /// The first half of the SHA-256 of the length-prefixed fields, in hexadecimal.
-fn hash(fields: &[&[u8]]) -> String {
+fn hash<'a>(fields: impl IntoIterator<Item = &'a [u8]>) -> String {
     let mut hash = Sha256::new();
     for field in fields {
         hash.update((field.len() as u64).to_be_bytes());
@@ -98,6 +116,23 @@ mod tests {
         let oversized = RecordedResponse { status: 200, headers: vec![], body: vec![0; 6 << 20].into() };
         assert_eq!(
             [RecordedResponse::decode(b""), RecordedResponse::decode(&oversized.encode())],
+            [None, None]
+        );
+    }
+
+    #[test]
+    fn the_hash_of_an_upload_is_stable_and_covers_all_but_its_boundary() {
+        let hash = |content_type: &str, boundary: &str, part: &str| {
+            let body = format!("--{boundary}\r\n\r\n{part}\r\n--{boundary}--\r\n");
+            RequestHash::of_parts("llm", "POST", "/", content_type, body.as_bytes())
+                .map(|request| request.hash)
+        };
+        let original = hash("multipart/form-data; boundary=a", "a", "one --a");
+        assert_eq!(original.as_deref(), Some("7ffd07f7f5f18767e681d0a06480c732"));
+        assert_eq!(hash("Multipart/Form-Data; Boundary=\"--b:c\"", "--b:c", "one --a"), original);
+        assert_ne!(hash("multipart/form-data; boundary=b", "b", "one --b"), original);
+        assert_eq!(
+            ["multipart/form-data", "text/plain; boundary=a"].map(|media| hash(media, "a", "")),
             [None, None]
         );
     }

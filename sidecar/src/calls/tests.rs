@@ -32,7 +32,7 @@ impl Fixture {
     fn agent(&self, stored: Option<&Responses>) -> RecordedDelivery {
         let calls = Calls::new(Arc::new(self.log.clone()), ("a-0".into(), "a".into()));
         let place = Place { incarnation: &Incarnation("i".into()), position: self.position, log_time: 0 };
-        calls.begin(place, Recording { upstreams: &["llm".into()], stored, aborted_status: None }).unwrap()
+        calls.begin(place, Recording { upstreams: &["llm".into()], stored, ..Recording::default() }).unwrap()
     }
 
     async fn call(&self, agent: &RecordedDelivery, body: &str, seconds: u64) -> Result<Bytes, Error> {

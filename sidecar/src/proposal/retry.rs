@@ -6,6 +6,7 @@ use memchr::memmem;
 use mime::{BOUNDARY, Mime};
 
 use crate::app::{Outcome, request_summary};
+use crate::util::multipart::{delimiter, offsets};
 
 /// What is kept of a command in case it turns out to be a retry.
 #[derive(Debug)]
@@ -44,7 +45,6 @@ pub(super) fn fingerprint_with_original_boundary(upload: &Command, outcome: &Out
     if original.essence_str() != own.essence_str() || !parameters(&original).eq(parameters(&own)) {
         return None;
     }
-    let delimiter = |media: &Mime| Some(format!("--{}", media.get_param(BOUNDARY)?));
     let payload =
         replace_delimiter(&upload.payload, delimiter(&own)?.as_bytes(), delimiter(&original)?.as_bytes())?;
     Some(Command { content_type: Some(content_type.to_owned()), payload, ..upload.clone() }.fingerprint())
@@ -55,8 +55,7 @@ pub(super) fn fingerprint_with_original_boundary(upload: &Command, outcome: &Out
 fn replace_delimiter(body: &[u8], from: &[u8], to: &[u8]) -> Option<Bytes> {
     /// `--` and the longest boundary of RFC 2046.
     const MAX_DELIMITER: usize = 72;
-    let starts_line = |at: &usize| *at == 0 || body[*at - 1] == b'\n';
-    let delimiters = || memmem::find_iter(body, from).filter(starts_line);
+    let delimiters = || offsets(body, from);
     let count = delimiters().count();
     // A body of nothing but short delimiters must not grow to many times the size that was budgeted.
     let growth = count.saturating_mul(to.len().saturating_sub(from.len()));

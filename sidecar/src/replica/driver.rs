@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use decree_wire::command::Command;
+use decree_wire::settings::NORMALIZED_CALLS_LEVEL;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span};
@@ -106,7 +107,11 @@ impl<'a> Driver<'a> {
         observers.delivering();
         state.set_delivering(Some(Instant::now()));
         let outcomes = if batch.len() == 1 {
-            let recording = Recording { upstreams: &class.extensions.recorded, ..Recording::default() };
+            let recording = Recording {
+                upstreams: &class.extensions.recorded,
+                normalizes: commands[0].settings.log.level() >= NORMALIZED_CALLS_LEVEL,
+                ..Recording::default()
+            };
             let delivering = dispatcher.deliver(first, policy, recording, self.stop);
             delivering.instrument(log_span(first.command)).await.map(|outcome| vec![outcome])
         } else {

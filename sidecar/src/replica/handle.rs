@@ -7,7 +7,7 @@ use decree_wire::command::Identity;
 use decree_wire::comparison::Responses;
 use decree_wire::heartbeat::{State, Trouble, reason};
 use decree_wire::position::Position;
-use decree_wire::settings::SNAPSHOT_LEVEL;
+use decree_wire::settings::{NORMALIZED_CALLS_LEVEL, SNAPSHOT_LEVEL};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -147,6 +147,11 @@ impl Handle {
     /// Whether the log is read-only at the replica's position.
     pub(crate) fn is_read_only(&self) -> bool {
         self.state.is_read_only()
+    }
+
+    /// Whether the log has reached [`NORMALIZED_CALLS_LEVEL`], as far as the replica has read.
+    pub(crate) fn normalizes_calls(&self) -> bool {
+        self.state.level() >= NORMALIZED_CALLS_LEVEL
     }
 
     /// Whether the log's protocol level, as far as the replica has read, allows snapshots and seals.

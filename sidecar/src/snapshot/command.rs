@@ -86,7 +86,12 @@ type RequestLayout = (String, String, Vec<(String, Bytes)>);
 impl StoredCommand {
     pub(crate) fn recording(&self) -> Recording<'_> {
         let StoredCalls { upstreams, responses } = &self.calls;
-        Recording { upstreams, stored: Some(responses), aborted_status: self.aborted_status }
+        Recording {
+            upstreams,
+            normalizes: true,
+            stored: Some(responses),
+            aborted_status: self.aborted_status,
+        }
     }
 
     /// Encodes the command. Its own ID, source and head are left out, because deliveries do not use them.

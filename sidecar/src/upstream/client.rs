@@ -53,13 +53,8 @@ impl Upstream {
         Self { guard: Guard::new(settings.name.clone(), settings.breaker), client, signer, config }
     }
 
-    /// Sends `request` to `target`, a path and query relative to the upstream's URL.
-    pub(super) async fn send(
-        &self,
-        target: &str,
-        mut request: Request<Body>,
-    ) -> Result<Response<Body>, Error> {
-        *request.uri_mut() = resolve(&self.config.settings.url, target)?;
+    pub(super) async fn send(&self, url: Uri, mut request: Request<Body>) -> Result<Response<Body>, Error> {
+        *request.uri_mut() = url;
         *request.version_mut() = Version::HTTP_11;
         // The client sets `Host` from the URL, and the listener has already handled `Expect`.
         request.headers_mut().remove(header::HOST);
@@ -74,7 +69,7 @@ impl Upstream {
 }
 
 /// Appends `target` to the base URL. Refuses `..`, with which a caller could leave the base path.
-fn resolve(base: &str, target: &str) -> Result<Uri, Error> {
+pub(super) fn resolve(base: &str, target: &str) -> Result<Uri, Error> {
     let path = target.split('?').next().unwrap_or_default();
     let decoded = percent_decode_str(path).decode_utf8_lossy();
     if decoded.split(['/', '\\', ';']).any(|segment| segment == "..") {

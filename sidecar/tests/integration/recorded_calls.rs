@@ -160,3 +160,40 @@ fn an_only_replica_accepts_an_aborted_response_after_one_rebuild() {
     class.ask(0, "/random");
     assert_eq!((class.until_equal().len(), class.calls().len()), (2, 2));
 }
+
+#[test]
+fn redirects_are_followed_once_from_the_level_that_an_agent_asks_for() {
+    let mut class = Class::start(3);
+    assert!(class.ask(0, "/moved?/random").body.starts_with("307 /random "));
+    assert!(class.members.all[0].trouble("CallsNotNormalized").is_some());
+    let (listed, unlisted) = (class.mirror(), class.mirror());
+    class.upgrade(&listed);
+    for (path, expected, keys) in [
+        ("/moved?/random", "200 ", &[Some(KEY); 2][..]),
+        (&format!("/moved?{listed}/random"), "200 ", &[Some(KEY), None]),
+        (&format!("/moved?{unlisted}/random"), "502 ", &[Some(KEY)]),
+        ("/moved", "502 ", &[Some(KEY); 11]),
+        ("/accepted?/jobs/7", "202 /v1/upstreams/llm/jobs/7 ", &[Some(KEY)]),
+        (&format!("/accepted?{listed}/7"), "202 /v1/upstreams/_unrecorded/7 ", &[Some(KEY)]),
+    ] {
+        let before = class.calls().len();
+        let answer = class.ask(0, path).body;
+        assert!(answer.starts_with(expected), "{path}: {answer}");
+        let calls = class.calls();
+        let sent = calls[before..].iter().map(|call| call.get("authorization")?.to_str().ok());
+        assert_eq!(sent.collect::<Vec<_>>(), keys, "{path}");
+    }
+    assert!(class.answers(0)[0].starts_with("307 /random "));
+    assert_rebuilds(&mut class);
+}
+
+#[test]
+fn uploads_from_before_and_after_their_boundary_is_ignored_are_replayed_and_restored() {
+    let mut class = Class::start(3);
+    let earlier = class.ask(0, "/upload/fixed").body;
+    assert!(class.members.all[0].trouble("CallsNotNormalized").is_some());
+    class.upgrade(&class.mirror());
+    let later = class.ask(0, "/upload/random").body;
+    assert_eq!((class.until_equal(), class.calls().len()), (vec![earlier, later], 2));
+    assert_rebuilds(&mut class);
+}

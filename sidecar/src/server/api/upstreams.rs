@@ -10,11 +10,12 @@ use crate::server::hop_by_hop;
 use crate::server::problem::Problem;
 
 mod forward;
+mod location;
 mod record;
+mod redirect;
 
 use forward::Destination;
-
-const PREFIX: &str = "/v1/upstreams/";
+use location::PREFIX;
 
 pub(super) async fn call(State(state): State<ApiState>, mut request: Request) -> Result<Response, Problem> {
     // Split the raw target, so that the upstream receives the caller's percent-encoding unchanged.

@@ -11,7 +11,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use decree_wire::group::Durability;
-use decree_wire::settings::RECORDING_LEVEL;
+use decree_wire::settings::{NORMALIZED_CALLS_LEVEL, RECORDING_LEVEL};
 use futures::{StreamExt, stream};
 use http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
@@ -47,8 +47,11 @@ async fn respond(State(model): State<Arc<Model>>, request: Request) -> Response 
     let random = |bytes: usize| (0..bytes / 36).map(|_| uuid::Uuid::new_v4().to_string()).collect::<String>();
     let start = || stream::iter([Ok::<_, std::io::Error>(random(36))]);
     let pause = || tokio::time::sleep(Duration::from_millis(100));
+    let location = [("location", request.uri().query().unwrap_or_default().to_owned())];
     let outage = *model.outage.lock();
     match outage.unwrap_or(request.uri().path()) {
+        "/moved" => (StatusCode::TEMPORARY_REDIRECT, location).into_response(),
+        "/accepted" => (StatusCode::ACCEPTED, location).into_response(),
         "/large" => random(2 << 20).into_response(),
         "/oversized" => "x".repeat((4 << 20) + 1).into_response(),
         "/silent" => std::future::pending().await,
@@ -84,12 +87,20 @@ impl App {
         let apply = async move |path: String| {
             let on_failure = path.split_once('?').map(|(_, query)| query.to_owned());
             let call = move || {
+                if let Some(kind) = path.strip_prefix("/upload/") {
+                    let boundary =
+                        if kind == "random" { uuid::Uuid::new_v4().to_string() } else { kind.into() };
+                    let headers = [("content-type", &*format!("multipart/form-data; boundary={boundary}"))];
+                    let body = format!("--{boundary}\r\n\r\nfile\r\n--{boundary}--\r\n");
+                    return request(api, "POST", "/v1/upstreams/llm/upload", &headers, &body);
+                }
                 let headers = [("x-agent", &*agent.to_string()), ("authorization", "placeholder")];
                 let body = if path == "/without-prompt" { "" } else { prompt };
                 request(api, "POST", &format!("/v1/upstreams/llm{path}"), &headers, body)
             };
-            let TestResponse { status, body, .. } = tokio::task::spawn_blocking(call).await.unwrap();
-            let answer = format!("{status} {body:.100} {:x}", Sha256::digest(&body));
+            let response = tokio::task::spawn_blocking(call).await.unwrap();
+            let (status, body) = (response.status, response.header("location").unwrap_or(&response.body));
+            let answer = format!("{status} {body:.100} {:x}", Sha256::digest(body));
             let on_failure = on_failure.as_deref().filter(|_| status != 200);
             if on_failure == Some("reject") {
                 return StatusCode::SERVICE_UNAVAILABLE.into_response();
@@ -118,7 +129,7 @@ pub(super) struct Class {
     pub(super) prompt: &'static str,
     apps: Vec<(u16, Option<App>)>,
     commands: usize,
-    _runtime: Runtime,
+    runtime: Runtime,
 }
 
 impl Class {
@@ -148,10 +159,35 @@ impl Class {
             member.extend("upstreamHeaders", json!({"llm": "headers.json"}));
             (port, None)
         });
-        let mut class =
-            Self { apps: apps.collect(), members, model, prompt: "", commands: 0, _runtime: runtime };
+        let mut class = Self { apps: apps.collect(), members, model, prompt: "", commands: 0, runtime };
         (0..agents).for_each(|n| class.restart_app(n));
         Self { members: class.members.running(), ..class }
+    }
+
+    /// Serves the model at a second origin, and returns its URL.
+    pub(super) fn mirror(&self) -> String {
+        let router = Router::new().fallback(respond).with_state(self.model.clone());
+        format!("http://{}", self.runtime.block_on(web::serve(router)))
+    }
+
+    /// Restarts all members with the level that normalizes calls, and with a second upstream at `url`.
+    pub(super) fn upgrade(&mut self, url: &str) {
+        for member in &mut self.members.all {
+            member.kill();
+            member.reconfigure(|document| {
+                let upstream = json!({"name": "files", "url": url, "timeoutMs": 3000});
+                document.features.upstreams.push(serde_json::from_value(upstream).unwrap());
+                let fixed = document.group.as_mut().unwrap().fixed.as_mut().unwrap();
+                (fixed.settings.level, fixed.update_settings) = (Some(NORMALIZED_CALLS_LEVEL), true);
+            });
+            member.extend("upstreamHeaders", json!({"llm": "headers.json"}));
+        }
+        (0..self.apps.len()).for_each(|n| self.restart_app(n));
+        self.members.start();
+        self.members.until_ready();
+        until("the new level", || {
+            self.members.all.iter().all(|member| member.trouble("CallsNotNormalized").is_none())
+        });
     }
 
     pub(super) fn restart_app(&mut self, n: usize) {

@@ -4,8 +4,8 @@ use decree_crds::engine::status::SettingsStatus;
 use decree_wire::heartbeat::{Heartbeat, reason};
 use decree_wire::settings::{
     ATTRIBUTES_LEVEL, BASE_LEVEL, ClassSettings, DETERMINISTIC_LEVEL, EVENTS_LEVEL, FIELD_ORDER_LEVEL,
-    IMPORT_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL,
-    SNAPSHOT_LEVEL, Settings, TOTALS_LEVEL,
+    IMPORT_LEVEL, NORMALIZED_CALLS_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL, RULES_LEVEL,
+    SCHEDULES_LEVEL, SNAPSHOT_LEVEL, Settings, TOTALS_LEVEL,
 };
 
 use super::read_only;
@@ -125,6 +125,11 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
             is_reported(fetched, reason::INVALID_ATTRIBUTES),
             ATTRIBUTES_LEVEL,
             "Batches and events keep invalid CloudEvents attributes",
+        ),
+        (
+            is_reported(fetched, reason::CALLS_NOT_NORMALIZED),
+            NORMALIZED_CALLS_LEVEL,
+            "Recorded calls neither follow redirects nor ignore multipart boundaries",
         ),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
@@ -349,5 +354,16 @@ mod tests {
         );
         assert_eq!(next(&engine, &agents(&[4, 4]), None), (Some(4), None));
         assert_eq!(next(&with_totals(), &agents(&[4, 4]), None), (Some(3), None));
+    }
+
+    #[test]
+    fn calls_are_normalized_once_an_agent_asks_for_it() {
+        let mut engine = example();
+        engine.classes[0].settings.extensions.recorded = vec!["llm".into()];
+        let mut all = agents(&[11, 11]);
+        assert_eq!(next(&engine, &all, Some(9)), (Some(9), None));
+        let trouble = Trouble { reason: reason::CALLS_NOT_NORMALIZED.into(), message: String::new() };
+        all.view.agents.values_mut().next().unwrap().heartbeat.as_mut().unwrap().troubles = vec![trouble];
+        assert_eq!(next(&engine, &all, Some(9)), (Some(11), None));
     }
 }

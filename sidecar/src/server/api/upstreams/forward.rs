@@ -5,7 +5,7 @@ use axum::response::Response;
 use decree_wire::attributes::TRACEPARENT;
 use decree_wire::proposal::trace_context;
 use decree_wire::shown::truncate;
-use http::{HeaderValue, StatusCode};
+use http::{HeaderValue, StatusCode, Uri};
 use opentelemetry::trace::SpanKind;
 
 use crate::agent::Agent;
@@ -22,7 +22,21 @@ pub(super) struct Destination {
 }
 
 impl Destination {
-    pub(super) async fn send(&self, mut request: Request) -> Result<Response, Error> {
+    pub(super) fn url(&self) -> Result<Uri, Error> {
+        self.agent.features().upstreams.url(&self.name, &self.target)
+    }
+
+    pub(super) async fn send(&self, request: Request) -> Result<Response, Error> {
+        self.send_to(&self.name, self.url()?, request).await
+    }
+
+    /// Sends one request of the call. After a redirect, `name` may be another upstream.
+    pub(super) async fn send_to(
+        &self,
+        name: &str,
+        url: Uri,
+        mut request: Request,
+    ) -> Result<Response, Error> {
         let features = self.agent.features();
         if let Some(live) = &features.extensions().extensions.live_calls
             && live.upstreams.contains(&self.name)
@@ -35,13 +49,13 @@ impl Destination {
         let mut span =
             features.tracing.start("upstream", SpanKind::Client, parent.as_deref(), trace_state.as_deref());
         if let Some(span) = &mut span {
-            span.set("decree.upstream", || self.name.clone());
+            span.set("decree.upstream", || name.to_owned());
             let parent = HeaderValue::try_from(span.traceparent());
             request
                 .headers_mut()
                 .extend(parent.map(|parent| (http::HeaderName::from_static(TRACEPARENT), parent)));
         }
-        let result = features.upstreams.send(&self.name, &self.target, request).await;
+        let result = features.upstreams.send_to(name, url, request).await;
         if let Some(span) = span {
             span.end_with_response(result.as_ref().map(|response| response.status().as_u16()));
         }

@@ -15,6 +15,7 @@ use http_body_util::{BodyExt, LengthLimitError, Limited};
 use tokio::time::{sleep, timeout};
 
 use super::forward::Destination;
+use super::{location, redirect};
 use crate::calls::{self, Calls, CommandCalls, MAX_RESPONSE_BYTES, RecordedResponse, RequestHash};
 use crate::server::body::{BODY_TIMEOUT, body_timeout};
 use crate::server::problem::Problem;
@@ -39,11 +40,21 @@ pub(super) async fn call(
         Problem::bad_request(format!("cannot read the request's body of at most {MAX_VALUE} bytes: {error}"))
     })?;
     let name = truncate(&destination.name);
-    let hash = RequestHash::of(&destination.name, parts.method.as_str(), &destination.target, &body);
-    let request = Request::from_parts(parts, Body::from(body));
+    let (upstream, method, target) = (&destination.name, parts.method.as_str(), &destination.target);
+    let content_type = parts.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let of_parts =
+        content_type.and_then(|media| RequestHash::of_parts(upstream, method, target, media, &body));
+    let is_multipart = of_parts.is_some();
+    let hash = command.choose_hash(RequestHash::of(upstream, method, target, &body), of_parts);
+    let request = Request::from_parts(parts, body);
     // The other agents need the response even if this application is gone.
     let calling = tokio::spawn(async move {
-        calls.call(&command, hash, |key| call_upstream(destination, request, key)).await
+        let result =
+            calls.call(&command, hash, |key| call_upstream(destination, &command, request, key)).await;
+        if !command.normalizes && (is_multipart || result.as_ref().is_ok_and(has_location)) {
+            calls.request_level();
+        }
+        result
     });
     let result = calling.await.map_err(|error| Problem::unavailable(error.to_string()))?;
     result.map(respond).map_err(|error| {
@@ -57,7 +68,16 @@ pub(super) async fn call(
     })
 }
 
-async fn call_upstream(destination: Destination, mut request: Request, key: String) -> RecordedResponse {
+fn has_location(response: &RecordedResponse) -> bool {
+    response.headers.iter().any(|(name, _)| location::HEADERS.contains(&name.as_str()))
+}
+
+async fn call_upstream(
+    destination: Destination,
+    command: &CommandCalls,
+    mut request: Request<Bytes>,
+    key: String,
+) -> RecordedResponse {
     let headers = request.headers_mut();
     // Another replica's client may not support the same encodings.
     headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
@@ -75,7 +95,7 @@ async fn call_upstream(destination: Destination, mut request: Request, key: Stri
         let _ = timeout(CONFIGURATION_TIMEOUT, configured).await;
     }
     let limit = upstreams.timeout(&destination.name).unwrap_or_default().max(CALL_TIMEOUT);
-    let problem = match timeout(limit, exchange(&destination, request)).await {
+    let problem = match timeout(limit, Box::pin(exchange(&destination, command, request))).await {
         Ok(Ok(response)) => return response,
         Ok(Err(problem)) => problem,
         Err(_) => destination.problem(&Error::Timeout(limit)),
@@ -84,9 +104,16 @@ async fn call_upstream(destination: Destination, mut request: Request, key: Stri
     recorded(parts.status, &parts.headers, to_bytes(body, MAX_RESPONSE_BYTES).await.unwrap_or_default())
 }
 
-async fn exchange(destination: &Destination, request: Request) -> Result<RecordedResponse, Problem> {
-    let (parts, body) =
-        destination.send(request).await.map_err(|error| destination.problem(&error))?.into_parts();
+async fn exchange(
+    destination: &Destination,
+    command: &CommandCalls,
+    request: Request<Bytes>,
+) -> Result<RecordedResponse, Problem> {
+    let response = match command.normalizes {
+        true => redirect::follow(destination, command, request).await,
+        false => destination.send(request.map(Body::from)).await,
+    };
+    let (parts, body) = response.map_err(|error| destination.problem(&error))?.into_parts();
     let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(|error| {
         if error.is::<LengthLimitError>() {
             let name = truncate(&destination.name);
