@@ -103,6 +103,11 @@ pub struct App {
     /// also while they are idle, to detect lost state and writes that bypass the log. Default: no check.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state_check: Option<StateCheck>,
+    /// Up to 32 JSON pointers to fields of the state that `stateCheck` leaves out, such as `/runs/*/duration`. A segment
+    /// `*` matches every member or element. Changes are recorded in the log and apply from that position.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32), inner(length(min = 1, max = 256), pattern(r"^/")))]
+    pub state_check_ignore: Vec<String>,
     /// What to do when agents diverge. Report: set the `Diverged` condition. Rebuild: also evict each agent that
     /// differs from a majority of its class, so that it is rebuilt from the log. Default: Report.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -144,6 +149,7 @@ impl Default for App {
             max_attempts: default_max_attempts(),
             on_poison: OnPoison::default(),
             state_check: None,
+            state_check_ignore: Vec::new(),
             on_divergence: None,
             deterministic: None,
             deliver_headers: None,

@@ -41,6 +41,8 @@ pub const ATTRIBUTES_LEVEL: u32 = 10;
 pub const FIELD_ORDER_LEVEL: u32 = 11;
 /// The protocol level that adds [`ClassExtensions::imports`].
 pub const IMPORT_MARK_LEVEL: u32 = 11;
+/// The protocol level that adds [`ClassExtensions::state_ignore`].
+pub const STATE_IGNORE_LEVEL: u32 = 11;
 /// The protocol level from which a recorded call follows redirects, and its identity ignores a multipart boundary.
 pub const NORMALIZED_CALLS_LEVEL: u32 = 11;
 
@@ -269,6 +271,9 @@ pub struct ClassExtensions {
     /// Digests and state hashes cover JSON with [sorted fields](crate::json_order). Needs [`FIELD_ORDER_LEVEL`].
     #[serde(skip_serializing_if = "is_false")]
     pub ignore_field_order: bool,
+    /// The JSON pointers that state hashes leave out. Needs [`STATE_IGNORE_LEVEL`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub state_ignore: Vec<String>,
     /// The log was started for `spec.import`. Set in any class, it applies to all. Needs [`IMPORT_MARK_LEVEL`].
     #[serde(skip_serializing_if = "is_false")]
     pub imports: bool,
@@ -311,6 +316,9 @@ impl ClassSettings {
         self.extensions.omit_invalid_attributes &= level >= ATTRIBUTES_LEVEL;
         self.extensions.ignore_field_order &= level >= FIELD_ORDER_LEVEL;
         self.extensions.imports &= level >= IMPORT_MARK_LEVEL;
+        if level < STATE_IGNORE_LEVEL {
+            self.extensions.state_ignore.clear();
+        }
         if level < RECORDING_LEVEL {
             self.extensions.recorded.clear();
         }

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 
 use decree_wire::document::StateCheck;
-use decree_wire::json_order;
+use decree_wire::{digest_ignore, json_order};
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -34,34 +34,49 @@ impl StateChecker {
         self.config.borrow().as_ref().map(|check| check.every_ms)
     }
 
-    pub(super) async fn hash(&self, path: &str, ignores_field_order: bool) -> Result<String, String> {
-        let (limit, mut hash) = (self.app.timeout(), StateHasher::new(ignores_field_order));
+    pub(super) async fn hash(&self, path: &str, ignored: &Ignored) -> Result<String, String> {
+        let (limit, mut hash) = (self.app.timeout(), StateHasher::new(ignored));
         let request = self.app.open_transfer().await?.save(path, &mut hash);
         timeout(limit, request).await.map_err(|_| format!("GET {path} timed out after {limit:?}"))??;
-        Ok(hash.finish())
+        hash.finish()
     }
 }
 
-struct StateHasher {
+/// What a state's hash does not cover.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Ignored {
+    pub(super) field_order: bool,
+    pub(super) pointers: Vec<String>,
+}
+
+struct StateHasher<'a> {
     hash: Sha256,
-    /// The state so far, while it is to be sorted.
+    ignored: &'a Ignored,
+    /// The state so far, while it is to be rewritten.
     buffer: Option<Vec<u8>>,
 }
 
-impl StateHasher {
-    fn new(ignores_field_order: bool) -> Self {
-        Self { hash: Sha256::new(), buffer: ignores_field_order.then(Vec::new) }
+impl<'a> StateHasher<'a> {
+    fn new(ignored: &'a Ignored) -> Self {
+        Self { hash: Sha256::new(), ignored, buffer: (*ignored != Ignored::default()).then(Vec::new) }
     }
 
-    fn finish(mut self) -> String {
+    fn finish(mut self) -> Result<String, String> {
         if let Some(state) = self.buffer {
-            self.hash.update(json_order::sorted(&state).unwrap_or(state));
+            let kept = digest_ignore::remove(&state, &self.ignored.pointers);
+            let sorted = self.ignored.field_order.then(|| json_order::sorted(&kept)).flatten();
+            self.hash.update(sorted.as_deref().unwrap_or(&kept));
+        } else if !self.ignored.pointers.is_empty() {
+            // Its hash would report a divergence that is none.
+            return Err(format!(
+                "the state exceeds the {MAX_SORTED_BYTES} bytes that stateCheckIgnore allows"
+            ));
         }
-        format!("{:x}", self.hash.finalize())
+        Ok(format!("{:x}", self.hash.finalize()))
     }
 }
 
-impl Write for StateHasher {
+impl Write for StateHasher<'_> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         if let Some(start) = self.buffer.take_if(|buffer| buffer.len() + data.len() > MAX_SORTED_BYTES) {
             self.hash.update(start);
@@ -82,8 +97,12 @@ impl Write for StateHasher {
 mod tests {
     use super::*;
 
-    fn hash(state: &str, ignores_field_order: bool) -> String {
-        let mut hasher = StateHasher::new(ignores_field_order);
+    fn hash(state: &str, field_order: bool) -> String {
+        hash_without(state, &Ignored { field_order, pointers: vec![] }).unwrap()
+    }
+
+    fn hash_without(state: &str, ignored: &Ignored) -> Result<String, String> {
+        let mut hasher = StateHasher::new(ignored);
         state.as_bytes().chunks(1000).for_each(|chunk| hasher.write_all(chunk).unwrap());
         hasher.finish()
     }
@@ -96,5 +115,15 @@ mod tests {
         assert_eq!(hash(small, true), plain(r#"{"a":1,"b":2}"#));
         assert_eq!(hash(small, false), plain(small));
         assert_eq!(hash(&large, true), plain(&large));
+    }
+
+    #[test]
+    fn ignored_fields_are_left_out_unless_the_state_is_too_large() {
+        for field_order in [false, true] {
+            let ignored = Ignored { field_order, pointers: vec!["/*/ms".into()] };
+            let found = hash_without(r#"[{"b":2,"ms":7,"a":1}]"#, &ignored);
+            assert_eq!(found, Ok(hash(r#"[{"b":2,"a":1}]"#, field_order)));
+            assert!(hash_without(&" ".repeat(MAX_SORTED_BYTES + 1), &ignored).is_err());
+        }
     }
 }

@@ -7,7 +7,7 @@ use crate::hook::{GENERATOR, newest_generator};
 use crate::position::Incarnation;
 use crate::settings::{
     ATTRIBUTES_LEVEL, DETERMINISTIC_LEVEL, FIELD_ORDER_LEVEL, READ_ONLY_LEVEL, RECORDING_LEVEL,
-    SCHEDULES_LEVEL, Settings,
+    SCHEDULES_LEVEL, STATE_IGNORE_LEVEL, Settings,
 };
 
 /// Configuration of the Raft group formed by the engine's sidecars.
@@ -180,6 +180,11 @@ impl Group {
                 settings.level() >= FIELD_ORDER_LEVEL
                     || settings.classes.values().all(|class| !class.extensions.ignore_field_order),
                 "ignoreFieldOrder requires group.fixed.settings.level 11",
+            );
+            check(
+                settings.level() >= STATE_IGNORE_LEVEL
+                    || settings.classes.values().all(|class| class.extensions.state_ignore.is_empty()),
+                "stateIgnore requires group.fixed.settings.level 11",
             );
             check(
                 settings.level() >= RECORDING_LEVEL

@@ -73,6 +73,9 @@ pub(crate) struct Options {
     /// Compare the copies' responses to a GET of this path every second. It should return the whole state
     #[arg(long, value_name = "PATH", value_parser = parse_path)]
     pub(super) state_check: Option<String>,
+    /// Leave this JSON field out of the state check: '/runs/*/duration'. Repeat it for several
+    #[arg(long, value_name = "POINTER", value_parser = parse_pointer)]
+    pub(super) state_check_ignore: Vec<String>,
     /// Repeat each read on all copies at one position, and compare the responses
     #[arg(long)]
     pub(super) compare_reads: bool,

@@ -15,7 +15,10 @@ pub(super) const STATE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) fn are_set(options: &Options) -> bool {
     let Options { deterministic, state_check, store_header, digest_ignore, except, .. } = options;
     let extends_lists = !(store_header.is_empty() && digest_ignore.is_empty() && except.is_empty());
-    deterministic.is_some() || state_check.is_some() || extends_lists
+    deterministic.is_some()
+        || state_check.is_some()
+        || extends_lists
+        || !options.state_check_ignore.is_empty()
 }
 
 /// `class` is a valid entry of `spec.agents`. Lists are extended, and other fields are replaced.
@@ -25,6 +28,10 @@ pub(super) fn apply(options: &Options, class: &mut Value) -> Result<()> {
     }
     if let Some(path) = &options.state_check {
         class["app"]["stateCheck"] = json!({"path": path, "every": format!("{STATE_CHECK_INTERVAL:?}")});
+    }
+    if !options.state_check_ignore.is_empty() {
+        ensure!(class["app"].get("stateCheck").is_some(), "--state-check-ignore needs --state-check PATH");
+        extend(&mut class["app"]["stateCheckIgnore"], &options.state_check_ignore);
     }
     let Some(replicate) = class.get_mut("replicate").filter(|replicate| replicate.is_object()) else {
         for (flag, is_set) in [
@@ -105,5 +112,13 @@ mod tests {
         ] {
             assert!(applied(flags, json!({})).unwrap_err().is::<clap::Error>(), "{flags}");
         }
+    }
+
+    #[test]
+    fn ignored_fields_of_the_state_are_added_and_need_a_state_check() {
+        let class = json!({"app": {"stateCheckIgnore": ["/a"]}});
+        assert!(applied("--state-check-ignore /b", class.clone()).is_err());
+        let class = applied("--state-check /all --state-check-ignore /b", class).unwrap();
+        assert_eq!(class["app"]["stateCheckIgnore"], json!(["/a", "/b"]));
     }
 }

@@ -148,3 +148,24 @@ fn the_order_of_json_fields_is_no_difference_in_a_command_a_read_or_the_state() 
     wait_output(&session, "field /now changes");
     assert!(!session.output().contains("/shuffled"), "{}", session.output());
 }
+
+#[test]
+fn a_stored_duration_is_left_out_of_the_state_check_with_the_advised_flag() {
+    let directory = tempfile::tempdir().unwrap();
+    let session = run(directory.path(), &["--state-check=/timed"]);
+    post(&session, "/write/named", "a");
+    wait_output(&session, "|   --state-check-ignore '/runs/*/elapsed'\n");
+    drop(session);
+
+    let session = run(directory.path(), &["--state-check=/timed", "--state-check-ignore=/runs/*/elapsed"]);
+    until("equal state hashes", || {
+        let replicas = session.settled()?;
+        let first = &replicas[0].1["stateCheck"];
+        Ok((first.is_object() && replicas.iter().all(|(_, own)| own["stateCheck"] == *first)).then_some(()))
+    })
+    .unwrap();
+    assert!(!session.output().contains("DIVERGED"), "{}", session.output());
+    post(&session, "/write/silently", "b");
+    wait_output(&session, "field /runs/1/id");
+    assert!(!session.output().contains("/elapsed"), "{}", session.output());
+}

@@ -67,6 +67,8 @@ class Handler(BaseHTTPRequestHandler):
                 self.wfile.write(line)
         elif self.path == "/shuffled":
             self.respond(SHUFFLED)
+        elif self.path == "/timed":
+            self.respond({"runs": [{"id": order, "elapsed": int(AGENT[-1])} for order in orders]})
         elif self.path == "/now":
             self.respond({"now": time.time(), "count": len(orders)})
         else:

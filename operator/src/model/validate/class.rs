@@ -101,6 +101,12 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
             ),
         );
     }
+    for pointer in &app.state_check_ignore {
+        errors.require(
+            is_pointer(pointer),
+            format!("spec.agents[{name}].app.stateCheckIgnore must have JSON pointers, not {pointer:?}"),
+        );
+    }
     Some(Class {
         name: name.clone(),
         port: number,
@@ -168,6 +174,7 @@ fn settings(agent: &Agent, digest_generation: u64) -> ClassSettings {
     };
     let mut extensions = ClassExtensions::default();
     extensions.deterministic = agent.app.deterministic.as_ref().map(|_| HookSettings::default());
+    extensions.state_ignore.clone_from(&agent.app.state_check_ignore);
     if rules.iter().any(|rule| !rule.digest_ignore.is_empty()) {
         extensions.digest_ignore = rules.iter().map(|rule| rule.digest_ignore.clone()).collect();
     }

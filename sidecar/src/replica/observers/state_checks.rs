@@ -21,7 +21,7 @@ use crate::replica::handle::Handle;
 use crate::replica::journal::Error;
 use crate::replica::observer::{Observer, Reset};
 use crate::replica::state::ReplicaState;
-use crate::replica::state_checker::StateChecker;
+use crate::replica::state_checker::{Ignored, StateChecker};
 use crate::replica::{diagnosis, server_header};
 
 #[derive(Debug)]
@@ -34,7 +34,7 @@ pub(crate) struct StateChecks {
     polled_at: Option<Position>,
     /// The last result, until a delivery may have changed the state.
     expected: Option<(InstanceId, StateHash)>,
-    ignores_field_order: bool,
+    ignored: Ignored,
 }
 
 impl Observer for StateChecks {
@@ -72,14 +72,16 @@ impl StateChecks {
             last_check: None,
             polled_at: None,
             expected: None,
-            ignores_field_order: false,
+            ignored: Ignored::default(),
         }
     }
 
     /// Follows the log's settings, so that all agents and snapshots hash the state at one position alike.
     fn adopt(&mut self, settings: &ActiveSettings) {
-        let ignores = settings.class.extensions.ignore_field_order;
-        if std::mem::replace(&mut self.ignores_field_order, ignores) != ignores {
+        let (field_order, pointers) =
+            (settings.class.extensions.ignore_field_order, &settings.class.extensions.state_ignore);
+        if (self.ignored.field_order, &self.ignored.pointers) != (field_order, pointers) {
+            self.ignored = Ignored { field_order, pointers: pointers.clone() };
             self.expected = None;
         }
     }
@@ -123,7 +125,7 @@ impl StateChecks {
         dispatcher.disconnect().await;
         let hash = {
             let _busy = Handle::new(Arc::clone(&self.state)).track_pass_through();
-            checker.hash(&path, self.ignores_field_order).await
+            checker.hash(&path, &self.ignored).await
         };
         self.last_check = Some(Instant::now());
         // A restarted application would have returned an empty state.

@@ -133,3 +133,27 @@ fn a_changed_response_to_a_stored_command_is_reported_until_it_is_accepted() {
     stores.members.all[0].extend("acceptReplay", position.into());
     until("the acceptance", || !stores.has_trouble(0, "NotDeterministic"));
 }
+
+#[test]
+fn a_snapshot_is_checked_with_the_ignored_fields_of_its_own_position() {
+    let mut stores = Stores::new(1, |document| with_state_check(document, 1_000_000)).running();
+    stores.overwrite("k", 3);
+    let hash = |stores: &Stores| stores.members.all[0].status()["replica"]["stateCheck"]["hash"].take();
+    take_snapshot(&stores);
+    for pointers in [vec!["/*".to_owned()], vec![]] {
+        let (before, newest) = (hash(&stores), stores.kept(0).pop());
+        stores.members.all[0].kill();
+        stores.members.all[0].reconfigure_group(|group| {
+            let fixed = group.fixed.as_mut().unwrap();
+            (fixed.settings.level, fixed.update_settings) = (Some(11), true);
+            fixed.settings.classes.get_mut("a").unwrap().extensions.state_ignore = pointers;
+        });
+        stores = stores.running();
+        assert_eq!(stores.snapshots(0)["restored"].as_u64(), newest);
+        until("a hash with the new pointers", || {
+            take_snapshot(&stores);
+            hash(&stores) != before
+        });
+        assert!(!stores.has_trouble(0, "SnapshotRejected") && !stores.has_trouble(0, "StateChanged"));
+    }
+}

@@ -108,7 +108,7 @@ fn about_durations(source: Source, ignore: Option<String>) -> String {
     let reset = if source == Source::Command { " --reset" } else { "" };
     match (source, ignore) {
         (_, Some(flags)) => format!("{cause} To leave that out, {}", run_again(&format!("{flags}{reset}"))),
-        (Source::StateCheck, None) => format!("{cause} Check a path that leaves that out."),
+        (Source::StateCheck, None) => format!("{cause} Leave out those fields with --state-check-ignore."),
         (_, None) => format!("{cause} Leave out those fields with --digest-ignore."),
     }
 }
@@ -118,16 +118,17 @@ fn run_again(flags: &str) -> String {
     format!("run decree dev again with these flags{note}:\n  {flags}")
 }
 
-/// The flags that leave out all of `differences`, if there are such. A state check always covers the whole body.
+/// The flags that leave out all of `differences`, if there are such.
 fn ignore_flags(source: Source, differences: &[&Difference]) -> Option<String> {
+    let name = if source == Source::StateCheck { "--state-check-ignore" } else { "--digest-ignore" };
     let flag = |found: &&Difference| match found.place.generalized() {
         Place::Field(pointer) if !pointer.contains(char::is_control) => {
-            Some(format!("--digest-ignore '{}'", pointer.replace('\'', r"'\''")))
+            Some(format!("{name} '{}'", pointer.replace('\'', r"'\''")))
         }
         _ => None,
     };
     let flags: BTreeSet<_> = differences.iter().map(flag).collect::<Option<_>>()?;
-    let is_useful = source != Source::StateCheck && (1..=MAX_IGNORED_FIELDS).contains(&flags.len());
+    let is_useful = (1..=MAX_IGNORED_FIELDS).contains(&flags.len());
     is_useful.then(|| Vec::from_iter(flags).join(" "))
 }
 
@@ -207,7 +208,7 @@ mod tests {
         let duration = [field("/it's", [r#""81.2µs""#, r#""1.1ms""#])];
         assert_eq!(flags(Source::Command, &duration, PYTHON), r"--digest-ignore '/it'\''s' --reset");
         assert_eq!(flags(Source::Read, &duration, Hook::Unavailable), r"--digest-ignore '/it'\''s'");
-        assert_eq!(flags(Source::StateCheck, &duration, PYTHON), "");
+        assert_eq!(flags(Source::StateCheck, &duration, PYTHON), r"--state-check-ignore '/it'\''s'");
     }
 
     #[test]
@@ -227,7 +228,12 @@ mod tests {
             for hook in [PYTHON, Hook::On, Hook::Bypassed(Runtime::Python), Hook::Unavailable] {
                 for source in [Source::Command, Source::Read, Source::StateCheck] {
                     let advice = advise(source, std::slice::from_ref(&found), hook);
-                    assert!(!advice.contains("digest") && advice.contains("--record"), "{found:?}: {advice}");
+                    assert!(
+                        !advice.contains("digest")
+                            && !advice.contains("-ignore")
+                            && advice.contains("--record"),
+                        "{found:?}: {advice}"
+                    );
                 }
             }
         }

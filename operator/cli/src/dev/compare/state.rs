@@ -37,10 +37,11 @@ pub(super) async fn run(
     let unsuitable = |place: &Place, why: &str| {
         let place = excerpt(&place.to_string(), PLACE_LENGTH);
         announce(&format!(
-            "GET {path} is unsuitable as a state check, because {place} {why}. Use a path without it."
+            "GET {path} is unsuitable as a state check, because {place} {why}. Use a path without it, or \
+             --state-check-ignore."
         ));
     };
-    match timeout(TIMEOUT, read(&path, &ready)).await {
+    match timeout(TIMEOUT, read(&path, &class.extensions.state_ignore, &ready)).await {
         Ok(Ok(Sample { mut finding, .. })) if !finding.differences.is_empty() => {
             let (first, ignored) =
                 (finding.differences[0].place.clone(), class.extensions.digest_ignore.concat());
@@ -71,8 +72,8 @@ fn first_difference(agents: &[Agent], statuses: &Statuses) -> Option<(String, St
 }
 
 /// Reads from the applications themselves, as the sidecars do.
-async fn read<'a>(path: &str, agents: &[&'a Agent]) -> Result<Sample<'a>> {
+async fn read<'a>(path: &str, ignored: &[String], agents: &[&'a Agent]) -> Result<Sample<'a>> {
     let request = &Request::get(path).header(header::HOST, "127.0.0.1").body(Bytes::new())?;
     let is_wanted = &|place: &Place| !place.is_header();
-    Sampler { request, address: |agent| agent.application, ignored: &[], is_wanted }.take(agents).await
+    Sampler { request, address: |agent| agent.application, ignored, is_wanted }.take(agents).await
 }

@@ -5,7 +5,7 @@ use decree_wire::heartbeat::{Heartbeat, reason};
 use decree_wire::settings::{
     ATTRIBUTES_LEVEL, BASE_LEVEL, ClassSettings, DETERMINISTIC_LEVEL, EVENTS_LEVEL, FIELD_ORDER_LEVEL,
     IMPORT_LEVEL, NORMALIZED_CALLS_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL, RULES_LEVEL,
-    SCHEDULES_LEVEL, SNAPSHOT_LEVEL, Settings, TOTALS_LEVEL,
+    SCHEDULES_LEVEL, SNAPSHOT_LEVEL, STATE_IGNORE_LEVEL, Settings, TOTALS_LEVEL,
 };
 
 use super::read_only;
@@ -27,9 +27,10 @@ pub(super) fn known(recorded: Option<&SettingsStatus>, scan: Option<&SettingsSca
 /// per-rule digests and its events at once, unless an agent is known not to support them. It is never read-only.
 pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings> {
     let is_supported = |level: &u32| heartbeats(fetched).all(|heartbeat| heartbeat.level >= *level);
-    // The engine's own image may be an older release, and the spec works without the first two levels.
+    // The engine's own image may be an older release, and the spec works without the levels that depend on this.
     let has_default_image = fetched.object.spec.sidecar.image.as_deref().is_none_or(str::is_empty);
     let needed = [
+        ignores_state(engine).then_some(STATE_IGNORE_LEVEL),
         has_default_image.then_some(FIELD_ORDER_LEVEL),
         (has_default_image && has_batches_or_events(engine)).then_some(ATTRIBUTES_LEVEL),
         records_calls(engine).then_some(RECORDING_LEVEL),
@@ -68,6 +69,10 @@ fn has_batches_or_events(engine: &Engine) -> bool {
 
 fn records_calls(engine: &Engine) -> bool {
     engine.classes.iter().any(|class| !class.settings.extensions.recorded.is_empty())
+}
+
+fn ignores_state(engine: &Engine) -> bool {
+    engine.classes.iter().any(|class| !class.settings.extensions.state_ignore.is_empty())
 }
 
 fn has_schedules(engine: &Engine) -> bool {
@@ -131,6 +136,7 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
             NORMALIZED_CALLS_LEVEL,
             "Recorded calls neither follow redirects nor ignore multipart boundaries",
         ),
+        (ignores_state(engine), STATE_IGNORE_LEVEL, "app.stateCheckIgnore does not take effect"),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
     let (mut level, mut messages) = (known, Vec::new());
@@ -365,5 +371,16 @@ mod tests {
         let trouble = Trouble { reason: reason::CALLS_NOT_NORMALIZED.into(), message: String::new() };
         all.view.agents.values_mut().next().unwrap().heartbeat.as_mut().unwrap().troubles = vec![trouble];
         assert_eq!(next(&engine, &all, Some(9)), (Some(11), None));
+    }
+
+    #[test]
+    fn the_pointers_of_a_state_check_wait_for_their_level() {
+        let mut engine = example();
+        engine.classes[0].settings.extensions.state_ignore = vec!["/took".into()];
+        assert_eq!(next(&engine, &agents(&[11, 11]), None), (Some(11), None));
+        let (level, alert) = next(&engine, &agents(&[11, 10]), None);
+        assert!(level.is_none() && alert.unwrap().message.starts_with("app.stateCheckIgnore"));
+        let count = |level| engine.settings_at("c", Some(level)).classes["opa"].extensions.state_ignore.len();
+        assert_eq!([10, 11].map(count), [0, 1]);
     }
 }
