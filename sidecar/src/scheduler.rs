@@ -108,8 +108,8 @@ fn next_triggers(schedules: &ActiveSchedules, now: i64) -> Vec<Trigger> {
         let times =
             times.inspect_err(|error| tracing::warn!(name, error, "cannot evaluate a schedule")).ok()?;
         let first = times.first_after(active.last)?;
-        let latest = (now - first > CATCH_UP_MS).then(|| times.last_until(now)).flatten();
-        Some(Trigger::new(name, active.last, latest.map_or(first, |latest| latest.max(first))))
+        let due = if now - first > CATCH_UP_MS { times.last_between(first, now) } else { first };
+        Some(Trigger::new(name, active.last, due))
     });
     triggers.collect()
 }
@@ -130,6 +130,14 @@ mod tests {
     #[test]
     fn a_new_schedule_waits_for_its_first_due_time() {
         assert_eq!(next_due(101, 102), 110);
+    }
+
+    #[test]
+    fn an_interval_counts_from_its_start_even_after_downtime() {
+        let schedules = serde_json::json!({"s": {"timetable": {"cron": "@every 100s"}, "last": 7500}});
+        let schedules: ActiveSchedules = serde_json::from_value(schedules).unwrap();
+        let due = [8000, 150_000, 950_000].map(|now| next_triggers(&schedules, now)[0].due);
+        assert_eq!(due, [107_000, 107_000, 907_000]);
     }
 
     #[test]

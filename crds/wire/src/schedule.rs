@@ -3,7 +3,6 @@
 //! The log's settings hold each [`Schedule`]. When one is due, a sidecar appends a [`Trigger`], which replicas replace
 //! with the schedule's request. Only that sidecar evaluates the [`Timetable`].
 
-use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
 use croner::{Cron, YEAR_UPPER_LIMIT};
 use jiff1::tz::{TimeZone, TimeZoneDatabase};
 use jiff1::{Timestamp, ZonedDateTime};
@@ -11,12 +10,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::shown::truncate;
 
+mod expression;
+mod interval;
+
+use expression::Expression;
+use interval::Interval;
+
+/// The protocol level from which a sidecar evaluates `@every`. An older one only accepts the triggers of others, so the
+/// log does not need this level.
+pub const INTERVAL_LEVEL: u32 = 11;
+
 /// Maximum size of a request's body in bytes. All schedules must fit in one settings entry.
 const MAX_BODY: usize = 2048;
 /// Maximum size of a request's path and query in bytes.
 const MAX_PATH: usize = 1024;
 /// The length of an average Gregorian year.
 const YEAR_MS: i64 = 31_556_952_000;
+const NEVER_DUE: &str = "is never due: check its day and month";
 
 /// A request and its due times.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,13 +48,19 @@ impl Schedule {
     /// Returns a message for each validation error. Each begins with the name of a field in the engine's spec.
     #[must_use]
     pub fn validation_errors(&self) -> Vec<String> {
+        self.timetable.validation_error().into_iter().chain(self.request_validation_errors()).collect()
+    }
+
+    /// The validation errors that are not about the timetable.
+    #[must_use]
+    pub fn request_validation_errors(&self) -> Vec<String> {
         let body = self.body.as_deref().and_then(|body| match serde_json::from_str(body) {
             Ok(serde::de::IgnoredAny) if body.len() <= MAX_BODY => None,
             Ok(_) => Some(format!("request.bodyJson is over the limit of {MAX_BODY} bytes")),
             Err(error) => Some(format!("request.bodyJson is not JSON: {error}")),
         });
         let request = self.request_error().map(String::from);
-        [self.timetable.validation_error(), request, body].into_iter().flatten().collect()
+        [request, body].into_iter().flatten().collect()
     }
 
     /// Why the request cannot be sent, if it cannot.
@@ -65,7 +81,7 @@ impl Schedule {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Timetable {
-    /// Five fields, or six that begin with the seconds.
+    /// What a Kubernetes CronJob accepts, or six fields that begin with the seconds.
     pub cron: String,
     /// An IANA name. `None` means UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -73,35 +89,64 @@ pub struct Timetable {
 }
 
 impl Timetable {
+    /// A timetable that has not been validated.
+    #[must_use]
+    pub fn new(cron: &str, time_zone: Option<&str>) -> Self {
+        Self { cron: cron.to_owned(), time_zone: time_zone.map(str::to_owned) }
+    }
+
     /// Parses the expression, and looks up the zone in the database that is compiled into this build.
     ///
     /// # Errors
     /// Returns a message that begins with the name of the invalid field.
     pub fn parse(&self) -> Result<DueTimes, String> {
-        let parser = CronParser::builder().seconds(Seconds::Optional).year(Year::Disallowed);
-        let cron = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build().parse(&self.cron);
-        let cron = cron.map_err(|error| {
-            let why = truncate(error.to_string().trim_end_matches('.'));
-            format!("cron must have five fields as in \"*/5 * * * *\", or six with seconds first ({why})")
-        })?;
+        let rule = match Interval::parse(&self.cron) {
+            Some(interval) => interval.map(Rule::Interval),
+            None => Expression::parse(&self.cron).map(|expression| Rule::Cron(Box::new(expression.cron))),
+        };
+        let rule = rule.map_err(|error| self.message(&error))?;
         let zone = match &self.time_zone {
             None => TimeZone::UTC,
             Some(name) => TimeZoneDatabase::bundled().get(name).map_err(|_| {
                 format!("timeZone {:?} is unknown: use an IANA name such as Europe/Paris", truncate(name))
             })?,
         };
-        Ok(DueTimes { cron, zone })
+        Ok(DueTimes { rule, zone })
+    }
+
+    /// This timetable in the dialect that the sidecars of all releases evaluate alike. An expression that is already in it
+    /// keeps its text, because a changed timetable forgets its last due time. So do intervals and invalid expressions.
+    #[must_use]
+    pub fn portable(self) -> Self {
+        match Expression::parse(&self.cron) {
+            Ok(expression) => Self { cron: expression.text, ..self },
+            Err(_) => self,
+        }
+    }
+
+    /// Whether the expression is `@every DURATION`. See [`INTERVAL_LEVEL`].
+    #[must_use]
+    pub fn is_interval(&self) -> bool {
+        Interval::parse(&self.cron).is_some()
+    }
+
+    /// Where the expression can be parsed, but may not mean what its author intended. Each message begins with `cron`.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings: Vec<String> = match Interval::parse(&self.cron) {
+            Some(interval) => interval.ok().and_then(Interval::warning).into_iter().collect(),
+            None => Expression::parse(&self.cron).map(|expression| expression.warnings).unwrap_or_default(),
+        };
+        warnings.extend(self.parse().is_ok_and(|times| times.is_empty()).then(|| NEVER_DUE.to_owned()));
+        warnings.iter().map(|warning| self.message(warning)).collect()
     }
 
     fn validation_error(&self) -> Option<String> {
-        // A search gives up at the library's last year. Starting 40 years before that keeps it short, and covers every
-        // combination of date and weekday.
-        let start = i64::from(YEAR_UPPER_LIMIT - 1970 - 40) * YEAR_MS;
-        match self.parse() {
-            Ok(times) if times.first_after(start).is_some() => None,
-            Ok(_) => Some(format!("cron {:?} is never due: check its day and month", truncate(&self.cron))),
-            Err(error) => Some(error),
-        }
+        self.parse().map_or_else(Some, |times| times.is_empty().then(|| self.message(NEVER_DUE)))
+    }
+
+    fn message(&self, predicate: &str) -> String {
+        format!("cron {:?} {predicate}", truncate(&self.cron))
     }
 }
 
@@ -111,23 +156,58 @@ impl Timetable {
 /// first is due. An expression with `*` or a step in its time of day is due whenever the clock shows a matching time.
 #[derive(Clone, Debug)]
 pub struct DueTimes {
-    cron: Cron,
+    rule: Rule,
     zone: TimeZone,
 }
 
+#[derive(Clone, Debug)]
+enum Rule {
+    Cron(Box<Cron>),
+    Interval(Interval),
+}
+
 impl DueTimes {
-    /// The first due time after `time`.
+    /// The first due time after `time`. An interval counts from `time`.
     #[must_use]
     pub fn first_after(&self, time: i64) -> Option<i64> {
-        let found = self.cron.find_next_occurrence(&self.whole_second(time)?, false);
+        match &self.rule {
+            Rule::Cron(cron) => {
+                let found = cron.find_next_occurrence(&self.whole_second(time)?, false);
+                Some(found.ok()?.timestamp().as_millisecond())
+            }
+            Rule::Interval(interval) => (time.div_euclid(1000) + interval.seconds()).checked_mul(1000),
+        }
+    }
+
+    /// The last due time that is not after `time`. For an interval, use [`Self::last_between`].
+    #[must_use]
+    pub fn last_until(&self, time: i64) -> Option<i64> {
+        let Rule::Cron(cron) = &self.rule else { return None };
+        let found = cron.find_previous_occurrence(&self.whole_second(time)?, true);
         Some(found.ok()?.timestamp().as_millisecond())
     }
 
-    /// The last due time that is not after `time`.
+    /// The last due time that is not after `time`, but no earlier than the due time `first`.
     #[must_use]
-    pub fn last_until(&self, time: i64) -> Option<i64> {
-        let found = self.cron.find_previous_occurrence(&self.whole_second(time)?, true);
-        Some(found.ok()?.timestamp().as_millisecond())
+    pub fn last_between(&self, first: i64, time: i64) -> i64 {
+        first.max(match &self.rule {
+            Rule::Cron(_) => self.last_until(time).unwrap_or(first),
+            Rule::Interval(interval) => time - (time - first).rem_euclid(interval.seconds() * 1000),
+        })
+    }
+
+    /// Whether no time is ever due, as for February 30.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        // A search gives up at the library's last year. Starting 40 years before that keeps it short, and covers every
+        // combination of date and weekday.
+        self.first_after(i64::from(YEAR_UPPER_LIMIT - 1970 - 40) * YEAR_MS).is_none()
+    }
+
+    /// Formats `time` in the timetable's zone, with a `strftime` format.
+    #[must_use]
+    pub fn format(&self, time: i64, format: &str) -> Option<String> {
+        Some(self.whole_second(time)?.strftime(format).to_string())
     }
 
     fn whole_second(&self, time: i64) -> Option<ZonedDateTime> {
@@ -200,6 +280,76 @@ mod tests {
     }
 
     #[test]
+    fn the_dialect_of_a_cron_job_is_translated() {
+        for (written, expected) in [
+            ("0/20 2/6 * * *", "*/20 2-23/6 * * *"),
+            ("0 0 1/1 feb/3 MON/2", "0 0 1-31/1 feb-12/3 MON-6/2"),
+            ("0 0 */1 * MON", "0 0 * * MON"),
+            ("0 0 13 * 1,?", "0 0 13 * *"),
+            ("? ?/2 * ? *", "* */2 * * *"),
+            (",1,,+2, *-5 * * 0-sun", "1,2 * * * 0-0"),
+            ("*/86400 * * * *", "*/60000 * * * *"),
+        ] {
+            assert_eq!(Timetable::new(written, None).portable().cron, expected);
+        }
+    }
+
+    #[test]
+    fn an_expression_that_needs_no_translation_keeps_its_text() {
+        for cron in ["*/1  0 */1 * *", "0 0 9 ? * sat-sun", "0 0 L,15W * +5#2,FRIL", "0 0 */2 * 7", "@Daily"]
+        {
+            let timetable = Timetable::new(cron, None).portable();
+            assert_eq!((timetable.cron.as_str(), timetable.validation_error()), (cron, None));
+        }
+    }
+
+    #[test]
+    fn days_and_steps_mean_what_they_do_in_a_cron_job() {
+        // June 1 is a Monday.
+        let days = |cron| due_in_paris(cron, "2026-06-01T00:00:00Z").join(" ").replace("T10:00", "");
+        assert_eq!(days("0 12 */1 * TUE"), "02 09 16 23");
+        assert_eq!(days("0 12 */2 * TUE"), "01 02 03 05");
+        assert_eq!(days("0 12 * * 1/2"), "01 03 05 08");
+        let due = due_in_paris("0 0/1 * * *", "2026-10-24T23:30:00Z");
+        assert_eq!(due, ["25T00:00", "25T01:00", "25T02:00", "25T03:00"]);
+    }
+
+    #[test]
+    fn every_takes_a_go_duration_and_rounds_it_to_seconds() {
+        for (duration, seconds) in [
+            ("5m", 300),
+            ("1h30m", 5400),
+            (".5h", 1800),
+            ("1s4.1m", 247),
+            ("2500ms", 2),
+            ("0", 1),
+            ("-5m", 1),
+        ] {
+            let times = Timetable::new(&format!("@every {duration}"), None).parse().unwrap();
+            assert_eq!(times.first_after(7999), Some((7 + seconds) * 1000), "{duration}");
+        }
+    }
+
+    #[test]
+    fn a_likely_misunderstanding_gets_a_warning() {
+        for (cron, expected) in [
+            ("*/90 * * * *", "\"@every 90m\""),
+            ("0 3/48 * * *", "only hour 3"),
+            ("0 0 */45 * *", "\"@every 1080h\""),
+            ("0 0 9 ? * 2-6", "TUE here but MON in Quartz"),
+            ("0 9 * * 7#1", "SUN here but SAT in Quartz"),
+            ("@every 500ms", "due every 1s"),
+            ("0 0 31 2 *", "never due"),
+        ] {
+            let warnings = Timetable::new(cron, None).warnings();
+            assert!(warnings.len() == 1 && warnings[0].contains(expected), "{cron}: {warnings:?}");
+        }
+        for cron in ["*/60 */24 * * *", "0 9 * * 1-5", "0 0 9 ? * MON#2", "0 0 9 * * 0", "@every 90m"] {
+            assert_eq!(Timetable::new(cron, None).warnings(), [""; 0], "{cron}");
+        }
+    }
+
+    #[test]
     fn rare_dates_nicknames_and_seconds_are_valid() {
         for cron in ["0 0 29 2 *", "0 0 29 2 +MON", "@daily", "*/2 * * * * *", "0 9 * * mon-fri"] {
             assert_eq!(schedule(cron, "America/New_York").validation_errors(), [""; 0], "{cron}");
@@ -210,11 +360,21 @@ mod tests {
     fn each_invalid_field_is_named() {
         let valid = || schedule("* * * * *", "UTC");
         for (invalid, expected) in [
-            (schedule("* * * *", "UTC"), "cron must have five fields"),
-            (schedule("61 * * * *", "UTC"), "cron must have five fields"),
-            (schedule("*/0 * * * *", "UTC"), "cron must have five fields"),
-            (schedule("0 0 0 1 1 * 2020", "UTC"), "cron must have five fields"),
-            (schedule("é é é é é", "UTC"), "cron must have five fields"),
+            (schedule("* * * *", "UTC"), "must have five fields"),
+            (schedule("61 * * * *", "UTC"), "minute \"61\": use 0 to 59"),
+            (schedule("*/0 * * * *", "UTC"), "minute \"*/0\": write a step as"),
+            (schedule("0 0 0 1 1 * 2020", "UTC"), "has 7: remove the year"),
+            (schedule("é é é é é", "UTC"), "invalid minute \"é\""),
+            (schedule("0 23-3 * * *", "UTC"), "split it into 23-23,0-3"),
+            (schedule("0 0 *,32 * 1", "UTC"), "day of the month \"32\""),
+            (schedule("0 7 * * Tuesday", "UTC"), "SUN, MON, TUE"),
+            (schedule("0 7 * * ? *", "UTC"), "end with a year"),
+            (schedule("0 7 ? * 2 *", "UTC"), "end with a year"),
+            (schedule("TZ=Asia/Tokyo 0 7 * * *", "UTC"), "set timeZone: Asia/Tokyo"),
+            (schedule("@reboot", "UTC"), "use @hourly"),
+            (schedule("@every 1d", "UTC"), "units h, m and s"),
+            (schedule("@every 5", "UTC"), "invalid duration"),
+            (schedule("@every 9999999h", "UTC"), "invalid duration"),
             (schedule("0 0 30 2 *", "UTC"), "is never due"),
             (schedule("* * 2 25-31 3 +SUN", "Europe/Paris"), "is never due"),
             (schedule("* * * * *", "Europe/Lyon"), "timeZone \"Europe/Lyon\" is unknown"),

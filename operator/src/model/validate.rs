@@ -22,6 +22,8 @@ pub(crate) mod pod;
 mod schedules;
 mod snapshots;
 
+pub use schedules::schedule_warnings;
+
 /// Kafka's maximum topic name length.
 const MAX_TOPIC_NAME_LENGTH: usize = 249;
 /// The producers' batch size, and therefore the minimum for `max.message.bytes`.
@@ -284,9 +286,18 @@ agents:
         assert_eq!(requests, [("expire", "POST", Some("{}"))]);
         assert_eq!(engine.settings_at("c", Some(8)), with("").unwrap().settings_at("c", Some(8)));
 
+        let stored = |cron: &str| {
+            let settings = with(&expire.replace("@daily", cron)).unwrap().settings_at("c", Some(9));
+            settings.schedules().map(|(_, schedule)| schedule.timetable.cron.clone()).collect::<Vec<_>>()
+        };
+        assert_eq!(stored("5/20 * */1 * MON"), ["5-59/20 * * * MON"], "older sidecars evaluate it too");
+        assert_eq!(stored("0 0 30 2 *"), [""; 0]);
+
         let message =
-            with(&format!("{expire}, {}", expire.replace("@daily", "0 0 30 2 *"))).unwrap_err().message;
-        for part in ["but expire is repeated", "spec.schedules[expire].cron \"0 0 30 2 *\" is never due"] {
+            with(&format!("{expire}, {}", expire.replace("@daily", "0 0 32 2 *"))).unwrap_err().message;
+        for part in
+            ["but expire is repeated", "spec.schedules[expire].cron \"0 0 32 2 *\" has the invalid day"]
+        {
             assert!(message.contains(part), "{part} in {message}");
         }
     }

@@ -23,6 +23,7 @@ use super::observed::Fetched;
 pub use super::observed::agents;
 use crate::model::conditions::Alert;
 use crate::model::spec::Engine;
+use crate::model::validate::schedule_warnings;
 use crate::remediation::detector::heartbeats::HeartbeatSettings;
 
 /// Plans one round for an engine.
@@ -38,10 +39,18 @@ pub fn plan(engine: &Engine, fetched: &Fetched) -> Plan {
     plan.follow = heartbeat_settings(engine, &log);
     report_credentials(fetched, &mut plan);
     plan.alerts.extend(import::pending(fetched));
+    plan.alerts.extend(suspect_schedules(fetched));
     secret::plan(engine, fetched, (backend.as_ref(), log), &locations, &mut plan);
     services::plan(engine, fetched, &mut plan);
     plan.actions.extend(log_actions);
     plan
+}
+
+fn suspect_schedules(fetched: &Fetched) -> Option<Alert> {
+    const MAX_SHOWN: usize = 5;
+    let mut warnings = schedule_warnings(&fetched.object.spec);
+    warnings.truncate(MAX_SHOWN);
+    (!warnings.is_empty()).then(|| Alert { reason: "ScheduleSuspect", message: warnings.join("; ") })
 }
 
 fn heartbeat_settings(engine: &Engine, log: &LogPlan) -> Option<HeartbeatSettings> {

@@ -14,7 +14,7 @@ use crate::cluster::client::{Cluster, engine_conditions, group_conditions, refus
 use crate::cluster::recover;
 
 /// Conditions under which the engine still works. Every other one is a failure, including those of a newer operator.
-const WARNINGS: [&str; 37] = [
+const WARNINGS: [&str; 38] = [
     "AcceptRefused",
     "AdminCredentialsShared",
     "BelowVoters",
@@ -39,6 +39,7 @@ const WARNINGS: [&str; 37] = [
     "RecoverUnknown",
     "ReplicationDrift",
     "ResetRefused",
+    "ScheduleSuspect",
     "SetsNotReclaimed",
     "SidecarsOutdated",
     "SkipRefused",

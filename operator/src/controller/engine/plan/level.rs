@@ -2,6 +2,7 @@
 
 use decree_crds::engine::status::SettingsStatus;
 use decree_wire::heartbeat::{Heartbeat, reason};
+use decree_wire::schedule::INTERVAL_LEVEL;
 use decree_wire::settings::{
     ATTRIBUTES_LEVEL, BASE_LEVEL, ClassSettings, DETERMINISTIC_LEVEL, EVENTS_LEVEL, FIELD_ORDER_LEVEL,
     IMPORT_LEVEL, NORMALIZED_CALLS_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL, RULES_LEVEL,
@@ -77,6 +78,17 @@ fn ignores_state(engine: &Engine) -> bool {
 
 fn has_schedules(engine: &Engine) -> bool {
     engine.classes.iter().any(|class| !class.settings.extensions.schedules.is_empty())
+}
+
+/// Names the sidecars that cannot fire the engine's `@every` schedules.
+fn pending_intervals(engine: &Engine, fetched: &Fetched) -> Option<String> {
+    let mut schedules = engine.classes.iter().flat_map(|class| class.settings.extensions.schedules.values());
+    schedules.find(|schedule| schedule.timetable.is_interval())?;
+    let behind = outdated::below_level(&fetched.view, &fetched.pods, INTERVAL_LEVEL);
+    (!behind.is_empty()).then(|| {
+        let behind = pods::format_names(behind);
+        format!("Only sidecars at protocol level {INTERVAL_LEVEL} fire @every. Waiting for {behind}.")
+    })
 }
 
 /// Whether the spec or an annotation asks for something that needs [`RULES_LEVEL`].
@@ -157,6 +169,7 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
             ));
         }
     }
+    messages.extend(pending_intervals(engine, fetched));
     let alert = (!messages.is_empty()).then(|| Alert {
         reason: "ProtocolLevelPending",
         message: format!(
@@ -212,6 +225,16 @@ mod tests {
         assert_eq!(next(&with_totals(), &starting, None), (Some(3), None));
         starting.view.agents.get_mut("uid-opa-1").unwrap().heartbeat = None;
         assert_eq!(next(&with_totals(), &starting, None), (None, None));
+    }
+
+    #[test]
+    fn an_interval_keeps_the_level_and_names_the_sidecars_that_cannot_fire_it() {
+        let mut engine = example();
+        let schedule = engine.classes[0].settings.extensions.schedules.entry("expire".into()).or_default();
+        schedule.timetable.cron = "@every 5m".into();
+        assert_eq!(next(&engine, &agents(&[11, 11]), Some(9)), (Some(9), None));
+        let message = next(&engine, &agents(&[11, 10]), Some(9)).1.unwrap().message;
+        assert!(message.contains("@every. Waiting for opa-1."), "{message}");
     }
 
     #[test]
