@@ -97,7 +97,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     let fronts = classes.iter().zip(listeners).map(|(class, listener)| serve(class, listener, &options));
     let start = async {
         if let Some((export, agent)) = export.as_ref().filter(|_| state.is_importing()).zip(agents.first()) {
-            console::announce(&format!("importing {}", export.path.display()));
+            console::announce(&format!("importing {}", export.file.name));
             export.upload(agent.api).await?;
             state.finish_import()?;
         }

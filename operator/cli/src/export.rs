@@ -10,6 +10,7 @@ use decree_wire::position::EngineName;
 use crate::signals::signaled;
 
 mod destination;
+mod links;
 mod options;
 mod seed;
 pub(crate) mod spec;

@@ -1,12 +1,12 @@
 //! `decree inspect`: verifies an export and describes it.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use decree_sidecar::backup::{self, SnapshotSummary, Summary};
 use decree_wire::delivery::format_time;
 
+use crate::input;
 use crate::output::{Output, excerpt, size, table};
 use crate::progress::Progress;
 
@@ -22,21 +22,18 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(Options { file, output }: &Options) -> Result<()> {
-    let summary = match file.as_os_str() == "-" {
-        true => backup::verify(std::io::stdin().lock()).context("cannot read standard input")?,
-        false => verify(file)?,
-    };
-    output.print(&summary, describe);
+    output.print(&verify(file, &input::name(file))?, describe);
     Ok(())
 }
 
-/// Reads a whole export and checks it.
-pub(crate) fn verify(path: &Path) -> Result<Summary> {
+/// Reads a whole export and checks it. Errors call it `name`.
+pub(crate) fn verify(path: &Path, name: &str) -> Result<Summary> {
     let read = || -> Result<Summary> {
-        let file = File::open(path)?;
-        Ok(backup::verify(Progress::new("Verifying", Some(file.metadata()?.len())).reader(file))?)
+        let plain = path.metadata().ok().filter(|file| file.is_file() && input::packaging(path).is_none());
+        let progress = Progress::new("Verifying", plain.map(|file| file.len()));
+        Ok(backup::verify(progress.reader(input::open(path)?))?)
     };
-    read().with_context(|| format!("cannot read {}", path.display()))
+    read().with_context(|| format!("cannot read {name}"))
 }
 
 pub(crate) fn describe(summary: &Summary) -> String {

@@ -3,9 +3,10 @@
 //! | Module | Role |
 //! | --- | --- |
 //! | `output`, `progress` | Printing, tables and escaping, and the progress line |
+//! | `input` | Opens files, standard input and gzip |
 //! | `sidecar` | A client for the sidecar's HTTP API |
 //! | `manifest` | Reads manifests and validates them as the cluster would |
-//! | `requests` | Reads requests in JSON Lines |
+//! | `requests`, `method` | Reads requests in JSON Lines, and finds misspelled methods |
 //! | `validate`, `dev`, `cluster`, `export`, `inspect`, `completion` | The subcommands |
 
 use std::path::Path;
@@ -18,8 +19,10 @@ mod cluster;
 mod completion;
 mod dev;
 mod export;
+mod input;
 mod inspect;
 mod manifest;
+mod method;
 mod output;
 mod progress;
 mod requests;

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
-use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use base64::Engine;
@@ -19,8 +18,12 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
+use crate::input::Input;
+use crate::{method, output};
+
 /// Leaves room for the escapes in the largest body.
 const MAX_LINE_BYTES: usize = 4 * record::MAX_VALUE;
+const MAX_WARNINGS: usize = 10;
 const CREDENTIAL_HEADERS: [&str; 2] = ["authorization", "cookie"];
 /// Headers that apply to one connection or delivery, or that a command has a field for.
 const DROPPED_HEADERS: [&str; 18] = [
@@ -70,18 +73,35 @@ fn including_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawVa
 
 /// Reads requests that are sent but not stored. The method defaults to GET. Each error names its line, and is the last
 /// item.
-pub(crate) fn read(path: &Path) -> Result<impl Iterator<Item = Result<Command>> + use<>> {
-    open(path, Purpose::Query)
+pub(crate) fn read(input: &Input) -> Result<impl Iterator<Item = Result<Command>> + use<>> {
+    open(input, Purpose::Query)
 }
 
 /// Like [`read`], for commands that go into a log. A request must name its method, and loses its credentials.
-pub(crate) fn read_for_log(path: &Path) -> Result<impl Iterator<Item = Result<Command>> + use<>> {
-    open(path, Purpose::Log)
+pub(crate) fn read_for_log(input: &Input) -> Result<impl Iterator<Item = Result<Command>> + use<>> {
+    open(input, Purpose::Log)
 }
 
-fn open(path: &Path, purpose: Purpose) -> Result<impl Iterator<Item = Result<Command>> + use<>> {
-    let name = path.display().to_string();
-    let file = File::open(path).with_context(|| format!("cannot read {name}"))?;
+/// Counts the `commands` of `input`, and prints a warning for each unknown method. Fails at the first error.
+pub(crate) fn check(input: &Input, commands: impl Iterator<Item = Result<Command>>) -> Result<u64> {
+    let (mut count, mut reported) = (0, Vec::new());
+    for command in commands {
+        count += 1;
+        if let Some(request) = command?.request
+            && reported.len() < MAX_WARNINGS
+            && !reported.contains(&request.method)
+            && let Some(warning) = method::warning(&request.method)
+        {
+            output::note(&format!("warning: {}, request {count}: {warning}", input.name));
+            reported.push(request.method);
+        }
+    }
+    Ok(count)
+}
+
+fn open(input: &Input, purpose: Purpose) -> Result<impl Iterator<Item = Result<Command>> + use<>> {
+    let name = input.name.clone();
+    let file = File::open(input.path()).with_context(|| format!("cannot read {name}"))?;
     // Decodes UTF-16 with a byte order mark, which Windows PowerShell writes.
     let text = BufReader::new(DecodeReaderBytesBuilder::new().utf8_passthru(true).build(file));
     let mut parser = Parser { text, purpose, number: 0, ids: HashMap::new() };
@@ -219,7 +239,7 @@ mod tests {
     fn commands(content: impl AsRef<[u8]>, purpose: Purpose) -> Vec<Command> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, content).unwrap();
-        open(file.path(), purpose).unwrap().map(Result::unwrap).collect()
+        open(&Input::new(file.path()).unwrap(), purpose).unwrap().map(Result::unwrap).collect()
     }
 
     #[test]

@@ -14,6 +14,7 @@ pub(super) mod classes;
 pub(super) mod entry;
 pub(super) mod frame;
 pub(super) mod header;
+pub(super) mod packaging;
 pub(super) mod summary;
 pub(super) mod verify;
 pub(super) mod writer;

@@ -57,6 +57,7 @@ fn every_truncation_flipped_byte_and_addition_is_refused() {
         };
         assert!(expected.iter().any(|word| refusal(&flipped).contains(word)), "{at}: {}", refusal(&flipped));
     }
+    assert!(refusal(&[0x1f, 0x8b, 8]).contains("compressed with gzip"));
     assert!(refusal(&[]).contains("not a Decree export"));
     assert!(refusal(&[&file[..], b"\n"].concat()).contains("other data follows"));
 }

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::agents::{self, Agent};
 use super::approval;
 use super::client::{self, Cluster, Target, engine_conditions, refusal_code};
+use crate::input::Input;
 use crate::inspect;
 use crate::output::{self, Output};
 use crate::sidecar::status_code;
@@ -30,7 +31,7 @@ pub(crate) struct Options {
     /// The name of a new DecisionEngine that has spec.import
     #[arg(value_parser = client::name)]
     engine: String,
-    /// The export
+    /// The export, or - for standard input
     #[arg(short, long, value_name = "FILE")]
     filename: PathBuf,
     /// How long to wait without progress, for pods and for their readiness
@@ -47,21 +48,15 @@ impl Options {
 }
 
 pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
-    let (name, path) = (&options.engine, &options.filename);
-    let is_stream = path.as_os_str() == "-" || path.metadata().is_ok_and(|metadata| !metadata.is_file());
-    ensure!(
-        !is_stream,
-        "{} must be a regular file, because it is verified before it is sent",
-        path.display()
-    );
-    let summary = inspect::verify(path)?;
+    let (name, file) = (&options.engine, Input::new(&options.filename)?);
+    let summary = inspect::verify(file.path(), &file.name)?;
     let cluster = Cluster::connect(target).await?;
     let engine = Box::pin(prepare(&cluster, name, &summary)).await?;
-    Box::pin(upload(&cluster, &engine, options)).await.context("cannot import")?;
+    Box::pin(upload(&cluster, &engine, &file, options)).await.context("cannot import")?;
     output::note("The export is in the log. Waiting for the agents to apply it...");
     Box::pin(wait_until_ready(&cluster, &engine, options)).await?;
     options.output.print(&json!({"engine": name, "export": summary}), |_| {
-        format!("Engine {}/{name} has imported {} and is ready.", cluster.namespace, path.display())
+        format!("Engine {}/{name} has imported {} and is ready.", cluster.namespace, file.name)
     });
     Ok(())
 }
@@ -109,11 +104,11 @@ async fn prepare(cluster: &Cluster, name: &str, export: &Summary) -> Result<Deci
 }
 
 /// Tries the agents in turn until one has put the whole export into the log. Each attempt resumes the earlier ones.
-async fn upload(cluster: &Cluster, engine: &DecisionEngine, options: &Options) -> Result<()> {
+async fn upload(cluster: &Cluster, engine: &DecisionEngine, file: &Input, options: &Options) -> Result<()> {
     let (mut deadline, mut turn, mut interruptions, mut shown) = (options.deadline(), 0, 0, String::new());
     loop {
         let started = Instant::now();
-        let Err(error) = Box::pin(upload_once(cluster, engine, options, turn)).await else { return Ok(()) };
+        let Err(error) = Box::pin(upload_once(cluster, engine, file, turn)).await else { return Ok(()) };
         let status = status_code(&error).or(refusal_code(&error));
         if status.is_some_and(|status| status < 500 && ![404, 408, 429].contains(&status)) {
             return Err(error);
@@ -133,19 +128,14 @@ async fn upload(cluster: &Cluster, engine: &DecisionEngine, options: &Options) -
     }
 }
 
-async fn upload_once(
-    cluster: &Cluster,
-    engine: &DecisionEngine,
-    options: &Options,
-    turn: usize,
-) -> Result<()> {
+async fn upload_once(cluster: &Cluster, engine: &DecisionEngine, file: &Input, turn: usize) -> Result<()> {
     let agents = agents::list(cluster, engine).await?;
     let agent = match agents.iter().filter(|agent| agent.status.is_ok()).cycle().nth(turn) {
         Some(agent) => agent,
         // This says why no agent responds.
         None => agents::furthest(agents.iter())?.0,
     };
-    let imported = agents::connect(cluster, &agent.pod).await?.import(&options.filename).await;
+    let imported = agents::connect(cluster, &agent.pod).await?.import(file.path()).await;
     imported.map(drop).with_context(|| format!("pod {}", agent.name))
 }
 

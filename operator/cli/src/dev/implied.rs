@@ -33,7 +33,7 @@ pub(super) fn engine(options: &Options, export: Option<&Export>) -> Result<Objec
         spec["snapshots"] = json!({});
     }
     let value = json!({"apiVersion": "decree.dev/v1alpha1", "kind": ENGINE, "metadata": {"name": "dev"}, "spec": spec});
-    let source = export.filter(|_| exported.is_some()).map(|export| export.path.display().to_string());
+    let source = export.filter(|_| exported.is_some()).map(|export| export.file.name.clone());
     Ok(Object { source: source.unwrap_or_else(|| "--replicate".into()), value })
 }
 

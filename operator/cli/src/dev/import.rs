@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::BufReader;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -11,6 +11,7 @@ use decree_sidecar::backup::{self, SnapshotSummary, Summary};
 use decree_wire::entry::Entry;
 use tokio::time::{Instant, sleep};
 
+use crate::input::Input;
 use crate::sidecar::{Connection, status_code};
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -22,19 +23,18 @@ const MAX_ATTEMPT_COST: Duration = Duration::from_secs(20);
 /// A verified export.
 #[derive(Debug)]
 pub(super) struct Export {
-    pub(super) path: PathBuf,
+    pub(super) file: Input,
     pub(super) summary: Summary,
 }
 
 impl Export {
     /// Reads the whole file, and passes each entry to `visit`.
     pub(super) fn open(path: &Path, visit: impl FnMut(Entry)) -> Result<Self> {
-        let verify = || -> Result<Summary> {
-            ensure!(path.metadata()?.is_file(), "it must be a regular file, because it is read twice");
-            Ok(backup::inspect(BufReader::new(File::open(path)?), visit)?)
-        };
-        let summary = verify().with_context(|| format!("cannot read {}", path.display()))?;
-        Ok(Self { path: path.into(), summary })
+        let file = Input::new(path)?;
+        let verify =
+            || -> Result<Summary> { Ok(backup::inspect(BufReader::new(File::open(file.path())?), visit)?) };
+        let summary = verify().with_context(|| format!("cannot read {}", file.name))?;
+        Ok(Self { file, summary })
     }
 
     /// The name that the local class `class` has in the export. An only class may have another one.
@@ -53,17 +53,17 @@ impl Export {
         let mut spent = Duration::ZERO;
         loop {
             let started = Instant::now();
-            let attempt = async { Connection::to(api).await?.import(&self.path).await };
+            let attempt = async { Connection::to(api).await?.import(self.file.path()).await };
             let error = match Box::pin(attempt).await {
                 Ok(summary) => {
-                    ensure!(summary.id == self.summary.id, "{} has been replaced", self.path.display());
+                    ensure!(summary.id == self.summary.id, "{} has been replaced", self.file.name);
                     return Ok(());
                 }
                 Err(error) => error,
             };
             spent += started.elapsed().min(MAX_ATTEMPT_COST) + RETRY_DELAY;
             if status_code(&error).is_some_and(|status| status != 503) || spent > RETRY_TIMEOUT {
-                return Err(error.context(format!("cannot import {}", self.path.display())));
+                return Err(error.context(format!("cannot import {}", self.file.name)));
             }
             sleep(RETRY_DELAY).await;
         }

@@ -30,6 +30,7 @@ use super::import::Export;
 use super::ports::Ports;
 use super::program::Program;
 use super::spec::LocalSpec;
+use crate::input::Input;
 use crate::output;
 use crate::signals::signaled;
 pub(crate) use options::Options;
@@ -62,7 +63,7 @@ pub(crate) async fn run(options: Options) -> ExitCode {
 
 /// Returns `None` after a signal.
 async fn replay(options: &Options) -> Result<Option<Report>> {
-    options.queries.as_deref().map_or(Ok(()), queries::check)?;
+    let queries = options.queries.as_deref().map(queries::open).transpose()?;
     let mut recorded = RecordedStatuses::default();
     let export = Export::open(&options.file, |entry| {
         if options.baseline.is_none() {
@@ -91,7 +92,7 @@ async fn replay(options: &Options) -> Result<Option<Report>> {
             biased;
             () = stop.cancelled() => Ok(None),
             () = signaled => Ok(None),
-            report = Box::pin(compare(&subjects, &export, &recorded, options)) => report.map(Some),
+            report = Box::pin(compare(&subjects, &export, &recorded, queries.as_ref(), options)) => report.map(Some),
         }
     };
     let (supervised, report) = tokio::join!(join_all(supervise), work);
@@ -103,6 +104,7 @@ async fn compare(
     subjects: &[Subject],
     export: &Export,
     recorded: &RecordedStatuses,
+    queries: Option<&Input>,
     options: &Options,
 ) -> Result<Report> {
     let timeout = Duration::from_secs(options.command_timeout);
@@ -112,8 +114,8 @@ async fn compare(
         never = progress::show(subjects, export, options.verbose) => match never {},
     };
     let mut report = outcomes::compare(subjects, &failures, export, recorded).await?;
-    if let (Some(path), [program, baseline], false) = (&options.queries, subjects, report.has_failure()) {
-        Box::pin(queries::compare(path, [baseline, program], timeout, &mut report)).await?;
+    if let (Some(file), [program, baseline], false) = (queries, subjects, report.has_failure()) {
+        Box::pin(queries::compare(file, [baseline, program], timeout, &mut report)).await?;
     }
     report.calls = subjects
         .iter()

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde_yaml::Value as Yaml;
 
 use super::pasted;
+use crate::input;
 
 /// Replaces each directory with the manifests directly in it.
 pub(super) fn files(paths: &[PathBuf]) -> Result<Vec<PathBuf>> {
@@ -30,11 +31,7 @@ pub(super) fn files(paths: &[PathBuf]) -> Result<Vec<PathBuf>> {
 
 pub(super) fn text(path: &Path) -> Result<String> {
     let mut bytes = Vec::new();
-    if path.as_os_str() == "-" {
-        std::io::stdin().read_to_end(&mut bytes)?;
-    } else {
-        bytes = std::fs::read(path)?;
-    }
+    input::open(path)?.read_to_end(&mut bytes)?;
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         String::from_utf16(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>()).ok()
     };

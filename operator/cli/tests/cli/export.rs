@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::session::{Session, client, until};
-use crate::support::{DECREE, assert_spent, example, run, start};
+use crate::support::{DECREE, assert_script, assert_spent, example, run, start};
 
 const REPLICATE: &str = "--replicate=PUT,POST /";
 const REQUEST: &str = r#"{"method": "PUT", "path": "/limits/ann", "body": 700, "id": "limit"}"#;
@@ -212,5 +212,61 @@ fn options_that_do_not_fit_the_source_are_invalid() {
     ] {
         let (code, _, error) = run(directory.path(), &[&["export", "-o", "out.decree"], arguments].concat());
         assert_eq!(code, 2, "{arguments:?}: {error}");
+    }
+}
+
+#[test]
+fn standard_input_and_gzip_are_read_and_other_packaging_is_named() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("requests"), REQUEST).unwrap();
+    fs::write(directory.path().join("zipped"), b"PK\x03\x04").unwrap();
+    for (script, code, expected) in [
+        ("gzip < requests | decree export --from-requests - -o plain", 0, "Commands:"),
+        ("gzip < plain > packed; decree inspect packed -o json", 0, r#""commands":1"#),
+        ("(head -c 9 plain | gzip; tail -c +10 plain | gzip) | decree inspect -", 0, "Commands:"),
+        ("head -c -1 packed | decree inspect -", 1, "gzip data is truncated"),
+        ("cat packed | decree import a --kubeconfig=missing -f -", 1, "cannot load the kubeconfig"),
+        ("tar czf all plain; decree inspect all", 1, "`tar -xOf all`"),
+        ("decree inspect zipped", 1, "`unzip -p zipped`"),
+        ("decree validate -f zipped", 1, "a zip archive"),
+        ("decree export --from-files zipped -o out", 1, "a zip archive"),
+        ("decree export --from-state packed -o out", 0, "gzip, and is loaded as it is"),
+        ("echo state | decree export --from-state - -o out", 0, "(http)"),
+    ] {
+        assert_script(directory.path(), script, code, expected);
+    }
+}
+
+#[test]
+fn a_misspelled_method_gets_one_warning() {
+    let directory = tempfile::tempdir().unwrap();
+    let lines =
+        ["put", "PSOT", "MKCOL", "psot"].map(|method| json!({"method": method, "path": "/"}).to_string());
+    fs::write(directory.path().join("in"), lines.join("\n")).unwrap();
+    let (code, _, error) = run(directory.path(), &["export", "--from-requests=in", "-o", "out"]);
+    assert_eq!((code, error.matches("HTTP method").count()), (0, 1), "{error}");
+    assert!(error.contains("request 2: PSOT is not a standard HTTP method. Did you mean POST?"), "{error}");
+}
+
+#[test]
+fn links_that_leave_the_directory_are_named() {
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
+    fs::create_dir_all(data.join("sub")).unwrap();
+    let links = [
+        ("sub/up", "..", false),
+        ("dangling", "missing", false),
+        ("cycle", "cycle", false),
+        ("sub/outside", "../../missing", true),
+        ("absolute", data.to_str().unwrap(), true),
+        ("returning", "../data/sub", true),
+        ("indirect", "sub/up/..", true),
+    ];
+    for (link, target, _) in links {
+        std::os::unix::fs::symlink(target, data.join(link)).unwrap();
+    }
+    let (code, _, error) = run(directory.path(), &["export", "--from-files=data", "-o", "out"]);
+    for (link, _, leaves) in links {
+        assert_eq!((code, error.contains(&format!("{link:?} ->"))), (0, leaves), "{link}: {error}");
     }
 }

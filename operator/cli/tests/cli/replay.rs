@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::session::{Session, until};
-use crate::support::{DECREE, ENGINE, example, processes, run, start};
+use crate::support::{DECREE, ENGINE, assert_script, example, processes, run, start};
 
 const EXPORT: &str = "history.decree";
 
@@ -134,13 +134,19 @@ fn queries_are_compared_at_the_end_and_ignored_fields_are_not() {
 }
 
 #[test]
-fn queries_from_a_pipe_are_refused() {
+fn the_export_or_the_queries_can_be_piped_and_compressed() {
     let directory = tempfile::tempdir().unwrap();
     export_requests(directory.path(), [("/payments", 95)]);
-    let mut command = command(directory.path(), &[&baseline(100), "--queries=/dev/stdin"]);
-    let output = command.arg(example("screening")).arg("100").stdin(Stdio::piped()).output().unwrap();
-    let error = String::from_utf8(output.stderr).unwrap();
-    assert!(!output.status.success() && error.contains("must be a regular file"), "{error}");
+    std::fs::write(directory.path().join("reads.jsonl"), r#"{"path": "/total"}"#).unwrap();
+    let program = format!("\"{}\" -o json -- '{}' 100", baseline(100), example("screening"));
+    for (script, code, expected) in [
+        ("gzip < history.decree | decree replay - --queries reads.jsonl", 0, r#""commands":1"#),
+        ("cat reads.jsonl | decree replay history.decree --queries /dev/stdin", 0, r#""queries":1"#),
+        ("echo | decree replay history.decree --queries -", 2, "standard input has no queries"),
+        ("cat reads.jsonl | decree replay - --queries -", 2, "only one of the files can be -"),
+    ] {
+        assert_script(directory.path(), &format!("{script} {program}"), code, expected);
+    }
 }
 
 #[test]

@@ -41,6 +41,18 @@ pub(crate) fn run(directory: &Path, arguments: &[&str]) -> (i32, String, String)
     (output.status.code().unwrap(), out, error)
 }
 
+/// Runs a shell script that calls `decree`, and checks its exit code and a part of its output.
+pub(crate) fn assert_script(directory: &Path, script: &str, code: i32, expected: &str) {
+    let whole = format!("decree() {{ \"$0\" \"$@\"; }}; exec 2>&1; {script}");
+    let output = Command::new("sh").args(["-c", &whole, DECREE]).current_dir(directory).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        output.status.code() == Some(code) && text.contains(expected),
+        "{script}: {}: {text}",
+        output.status
+    );
+}
+
 /// Starts `decree dev` with its state in `directory`.
 pub(crate) fn start(directory: &Path, arguments: &[&str]) -> Session {
     Session::start(Path::new(DECREE), &directory.join("state"), arguments, true).unwrap()

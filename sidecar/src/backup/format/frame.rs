@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 
+use super::packaging::Packaging;
 use crate::backup::error::Error;
 
 pub(crate) const MAGIC: &[u8; 14] = b"decree export\n";
@@ -92,6 +93,11 @@ impl<R: Read> FrameReader<R> {
         let mut reader = Self { from, chain: Chain::new(), offset: 0 };
         let mut magic = Vec::new();
         reader.offset = reader.from.by_ref().take(MAGIC.len() as u64).read_to_end(&mut magic)? as u64;
+        if let Some(packaging) = Packaging::detect(&magic) {
+            return Err(Error::Invalid(format!(
+                "the file is not a Decree export, but {packaging}; unpack it first"
+            )));
+        }
         if magic.is_empty() || !MAGIC.starts_with(&magic) {
             return Err(Error::Invalid(
                 "the file is not a Decree export; create one with decree export".into(),

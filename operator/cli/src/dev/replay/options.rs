@@ -25,7 +25,7 @@ Examples:
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct Options {
-    /// An export, from decree export
+    /// An export from decree export, or - for standard input
     pub(super) file: PathBuf,
     /// Compare statuses and bodies with this command line's, instead of with the recorded statuses
     #[arg(long, value_name = "COMMAND")]

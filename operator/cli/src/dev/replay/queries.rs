@@ -21,26 +21,29 @@ use tokio_util::task::AbortOnDropHandle;
 use super::report::{Origin, Report};
 use super::subject::Subject;
 use crate::dev::compare::response::Response;
+use crate::input::Input;
 use crate::requests;
 
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// Finds a mistake in the file before the replay begins.
-pub(super) fn check(path: &Path) -> Result<()> {
-    let is_stream = path.metadata().is_ok_and(|metadata| !metadata.is_file());
-    ensure!(!is_stream, "{} must be a regular file, because it is read twice", path.display());
-    requests::read(path)?.try_for_each(|query| request(&query?).map(drop))
+pub(super) fn open(path: &Path) -> Result<Input> {
+    let file = Input::new(path)?;
+    let queries = requests::read(&file)?.map(|query| query.and_then(|query| request(&query).map(|_| query)));
+    let count = requests::check(&file, queries)?;
+    ensure!(count > 0, "{} has no queries. Write one on each line, or leave out --queries.", file.name);
+    Ok(file)
 }
 
 /// `subjects` are the baseline and the program. The first query without a response ends the comparison.
 pub(super) async fn compare(
-    path: &Path,
+    file: &Input,
     subjects: [&Subject; 2],
     limit: Duration,
     report: &mut Report,
 ) -> Result<()> {
     let ignored = subjects[0].launch.settings.extensions.digest_ignore.concat();
-    for query in requests::read(path)? {
+    for query in requests::read(file)? {
         let query = query?;
         let (request, description) = (request(&query)?, CommandOutcome::new(Position(0), &query));
         report.queries += 1;
