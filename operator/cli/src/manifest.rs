@@ -3,11 +3,13 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use decree_crds::{ConsensusGroup, DecisionEngine};
-use decree_operator::model::validate::validate;
+use decree_crds::{ConsensusGroup, DecisionEngine, DecisionEngineSpec};
+use decree_operator::model::validate::{schedule_warnings, validate};
 use kube::core::{CustomResourceExt, ObjectMeta};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+
+use crate::method;
 
 mod pasted;
 mod read;
@@ -41,6 +43,22 @@ pub(crate) fn load(paths: &[PathBuf]) -> Result<Vec<Object>> {
         objects.extend(documents.into_iter().map(|value| Object { source: source.clone(), value }));
     }
     Ok(objects)
+}
+
+/// What is valid in `spec`, but probably a mistake.
+pub(crate) fn warnings(spec: &DecisionEngineSpec) -> Vec<String> {
+    let mut warnings = schedule_warnings(spec);
+    for schedule in &spec.schedules {
+        let found = method::warning(&schedule.request.method);
+        warnings
+            .extend(found.map(|text| format!("spec.schedules[{}].request.method: {text}", schedule.name)));
+    }
+    for agent in &spec.agents {
+        let rules = agent.replicate.iter().flat_map(|replicate| &replicate.rules);
+        let found = rules.flat_map(|rule| &rule.methods).filter_map(|name| method::warning(name));
+        warnings.extend(found.map(|text| format!("spec.agents[{}].replicate.rules: {text}", agent.class)));
+    }
+    warnings
 }
 
 impl Object {

@@ -101,6 +101,7 @@ impl LocalSpec {
                 notices.push(format!("new calls to upstream {name} fail without --upstream {name}=URL"));
             }
         }
+        notices.extend(manifest::warnings(&engine.spec).iter().map(|text| format!("warning: {text}")));
         localize(&mut engine, &mut notices);
         adjust(&mut engine.spec);
         let mut secrets = secrets.into_iter().map(|(name, data)| (name, Some(data))).collect();

@@ -172,3 +172,18 @@ fn the_manifests_in_the_manual_are_valid() {
     assert_eq!(code, 0, "{out}{error}");
     assert!(serde_json::from_str::<Value>(&out).unwrap()["objects"].as_array().unwrap().len() >= 10, "{out}");
 }
+
+#[test]
+fn a_valid_engine_shows_its_warnings_and_next_due_times() {
+    let schedule =
+        "{name: a, cron: '*/90 9 */1 * MON', timeZone: Asia/Tokyo, request: {method: psot, path: /}}";
+    let (code, out, _) = validate(format!("{}  schedules: [{schedule}]", ENGINE.replace("PUT", "DELTE")));
+    assert_eq!(
+        (code, out.matches(" Mon 2").count(), out.matches("09:00:00 JST").count()),
+        (0, 3, 3),
+        "{out}"
+    );
+    for expected in ["warning: spec.schedules[a].cron", "@every 90m", "mean POST?", "mean DELETE?"] {
+        assert!(out.contains(expected), "{expected}: {out}");
+    }
+}
