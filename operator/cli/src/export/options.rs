@@ -8,9 +8,10 @@ use decree_sidecar::backup::Point;
 use decree_wire::document::snapshots::S3;
 use decree_wire::position::Position;
 use http::{HeaderValue, Uri};
-use jiff::Timestamp;
+use jiff::tz::TimeZone;
 
 use super::seed::Seed;
+use super::time;
 use crate::cluster;
 
 // clap ignores `requires` if the required argument conflicts with another one, so these are listed as conflicts.
@@ -26,7 +27,7 @@ pub(crate) struct Options {
     /// The file to write, or - for standard output
     #[arg(short, long, value_name = "FILE")]
     pub(super) output: PathBuf,
-    /// The last position or RFC 3339 time to include [default: the log's end]
+    /// The last position or time to include [default: the log's end]
     #[arg(long, value_name = "POSITION|TIME", value_parser = point, conflicts_with_all = SEEDS)]
     pub(super) until: Option<Point>,
     /// Include the commands back to this point [default: back to the newest snapshots]
@@ -87,13 +88,14 @@ impl Options {
     }
 }
 
-fn point(text: &str) -> Result<Point, &'static str> {
-    let position = text.parse::<u64>().ok().map(|position| Point::Position(Position(position)));
-    let time = text.parse::<Timestamp>().ok().map(|time| Point::Time(time.as_millisecond()));
-    position.or(time).ok_or("expected a position, or a time with its offset, such as 2026-12-27T09:30:00Z")
+fn point(text: &str) -> Result<Point, String> {
+    match text.trim().parse() {
+        Ok(position) => Ok(Point::Position(Position(position))),
+        Err(_) => Ok(Point::Time(time::parse(text, &TimeZone::system())?.as_millisecond())),
+    }
 }
 
-fn start(text: &str) -> Result<Point, &'static str> {
+fn start(text: &str) -> Result<Point, String> {
     point(if text == "earliest" { "0" } else { text })
 }
 
