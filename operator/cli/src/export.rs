@@ -9,6 +9,7 @@ use decree_wire::position::EngineName;
 
 use crate::signals::signaled;
 
+mod aws;
 mod destination;
 mod links;
 mod options;
@@ -70,10 +71,11 @@ async fn produce(
             request.spec = Some(spec::portable(engine.spec()));
             Box::pin(engine.export(request)).await?.copy_to(out).await
         }
-        Source::Bucket(name, s3) => {
+        Source::Bucket(name, mut s3) => {
             let namespace = target.namespace().context("--bucket needs the engine's namespace. Pass -n.")?;
             let engine = EngineName { namespace: namespace.to_owned(), name };
-            Ok(Box::pin(backup::export_from_bucket(&s3, &engine, request, scratch, out)).await?)
+            let access = aws::configure(&mut s3)?;
+            Ok(Box::pin(backup::export_from_bucket_with(&s3, access, &engine, request, scratch, out)).await?)
         }
         Source::StateDir(root) => Box::pin(state_dir::export(&root, request, scratch, out)).await,
         Source::Seed(seed) => {

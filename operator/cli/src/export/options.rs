@@ -36,13 +36,13 @@ pub(crate) struct Options {
     /// Export from the state directory of a running or stopped `decree dev`
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,
-    /// Export a Raft engine from its bucket, without a cluster. Credentials come from the AWS_* variables
+    /// Export a Raft engine from its bucket, without a cluster. Credentials come from the AWS_* variables or a profile
     #[arg(long, value_name = "s3://BUCKET[/PREFIX]", value_parser = bucket, conflicts_with_all = LOCAL_SOURCES)]
     bucket: Option<S3>,
     /// The URL of an S3-compatible server [default: Amazon S3]
     #[arg(long, value_name = "URL", value_parser = endpoint, requires = "bucket", conflicts_with_all = LOCAL_SOURCES)]
     endpoint: Option<String>,
-    /// The bucket's region [default: $AWS_REGION or us-east-1]
+    /// The bucket's region [default: $AWS_REGION, the profile's, or us-east-1]
     #[arg(long, requires = "bucket", conflicts_with_all = LOCAL_SOURCES)]
     region: Option<String>,
     /// Build the export from an application's files, for snapshot.volume

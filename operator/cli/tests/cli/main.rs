@@ -13,6 +13,7 @@ mod dev_errors;
 mod dev_replay;
 mod dev_skip;
 mod export;
+mod export_bucket;
 mod proxy;
 mod replay;
 mod replay_calls;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use decree_kafka::Tls;
 use decree_wire::document::skips::Skips;
-use decree_wire::document::snapshots::S3;
+use decree_wire::document::snapshots::{AccessKey, S3};
 use decree_wire::position::EngineName;
 
 use super::write;
@@ -20,6 +20,16 @@ use crate::backup::overlay::Overlay;
 use crate::snapshot::catalog::Catalog;
 use crate::snapshot::manifest::Lineage;
 use crate::snapshot::s3::S3Store;
+
+/// How to reach a bucket, beyond what the `AWS_*` variables say.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct BucketAccess {
+    /// Replaces the credentials of the environment.
+    pub key: Option<AccessKey>,
+    /// A PEM bundle that replaces the system's CAs.
+    pub ca: Option<String>,
+}
 
 /// Exports an engine on the Raft backend from its bucket alone, up to the last upload of its log.
 ///
@@ -34,8 +44,23 @@ pub async fn export_from_bucket(
     scratch: &Path,
     out: impl Write + Send + 'static,
 ) -> Result<(), Error> {
+    Box::pin(export_from_bucket_with(s3, BucketAccess::default(), engine, request, scratch, out)).await
+}
+
+/// Like [`export_from_bucket`], with other credentials or CAs.
+///
+/// # Errors
+/// Fails if the bucket is unavailable, or lacks the history that `request` asks for.
+pub async fn export_from_bucket_with(
+    s3: &S3,
+    BucketAccess { key, ca }: BucketAccess,
+    engine: &EngineName,
+    request: Request,
+    scratch: &Path,
+    out: impl Write + Send + 'static,
+) -> Result<(), Error> {
     let (_folder, area) = write::staging_in(scratch)?;
-    let s3 = Arc::new(S3Store::new(s3, engine, None, &Tls::default())?);
+    let s3 = Arc::new(S3Store::new(s3, engine, key.as_ref(), &Tls { ca, client: None })?);
     let Some(archive) = Archive::open(Arc::clone(&s3), area.clone()).await? else {
         return Err(Error::Refused(format!(
             "{} has no log archive; check the bucket, prefix, namespace and engine name. Only a Raft group that the \
