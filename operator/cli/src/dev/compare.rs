@@ -18,6 +18,7 @@ use super::class::Statuses;
 mod advice;
 mod commands;
 pub(super) mod difference;
+mod json;
 pub(super) mod reads;
 pub(super) mod relay;
 pub(super) mod replayed;

@@ -1,12 +1,13 @@
 //! Locates the differences between responses: in the status, a header, a JSON field or the body. No I/O.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use decree_sidecar::mask;
 use decree_wire::json_order;
 use serde_json::Value;
 
+use super::json::Json;
 use super::response::Response;
 
 /// Further differing fields are not looked for.
@@ -141,28 +142,28 @@ fn in_bodies(responses: &[Response]) -> Vec<Difference> {
 }
 
 /// The JSON documents in a body, as `digestIgnore` finds them, and its other lines.
-fn parse(body: &str) -> (Vec<Value>, Vec<&str>) {
-    if let Ok(document) = serde_json::from_str(body) {
+fn parse(body: &str) -> (Vec<Json<'_>>, Vec<&str>) {
+    if let Some(document) = Json::parse(body) {
         return (vec![document], Vec::new());
     }
     let (mut documents, mut texts) = (Vec::new(), Vec::new());
     for line in body.lines() {
-        match serde_json::from_str(line.strip_prefix("data:").unwrap_or(line)) {
-            Ok(document) => documents.push(document),
-            Err(_) => texts.push(line),
+        match Json::parse(line.strip_prefix("data:").unwrap_or(line)) {
+            Some(document) => documents.push(document),
+            None => texts.push(line),
         }
     }
     (documents, texts)
 }
 
 /// Descends as long as the values have the same members or the same length.
-fn in_values(pointer: &str, values: &[&Value], found: &mut Vec<Difference>) {
+fn in_values(pointer: &str, values: &[&Json<'_>], found: &mut Vec<Difference>) {
     if found.len() >= MAX_FIELDS || all_equal(values) {
         return;
     }
     let objects: Option<Vec<_>> = values.iter().map(|value| value.as_object()).collect();
     let arrays: Option<Vec<_>> = values.iter().map(|value| value.as_array()).collect();
-    let names = |object: &&serde_json::Map<String, Value>| object.keys().cloned().collect::<BTreeSet<_>>();
+    let names = |object: &&BTreeMap<String, Json<'_>>| object.keys().cloned().collect::<BTreeSet<_>>();
     if let Some(objects) = objects.filter(|objects| all_equal(objects.iter().map(names))) {
         for name in objects[0].keys() {
             let pointer = format!("{pointer}/{}", name.replace('~', "~0").replace('/', "~1"));
@@ -174,12 +175,10 @@ fn in_values(pointer: &str, values: &[&Value], found: &mut Vec<Difference>) {
             in_values(&format!("{pointer}/{index}"), &items, found);
         }
     } else {
-        let show = |value: &&Value| match value {
-            Value::String(text) if mask::is_credential(pointer) => mask::hide(text),
-            Value::Array(_) | Value::Object(_) if mask::is_credential(pointer) => {
-                mask::hide(&value.to_string())
-            }
-            _ => value.to_string(),
+        let show = |value: &&Json<'_>| match value {
+            Json::Other(Value::String(text)) if mask::is_credential(pointer) => mask::hide(text),
+            Json::Array(_) | Json::Object(_) if mask::is_credential(pointer) => mask::hide(&value.text()),
+            _ => value.text(),
         };
         let place = if pointer.is_empty() { Place::Body } else { Place::Field(pointer.into()) };
         found.push(Difference { place, values: values.iter().map(show).collect() });
@@ -230,6 +229,26 @@ mod tests {
         let events = bodies.map(|body| format!("data: {body}\n\ndata: [DONE]\n\n"));
         assert_eq!(in_bodies([&events[0], &events[1]], &[]), [""; 0]);
         assert_eq!(in_bodies(["[1,2]", "[2,1]"], &[]), ["field /0: 1 | 2", "field /1: 2 | 1"]);
+    }
+
+    #[test]
+    fn numbers_are_compared_and_shown_with_every_digit() {
+        for [old, new] in [
+            ["18446744073709551616", "18446744073709551617"],
+            ["12345678.123456789012345678", "12345678.12345679"],
+            ["1e400", "1e401"],
+            ["1e-400", "0.0"],
+            ["-0.5", "0.5"],
+            ["1", "1.0"],
+            ["[0.10000000000000000001]", "[]"],
+        ] {
+            let old_body = format!(r#" {{"ms": 1, "n": {old} , "same": 0.0150}}"#);
+            let new_body = format!(r#"{{"ms": 2, "same": 15E-3, "n": {new}}}"#);
+            assert_eq!(
+                in_bodies([&old_body, &new_body], &["/ms".into()]),
+                [format!("field /n: {old} | {new}")]
+            );
+        }
     }
 
     #[test]
