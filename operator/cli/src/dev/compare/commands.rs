@@ -13,7 +13,7 @@ use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::advice::Source;
 use super::difference::{Place, between};
@@ -25,6 +25,8 @@ use crate::sidecar::entry::Entry;
 use crate::sidecar::{Connection, status_code};
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The log can end with an entry of Raft's own, which the stream leaves out.
+const END_OF_LOG_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of positions by which the comparison may lag before it relies on equal digests.
 const MAX_LAG: u64 = 1000;
 
@@ -81,16 +83,17 @@ pub(super) async fn compare_range(
     let mut comparison = Comparison { agents, connections, statuses, class, next: None, reports };
     let source = agents.first().context("no agent runs")?;
     let (mut entries, mut count) = (Connection::to(source.api).await?.entries(None).await?, 0);
-    loop {
-        let entry = entries.next().await?;
+    while let Ok(entry) = timeout(END_OF_LOG_TIMEOUT, entries.next()).await {
+        let entry = entry?;
         if entry.id.is_some() && positions.contains(&entry.position) {
             comparison.compare(&entry).await?;
             count += 1;
         }
         if entry.position >= *positions.end() {
-            return Ok(count);
+            break;
         }
     }
+    Ok(count)
 }
 
 /// The ready agents' indexes and digests.
