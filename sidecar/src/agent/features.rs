@@ -59,6 +59,10 @@ impl Features {
         self.extensions.get().map(|updates| Arc::clone(&updates.borrow().proxy)).unwrap_or_default()
     }
 
+    pub(crate) fn is_backtest(&self) -> bool {
+        self.extensions.get().is_some_and(|updates| updates.borrow().extensions.backtest.is_some())
+    }
+
     pub(crate) fn max_lag(&self) -> Option<Duration> {
         self.extensions.get()?.borrow().extensions.max_lag_ms.filter(|ms| *ms > 0).map(Duration::from_millis)
     }

@@ -91,7 +91,7 @@ async fn call_upstream(
         }
     };
     // A backtest's configuration never changes.
-    if destination.agent.features().extensions().extensions.backtest.is_none() {
+    if !destination.agent.features().is_backtest() {
         let _ = timeout(CONFIGURATION_TIMEOUT, configured).await;
     }
     let limit = upstreams.timeout(&destination.name).unwrap_or_default().max(CALL_TIMEOUT);
