@@ -6,7 +6,7 @@ mod conda;
 mod debian;
 mod go;
 pub mod helm;
-mod kafka;
+mod maven;
 mod node;
 mod pause;
 pub mod progress;
@@ -110,7 +110,7 @@ impl Parts {
             helm,
             coredns: at(&go::COREDNS.recipe()),
             opa,
-            kafka: at(&kafka::recipe()),
+            kafka: at(&maven::kafka_recipe()),
             pulsar: at(&pulsar::recipe()),
             pause: at(&pause::recipe()),
             kafka_python: at(&python::recipe()),
@@ -137,7 +137,7 @@ impl Parts {
 
     /// Only Kafka and its tools, which is the only part that an external cluster needs.
     pub fn ensure_kafka_tools(&self, progress: &Progress) -> Result<()> {
-        cache::ensure(&self.cache, &kafka::recipe(), progress, kafka::build)
+        cache::ensure(&self.cache, &maven::kafka_recipe(), progress, maven::build)
     }
 
     /// Only Pulsar, with Java and Maven. It is not part of [`Self::ensure`], because few tests need it.
@@ -169,8 +169,26 @@ impl Parts {
     /// Only the tools and libraries that check the Python hook. Returns the interpreter that has them.
     pub fn ensure_python_hook_tools(&self, progress: &Progress) -> Result<PathBuf> {
         Ok(self
-            .ensure_part(&python::hook_tools_recipe(), progress, python::build_hook_tools)?
+            .ensure_part(&python::hook_tools_recipe(), progress, python::build_environment)?
             .join("bin/python"))
+    }
+
+    /// Only the Python agent frameworks of the manual's recipes. Returns their virtual environment.
+    pub fn ensure_python_frameworks(&self, progress: &Progress) -> Result<PathBuf> {
+        self.ensure_part(&python::frameworks_recipe(), progress, python::build_environment)
+    }
+
+    /// Only the npm packages of the manual's recipes. Returns their `node_modules`.
+    pub fn ensure_node_frameworks(&self, progress: &Progress) -> Result<PathBuf> {
+        Ok(self.ensure_part(&node::frameworks_recipe(), progress, node::build)?.join("node_modules"))
+    }
+
+    /// Only Drools, with a JDK and Maven. Returns the directory of its jars.
+    pub fn ensure_drools(&self, progress: &Progress) -> Result<PathBuf> {
+        if debian::is_available() {
+            debian::ensure(debian::JDK, progress)?;
+        }
+        self.ensure_part(&maven::drools_recipe(), progress, maven::build)
     }
 
     /// Only pouchdb-server. Returns its `node_modules`.

@@ -32,6 +32,8 @@ pub(super) const SHIPPING: &[&str] = &["prometheus", "lua5.1", "python3", "pytho
 pub(super) const NETWORK: &[&str] = &["iproute2", "iptables", "kmod", "ca-certificates"];
 /// Needed for Kubernetes nodes.
 pub(super) const NODES: &[&str] = &["containerd", "runc", "containernetworking-plugins", "conntrack"];
+/// Needed to compile the Drools recipe.
+pub(super) const JDK: &[&str] = &["openjdk-17-jdk-headless", "maven"];
 /// Needed for Kafka and Pulsar brokers and their clients.
 pub(super) const KAFKA: &[&str] = &["openjdk-17-jre-headless", "maven", "python3", "python3-pip"];
 

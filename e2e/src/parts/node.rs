@@ -1,4 +1,4 @@
-//! npm packages: a real Node application, and what checks and tests the Node hook.
+//! npm packages: real Node applications, and what checks and tests the Node hook.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -28,6 +28,14 @@ pub(super) fn pouchdb_recipe() -> Recipe {
         files: vec![("package.json", manifest)],
         flags: Vec::new(),
     }
+}
+
+pub(super) fn frameworks_recipe() -> Recipe {
+    let files = vec![
+        ("package.json", include_str!("../../../docs/examples/recipes/package.json")),
+        ("package-lock.json", include_str!("../../../docs/examples/recipes/package-lock.json")),
+    ];
+    Recipe { name: "node-frameworks", version: "1", files, flags: Vec::new() }
 }
 
 pub(super) fn hook_tools_recipe() -> Recipe {

@@ -31,13 +31,18 @@ pub(super) fn build_payments(context: &BuildContext<'_>) -> Result<()> {
     install(context, &["--requirement", &context.source.join("requirements.txt").to_string_lossy()])
 }
 
+pub(super) fn frameworks_recipe() -> Recipe {
+    let files = vec![("requirements.txt", include_str!("../../../docs/examples/recipes/requirements.txt"))];
+    Recipe { name: "python-frameworks", version: "1", files, flags: Vec::new() }
+}
+
 pub(super) fn hook_tools_recipe() -> Recipe {
     let files = vec![("requirements.txt", include_str!("../../../sidecar/hooks/python/requirements.txt"))];
     Recipe { name: "python-hook-tools", version: "2", files, flags: Vec::new() }
 }
 
-/// Creates a virtual environment, because the hook's tests set `PYTHONPATH` themselves.
-pub(super) fn build_hook_tools(context: &BuildContext<'_>) -> Result<()> {
+/// Creates a virtual environment, for programs that set `PYTHONPATH` themselves.
+pub(super) fn build_environment(context: &BuildContext<'_>) -> Result<()> {
     context.run(Command::new("python3").args(["-m", "venv", "--without-pip"]).arg(context.output))?;
     let mut pip = Command::new("python3");
     pip.args(["-m", "pip", "--python"]).arg(context.output.join("bin/python"));

@@ -10,12 +10,14 @@ mod opa;
 mod opa_snapshots;
 mod payments;
 mod pouchdb;
+mod recipes;
 mod recorded_calls;
 #[allow(dead_code)] // The quickstart uses the rest.
 #[path = "../../../operator/cli/examples/quickstart/session.rs"]
 mod session;
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result};
 use decree_e2e::client::{Client, Reply, Request};
@@ -41,6 +43,14 @@ fn programs() -> Result<PathBuf> {
 
 fn start(directory: &Path, arguments: &[&str]) -> Result<Session> {
     Session::start(&programs()?.join("decree"), &directory.join("state"), arguments, true)
+}
+
+/// Runs a command that must succeed, and returns its output.
+fn run(command: &mut Command) -> Result<String> {
+    let output = command.output()?;
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    anyhow::ensure!(output.status.success(), "{command:?}: {text}");
+    Ok(text)
 }
 
 fn send(

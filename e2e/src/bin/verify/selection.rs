@@ -38,7 +38,7 @@ const DEFAULT_TIER: &[&str] = &[
 ];
 
 /// Local tests that are not in the default tier, because they install packages in every run.
-const SLOW_LOCAL: &[&str] = &["applications::payments::the_script_installs"];
+const SLOW_LOCAL: &[&str] = &["applications::payments::the_script_installs", "applications::recipes::"];
 
 /// Guarantees that cannot be tested on a user's cluster (`--kubeconfig`), with the reason.
 ///

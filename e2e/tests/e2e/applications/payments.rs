@@ -11,7 +11,7 @@ use decree_e2e::workload::payments::{Payments, copy_example};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::session::Session;
-use super::{programs, send};
+use super::{programs, run, send};
 
 /// Runs `run.py` with the compiled `decree` command and these folders on `PATH`.
 fn start(example: &Path, python: &mut Command, folders: &[PathBuf]) -> Result<Session> {
@@ -34,13 +34,6 @@ fn client(session: &Session) -> Result<Payments> {
 fn learners(session: &Session) -> Result<Vec<Client>> {
     let agents = session.agents()?.into_iter().filter(|agent| agent.name.starts_with("learner-"));
     Ok(agents.map(|agent| Client::new(format!("http://{}", agent.application))).collect())
-}
-
-fn run(command: &mut Command) -> Result<String> {
-    let output = command.output()?;
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    ensure!(output.status.success(), "{command:?}: {text}");
-    Ok(text)
 }
 
 #[test]

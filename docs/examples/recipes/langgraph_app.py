@@ -1,0 +1,47 @@
+"""A LangGraph agent with one thread for each conversation."""
+
+import os
+import uuid
+from typing import Annotated, Any
+
+import uvicorn
+from fastapi import Body, FastAPI
+from langchain.agents import create_agent
+from langchain_core.messages import HumanMessage, messages_from_dict, messages_to_dict
+from langchain_core.runnables import RunnableConfig
+from langchain_openai import ChatOpenAI
+from langgraph.checkpoint.memory import InMemorySaver
+
+
+def book(city: str) -> str:
+    """Book a trip to a city."""
+    return f"booking {uuid.uuid4()} for {city}"
+
+
+saver = InMemorySaver()
+agent = create_agent(ChatOpenAI(model="gpt-4o"), [book], checkpointer=saver, system_prompt="Be brief.")
+app = FastAPI()
+
+
+def thread(name: str) -> RunnableConfig:
+    return {"configurable": {"thread_id": name}}
+
+
+@app.post("/chat/{name}")
+async def chat(name: str, message: Annotated[str, Body(embed=True)]) -> dict[str, str]:
+    result = await agent.ainvoke({"messages": [HumanMessage(message)]}, thread(name))
+    return {"answer": result["messages"][-1].content}
+
+
+@app.get("/state")
+async def save() -> dict[str, Any]:
+    return {name: messages_to_dict(agent.get_state(thread(name)).values["messages"]) for name in saver.storage}
+
+
+@app.post("/restore")
+async def load(state: dict[str, Any]) -> None:
+    for name, messages in state.items():
+        await agent.aupdate_state(thread(name), {"messages": messages_from_dict(messages)}, as_node="model")
+
+
+uvicorn.run(app, port=int(os.environ.get("PORT", "8000")), log_level="warning")

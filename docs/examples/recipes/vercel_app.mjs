@@ -1,0 +1,31 @@
+// An agent of the Vercel AI SDK that keeps each conversation's messages.
+import process from 'node:process';
+
+import { openai } from '@ai-sdk/openai';
+import { generateId, generateText, stepCountIs, tool } from 'ai';
+import express from 'express';
+import { z } from 'zod';
+
+const book = tool({
+  description: 'Book a trip to a city.',
+  inputSchema: z.object({ city: z.string() }),
+  execute: async ({ city }) => `booking ${generateId()} for ${city}`,
+});
+const agent = { model: openai('gpt-4o'), system: 'Be brief.', tools: { book }, stopWhen: stepCountIs(5) };
+/** @type {Map<string, import('ai').ModelMessage[]>} */
+let history = new Map();
+
+express()
+  .use(express.json({ limit: '256mb' }))
+  .post('/chat/:name', async (request, response) => {
+    const messages = (history.get(request.params.name) ?? []).concat({ role: 'user', content: request.body.message });
+    const result = await generateText({ ...agent, messages });
+    history.set(request.params.name, [...messages, ...result.response.messages]);
+    response.json({ answer: result.text });
+  })
+  .get('/state', (_, response) => response.json(Object.fromEntries(history)))
+  .post('/restore', (request, response) => {
+    history = new Map(Object.entries(request.body));
+    response.end();
+  })
+  .listen(Number(process.env.PORT ?? 8000), '127.0.0.1');
