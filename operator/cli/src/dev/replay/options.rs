@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use decree_sidecar::backup::Summary;
 use decree_wire::hook::Runtime;
 
-use crate::dev::options::{Digest, Header, Named, Options as DevOptions, Rule, parse_pointer, parse_rule};
+use crate::dev::options::{
+    Digest, Header, Named, Options as DevOptions, Rule, SigningScope, parse_pointer, parse_rule,
+};
 use crate::dev::program::Program;
 use crate::output::Output;
 
@@ -61,6 +63,12 @@ pub(crate) struct Options {
     /// several
     #[arg(long, value_name = "NAME=HEADER", requires = "upstream")]
     upstream_header: Vec<Named<Header>>,
+    /// Make those calls through $HTTPS_PROXY, unless $NO_PROXY exempts them. Repeat it for several
+    #[arg(long, value_name = "NAME", requires = "upstream")]
+    upstream_proxy: Vec<String>,
+    /// Sign those calls with the credentials in the AWS_* variables: llm=bedrock/us-east-1. Repeat it for several
+    #[arg(long, value_name = "NAME=SERVICE/REGION", requires = "upstream")]
+    upstream_sigv4: Vec<Named<SigningScope>>,
     /// Stop when the program needs more of those calls than this. The baseline may make as many
     #[arg(long, value_name = "N", default_value_t = 100, requires = "upstream")]
     pub(super) max_calls: u64,
@@ -91,6 +99,8 @@ impl Options {
         local.digest_ignore.clone_from(&self.digest_ignore);
         local.upstream.clone_from(&self.upstream);
         local.upstream_header.clone_from(&self.upstream_header);
+        local.upstream_proxy.clone_from(&self.upstream_proxy);
+        local.upstream_sigv4.clone_from(&self.upstream_sigv4);
         local.command.clone_from(&self.command);
         (local.digest, local.deterministic) = (self.digest, self.deterministic);
         (local.start_timeout, local.verbose) = (self.start_timeout, self.verbose);
