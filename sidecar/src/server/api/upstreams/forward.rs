@@ -38,7 +38,7 @@ impl Destination {
         mut request: Request,
     ) -> Result<Response, Error> {
         let features = self.agent.features();
-        if features.is_backtest() && features.upstreams.timeout(&self.name).is_some() {
+        if features.is_backtest() {
             let budget = features.calls.get().and_then(|calls| calls.backtest());
             let budget = budget.ok_or_else(|| Error::Failed("the backtest has not started".into()))?;
             budget.take().map_err(|error| Error::Failed(error.to_string()))?;

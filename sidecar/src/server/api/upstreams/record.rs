@@ -109,7 +109,8 @@ async fn exchange(
     command: &CommandCalls,
     request: Request<Bytes>,
 ) -> Result<RecordedResponse, Problem> {
-    let response = match command.normalizes {
+    // A backtest's live calls are in no history, and must not bypass its limit.
+    let response = match command.normalizes || destination.agent.features().is_backtest() {
         true => redirect::follow(destination, command, request).await,
         false => destination.send(request.map(Body::from)).await,
     };
