@@ -28,10 +28,21 @@ pub(super) async fn run(
     mut statuses: watch::Receiver<Statuses>,
     reports: &Reports,
 ) {
-    let found = statuses.wait_for(|statuses| first_difference(agents, statuses).is_some()).await;
-    let found =
-        found.ok().and_then(|all| Some((first_difference(agents, &all)?, sample::ready(agents, &all))));
-    let Some(((names, StateHash { position, path, .. }), ready)) = found else { return };
+    let (pointers, mut outdated) = (&class.extensions.state_ignore, None);
+    let (names, StateHash { position, path, .. }, sample) = loop {
+        let difference =
+            |all: &Statuses| first_difference(agents, all).filter(|(_, hash)| Some(hash.position) > outdated);
+        let found = statuses.wait_for(|all| difference(all).is_some()).await;
+        let found = found.ok().and_then(|all| Some((difference(&all)?, sample::ready(agents, &all))));
+        let Some(((names, hash), ready)) = found else { return };
+        let sample = timeout(TIMEOUT, read(&hash.path, pointers, &ready)).await;
+        let is_confirmed =
+            matches!(&sample, Ok(Ok(own)) if !own.finding.differences.is_empty() || !own.volatile.is_empty());
+        // The first hashes of a run may precede the settings entry with its pointers.
+        if is_confirmed || pointers.is_empty() || outdated.replace(hash.position).is_some() {
+            break (names, hash, sample);
+        }
+    };
     let title = format!("{names} respond differently to GET {path}");
     let subject = Subject::new(Source::StateCheck, ("GET", &path), &title);
     let unsuitable = |place: &Place, why: &str| {
@@ -41,7 +52,7 @@ pub(super) async fn run(
              --state-check-ignore."
         ));
     };
-    match timeout(TIMEOUT, read(&path, &class.extensions.state_ignore, &ready)).await {
+    match sample {
         Ok(Ok(Sample { mut finding, .. })) if !finding.differences.is_empty() => {
             let (first, ignored) =
                 (finding.differences[0].place.clone(), class.extensions.digest_ignore.concat());
