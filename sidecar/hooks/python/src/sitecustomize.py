@@ -55,5 +55,37 @@ def _chain():
             sys.modules["sitecustomize"] = this
 
 
-_install()
-_chain()
+class _Finder(object):
+    """Finds the modules in this directory, except for the stand-in for `opentelemetry`."""
+
+    def find_spec(self, name, target=None):
+        # type: (str, None) -> object
+        if name not in ("decree_hook", "sitecustomize"):
+            return None
+        machinery = sys.modules["_frozen_importlib_external"]
+        return machinery.FileFinder(_HERE, (machinery.SourceFileLoader, [".py"])).find_spec(name)
+
+
+def _hide_stand_in():
+    # type: () -> None
+    if "_frozen_importlib_external" in sys.modules:
+        sys.path_hooks.insert(0, _path_hook)  # type: ignore[arg-type]
+        for entry in list(sys.path_importer_cache):
+            if os.path.normpath(entry) == _HERE:
+                del sys.path_importer_cache[entry]
+
+
+def _path_hook(entry):
+    # type: (str) -> _Finder
+    if os.path.normpath(entry) != _HERE:
+        raise ImportError("not the hook's directory")
+    return _Finder()
+
+
+_hide_stand_in()
+if __name__ == "sitecustomize":
+    _install()
+    _chain()
+elif "ddtrace" not in sys.modules:
+    # The stand-in runs this file. ddtrace may unload what it has imported, and then runs the file itself.
+    _install()

@@ -21,6 +21,13 @@ def _no_patch_fails():
     assert _problems == [""]
 
 
+@pytest.fixture(params=[1, 2])
+def generator(request, monkeypatch):
+    """Runs a test with commands of each generator."""
+    monkeypatch.setattr("support.GENERATOR", request.param)
+    return request.param
+
+
 @pytest.fixture
 def pass_time(monkeypatch):
     """Stops the clock that ends grace periods, and returns a function that moves it forward."""

@@ -12,7 +12,9 @@ TESTS = Path(__file__).parent
 TOKEN = "5a" * 32
 ENTROPY = bytes(range(32)).hex()
 LOG_TIME = 1_700_000_000.123
-HEADER = f"{TOKEN} 1 7 1700000000123 {ENTROPY}"
+HEADER = f"{TOKEN} 2 7 1700000000123 {ENTROPY}"
+# The `generator` fixture changes it.
+GENERATOR = 2
 UUIDS = ["65763a76-ecce-46c5-8906-463f93528996", "1ce372ee-4e22-487a-a932-4da0c49e532f"]
 # The bound, in seconds, for every wait that is expected to end.
 TIMEOUT = 60
@@ -28,8 +30,8 @@ def handling(*headers):
         servers.end(request, token)
 
 
-def command(entropy=ENTROPY, milliseconds=1_700_000_000_123):
-    return handling(f"{TOKEN} 1 7 {milliseconds} {entropy}")
+def command(entropy=ENTROPY, milliseconds=1_700_000_000_123, generator=None, position=7):
+    return handling(f"{TOKEN} {generator or GENERATOR} {position} {milliseconds} {entropy}")
 
 
 def read():

@@ -87,9 +87,9 @@ def test_the_first_call_of_an_openai_client_does_not_reorder_the_draws_of_parall
 
     async def main(url):
         async with openai.AsyncOpenAI(base_url=url, api_key="unused") as client:
-            with command():
+            with command(generator=1):
                 first = await asyncio.gather(step(client), step(client))
-            with command():
+            with command(generator=1):
                 return first, await asyncio.gather(step(client), step(client))
 
     with running() as sidecar:

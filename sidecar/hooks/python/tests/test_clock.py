@@ -17,6 +17,8 @@ import uvloop
 
 from support import LOG_TIME, TIMEOUT, command, read
 
+pytestmark = pytest.mark.usefixtures("generator")
+
 LOG_NS = 1_700_000_000_123_000_000
 
 

@@ -6,7 +6,6 @@ import os
 import queue
 import threading
 import time
-import uuid
 from concurrent.futures import Future, ThreadPoolExecutor
 
 import anyio
@@ -15,7 +14,9 @@ import pytest
 from asgiref.sync import async_to_sync, sync_to_async
 
 from decree_hook.context import GRACE_PERIOD
-from support import LOG_TIME, TIMEOUT, UUIDS, command, read
+from support import LOG_TIME, TIMEOUT, command, read
+
+pytestmark = pytest.mark.usefixtures("generator")
 
 FIRST, LATER = 1_700_000_000_123, 1_700_000_500_000
 
@@ -39,11 +40,6 @@ def test_a_pool_runs_each_job_for_its_own_request():
                 seen.append(pool.submit(observe).result(TIMEOUT))
         seen.append(pool.submit(observe).result(TIMEOUT))
     assert seen == [FIRST, None, LATER, None]
-
-
-def test_a_pool_shares_the_commands_streams():
-    with ThreadPoolExecutor(1) as pool, command():
-        assert [str(pool.submit(uuid.uuid4).result(TIMEOUT)), str(uuid.uuid4())] == UUIDS
 
 
 @pytest.mark.parametrize(

@@ -5,8 +5,9 @@ import subprocess
 import sys
 
 import pytest
+from opentelemetry.instrumentation import auto_instrumentation
 
-from support import TIMEOUT, stage
+from support import TIMEOUT, UUIDS, stage
 
 
 @pytest.fixture
@@ -108,3 +109,25 @@ def test_an_import_warning_still_names_the_importer(python, tmp_path):
     (tmp_path / "old.py").write_text("import warnings; warnings.warn('old', stacklevel=2)")
     code = "import warnings\nwith warnings.catch_warnings(record=True) as seen: import old\nprint(seen[0].filename)"
     assert python(code) == ["<string>"]
+
+
+@pytest.mark.parametrize("tracer_first", [True, False])
+def test_the_hook_and_opentelemetry_both_load_in_either_order(directory, tracer_first):
+    environment = stage(directory)
+    paths = [environment["PYTHONPATH"], *auto_instrumentation.__path__]
+    environment["PYTHONPATH"] = os.pathsep.join(reversed(paths) if tracer_first else paths)
+    code = "import support, threading, uuid\nprint(support.in_command(uuid.uuid4), type(threading.Thread.run).__name__)"
+    output = subprocess.check_output([sys.executable, "-c", code], env=environment, text=True, timeout=TIMEOUT)
+    assert output.split() == [UUIDS[0], "BoundFunctionWrapper"]
+
+
+def test_opentelemetry_does_not_seem_to_be_installed(python):
+    code = "import sitecustomize, importlib.util; print(importlib.util.find_spec('opentelemetry'))"
+    assert python(code, "-S") == ["None"]
+
+
+def test_importing_an_uncovered_library_warns_once(python, tmp_path):
+    (tmp_path / "duckdb.py").write_text("")
+    output = " ".join(python("import sys; sys.stderr = sys.stdout; import duckdb, duckdb, bcrypt", "-W", "error"))
+    assert output.count("decree: warning") == 1
+    assert "in duckdb." in output

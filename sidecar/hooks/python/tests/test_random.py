@@ -15,6 +15,8 @@ import pytest
 
 from support import UUIDS, command, in_command, read
 
+pytestmark = pytest.mark.usefixtures("generator")
+
 
 class Dice(random.Random):
     pass

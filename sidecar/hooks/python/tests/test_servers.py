@@ -104,7 +104,7 @@ def test_an_invalid_header_is_removed_and_ignored(connection):
     for value in (
         HEADER.replace(TOKEN, "0" * 64),
         HEADER.replace(TOKEN, "\xe9" * 64),
-        HEADER.replace(" 1 ", " 3 "),
+        HEADER.replace(" 2 ", " 3 "),
         HEADER[:-2],
         f"{TOKEN} 1 7 soon {ENTROPY}",
         TOKEN,

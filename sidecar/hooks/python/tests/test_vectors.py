@@ -1,4 +1,4 @@
-"""Test vectors for generator version 1. A change that fails one breaks the replay of existing logs."""
+"""Test vectors for what all generators share. A change that fails one breaks the replay of existing logs."""
 
 import hashlib
 import os
@@ -15,6 +15,8 @@ from decree_hook import uuids
 from decree_hook.context import current
 from decree_hook.entropy import Entropy
 from support import ENTROPY, UUIDS, command, in_command
+
+pytestmark = pytest.mark.usefixtures("generator")
 
 
 def select(expressions):

@@ -12,7 +12,7 @@ TYPE_CHECKING = False  # Importing `typing` would double the time that the hook 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-# The module to patch, and the function in this package that patches it.
+# The module to patch, and the functions in this package that patch it.
 PATCHES = {
     "time": "clock:patch_time",
     "datetime": "clock:patch_datetime",
@@ -24,6 +24,7 @@ PATCHES = {
     "numpy.random.bit_generator": "numpy_random:patch_seeding",
     "numpy.random": "numpy_random:patch_generators",
     "threading": "threads:patch_threading",
+    "concurrent.futures._base": "threads:patch_callbacks ordering:patch_futures",
     "concurrent.futures.thread": "threads:patch_executor",
     "gevent.greenlet": "threads:patch_greenlets",
     "queue": "queues:patch_queue",
@@ -32,10 +33,10 @@ PATCHES = {
     "select": "waits:patch_select",
     "subprocess": "waits:patch_subprocess",
     "gevent.hub": "waits:patch_gevent",
-    "asyncio.tasks": "async_waits:patch_tasks",
+    "asyncio.tasks": "async_waits:patch_tasks ordering:patch_tasks tasks:patch_eager_tasks",
     "asyncio.timeouts": "async_waits:patch_timeouts",
-    "asyncio.base_events": "async_waits:patch_event_loop",
-    "uvloop": "async_waits:patch_uvloop",
+    "asyncio.base_events": "async_waits:patch_event_loop tasks:patch_event_loop",
+    "uvloop": "async_waits:patch_uvloop tasks:patch_uvloop",
     "anyio": "async_waits:patch_anyio",
     "http.client": "calls:patch_http_client",
     "httpcore": "calls:patch_httpcore",
@@ -44,6 +45,15 @@ PATCHES = {
     "aiohttp.connector": "clients:patch_aiohttp_pool",
     "openai._base_client": "clients:patch_model_client",
     "anthropic._base_client": "clients:patch_model_client",
+    "uuid_utils": "libraries.native_uuids:patch_uuids",
+    "fastuuid": "libraries.native_uuids:patch_uuids",
+    "pydantic_ai._uuid": "libraries.ordered_uuids:patch_uuids",
+    "uuid6": "libraries.ordered_uuids:patch_uuids",
+    "bcrypt": "libraries.ciphers:patch_bcrypt",
+    "cryptography.fernet": "libraries.ciphers:patch_fernet",
+    "pydantic.types": "libraries.pydantic_dates:patch_types",
+    "pydantic.plugin._schema_validator": "libraries.pydantic_dates:patch_validators",
+    "langgraph.checkpoint.base.id": "libraries.langgraph_ids:patch_checkpoint_ids",
     "http.server": "servers.http_server:patch_http_server",
     "wsgiref.handlers": "servers.http_server:patch_wsgiref",
     "gunicorn.util": "servers.wsgi:patch_gunicorn_seed",
@@ -58,6 +68,21 @@ PATCHES = {
     "daphne.server": "servers.asgi:patch_daphne",
     "gunicorn.asgi.protocol": "servers.asgi:patch_gunicorn",
     "aiohttp.web_protocol": "servers.aiohttp_server:patch_aiohttp",
+}
+
+# Modules that are known to escape the hook, and which of their values do. The manual has the same list.
+UNCOVERED = {
+    "apsw": "SQL's time and random values",
+    "bson": "new ObjectIds",
+    "cuid2": "IDs",
+    "duckdb": "SQL's time, random values and UUIDs",
+    "nacl": "sealed boxes and password hashes",
+    "polars": "unseeded samples and shuffles",
+    "tensorflow": "random values",
+    "torch": "random values",
+    "ulid": "monotonic IDs",
+    "uuid_extensions": "time-ordered UUIDs",
+    "whenever": "readings of the clock",
 }
 
 
@@ -78,4 +103,4 @@ def install(directory: str, report: Callable[[str], None]) -> None:
 
     context.process.token = token
     report("")
-    imports.watch(PATCHES, fail)
+    imports.watch(PATCHES, UNCOVERED, fail)

@@ -6,6 +6,7 @@ import sys
 
 from .clock import advance
 from .context import Scope, command_scope, current
+from .forks import fork, has_forks
 from .patching import rebind, replaces
 
 TYPE_CHECKING = False
@@ -40,7 +41,7 @@ def patch_tasks(module: Any) -> None:
             scope, inner = command_scope(), current.get()
 
             # The worker in `wait_for(queue.get(), 1)` must get the scope that came with the item.
-            async def keep_scope() -> Any:
+            async def decree_inline() -> Any:
                 nonlocal inner
                 result = await fut
                 inner = current.get()
@@ -48,7 +49,7 @@ def patch_tasks(module: Any) -> None:
 
             is_coroutine = module.coroutines.iscoroutine(fut)
             try:
-                result = await real_wait_for(keep_scope() if is_coroutine else fut, timeout, **kwargs)
+                result = await real_wait_for(decree_inline() if is_coroutine else fut, timeout, **kwargs)
             except module.exceptions.TimeoutError:
                 advance(scope, timeout)
                 raise
@@ -95,8 +96,11 @@ def _patch_timers(loop_class: Any) -> None:
         if scope is None or context is not None:
             return original(self, delay, callback, *args, context=context)
 
+        own = fork("timer", callback, args) if has_forks(scope) else scope
+
         def fire(*args: Any) -> None:
-            advance(scope, delay)
+            current.set(own)
+            advance(own, delay)
             callback(*args)
 
         return original(self, delay, fire, *args)

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import time as _time
 
-from .context import Scope, command_scope, current
+from .context import Scope, current
 from .patching import extend_type, named_like, replace_builtins
+from .tracers import caller_scope
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -70,11 +71,11 @@ def patch_time(module: Any) -> None:
     wall_clocks = (module.CLOCK_REALTIME, 5) if hasattr(module, "CLOCK_BOOTTIME") else (module.CLOCK_REALTIME,)
 
     def time(_: object) -> float:
-        scope = command_scope()
+        scope = caller_scope()
         return real_seconds() if scope is None else now(scope) / SECOND
 
     def time_ns(_: object) -> int:
-        scope = command_scope()
+        scope = caller_scope()
         return real_nanoseconds() if scope is None else now(scope)
 
     def clock_gettime(_: object, clock: int, /) -> Any:
@@ -100,7 +101,7 @@ def patch_time(module: Any) -> None:
 
     def sleep(_: object, seconds: float, /) -> None:
         real_time.sleep(seconds)
-        advance(command_scope(), seconds)
+        advance(caller_scope(), seconds)
 
     replace_builtins(
         module, time, time_ns, clock_gettime, clock_gettime_ns, gmtime, localtime, ctime, asctime, strftime, sleep
@@ -113,16 +114,16 @@ def patch_datetime(module: Any) -> None:
     real_today, from_timestamp = vars(module.date)["today"], vars(module.datetime)["fromtimestamp"]
 
     def datetime_now(cls: Any, tz: object = None) -> Any:
-        scope = command_scope()
+        scope = caller_scope()
         return real_now(cls, tz) if scope is None else from_timestamp(cls, now(scope) / SECOND, tz)
 
     def utcnow(cls: Any) -> Any:
-        if command_scope() is None:
+        if caller_scope() is None:
             return real_utcnow(cls)
         return datetime_now(cls, module.timezone.utc).replace(tzinfo=None)
 
     def today(cls: Any) -> Any:
-        scope = command_scope()
+        scope = caller_scope()
         return real_today(cls) if scope is None else cls.fromtimestamp(now(scope) / SECOND)
 
     def like(original: Any, replacement: Callable[..., Any]) -> object:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import _thread
 import os
+import sys
 from contextvars import ContextVar
 from time import monotonic
 
@@ -28,6 +30,8 @@ class Process:
     healthy = True
     # False during start-up, which ends with the first request.
     serving = False
+    # True once a tracer has been imported.
+    traced = False
     latest_command: Request | None = None
 
 
@@ -37,7 +41,17 @@ process = Process()
 class Request:
     """A request of any kind. Only a command has the attributes that `command` sets."""
 
-    __slots__ = ("borrowed_from", "entropy", "expires", "generator", "in_flight", "is_command", "position", "time", "waits")
+    __slots__ = (
+        "borrowed_from",
+        "entropy",
+        "expires",
+        "generator",
+        "in_flight",
+        "is_command",
+        "position",
+        "time",
+        "waits",
+    )
 
     generator: int
     entropy: Entropy
@@ -81,10 +95,22 @@ class Scope:
     sees, by an amount that depends on the speed of the replica.
     """
 
-    __slots__ = ("expires", "lagging_reads", "reads", "request", "seen_waits", "source", "waited")
+    __slots__ = (
+        "entropy",
+        "expires",
+        "lagging_reads",
+        "reads",
+        "request",
+        "seen_waits",
+        "source",
+        "waited",
+        "works_on",
+    )
 
     def __init__(self, request: Request) -> None:
         self.request = request
+        if request.is_command:
+            self.entropy = request.entropy
         # Nanoseconds by which waits have advanced the clock.
         self.waited = 0
         # What `clock.now` needs in order to recognize a loop that waits on the clock.
@@ -92,11 +118,15 @@ class Scope:
         self.seen_waits: tuple[int, int] | None = None
         # The queue through which the work arrived, if any.
         self.source: object = None
+        # The queue from which the work has taken an item of its own command, if any.
+        self.works_on: object = None
         # The end of the extended grace period of work that waited in a queue.
         self.expires = 0.0
 
     def copy(self) -> Scope:
         scope = Scope(self.request)
+        if self.request.is_command:
+            scope.entropy, scope.works_on = self.entropy, self.works_on
         scope.waited, scope.reads, scope.source, scope.expires = self.waited, self.reads, self.source, self.expires
         return scope
 
@@ -130,12 +160,47 @@ def command_scope() -> Scope | None:
     return None
 
 
+# The entropy of the job that each thread runs. gevent makes `get_ident` identify a greenlet.
+_jobs: dict[int, Entropy] = {}
+
+
+def stream(scope: Scope) -> Entropy:
+    """Returns the entropy for code that runs in a command's `scope`.
+
+    A job keeps its own when it enters a copy of its parent's context, as in `submit(copy_context().run, tool)`.
+    An event loop in its thread works for others too.
+    """
+    job = _jobs.get(_thread.get_ident()) if _jobs else None
+    if job is None or not job.descends_from(scope.entropy):
+        return scope.entropy
+    running_loop = getattr(sys.modules.get("asyncio"), "_get_running_loop", None)
+    return scope.entropy if running_loop and running_loop() else job
+
+
+def run_job(scope: Scope | None, function: Callable[..., Any], /, *args: Any) -> None:
+    """Runs the work of a thread, or one job of a pool's thread."""
+    if scope is not None and scope.request.is_command:
+        _jobs[_thread.get_ident()] = scope.entropy
+    try:
+        run_in(scope, function, *args)
+    finally:
+        end_job()
+
+
+def end_job() -> None:
+    _jobs.pop(_thread.get_ident(), None)
+
+
 def capture() -> Scope | None:
     """Returns the current scope as it is now, to be handed over with a piece of work."""
     scope = current.get()
     if scope is None or not scope.request.is_command:
         return scope
-    return scope.copy() if command_scope() else None
+    if command_scope() is None:
+        return None
+    captured = scope.copy()
+    captured.entropy = stream(scope)
+    return captured
 
 
 def run_in(scope: Scope | None, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:

@@ -1,7 +1,8 @@
-"""Generator version 1, and the operating system's random bytes.
+"""The generator, and the operating system's random bytes.
 
 The generator is a stored format. A replay must give the same values years later, so neither `draw`, nor a
-stream name, nor the way in which a function uses its draws may change within a version.
+stream name, nor the way in which a function uses its draws may change within a version. In version 1 all of a
+command's work shares its entropy. In version 2 concurrent work has forks of it.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from contextvars import ContextVar
 
 from . import context
 from .patching import replace_builtins
+from .tracers import caller_scope
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -19,16 +21,20 @@ if TYPE_CHECKING:
 
     T = TypeVar("T")
 
+_MAX_LINEAGE = 32
+
 real_urandom = os.urandom
 
 
 class Entropy:
     """Independent streams of bytes from one seed. Without a seed, the bytes are the operating system's."""
 
-    __slots__ = ("_counters", "_seed", "_shared")
+    __slots__ = ("_counters", "_lineage", "_seed", "_shared")
 
     def __init__(self, seed: bytes | None) -> None:
         self._seed = seed
+        # The seeds of the nearest ancestors. A task that starts its own successor has ever more.
+        self._lineage: tuple[bytes | None, ...] = ()
         self._counters: dict[str, Iterator[int]] = {}
         self._shared: dict[object, Any] = {}
 
@@ -43,6 +49,15 @@ class Entropy:
     def integer(self, stream: str, size: int) -> int:
         """Returns a draw of `size` bytes as a big-endian number."""
         return int.from_bytes(self.draw(stream, size), "big")
+
+    def fork(self, stream: str) -> Entropy:
+        """Returns independent entropy, whose seed is the next 32 bytes of `stream`."""
+        child = Entropy(self.draw(stream, 32))
+        child._lineage = (self._seed, *self._lineage[: _MAX_LINEAGE - 1])
+        return child
+
+    def descends_from(self, other: Entropy) -> bool:
+        return other._seed in self._lineage
 
     def shared(self, create: Callable[[Entropy], T]) -> T:
         """Returns the one object that `create` derives from this entropy, such as a fast generator."""
@@ -83,9 +98,9 @@ def for_import(module: str) -> Entropy:
 
 def for_simulation() -> Entropy:
     """Returns the source of non-cryptographic values: the command, a fixed sequence, or real entropy."""
-    scope = context.command_scope()
+    scope = caller_scope()
     if scope is not None:
-        return scope.request.entropy
+        return context.stream(scope)
     if not context.process.serving:
         return _STARTUP
     return next(iter(importing.get() or ()), _REAL)
@@ -93,8 +108,8 @@ def for_simulation() -> Entropy:
 
 def for_secrets() -> Entropy:
     """Returns the source of cryptographic values: the command, or real entropy."""
-    scope = context.command_scope()
-    return _REAL if scope is None else scope.request.entropy
+    scope = caller_scope()
+    return _REAL if scope is None else context.stream(scope)
 
 
 def patch_os(module: Any) -> None:
@@ -102,11 +117,11 @@ def patch_os(module: Any) -> None:
 
     def urandom(_: object, size: int, /) -> bytes:
         real = real_urandom(size)  # This also raises the usual errors for a bad size.
-        scope = context.command_scope()
-        return real if scope is None else scope.request.entropy.draw("bytes", len(real))
+        scope = caller_scope()
+        return real if scope is None else context.stream(scope).draw("bytes", len(real))
 
     def getrandom(_: object, size: int, flags: int = 0) -> bytes:
-        if context.command_scope() is not None:
+        if caller_scope() is not None:
             return urandom(None, size)
         real: bytes = real_getrandom(size, flags)
         return real

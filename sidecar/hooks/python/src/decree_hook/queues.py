@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import sys
 
-from .context import Scope, capture, current
+from .context import Scope, capture, current, end_job, stream
+from .forks import has_forks
 from .patching import replaces
 from .threads import NEW_THREAD
 from .waits import patch_wait
@@ -18,23 +19,71 @@ if TYPE_CHECKING:
     from typing import Any
 
 
-def _sender(queue: object) -> Scope | None:
+# Their queues hold a job whose sender waits for it, or a connection. An item in them has no entropy of its own.
+_POOLS = ("anyio._backends.", "sqlalchemy.")
+
+
+def _creator() -> str | None:
+    """Names the function that is constructing a queue. Items for other queues then do not shift this one's entropy."""
+    frame = sys._getframe(1).f_back
+    if frame is None or f"{frame.f_globals.get('__name__')}.".startswith(_POOLS):
+        return None
+    return frame.f_code.co_name
+
+
+def _patch_constructor(cls: Any) -> None:
+    real_init = cls.__init__
+
+    @replaces(cls, "__init__")
+    def init(self: Any, *args: Any, **kwargs: Any) -> None:
+        real_init(self, *args, **kwargs)
+        self._decree_creator = _creator()
+
+
+def _sender(queue: object, item: object) -> Scope | None:
     """Returns the scope that travels with an item. What a request returns to a pool carries none."""
     scope = capture()
-    return None if scope is None or id(queue) in scope.request.borrowed_from else scope
+    if scope is None:
+        return None
+    creator = getattr(queue, "_decree_creator", "")
+    if has_forks(scope) and creator is not None:
+        scope.entropy = scope.entropy.fork(f"item/{creator}/{type(item).__name__}")
+    return None if id(queue) in scope.request.borrowed_from else scope
 
 
 def _adopt(queue: object, sender: Scope | None) -> None:
     """Moves the caller to the sender's request, if the caller is a worker of this queue."""
     scope = current.get()
-    if scope is None or scope.source is queue:
+    if scope is not None and scope.source is NEW_THREAD:
+        end_job()
+    if scope is not None and sender is not None and sender.request is scope.request and has_forks(scope):
+        _adopt_within_command(queue, scope, sender)
+    elif scope is None or scope.source is queue:
         if sender is not scope:
             current.set(sender and sender.resumed(queue))
     elif sender is not None and (scope.source is NEW_THREAD or not scope.request.in_flight):
         # A long-lived worker still has the scope of the request that happened to start it.
         current.set(sender.resumed(queue))
-    elif id(queue) not in scope.request.borrowed_from:
+    else:
+        _borrow(queue, scope)
+
+
+def _borrow(queue: object, scope: Scope) -> None:
+    if id(queue) not in scope.request.borrowed_from:
         scope.request.borrowed_from = (id(queue), *scope.request.borrowed_from[:15])
+
+
+def _adopt_within_command(queue: object, scope: Scope, sender: Scope) -> None:
+    """An item has the same values whichever worker takes it. Collecting results from one's own work changes nothing."""
+    is_result = sender.entropy.descends_from(stream(scope))
+    is_pooled = getattr(queue, "_decree_creator", "") is None and scope.source is not NEW_THREAD
+    if (is_result or is_pooled) and scope.source is not queue and scope.works_on is not queue:
+        _borrow(queue, scope)
+        return
+    # While the command runs, a task may only be borrowing from a pool that other requests also fill.
+    adopted = sender.resumed(queue if scope.source is NEW_THREAD or not scope.request.in_flight else scope.source)
+    adopted.works_on = queue
+    current.set(adopted)
 
 
 def _patch_storage(cls: Any) -> None:
@@ -52,7 +101,7 @@ def _patch_storage(cls: Any) -> None:
         if senders is None or (senders and not (self._qsize() if hasattr(self, "_qsize") else self.qsize())):
             senders = self._decree_senders = {}
         real_put(self, item)
-        senders.setdefault(id(item), []).append(_sender(self))
+        senders.setdefault(id(item), []).append(_sender(self, item))
 
     @replaces(cls, "_get")
     def get(self: Any) -> Any:
@@ -74,7 +123,7 @@ class _Envelope:
 
 
 def _wrap(queue: object, item: object) -> object:
-    sender = None if type(item) is _Envelope else _sender(queue)
+    sender = None if type(item) is _Envelope else _sender(queue, item)
     return item if sender is None else _Envelope(item, sender)
 
 
@@ -88,6 +137,7 @@ def _unwrap(queue: object, item: object) -> object:
 
 def patch_queue(module: Any) -> None:
     # A `LifoQueue` is nearly always a pool, and is left alone.
+    _patch_constructor(module.Queue)
     _patch_storage(module.Queue)
     _patch_storage(module.PriorityQueue)
     patch_wait(module.Queue, "get", 2, error=module.Empty)
@@ -95,8 +145,11 @@ def patch_queue(module: Any) -> None:
     base = module.SimpleQueue
 
     class SimpleQueue(base):  # type: ignore[misc, valid-type]
-        __slots__ = ()
+        __slots__ = ("_decree_creator",)
         __module__, __qualname__, __doc__ = "queue", "SimpleQueue", base.__doc__
+
+        def __init__(self) -> None:
+            self._decree_creator = _creator()
 
         def put(self, item: object, block: bool = True, timeout: float | None = None) -> None:
             base.put(self, _wrap(self, item))
@@ -115,6 +168,7 @@ def patch_queue(module: Any) -> None:
 
 
 def patch_asyncio_queues(module: Any) -> None:
+    _patch_constructor(module.Queue)
     _patch_storage(module.Queue)
     _patch_storage(module.PriorityQueue)
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from contextvars import Context
 
-from .context import Scope, capture, command_scope, current, run_in
+from .context import Scope, command_scope, current, run_in, run_job
+from .forks import fork, has_forks
+from .ordering import number
 from .patching import replaces
 from .waits import patch_wait
 
@@ -16,10 +18,9 @@ if TYPE_CHECKING:
 NEW_THREAD = object()
 
 
-def _inherited_scope() -> Scope | None:
-    scope = command_scope()
+def _inherited_scope(work: object, args: Any) -> Scope | None:
+    scope = command_scope() and fork("thread", work, args if isinstance(args, (tuple, list)) else ())
     if scope is not None:
-        scope = scope.copy()
         scope.source = NEW_THREAD
     return scope
 
@@ -29,13 +30,13 @@ def patch_threading(module: Any) -> None:
 
     @replaces(module.Thread, "start")
     def start(self: Any) -> None:
-        inherited = _inherited_scope()
+        inherited = _inherited_scope(getattr(self, "_target", None) or self, getattr(self, "_args", ()))
         if inherited is not None and self.ident is None:
             real_run = self.run
 
             def run() -> None:
                 del self.run
-                run_in(inherited, real_run)
+                run_job(inherited, real_run)
 
             self.run = run
         real_start(self)
@@ -52,19 +53,32 @@ def patch_executor(module: Any) -> None:
     @replaces(item, "__init__")
     def init(self: Any, *args: Any, **kwargs: Any) -> None:
         real_init(self, *args, **kwargs)
-        self._decree_scope = capture()
+        work = self.task[:2] if hasattr(self, "task") else (self.fn, self.args)  # Python 3.14 has `task`.
+        self._decree_scope = fork("job", *work)
+        number(self.future)
 
     @replaces(item, "run")
     def run(self: Any, *args: Any) -> None:
         scope = self._decree_scope
-        run_in(scope and scope.resumed(None), real_run, self, *args)
+        run_job(scope and scope.resumed(None), real_run, self, *args)
+
+
+def patch_callbacks(module: Any) -> None:
+    """A future's callback runs in the job's thread, or in the caller's if the job is done. Both must draw alike."""
+    real_add = module.Future.add_done_callback
+
+    @replaces(module.Future, "add_done_callback")
+    def add_done_callback(self: Any, fn: Any) -> None:
+        scope = command_scope()
+        own = fork("callback", fn) if scope is not None and has_forks(scope) else None
+        real_add(self, fn if own is None else lambda future: run_in(own.resumed(None), fn, future))
 
 
 def patch_greenlets(module: Any) -> None:
     """Unlike a task, a greenlet starts with an empty context."""
 
     def inherit(greenlet: Any) -> None:
-        scope = _inherited_scope()
+        scope = _inherited_scope(vars(greenlet).get("_run", greenlet), greenlet.args)
         if scope is not None and greenlet.gr_context is None:
             greenlet.gr_context = Context()
             greenlet.gr_context.run(current.set, scope)

@@ -1,0 +1,97 @@
+"""Starts each of a command's asyncio tasks with its own entropy."""
+
+from __future__ import annotations
+
+from collections.abc import Coroutine
+
+from .context import Scope, capture, command_scope, current, run_in
+from .forks import fork, has_forks
+from .ordering import number
+from .patching import replaces
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any
+
+
+class _Scoped(Coroutine):  # type: ignore[type-arg]
+    """A coroutine that keeps its own scope in a context which it may share with other tasks."""
+
+    def __init__(self, coroutine: Any, scope: Scope | None) -> None:
+        self._coroutine, self._scope = coroutine, scope
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._coroutine, name)
+
+    def _step(self, method: Callable[..., Any], *args: Any) -> Any:
+        token = current.set(self._scope)
+        try:
+            return method(*args)
+        finally:
+            self._scope = current.get()
+            current.reset(token)
+
+    def send(self, value: object = None) -> Any:
+        return self._step(self._coroutine.send, value)
+
+    __next__ = send
+
+    def throw(self, *error: Any) -> Any:
+        return self._step(self._coroutine.throw, *error)
+
+    def close(self) -> None:
+        self._coroutine.close()
+
+    def __await__(self) -> Any:
+        return self
+
+
+def _start(create: Callable[..., Any], coroutine: Any, options: dict[str, Any]) -> Any:
+    scope = command_scope()
+    if scope is None:
+        return create(coroutine, **options)
+    # Before Python 3.12, `wait_for` needs a task for what later versions run in the caller's.
+    if not has_forks(scope) or getattr(coroutine, "__name__", None) == "decree_inline":
+        return number(create(coroutine, **options))
+    child = fork("task", coroutine)
+    if options.get("context") is not None and isinstance(coroutine, Coroutine):
+        coroutine = _Scoped(coroutine, child)
+    return number(run_in(child, create, coroutine, **options))
+
+
+def _patch_loop(cls: Any) -> None:
+    real_create_task, real_create_future, real_call = cls.create_task, cls.create_future, cls.call_soon_threadsafe
+
+    @replaces(cls, "create_task")
+    def create_task(self: Any, coro: Any, **options: Any) -> Any:
+        return _start(real_create_task.__get__(self), coro, options)
+
+    @replaces(cls, "create_future")
+    def create_future(self: Any) -> Any:
+        future = real_create_future(self)
+        return future if command_scope() is None else number(future)
+
+    @replaces(cls, "call_soon_threadsafe")
+    def call_soon_threadsafe(self: Any, callback: Any, *args: Any, context: Any = None) -> Any:
+        scope = command_scope()
+        if scope is None or not has_forks(scope):
+            return real_call(self, callback, *args, context=context)
+        # The calling job may run in a copy of its parent's context, which the callback would inherit.
+        return run_in(capture(), real_call, self, callback, *args, context=context)
+
+
+def patch_event_loop(module: Any) -> None:
+    _patch_loop(module.BaseEventLoop)
+
+
+def patch_uvloop(module: Any) -> None:
+    _patch_loop(module.Loop)
+
+
+def patch_eager_tasks(module: Any) -> None:
+    """LangGraph calls the eager factory directly, and AnyIO calls the constructor in its closure."""
+    if hasattr(module, "eager_task_factory"):
+        (cell,) = module.eager_task_factory.__closure__
+        construct = cell.cell_contents
+        cell.cell_contents = lambda coro, **options: _start(construct, coro, options)

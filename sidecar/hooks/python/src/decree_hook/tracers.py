@@ -1,0 +1,41 @@
+"""Keeps tracers out of a command, so that adding or removing one does not change a replay.
+
+From generator 2 on, a tracer's own code gets the real clock and real randomness. These lists are part of that format.
+"""
+
+from __future__ import annotations
+
+import sys
+
+from .context import Scope, command_scope, process
+
+TRACERS = (
+    "agents.tracing.", "ddtrace.", "elasticapm.", "langfuse.", "langsmith.", "logfire.", "newrelic.",
+    "openinference.", "opentelemetry.", "sentry_sdk.",
+)  # fmt: skip
+
+# Code that draws for its caller. It includes the tracers' wrappers, whose target may be `uuid4` itself.
+_INTERMEDIARIES = (
+    "decree_hook.", "logging.", "random.", "secrets.", "uuid.", "uuid_utils.",
+    "ddtrace.appsec.", "ddtrace.contrib.internal.futures.", "langsmith._internal._uuid.", "langsmith.uuid.",
+    "opentelemetry.instrumentation.asyncio.", "opentelemetry.instrumentation.threading.",
+    "sentry_sdk.integrations.threading.",
+)  # fmt: skip
+
+
+def is_tracer(module: object) -> bool:
+    return f"{module}.".startswith(TRACERS)
+
+
+def caller_scope() -> Scope | None:
+    """Returns the scope whose clock and randomness the calling code gets."""
+    scope = command_scope()
+    if scope is None or not process.traced or scope.request.generator == 1:
+        return scope
+    frame = sys._getframe(1).f_back
+    while frame is not None:
+        module = f"{frame.f_globals.get('__name__')}."
+        if not module.startswith(_INTERMEDIARIES):
+            return None if module.startswith(TRACERS) else scope
+        frame = frame.f_back
+    return scope
