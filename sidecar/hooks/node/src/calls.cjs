@@ -5,6 +5,7 @@
 
 const { subscribe } = require('node:diagnostics_channel');
 const { ClientRequest } = require('node:http');
+const { superOf } = require('./patch.cjs');
 const { currentContext } = require('./tracking.cjs');
 
 const HEADER_NAME = 'decree-command';
@@ -35,7 +36,7 @@ function currentMark() {
 function hookClientRequests() {
   /** @type {any} */
   const prototype = ClientRequest.prototype;
-  const parent = Object.getPrototypeOf(prototype);
+  const parent = superOf(prototype);
 
   // The constructor sets `Host`, so this sees who creates the request. Other code may write its body later.
   prototype.setHeader = function setHeader(/** @type {unknown[]} */ ...args) {

@@ -3,7 +3,7 @@
 
 const { replaceDate } = require('./date.cjs');
 const { patch } = require('./patch.cjs');
-const { commandTime } = require('./tracking.cjs');
+const { commandTime } = require('./tracers.cjs');
 
 function hookClock() {
   replaceDate(commandTime);

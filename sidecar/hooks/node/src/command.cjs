@@ -1,7 +1,7 @@
 // The lifetime of a command, and the clocks of its work. The constants are part of the stored format.
 'use strict';
 
-const { Generator } = require('./generator.cjs');
+const { Generator, formatUuid } = require('./generator.cjs');
 
 /** Clock reads before a command is assumed to wait in a busy loop. */
 const BUSY_READ_THRESHOLD = 10_000;
@@ -9,6 +9,8 @@ const BUSY_READ_THRESHOLD = 10_000;
 const BUSY_READS_PER_MS = 10;
 /** After the response, a timer belongs to the command only if it is due within this time on the command's clock. */
 const TIMER_HORIZON_MS = 5_000;
+/** Intervals of 100 ns from 1582-10-15 to the Unix epoch (RFC 9562, section 5.1). */
+const GREGORIAN_OFFSET = 0x01b21dd213814000n;
 
 /** One delivery of a command. */
 class Command {
@@ -24,17 +26,31 @@ class Command {
   expired = false;
   /** Whether an ES module was loaded during the command, and so might be evaluated in its context. */
   mayImport = false;
+  #logTime;
+  #orderedUuids = 0n;
 
   /**
+   * @param {number} version The generator's version.
    * @param {string} position Log position, in decimal. It may not fit a number.
    * @param {number} time Log time, in milliseconds since the Unix epoch.
    * @param {Buffer} entropy
    */
-  constructor(position, time, entropy) {
+  constructor(version, position, time, entropy) {
+    this.version = version;
     this.position = position;
+    this.#logTime = time;
     /** The latest time that any of the command's timers has reached. */
     this.latestTime = time;
-    this.context = new Context(this, time, new Generator(entropy));
+    this.context = new Context(new Clock(this, time), new Generator(entropy));
+  }
+
+  /** Returns a version 6 UUID that is greater than all earlier ones: the log time, 40 bits of position, and a count. */
+  nextOrderedUuid() {
+    const time = BigInt(this.#logTime) * 10_000n + GREGORIAN_OFFSET;
+    const bytes = Buffer.alloc(16);
+    bytes.writeBigUInt64BE(((time >> 12n) << 16n) | (time & 0xfffn));
+    bytes.writeBigUInt64BE((BigInt.asUintN(40, BigInt(this.position)) << 22n) | this.#orderedUuids++, 8);
+    return formatUuid(bytes, 6);
   }
 
   /** @param {number} due A timer's due time on the command's clock. */
@@ -43,8 +59,30 @@ class Command {
   }
 }
 
-/** A clock and a generator. A command has one main context, and one more for each timer's callback. */
+/** A clock and a generator. A command has one main context, and one more for each branch and each timer's callback. */
 class Context {
+  /**
+   * @param {Clock} clock
+   * @param {Generator} generator
+   */
+  constructor(clock, generator) {
+    this.command = clock.command;
+    this.clock = clock;
+    this.generator = generator;
+  }
+
+  /**
+   * Returns a context with the same clock and its own random values.
+   *
+   * @param {string} name
+   */
+  branch(name) {
+    return new Context(this.clock, this.generator.branch(name));
+  }
+}
+
+/** The time that a context and its branches see. */
+class Clock {
   #reads = 0;
   /** Timers that this context started one after another, and that expired without waking it. */
   missedWaits = 0;
@@ -52,12 +90,10 @@ class Context {
   /**
    * @param {Command} command
    * @param {number} time
-   * @param {Generator} generator
    */
-  constructor(command, time, generator) {
+  constructor(command, time) {
     this.command = command;
     this.time = time;
-    this.generator = generator;
   }
 
   /** Reads the clock on behalf of the application. */
@@ -81,4 +117,4 @@ class Context {
   }
 }
 
-module.exports = { Command, Context };
+module.exports = { Clock, Command, Context };

@@ -7,7 +7,7 @@
 const crypto = require('node:crypto');
 const { setImmediate } = require('node:timers');
 const { patch } = require('./patch.cjs');
-const { currentContext } = require('./tracking.cjs');
+const { callerContext } = require('./tracers.cjs');
 
 /** @typedef {import('./command.cjs').Context} Context */
 
@@ -42,7 +42,7 @@ function hookCrypto() {
   if ('randomUUIDv7' in crypto) {
     replace(crypto, 'randomUUIDv7', (context, real, args) => {
       real(...args);
-      return context.generator.uuid7(context.now());
+      return context.generator.uuid7(context.clock.now());
     });
   }
   // Deprecated aliases of `randomBytes`, which older packages still call.
@@ -63,7 +63,7 @@ function hookCrypto() {
  */
 function replace(owner, name, duringCommand) {
   patch(owner, name, (real) => function (...args) {
-    const context = currentContext();
+    const context = callerContext();
     return context === undefined ? Reflect.apply(real, this, args) : duringCommand(context, real.bind(this), args);
   });
 }

@@ -1,4 +1,4 @@
-// Version 1 of the generator. This is a stored format: a replay must give the same values on every future runtime.
+// The generator. This is a stored format: a replay must give the same values on every future runtime.
 'use strict';
 
 const { createHash } = require('node:crypto');
@@ -19,8 +19,10 @@ class Generator {
   #counters = new Map();
   /** @type {Int32Array | undefined} */
   #floatState;
+  /** @type {Map<string, Generator> | undefined} */
+  #branches;
 
-  /** @param {Buffer} entropy */
+  /** @param {Buffer | (() => Buffer)} entropy A function is called at the first draw, which most branches never make. */
   constructor(entropy) {
     this.#entropy = entropy;
   }
@@ -57,12 +59,33 @@ class Generator {
   }
 
   /**
+   * Returns the one generator of this name, whose entropy is SHAKE256(entropy || "branch/" || name).
+   *
+   * @param {string} name
+   * @returns {Generator}
+   */
+  branch(name) {
+    this.#branches ??= new Map();
+    const derive = () => shake256(Buffer.concat([this.#seed(), Buffer.from(`branch/${name}`)]), ENTROPY_BYTES);
+    const branch = this.#branches.get(name) ?? new Generator(derive);
+    // Deriving this seed now keeps a long chain of branches from recursing.
+    this.#seed();
+    this.#branches.set(name, branch);
+    return branch;
+  }
+
+  #seed() {
+    if (typeof this.#entropy === 'function') this.#entropy = this.#entropy();
+    return this.#entropy;
+  }
+
+  /**
    * @param {string} stream
    * @param {number} counter
    * @param {number} size
    */
   #drawAt(stream, counter, size) {
-    scratch.set(this.#entropy);
+    scratch.set(this.#seed());
     const streamEnd = ENTROPY_BYTES + scratch.write(stream, ENTROPY_BYTES);
     // The separator, and the two high bytes of the 64-bit counter.
     scratch.writeUIntBE(0, streamEnd, 3);
@@ -154,4 +177,4 @@ function rotateLeft(word, bits) {
   return (word << bits) | (word >>> (32 - bits));
 }
 
-module.exports = { ENTROPY_BYTES, GENERATOR_VERSIONS, Generator };
+module.exports = { ENTROPY_BYTES, GENERATOR_VERSIONS, Generator, formatUuid };

@@ -67,6 +67,12 @@ const ID_RULES = [
       return `${text.slice(0, -high.length)}(${localize([high, low, msecs], '[null,null,0]')},${high})`;
     },
   },
+  {
+    // OpenTelemetry in a bundle, where its file does not identify it: the IDs of spans and traces.
+    marker: '.writeUInt32BE(',
+    pattern: () => code`(?<=\.writeUInt32BE\(\(?)Math\.random(?=\(\) \* (?:2 \*\* 32|4294967296|Math\.pow\(2, 32\))\)? >>> 0, (?:ID \* 4|4 \* ID)\)[^]{1,500}?- 1\] = 1)`,
+    rewrite: () => `${RUNTIME}.tracerRandom`,
+  },
 ];
 
 module.exports = { ID_RULES };

@@ -2,6 +2,7 @@
 'use strict';
 
 const { syncBuiltinESMExports } = require('node:module');
+const { hookBranches } = require('./branches.cjs');
 const { hookCalls } = require('./calls.cjs');
 const { hookClock } = require('./clock.cjs');
 const { hookCrypto } = require('./crypto.cjs');
@@ -20,6 +21,7 @@ function install(token) {
   hookTimers();
   hookMathRandom();
   hookCrypto();
+  hookBranches();
   hookVmContexts();
   hookSockets();
   hookCalls();

@@ -3,23 +3,35 @@
 
 const fs = require('node:fs');
 const Module = require('node:module');
+const { AGENT_RULES } = require('./agents.cjs');
 const { CLIENT_RULES } = require('./clients.cjs');
 const { ID_RULES } = require('./id-libraries.cjs');
 const { patch } = require('./patch.cjs');
 const { QUEUE_RULES, adaptQueueExports } = require('./queues.cjs');
 const { rewrite } = require('./rewrite.cjs');
+const { RUNTIME } = require('./runtime.cjs');
 const { stackIncludes } = require('./stack.cjs');
+const { isTracer, noteTracer } = require('./tracers.cjs');
 const { noteImport, runIn } = require('./tracking.cjs');
+const { warnIfUncovered } = require('./uncovered.cjs');
 
-const RULES = [...CLIENT_RULES, ...ID_RULES, ...QUEUE_RULES];
+const RULES = [...AGENT_RULES, ...CLIENT_RULES, ...ID_RULES, ...QUEUE_RULES];
 /** Allows for a few wrappers around `fs`, such as those of tracing agents. */
 const LOADER_STACK_DEPTH = 6;
+/** Packages that work only if they load after the hook. An alias may add a version to the name. */
+const ADAPTED_PACKAGE = /\/node_modules\/(?:async|async-lock|fastq|immediate|nanoid|p-limit|p-queue|uuid)\d*\//;
 
 const decoder = new TextDecoder();
 
 function hookLoaders() {
+  for (const file of Object.keys(require.cache)) {
+    noteFile(file);
+    // A tracer that loaded first keeps its copy, and the application gets an adapted one.
+    if (ADAPTED_PACKAGE.test(file)) delete require.cache[file];
+  }
   patch(Module.prototype, '_compile', (compile) => function (source, filename, ...rest) {
-    const result = runIn(undefined, compile, this, [adapt(source), filename, ...rest]);
+    noteFile(String(filename));
+    const result = runIn(undefined, compile, this, [adapt(source, String(filename)), filename, ...rest]);
     adaptQueueExports(this, String(filename));
     return result;
   });
@@ -35,7 +47,7 @@ function registerLoadHook() {
     load(url, context, next) {
       const loaded = next(url, context);
       if (!loaded.format?.startsWith('module') || !loaded.source) return loaded;
-      return { ...loaded, source: adaptImport(loaded.source) };
+      return { ...loaded, source: adaptImport(loaded.source, url) };
     },
   });
 }
@@ -44,11 +56,11 @@ function registerLoadHook() {
 function hookModuleReads() {
   patch(fs, 'readFileSync', (read) => function (...args) {
     const content = Reflect.apply(read, this, args);
-    return isModuleRead(args) ? adaptImport(content) : content;
+    return isModuleRead(args) ? adaptImport(content, args[0]) : content;
   });
   patch(fs.promises, 'readFile', (read) => function (...args) {
     const content = Reflect.apply(read, this, args);
-    return isModuleRead(args) ? content.then(adaptImport) : content;
+    return isModuleRead(args) ? content.then((/** @type {Buffer} */ source) => adaptImport(source, args[0])) : content;
   });
 }
 
@@ -58,17 +70,31 @@ function isModuleRead(args) {
     && stackIncludes('node:internal/modules/esm/load', LOADER_STACK_DEPTH);
 }
 
-/** @param {string | Uint8Array} content */
-function adaptImport(content) {
+/** @param {string} file */
+function noteFile(file) {
+  noteTracer(file);
+  warnIfUncovered(file);
+}
+
+/**
+ * @param {string | Uint8Array} content
+ * @param {string | URL} url
+ */
+function adaptImport(content, url) {
+  noteFile(String(url));
   noteImport();
   const source = typeof content === 'string' ? content : decoder.decode(content);
-  const adapted = adapt(source);
+  const adapted = adapt(source, String(url));
   return adapted === source ? content : Buffer.from(adapted);
 }
 
-/** @param {string} source */
-function adapt(source) {
-  return typeof source === 'string' ? rewrite(source, RULES) : source;
+/**
+ * @param {string} source
+ * @param {string} file
+ */
+function adapt(source, file) {
+  if (typeof source !== 'string') return source;
+  return rewrite(isTracer(file) ? source.replace(/(?<![\w$.])Math\.random\(\)/g, `${RUNTIME}.tracerRandom()`) : source, RULES);
 }
 
 module.exports = { hookLoaders };

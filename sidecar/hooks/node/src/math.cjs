@@ -4,7 +4,11 @@
 const { isMainThread } = require('node:worker_threads');
 const { ENTROPY_BYTES, Generator } = require('./generator.cjs');
 const { patch } = require('./patch.cjs');
+const { callerContext, isTracerPreloaded } = require('./tracers.cjs');
 const { currentContext } = require('./tracking.cjs');
+
+/** Programs draw floats by the million. A tracer that loads later is rewritten instead, which costs them nothing. */
+const drawingContext = isTracerPreloaded ? callerContext : currentContext;
 
 /** Tells child processes that start-up is over. Most never get a request, and would all repeat the fixed sequence. */
 const STARTED_VARIABLE = 'DECREE_HOOK_STARTED';
@@ -19,7 +23,7 @@ function hookMathRandom() {
 
 /** Returns the next float of start-up or of the command, or `undefined` if the caller should use a real one. */
 function commandFloat() {
-  return (startupGenerator ?? currentContext()?.generator)?.float();
+  return (startupGenerator ?? drawingContext()?.generator)?.float();
 }
 
 function endStartup() {

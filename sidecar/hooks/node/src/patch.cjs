@@ -19,4 +19,13 @@ function patch(owner, name, wrap) {
   owner[name] = replacement;
 }
 
-module.exports = { patch };
+/**
+ * Returns what a new method of `prototype` should call: a tracer's earlier wrapper, or else the inherited method.
+ *
+ * @param {object} prototype
+ */
+function superOf(prototype) {
+  return Object.create(Object.getPrototypeOf(prototype), Object.getOwnPropertyDescriptors(prototype));
+}
+
+module.exports = { patch, superOf };

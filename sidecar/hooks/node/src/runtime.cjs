@@ -1,6 +1,8 @@
 // The functions that adapted library sources call.
 'use strict';
 
+const { branched } = require('./branches.cjs');
+const { callerContext } = require('./tracers.cjs');
 const { bind, currentContext, runIn } = require('./tracking.cjs');
 
 /** The name of a hidden global variable, which any module can reach without an import. */
@@ -28,10 +30,12 @@ const queuedBy = new WeakMap();
  * @param {object} key
  * @param {T} state
  * @param {T} initial What the library starts with. Every command starts from it, as if the process were new.
+ * @param {number} since The first generator in which commands have their own state.
  * @returns {T}
  */
-function exchange(key, state, initial) {
-  const owner = currentContext()?.generator ?? OUTSIDE;
+function exchange(key, state, initial, since = 1) {
+  const context = callerContext();
+  const owner = context !== undefined && context.command.version >= since ? context.generator : OUTSIDE;
   const slot = slots.get(key) ?? { owner: OUTSIDE, saved: new WeakMap() };
   if (slot.owner === owner) return state;
   slot.saved.set(slot.owner, state);
@@ -42,6 +46,16 @@ function exchange(key, state, initial) {
 
 const runtime = {
   bind,
+  branched,
+
+  /** Returns the ID of a command's next LangGraph checkpoint, or `undefined` if LangGraph should generate it. */
+  checkpointId() {
+    const command = currentContext()?.command;
+    return command === undefined || command.version === 1 ? undefined : command.nextOrderedUuid();
+  },
+
+  /** `Math.random` for a tracer. */
+  tracerRandom: () => (currentContext()?.command.version === 1 ? Math.random() : runIn(undefined, Math.random, Math, [])),
 
   /**
    * Binds a function to "no command".
@@ -72,7 +86,7 @@ const runtime = {
 
   /** Returns a command's 16 bytes for a UUID, or `undefined` outside a command. */
   uuidBytes() {
-    const bytes = currentContext()?.generator.draw('uuid', 16);
+    const bytes = callerContext()?.generator.draw('uuid', 16);
     return bytes && new Uint8Array(bytes);
   },
 
@@ -98,10 +112,11 @@ const runtime = {
    * Gives a state object the properties of the current context.
    *
    * @param {Record<string, unknown>} state
+   * @param {number} [since]
    */
-  localObject(state) {
+  localObject(state, since) {
     const saved = { ...state };
-    const local = exchange(state, saved, {});
+    const local = exchange(state, saved, {}, since);
     if (local === saved) return state;
     for (const name of Object.keys(state)) state[name] = undefined;
     return Object.assign(state, local);

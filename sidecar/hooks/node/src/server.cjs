@@ -1,12 +1,12 @@
 // Makes HTTP/1 servers remove the sidecar's header, answer its probe, and run each request in the right context.
 'use strict';
 
-const { IncomingMessage, ServerResponse } = require('node:http');
+const { IncomingMessage, Server: HttpServer, ServerResponse } = require('node:http');
 const { Server } = require('node:net');
 const { GENERATOR_VERSIONS } = require('./generator.cjs');
 const { HEADER_NAME, parseHeader } = require('./header.cjs');
 const { endStartup } = require('./math.cjs');
-const { patch } = require('./patch.cjs');
+const { patch, superOf } = require('./patch.cjs');
 const { beginCommand, endCommand, hasLiveCommands, runIn } = require('./tracking.cjs');
 
 const PROBE_PATH = '/.decree/hook';
@@ -43,7 +43,9 @@ function hookServers(token) {
   hookHeaderParsing(Buffer.from(token, 'latin1'));
   hookMessageEvents(IncomingMessage.prototype, false);
   hookMessageEvents(ServerResponse.prototype, true);
-  hookRequestEvents();
+  hookRequestEvents(Server.prototype);
+  // A tracer that loaded first has wrapped the `emit` that HTTP servers inherited then.
+  if (Object.hasOwn(HttpServer.prototype, 'emit')) hookRequestEvents(HttpServer.prototype);
 }
 
 /**
@@ -76,7 +78,7 @@ function hookHeaderParsing(token) {
  */
 function hookMessageEvents(prototype, isResponse) {
   // The inherited `emit` is looked up on each call, because `node:domain` replaces it.
-  const parent = Object.getPrototypeOf(prototype);
+  const parent = superOf(prototype);
   prototype.emit = function emit(/** @type {unknown[]} */ ...args) {
     /** @type {Exchange | undefined} */
     const exchange = hasLiveCommands() ? this[EXCHANGE] : undefined;
@@ -87,9 +89,10 @@ function hookMessageEvents(prototype, isResponse) {
   };
 }
 
-function hookRequestEvents() {
-  const parent = Object.getPrototypeOf(Server.prototype);
-  Server.prototype.emit = function emit(/** @type {any[]} */ ...args) {
+/** @param {any} prototype */
+function hookRequestEvents(prototype) {
+  const parent = superOf(prototype);
+  prototype.emit = function emit(/** @type {any[]} */ ...args) {
     const [event, request, response] = args;
     /** @type {Exchange | undefined} */
     const exchange = REQUEST_EVENTS.has(event) ? request?.[EXCHANGE] : undefined;
@@ -101,7 +104,7 @@ function hookRequestEvents() {
       return true;
     }
     if (typeof instruction === 'object') {
-      exchange.command = beginCommand(instruction.position, instruction.time, instruction.entropy);
+      exchange.command = beginCommand(instruction.version, instruction.position, instruction.time, instruction.entropy);
     }
     response[EXCHANGE] = exchange;
     return runIn(exchange.command?.context, parent.emit, this, args);

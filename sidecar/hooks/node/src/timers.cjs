@@ -8,9 +8,10 @@ const { createHook } = require('node:async_hooks');
 const timers = require('node:timers');
 const timerPromises = require('node:timers/promises');
 const { connectionTimer } = require('./clients.cjs');
-const { Context } = require('./command.cjs');
+const { Clock, Context } = require('./command.cjs');
 const { patch } = require('./patch.cjs');
-const { currentContext, inheritedContext, runIn } = require('./tracking.cjs');
+const { callerContext } = require('./tracers.cjs');
+const { inheritedContext, runIn } = require('./tracking.cjs');
 
 const MAX_DELAY_MS = 2 ** 31 - 1;
 /** After this many consecutive timers that did not wake it, code is assumed to wait for them indirectly, in a loop. */
@@ -20,7 +21,7 @@ const MAX_MISSED_WAITS = 2;
 const wakeDetector = createHook({
   init(_, type) {
     // Some releases schedule a tick of their own when the loser of a `Promise.race` settles.
-    if (type !== 'TickObject') inheritedContext()?.wake();
+    if (type !== 'TickObject') inheritedContext()?.clock.wake();
   },
 });
 let openWakeWindows = 0;
@@ -38,9 +39,9 @@ function hookTimers() {
   patch(timerPromises, 'setInterval', (start) => (...args) => followTicks(start(...args), args[0]));
   patch(Atomics, 'wait', (wait) => (array, index, value, timeout) => {
     const result = wait(array, index, value, timeout);
-    const context = result === 'timed-out' ? currentContext() : undefined;
-    context?.wake();
-    context?.advanceTo(context.time + Math.ceil(timeout));
+    const context = result === 'timed-out' ? callerContext() : undefined;
+    context?.clock.wake();
+    context?.clock.advanceTo(context.clock.time + Math.ceil(timeout));
     return result;
   });
 }
@@ -52,13 +53,13 @@ class Wait {
    * @param {unknown} delay
    */
   constructor(context, delay) {
-    context.wake();
+    context.clock.wake();
     const milliseconds = Number(delay);
     // Node.js replaces a delay that is out of range by 1.
     this.period = milliseconds >= 1 && milliseconds <= MAX_DELAY_MS ? Math.ceil(milliseconds) : 1;
     this.context = context;
-    this.due = context.time;
-    this.missedBefore = context.missedWaits;
+    this.due = context.clock.time;
+    this.missedBefore = context.clock.missedWaits;
   }
 
   /** Moves to the next due time. Returns whether the timer still belongs to the command. */
@@ -68,8 +69,8 @@ class Wait {
     this.due += this.period;
     if (!command.ownsTimer(this.due)) return false;
     command.latestTime = Math.max(command.latestTime, this.due);
-    context.missedWaits = Math.max(context.missedWaits, this.missedBefore + 1);
-    if (this.missedBefore >= MAX_MISSED_WAITS) context.advanceTo(this.due);
+    context.clock.missedWaits = Math.max(context.clock.missedWaits, this.missedBefore + 1);
+    if (this.missedBefore >= MAX_MISSED_WAITS) context.clock.advanceTo(this.due);
     runIn(undefined, openWakeWindow, undefined, [command, this.due]);
     return true;
   }
@@ -99,7 +100,7 @@ function openWakeWindow(command, due) {
  * @returns {(this: NodeJS.Timeout | undefined, ...args: unknown[]) => unknown}
  */
 function follow(callback, delay, repeats) {
-  const parent = currentContext();
+  const parent = callerContext();
   if (parent === undefined) {
     return function (...args) {
       return runIn(undefined, callback, this, args);
@@ -118,7 +119,10 @@ function follow(callback, delay, repeats) {
     if (!wait.expire()) return runIn(undefined, callback, this, args);
     // Intervals and unreferenced timers do housekeeping, which must not shift the command's random values either.
     const isBackground = repeats || this?.hasRef?.() === false;
-    context ??= new Context(parent.command, wait.due, isBackground ? parent.generator.fork(stream, counter) : parent.generator);
+    context ??= new Context(
+      new Clock(parent.command, wait.due),
+      isBackground ? parent.generator.fork(stream, counter) : parent.generator,
+    );
     return runIn(context, callback, this, args);
   };
 }
@@ -130,12 +134,12 @@ function follow(callback, delay, repeats) {
 function followSleep(sleep) {
   return function (...args) {
     const promise = sleep.apply(this, args);
-    const context = currentContext();
+    const context = callerContext();
     if (context === undefined) return promise;
     const wait = new Wait(context, args[0]);
     return promise.then((value) => {
       // The caller resumes in the command whatever happens here, so its clock must keep advancing.
-      if (!wait.expire()) context.advanceTo(wait.due);
+      if (!wait.expire()) context.clock.advanceTo(wait.due);
       return value;
     });
   };
@@ -146,10 +150,10 @@ function followSleep(sleep) {
  * @param {unknown} delay
  */
 async function* followTicks(ticks, delay) {
-  const context = currentContext();
+  const context = callerContext();
   const wait = context && new Wait(context, delay);
   for await (const value of ticks) {
-    wait?.context.advanceTo((wait.due += wait.period));
+    wait?.context.clock.advanceTo((wait.due += wait.period));
     yield value;
   }
 }

@@ -36,11 +36,6 @@ function hasLiveCommands() {
   return liveCommands > 0;
 }
 
-/** Reads the command's clock, or returns `undefined` outside a command. */
-function commandTime() {
-  return currentContext()?.now();
-}
-
 /** Returns the context that asynchronous work would inherit, even where `currentContext` ignores it. */
 function inheritedContext() {
   return liveCommands === 0 ? undefined : storage.getStore();
@@ -73,13 +68,14 @@ function bind(callback) {
 }
 
 /**
+ * @param {number} version
  * @param {string} position
  * @param {number} time
  * @param {Buffer} entropy
  */
-function beginCommand(position, time, entropy) {
+function beginCommand(version, position, time, entropy) {
   liveCommands += 1;
-  latestCommand = new Command(position, time, entropy);
+  latestCommand = new Command(version, position, time, entropy);
   return latestCommand;
 }
 
@@ -90,7 +86,7 @@ function beginCommand(position, time, entropy) {
  */
 function endCommand(command) {
   if (command.respondedAt !== undefined) return;
-  command.respondedAt = Math.max(command.context.time, command.latestTime);
+  command.respondedAt = Math.max(command.context.clock.time, command.latestTime);
   if (expiryBatch.push(command) === 1) runIn(undefined, startTimer, undefined, [closeBatch, EXPIRY_BATCH_MS]);
 }
 
@@ -121,5 +117,5 @@ function noteImport() {
 }
 
 module.exports = {
-  beginCommand, bind, commandTime, currentContext, endCommand, hasLiveCommands, inheritedContext, noteImport, runIn,
+  beginCommand, bind, currentContext, endCommand, hasLiveCommands, inheritedContext, noteImport, runIn,
 };

@@ -7,7 +7,7 @@ const { Script, isContext } = require('node:vm');
 const { replaceDate } = require('./date.cjs');
 const { commandFloat } = require('./math.cjs');
 const { patch } = require('./patch.cjs');
-const { commandTime } = require('./tracking.cjs');
+const { commandTime } = require('./tracers.cjs');
 
 // A built-in that the application passed in from outside has another realm's prototype, and is already replaced.
 const SETUP_SOURCE = `(commandTime, commandFloat) => {

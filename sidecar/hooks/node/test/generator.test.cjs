@@ -1,4 +1,4 @@
-// Test vectors for version 1. If one fails, the change breaks the replay of existing logs and needs a new version.
+// Test vectors for what all versions share. If one fails, the change breaks the replay of existing logs.
 'use strict';
 
 const assert = require('node:assert/strict');

@@ -19,7 +19,7 @@ function during(command, callback) {
 }
 
 test('remaining work keeps its command for ten seconds after the response', () => {
-  const [slow, command] = [beginCommand('7', 0, Buffer.alloc(32)), beginCommand('7', 0, Buffer.alloc(32))];
+  const [slow, command] = [beginCommand(2, '7', 0, Buffer.alloc(32)), beginCommand(2, '7', 0, Buffer.alloc(32))];
   const work = during(command, () => bind(currentContext));
   endCommand(command);
   advance(10_000);
@@ -33,9 +33,9 @@ test('remaining work keeps its command for ten seconds after the response', () =
 });
 
 test("a timer leaves its command five seconds after the response, on the command's clock", () => {
-  const command = beginCommand('7', 0, Buffer.alloc(32));
+  const command = beginCommand(2, '7', 0, Buffer.alloc(32));
   const times = [];
-  const interval = during(command, () => setInterval(() => times.push(currentContext()?.now()), 2500));
+  const interval = during(command, () => setInterval(() => times.push(currentContext()?.clock.now()), 2500));
   endCommand(command);
   advance(7500);
   clearInterval(interval);

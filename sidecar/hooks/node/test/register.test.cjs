@@ -45,3 +45,13 @@ for (const [name, prepare, reason] of [
     assert.match(status, reason);
   });
 }
+
+test('loading an uncovered package warns once', () => {
+  const cwd = createHookDirectory();
+  fs.mkdirSync(path.join(cwd, 'node_modules/bson'), { recursive: true });
+  for (const name of ['a.cjs', 'b.mjs']) fs.writeFileSync(path.join(cwd, 'node_modules/bson', name), '');
+  for (const code of ['import("bson/b.mjs")', 'require("bson/a.cjs"); import("bson/b.mjs")']) {
+    const { stderr } = spawnSync(process.execPath, ['-e', code], { cwd, env: hookEnvironment(cwd), timeout: TIMEOUT_MS });
+    assert.match(String(stderr), /^decree: warning: .* in bson\..*\n$/);
+  }
+});

@@ -12,6 +12,7 @@ const path = require('node:path');
 const TOKEN = '5a'.repeat(32);
 const ENTROPY = Buffer.from(Array.from({ length: 32 }, (_, index) => index)).toString('hex');
 const LOG_TIME = 1_700_000_000_000;
+const GENERATOR = process.env.DECREE_TEST_GENERATOR ?? 2;
 const TIMEOUT_MS = 60_000;
 /** The runtime under test, which may be too old to run the tests themselves. */
 const NODE = process.env.DECREE_TEST_NODE ?? process.execPath;
@@ -30,7 +31,7 @@ function hookEnvironment(directory) {
   return { ...process.env, NODE_OPTIONS: `--require "${directory}/node/register.cjs"` };
 }
 
-function commandHeader({ token = TOKEN, version = 1, time = LOG_TIME, entropy = ENTROPY } = {}) {
+function commandHeader({ token = TOKEN, version = GENERATOR, time = LOG_TIME, entropy = ENTROPY } = {}) {
   return `${token} ${version} 7 ${time} ${entropy}`;
 }
 
