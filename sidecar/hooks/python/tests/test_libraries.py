@@ -1,5 +1,6 @@
 """Libraries with their own clock, entropy or state. A change that fails a vector breaks the replay of logs."""
 
+import inspect
 import operator
 import os
 import pickle
@@ -82,6 +83,7 @@ def test_a_read_does_not_move_the_timestamp_of_ordered_uuids():
 
 
 def test_replaced_functions_behave_like_native_ones():
+    assert inspect.isroutine(uuid_utils.uuid4), "Django's migrations refer only to functions"
     assert pickle.loads(pickle.dumps(uuid_utils.uuid4)) is uuid_utils.uuid4
     with command():
         assert type(type("Model", (), {"factory": uuid_utils.uuid4})().factory()) is uuid_utils.UUID

@@ -46,6 +46,14 @@ def test_coroutines_start_in_order():
     assert asyncio.run(main()) == NUMBERS
 
 
+@pytest.mark.skipif(sys.version_info >= (3, 13), reason="later versions start at once")
+def test_as_completed_needs_no_loop_until_it_is_iterated():
+    async def collect(completions):
+        return [await result for result in completions]
+
+    assert asyncio.run(collect(asyncio.as_completed(map(step, NUMBERS)))) == NUMBERS
+
+
 def test_timeouts_and_wrong_arguments_are_still_errors():
     async def main():
         never = asyncio.Future()

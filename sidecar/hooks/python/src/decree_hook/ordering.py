@@ -6,7 +6,7 @@ They keep the order in which they were passed. Those in a set keep the order in 
 from __future__ import annotations
 
 import sys
-from itertools import count
+from itertools import chain, count
 
 from .context import command_scope
 from .patching import rebind, replaces
@@ -119,8 +119,14 @@ def patch_tasks(module: Any) -> None:
     def as_completed(fs: Any, **kwargs: Any) -> Any:
         if not applies(fs):
             return real_as_completed(fs, **kwargs)
-        futures = _arrange(fs, lambda work: module.ensure_future(work, loop=kwargs.get("loop")))
-        relays = real_as_completed([_Relay(*pair) for pair in enumerate(futures)], **kwargs)
+
+        # Before Python 3.13, nothing starts until the caller asks for the first result.
+        def start() -> Iterator[_Relay]:
+            futures = _arrange(fs, lambda work: module.ensure_future(work, loop=kwargs.get("loop")))
+            yield from map(_Relay, count(), futures)
+
+        # A bare generator would be taken for a coroutine.
+        relays = real_as_completed(chain(start()), **kwargs)
         return _Completions(relays) if hasattr(relays, "__anext__") else relays
 
     if hasattr(sys.modules["asyncio"], "wait"):

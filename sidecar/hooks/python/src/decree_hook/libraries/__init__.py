@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 
 from ..context import Scope, stream
-from ..patching import named_like, rebind
+from ..patching import named_like, replace_builtins
 from ..tracers import caller_scope
 
 TYPE_CHECKING = False
@@ -34,28 +34,18 @@ def random_bytes(scope: Scope, size: int) -> bytes:
     return stream(scope).draw("native" if scope.request.generator == 1 else "bytes", size)
 
 
-class _Function:
-    """Like the native function that it replaces, it does not bind to an instance, and is pickled by name."""
-
-    def __init__(self, original: Any, correct: Callable[..., Any]) -> None:
-        self.__wrapped__, self._correct = original, correct
-
-    def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        result, scope = self.__wrapped__(*args, **kwargs), caller_scope()
-        return result if scope is None else self._correct(scope, result, *args, **kwargs)
-
-    def __reduce__(self) -> Any:
-        return self.__wrapped__.__name__
-
-
 def correct_results(module: Any, corrections: dict[str, Callable[..., Any]]) -> None:
     """During a command, replaces each named native function's result by `correct(scope, result, *arguments)`.
 
     The real function runs first, so it validates the arguments as usual.
     """
-    changes: dict[int, object] = {}
-    for name, correct in corrections.items():
-        original = getattr(module, name, None)
-        if type(original) is type(len):
-            changes[id(original)] = named_like(original, _Function(original, correct))
-    rebind(changes)
+
+    def corrected(original: Any, correct: Callable[..., Any]) -> Callable[..., Any]:
+        def function(_: object, /, *args: Any, **kwargs: Any) -> Any:
+            result, scope = original(*args, **kwargs), caller_scope()
+            return result if scope is None else correct(scope, result, *args, **kwargs)
+
+        return named_like(original, function)
+
+    native = [name for name in corrections if type(getattr(module, name, None)) is type(len)]
+    replace_builtins(module, *(corrected(getattr(module, name), corrections[name]) for name in native))
