@@ -579,7 +579,7 @@ mod tests {
         let message = |engine: &Engine, [applied, not_applied, missing]: [&[&str]; 3]| {
             let [applied, not_applied, missing] = [applied, not_applied, missing]
                 .map(|pods| pods.iter().map(|pod| (*pod).to_owned()).collect());
-            has_applied(engine, POISON, &HoldResponses { applied, not_applied, missing }).message
+            deletion_advice(engine, &HoldResponses { applied, not_applied, missing })
         };
         assert!(message(&engine, [&["a", "b"], &["c"], &[]]).ends_with("kubectl -n shop delete pod a b"));
         engine.order = Backend::Group("voters".into());
@@ -758,5 +758,27 @@ mod tests {
         let [Alert { reason: "AgentHalted", message }] = &next.alerts[..] else { panic!("{next:?}") };
         let command = "kubectl -n shop annotate decisionengine policy --overwrite decree.dev/skip=7";
         assert!(message.contains(command), "{message}");
+    }
+
+    #[test]
+    fn a_command_that_waits_for_an_upstream_is_skipped_only_on_request() {
+        use decree_wire::heartbeat::{Refused, Trouble};
+        for (cause, is_requested, is_held) in [
+            (reason::APPLICATION_OVERDUE, false, true),
+            (reason::UPSTREAM_UNAVAILABLE, false, false),
+            (reason::UPSTREAM_UNAVAILABLE, true, true),
+        ] {
+            let mut fixture = Fixture::new(&["a"]);
+            fixture.engine.classes[0].skips = true;
+            let heartbeat = fixture.heartbeat("a");
+            (heartbeat.poisoned, heartbeat.refused) =
+                (None, Some(Refused { position: POISON, counted: false }));
+            heartbeat.troubles = vec![Trouble { reason: cause.into(), message: String::new() }];
+            if is_requested {
+                fixture.annotate("7");
+            }
+            fixture.reconcile();
+            assert_eq!(fixture.is_withheld(), is_held, "{cause}");
+        }
     }
 }
