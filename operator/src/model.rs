@@ -4,6 +4,8 @@
 pub(crate) mod batch;
 pub mod conditions;
 pub mod credentials;
+#[cfg(feature = "controller")]
+pub(crate) mod env_defaults;
 pub mod extensions;
 pub mod feature_files;
 #[cfg(feature = "controller")]

@@ -5,7 +5,7 @@ use decree_wire::hook::{DIRECTORY, Runtime};
 use decree_wire::pod::path;
 use k8s_openapi::api::core::v1::{Container, EnvFromSource, EnvVar, SecretEnvSource};
 
-use crate::resources::env_defaults;
+use crate::model::env_defaults;
 
 /// The application's `env` with the hook. The existing value of each variable is kept.
 pub(super) fn environment(application: &Container, hook: &Deterministic) -> Vec<EnvVar> {
