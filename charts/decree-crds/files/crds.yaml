@@ -229,6 +229,17 @@ spec:
                           required:
                           - path
                           type: object
+                        stateCheckIgnore:
+                          description: |-
+                            Up to 32 JSON pointers to fields of the state that `stateCheck` leaves out, such as `/runs/*/duration`. A segment
+                            `*` matches every member or element. Changes are recorded in the log and apply from that position.
+                          items:
+                            maxLength: 256
+                            minLength: 1
+                            pattern: ^/
+                            type: string
+                          maxItems: 32
+                          type: array
                         streamIdleTimeout:
                           description: |-
                             How long a streamed response to a command may go without data. Comments in an event stream do not count.
@@ -2171,6 +2182,41 @@ spec:
                         replica and every replay gets its response from the log. Changes are recorded in the log and apply from that
                         position. Default: false.
                       type: boolean
+                    sigv4:
+                      description: Signs each call with AWS Signature Version 4, in place of the application's own signature.
+                      nullable: true
+                      properties:
+                        region:
+                          description: The service's region, such as `us-east-1`.
+                          maxLength: 64
+                          minLength: 1
+                          pattern: ^[-a-zA-Z0-9]+$
+                          type: string
+                        secret:
+                          description: |-
+                            Secret with the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`.
+                            Default: the pod's workload identity.
+                          nullable: true
+                          properties:
+                            name:
+                              description: Name of a Secret in the engine's namespace.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        service:
+                          description: The service's signing name, such as `bedrock` or `sagemaker`.
+                          maxLength: 64
+                          minLength: 1
+                          pattern: ^[-a-zA-Z0-9]+$
+                          type: string
+                      required:
+                      - region
+                      - service
+                      type: object
                     timeout:
                       description: |-
                         Time limit for the response headers, and for each pause in the response body. Exceeding it counts as a
@@ -2226,6 +2272,11 @@ spec:
                       x-kubernetes-validations:
                       - message: upstreams[].url must be http://HOST[:PORT][/PATH] or https://..., without credentials or a query
                         rule: self.matches('^https?://[^/@?# ]+(/[^?# ]*)?$')
+                    useProxy:
+                      description: |-
+                        Connects to an `https://` URL through the sidecar's `HTTPS_PROXY`, unless `NO_PROXY` exempts the host. Set those
+                        in `sidecar.env`. Default: false.
+                      type: boolean
                   required:
                   - name
                   - url
