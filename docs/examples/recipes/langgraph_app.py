@@ -24,7 +24,7 @@ app = FastAPI()
 
 
 def thread(name: str) -> RunnableConfig:
-    return {"configurable": {"thread_id": name}}
+    return {"configurable": {"thread_id": name, "checkpoint_ns": ""}}
 
 
 @app.post("/chat/{name}")
@@ -35,13 +35,21 @@ async def chat(name: str, message: Annotated[str, Body(embed=True)]) -> dict[str
 
 @app.get("/state")
 async def save() -> dict[str, Any]:
-    return {name: messages_to_dict(agent.get_state(thread(name)).values["messages"]) for name in saver.storage}
+    state = {}
+    for name in saver.storage:
+        if latest := saver.get_tuple(thread(name)):
+            messages = messages_to_dict(latest.checkpoint["channel_values"].get("messages", []))
+            checkpoint = {**latest.checkpoint, "channel_values": {}}
+            state[name] = {"checkpoint": checkpoint, "metadata": latest.metadata, "messages": messages}
+    return state
 
 
 @app.post("/restore")
 async def load(state: dict[str, Any]) -> None:
-    for name, messages in state.items():
-        await agent.aupdate_state(thread(name), {"messages": messages_from_dict(messages)}, as_node="model")
+    for name, saved in state.items():
+        checkpoint = saved["checkpoint"]
+        checkpoint["channel_values"]["messages"] = messages_from_dict(saved["messages"])
+        saver.put(thread(name), checkpoint, saved["metadata"], checkpoint["channel_versions"])
 
 
 uvicorn.run(app, port=int(os.environ.get("PORT", "8000")), log_level="warning")
