@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -77,6 +78,9 @@ impl Recipes {
 
     /// Takes an agent through parallel tools, a replay, a restart, a snapshot restore, and a restart from the snapshot.
     fn check_agent(&self, heading: &str) -> Result<()> {
+        // Importing a framework takes seconds of CPU time in each copy, so several groups at once start too slowly.
+        static RUNNING: Mutex<()> = Mutex::new(());
+        let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
         let mut previous: Option<Vec<String>> = None;
         for round in 1..=3 {
             let mut session = self.start(heading)?;
