@@ -8,11 +8,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Receives a stream's I/O events.
 pub(crate) trait Observer: Unpin {
-    /// Called after each read. `bytes` is 0 at end of stream.
-    fn on_read(&self, bytes: usize);
+    /// Called after each read with its length, which is 0 at end of stream.
+    fn on_read(&mut self, _bytes: usize) {}
 
     /// Called with the result of each write attempt.
-    fn on_write(&self, written: &Poll<io::Result<usize>>);
+    fn on_write(&self, _written: &Poll<io::Result<usize>>) {}
 }
 
 /// A stream that reports its I/O to an [`Observer`].

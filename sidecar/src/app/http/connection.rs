@@ -58,8 +58,6 @@ type Driver = http1::Connection<TokioIo<Observed<TcpStream, Written>>, Full<Byte
 struct Written(Arc<AtomicBool>);
 
 impl Observer for Written {
-    fn on_read(&self, _: usize) {}
-
     fn on_write(&self, written: &Poll<io::Result<usize>>) {
         if let Poll::Ready(Ok(1..)) = written {
             self.0.store(true, Ordering::SeqCst);

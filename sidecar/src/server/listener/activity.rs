@@ -84,7 +84,7 @@ impl BusyGuard {
 }
 
 impl Observer for Arc<Activity> {
-    fn on_read(&self, bytes: usize) {
+    fn on_read(&mut self, bytes: usize) {
         if bytes > 0 {
             self.record_read();
         }

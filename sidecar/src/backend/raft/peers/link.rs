@@ -242,7 +242,7 @@ impl LinkTask {
             return Err(self.refused(remote, &refusal));
         }
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-        let (stream, first_read, reads) = ReadTracker::new(stream);
+        let (stream, first_read, reads) = ReadTracker::wrap(stream);
         let (sender, mut connection) = client::Builder::new()
             .enable_push(false)
             .initial_window_size(WINDOW.0)
