@@ -105,7 +105,24 @@ pub(super) struct ResultEvent(NonNull<c::rd_kafka_event_t>);
 unsafe impl Send for ResultEvent {}
 
 impl ResultEvent {
-    pub(super) fn as_ptr(&self) -> *mut c::rd_kafka_event_t {
+    /// Returns the result of `request`, which is never null.
+    ///
+    /// # Safety
+    /// `accessor` must be one of librdkafka's `rd_kafka_event_*_result` functions.
+    pub(super) unsafe fn result<T>(
+        &self,
+        accessor: unsafe extern "C" fn(*mut c::rd_kafka_event_t) -> *const T,
+        request: &str,
+    ) -> Result<*const T, NativeError> {
+        // SAFETY: the event lives as long as self. An accessor returns null for an event of another type.
+        let result = unsafe { accessor(self.as_ptr()) };
+        if result.is_null() {
+            return Err(NativeError::new(Code::Fail, format!("unexpected response to {request}")));
+        }
+        Ok(result)
+    }
+
+    fn as_ptr(&self) -> *mut c::rd_kafka_event_t {
         self.0.as_ptr()
     }
 

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use rdkafka::bindings as c;
 use rdkafka::client::Client;
-use rdkafka::types::RDKafkaErrorCode as Code;
 
 use super::admin_request::Call;
 use super::error::NativeError;
@@ -22,10 +21,7 @@ pub(crate) async fn brokers(client: &Client<Context>, timeout: Duration) -> Resu
     let mut ids = Vec::new();
     // SAFETY: `response` owns the result and its nodes; the array has `count` elements.
     unsafe {
-        let result = c::rd_kafka_event_DescribeCluster_result(response.as_ptr());
-        if result.is_null() {
-            return Err(NativeError::new(Code::Fail, "unexpected response to DescribeCluster"));
-        }
+        let result = response.result(c::rd_kafka_event_DescribeCluster_result, "DescribeCluster")?;
         let mut count = 0;
         let nodes = c::rd_kafka_DescribeCluster_result_nodes(result, &mut count);
         for index in 0..count {

@@ -56,10 +56,7 @@ fn parse_describe_result(response: &ResultEvent) -> Result<BTreeMap<String, Conf
     // SAFETY: `response` owns all data read here and outlives this function. The result is null-checked, and
     // array lengths come from librdkafka.
     unsafe {
-        let result = c::rd_kafka_event_DescribeConfigs_result(response.as_ptr());
-        if result.is_null() {
-            return Err(NativeError::new(Code::Fail, "unexpected response to DescribeConfigs"));
-        }
+        let result = response.result(c::rd_kafka_event_DescribeConfigs_result, "DescribeConfigs")?;
         let mut count = 0;
         let resources = c::rd_kafka_DescribeConfigs_result_resources(result, &mut count);
         for index in 0..count {
@@ -134,10 +131,8 @@ fn begin_alter<'a>(
 fn parse_alter_result(response: &ResultEvent) -> Result<(), NativeError> {
     // SAFETY: as in [`parse_describe_result`].
     unsafe {
-        let result = c::rd_kafka_event_IncrementalAlterConfigs_result(response.as_ptr());
-        if result.is_null() {
-            return Err(NativeError::new(Code::Fail, "unexpected response to IncrementalAlterConfigs"));
-        }
+        let result =
+            response.result(c::rd_kafka_event_IncrementalAlterConfigs_result, "IncrementalAlterConfigs")?;
         let mut count = 0;
         let resources = c::rd_kafka_IncrementalAlterConfigs_result_resources(result, &mut count);
         for index in 0..count {

@@ -27,10 +27,7 @@ fn names(response: &ResultEvent) -> Result<Vec<String>, NativeError> {
     // SAFETY: `response` owns all data read here and outlives this function. Pointers are null-checked, and
     // array lengths come from librdkafka.
     unsafe {
-        let result = c::rd_kafka_event_ListConsumerGroups_result(response.as_ptr());
-        if result.is_null() {
-            return Err(NativeError::new(Code::Fail, "unexpected response to ListConsumerGroups"));
-        }
+        let result = response.result(c::rd_kafka_event_ListConsumerGroups_result, "ListConsumerGroups")?;
         let mut count = 0;
         let errors = c::rd_kafka_ListConsumerGroups_result_errors(result, &mut count);
         if count > 0 && !errors.is_null() {
@@ -79,10 +76,8 @@ fn offset(response: &ResultEvent) -> Result<Option<i64>, NativeError> {
     // SAFETY: `response` owns all data read here and outlives this function. Pointers are null-checked, and
     // array lengths come from librdkafka.
     unsafe {
-        let result = c::rd_kafka_event_ListConsumerGroupOffsets_result(response.as_ptr());
-        if result.is_null() {
-            return Err(NativeError::new(Code::Fail, "unexpected response to ListConsumerGroupOffsets"));
-        }
+        let result =
+            response.result(c::rd_kafka_event_ListConsumerGroupOffsets_result, "ListConsumerGroupOffsets")?;
         let mut count = 0;
         let groups = c::rd_kafka_ListConsumerGroupOffsets_result_groups(result, &mut count);
         if groups.is_null() || count != 1 {

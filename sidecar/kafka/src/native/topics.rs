@@ -78,10 +78,7 @@ fn description(response: &ResultEvent) -> Result<*const c::rd_kafka_TopicDescrip
     // SAFETY: `response` owns all data read here and outlives this function. Pointers are null-checked, and
     // array lengths come from librdkafka.
     unsafe {
-        let result = c::rd_kafka_event_DescribeTopics_result(response.as_ptr());
-        if result.is_null() {
-            return Err(NativeError::new(Code::Fail, "unexpected response to DescribeTopics"));
-        }
+        let result = response.result(c::rd_kafka_event_DescribeTopics_result, "DescribeTopics")?;
         let mut count = 0;
         let topics = c::rd_kafka_DescribeTopics_result_topics(result, &mut count);
         if topics.is_null() || count != 1 {
@@ -236,10 +233,7 @@ fn begin_create<'a>(
 fn parse_create_result(response: &ResultEvent) -> Result<(), NativeError> {
     // SAFETY: as in `description`.
     unsafe {
-        let result = c::rd_kafka_event_CreateTopics_result(response.as_ptr());
-        if result.is_null() {
-            return Err(NativeError::new(Code::Fail, "unexpected response to CreateTopics"));
-        }
+        let result = response.result(c::rd_kafka_event_CreateTopics_result, "CreateTopics")?;
         let mut count = 0;
         let topics = c::rd_kafka_CreateTopics_result_topics(result, &mut count);
         for index in 0..count {
