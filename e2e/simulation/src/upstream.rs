@@ -56,7 +56,7 @@ async fn call(
             })
             .await
     };
-    let response = upstreams.call_with_status(UPSTREAM, request.as_bytes(), upstream).await;
+    let response = upstreams.call(UPSTREAM, request.as_bytes(), upstream).await;
     let mut world = process.world.lock();
     match response {
         Ok((500.., _)) => return false,

@@ -19,24 +19,11 @@ pub enum CallError {
 }
 
 impl RecordedUpstreams {
-    /// Returns the response to `request`. `upstream` is polled only if this agent makes the call.
+    /// Returns the status and body for `request`. `upstream` is polled only if this agent makes the call.
     ///
     /// # Errors
     /// If the call is not recorded.
     pub async fn call(
-        &self,
-        name: &str,
-        request: &[u8],
-        upstream: impl Future<Output = Bytes>,
-    ) -> Result<Bytes, CallError> {
-        Ok(self.call_with_status(name, request, async { (200, upstream.await) }).await?.1)
-    }
-
-    /// Like [`Self::call`], for an upstream that also chooses the status.
-    ///
-    /// # Errors
-    /// If the call is not recorded.
-    pub async fn call_with_status(
         &self,
         name: &str,
         request: &[u8],
