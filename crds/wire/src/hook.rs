@@ -15,7 +15,7 @@ use std::str::FromStr;
 /// The first version of the rules by which hooks turn log time and entropy into values.
 pub const GENERATOR: u32 = 1;
 /// The protocol level that adds generator 2, in which each task and thread job has its own random values.
-pub const GENERATOR_2_LEVEL: u32 = 11;
+const GENERATOR_2_LEVEL: u32 = 11;
 /// The hook's directory, within the directory of the sidecar's Unix socket.
 pub const DIRECTORY: &str = "hook";
 /// The path of the request that checks whether the hook handles the application's requests.
