@@ -10,7 +10,7 @@ use crate::settings::ClassSettings;
 
 /// How much of a request target and of a payload is kept to describe a command.
 const EXCERPT_BYTES: usize = 200;
-/// Stands in [`CommandOutcome::body`] for a response that the application aborted.
+/// The value of [`CommandOutcome::body`] for a response that the application aborted.
 pub const ABORTED_BODY: &str = "(aborted)";
 
 /// Makes a sidecar write each command's outcome to a file.
