@@ -5,7 +5,6 @@
 //!   test ─▶ keeper (own mount namespace, small tmpfs) ─▶ sidecar, restarted repeatedly
 //! ```
 
-use std::fmt;
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -41,13 +40,8 @@ const FAILED: i32 = 4;
 
 /// An application whose state is a file, empty for each new instance. It writes one line per delivery before
 /// responding.
+#[derive(Debug)]
 struct LineApp(PathBuf);
-
-impl fmt::Debug for LineApp {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("LineApp")
-    }
-}
 
 #[async_trait]
 impl App for LineApp {

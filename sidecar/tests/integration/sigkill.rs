@@ -1,7 +1,6 @@
 //! A sidecar that is killed at any point loses no command and delivers none twice. An interrupted delivery is
 //! reported as in doubt.
 
-use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -27,13 +26,8 @@ const KILLS: u64 = 30;
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// An application whose state outlives the sidecar. It writes one line per delivery before responding.
+#[derive(Debug)]
 struct LineApp(File);
-
-impl fmt::Debug for LineApp {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("LineApp")
-    }
-}
 
 #[async_trait]
 impl App for LineApp {
