@@ -68,12 +68,16 @@ async fn status_handler(State(api): State<MemberApi>) -> Json<Member> {
     Json(status(&api.member))
 }
 
-async fn initialize(State(MemberApi { member, .. }): State<MemberApi>, body: Bytes) -> ApiResult<()> {
-    let Initialize { genesis, place } = read(&body)?;
-    if genesis.first != member.id() {
-        let (first, own) = (genesis.first, member.id());
+fn check_founder(first: MemberId, own: MemberId) -> ApiResult<()> {
+    if first != own {
         return Err(Refused::conflict(format!("the founding member is {first}, but this is member {own}")));
     }
+    Ok(())
+}
+
+async fn initialize(State(MemberApi { member, .. }): State<MemberApi>, body: Bytes) -> ApiResult<()> {
+    let Initialize { genesis, place } = read(&body)?;
+    check_founder(genesis.first, member.id())?;
     let is_forked = |ancestor: &decree_wire::ancestor::Ancestor| ancestor.fork.is_some();
     if member.genesis().is_none() && genesis.ancestors.iter().any(is_forked) {
         let why = "this incarnation continues an earlier log, which this member does not have";
@@ -150,10 +154,7 @@ fn scan_response<T>(outcome: Option<Result<T, String>>) -> ApiResult<Json<T>> {
 
 async fn restore(State(MemberApi { member, .. }): State<MemberApi>, body: Bytes) -> ApiResult<()> {
     let Recover { genesis, place } = read(&body)?;
-    if genesis.first != member.id() {
-        let (first, own) = (genesis.first, member.id());
-        return Err(Refused::conflict(format!("the founding member is {first}, but this is member {own}")));
-    }
+    check_founder(genesis.first, member.id())?;
     let genesis = Genesis::from(genesis);
     match member.genesis() {
         Some(own) if *own == genesis => return Ok(()),
