@@ -6,8 +6,10 @@ import hashlib
 import os
 import queue
 import random
+import sys
 import threading
 import uuid
+from collections.abc import Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 
@@ -90,10 +92,17 @@ def call_back(loop):
     return asyncio.run_coroutine_threadsafe(tool(), loop).result(TIMEOUT)
 
 
+def task_in(context: contextvars.Context, coroutine: Coroutine) -> asyncio.Task:
+    if sys.version_info < (3, 11):
+        # There is no `context` argument yet, and a task copies the context in which it is created.
+        return context.run(asyncio.create_task, coroutine)
+    return asyncio.create_task(coroutine, context=context)
+
+
 loop = asyncio.get_running_loop
 WORK = {
     "task": (lambda: asyncio.create_task(tool()), ["task/tool"]),
-    "task with a context": (lambda: asyncio.create_task(tool(), context=contextvars.copy_context()), ["task/tool"]),
+    "task with a context": (lambda: task_in(contextvars.copy_context(), tool()), ["task/tool"]),
     "AnyIO task": (in_anyio_group, ["task/member"]),
     "wait_for": (lambda: asyncio.wait_for(tool(), TIMEOUT), []),
     "job": (lambda: job(draw), ["job/draw"]),
@@ -155,7 +164,10 @@ SHARED = contextvars.Context()
     "start",
     [
         awaiting,
-        lambda *args: asyncio.create_task(awaiting(*args), context=SHARED),
+        pytest.param(
+            lambda *args: task_in(SHARED, awaiting(*args)),
+            marks=pytest.mark.skipif(sys.version_info < (3, 11), reason="tasks cannot share a context yet"),
+        ),
         lambda *args: job(in_copy(partial(blocking, *args))),
         partial(anyio.to_thread.run_sync, blocking),
     ],
