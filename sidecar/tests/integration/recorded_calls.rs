@@ -35,15 +35,8 @@ fn responses_and_failures_are_recorded_once_and_survive_a_snapshot() {
     let calls = class.calls();
     assert!(calls.iter().all(|headers| headers["authorization"] == KEY), "{calls:?}");
 
-    let answers = class.until_equal();
-    class.restart_app(1);
-    assert_eq!(class.until_equal(), answers);
-    class.snapshot();
-    class.replace(2);
-    assert_eq!(class.until_equal(), answers);
-    assert!(class.members.all[2].status()["snapshots"]["restored"].is_number());
+    assert_rebuilds(&mut class);
     assert_eq!(class.calls().len(), calls.len());
-    assert!(class.members.all.iter().all(|member| member.trouble("NotDeterministic").is_none()));
 }
 
 #[test]
