@@ -460,7 +460,7 @@ mod tests {
         cluster.create_topic("t", 1, 1).expect("a topic");
         let connection = Connection::plain(cluster.bootstrap_servers().split(','), "test");
         let settings =
-            ProducerSettings { delivery_limit: Duration::from_secs(1), ..ProducerSettings::default() };
+            ProducerSettings { delivery_limit: Duration::from_secs(3), ..ProducerSettings::default() };
         let producer = Producer::open(&connection, &settings).expect("open");
         let client = || {
             let client = producer.inner.client.lock();
@@ -472,14 +472,20 @@ mod tests {
 
         let error = RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION;
         cluster.request_errors(RDKafkaApiKey::Produce, &vec![error; 100_000]);
-        let started = Instant::now();
-        while started.elapsed() < STALL_TIMEOUT + 3 * settings.delivery_limit {
-            assert!(
-                first.ptr_eq(&client()) || started.elapsed() >= STALL_TIMEOUT,
-                "the client was replaced too early"
-            );
-            producer.send("t", &record).await.expect_err("the broker rejects the append");
-        }
+        producer.send("t", &record).await.expect_err("the broker rejects the append");
+        let backdate_first_failure = |age: Duration| {
+            let client = first.upgrade().expect("the first client");
+            let context = client.client().context();
+            let since = Instant::now().checked_sub(age).expect("an earlier instant");
+            *context.failing.lock().get_mut("t").expect("the failure is recorded") = since;
+            // A later failure must not restart the period.
+            context.record_delivery("t", Err(Code::MessageTimedOut));
+        };
+        backdate_first_failure(settings.delivery_limit);
+        producer.inner.replace_if_stalled("t").await;
+        assert!(first.ptr_eq(&client()), "the client was replaced too early");
+        backdate_first_failure(STALL_TIMEOUT);
+        producer.send("t", &record).await.expect_err("the broker rejects the append");
         assert!(!first.ptr_eq(&client()), "the client was never replaced");
         cluster.clear_request_errors(RDKafkaApiKey::Produce);
         producer.send("t", &record).await.expect("append");

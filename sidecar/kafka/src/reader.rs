@@ -495,25 +495,26 @@ mod tests {
         producer.send("t", &record).await.expect("append");
 
         let first = Arc::downgrade(reader.consumer.client());
-        let started = Instant::now();
+        reader.mark_active();
+        reader.poll_end().await.expect("no check is pending");
+        assert!(reader.end_query.is_none(), "an active reader is not checked");
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let mut tolerated_checks = 0;
         while first.ptr_eq(&Arc::downgrade(reader.consumer.client())) {
-            assert!(
-                started.elapsed() < 3 * MAX_STALLED_CHECKS * IDLE_TIMEOUT,
-                "the client was never replaced"
-            );
+            assert!(Instant::now() < deadline, "the client was never replaced");
+            tolerated_checks = reader.stalled_checks;
+            // Make the next check due.
+            reader.last_active = Instant::now() - IDLE_TIMEOUT;
             match reader.next(10, 1000, Duration::from_millis(200)).await {
                 Ok(fetched) => read += fetched.records.len(),
                 Err(error) => assert!(matches!(error, Error::Unreachable { .. }), "{error:?}"),
             }
         }
-        assert!(
-            started.elapsed() >= (MAX_STALLED_CHECKS - 1) * IDLE_TIMEOUT,
-            "the client was replaced too early"
-        );
+        assert_eq!(tolerated_checks, MAX_STALLED_CHECKS - 1);
         assert_eq!((read, reader.position()), (1, 1));
         cluster.broker_round_trip_time(2, Duration::ZERO).expect("resume the follower");
         while read < 2 {
-            assert!(started.elapsed() < 4 * MAX_STALLED_CHECKS * IDLE_TIMEOUT, "reading never resumed");
+            assert!(Instant::now() < deadline, "reading never resumed");
             read +=
                 reader.next(10, 1000, IDLE_TIMEOUT).await.expect("the brokers are reachable").records.len();
         }

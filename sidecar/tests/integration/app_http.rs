@@ -293,40 +293,39 @@ async fn continuous_deliveries_do_not_starve_other_clients() {
     );
 }
 
-/// Makes `count` deliveries and returns the connection state before the first and after each. Starts over if
-/// that takes half a second, the age at which a connection is replaced.
-async fn deliveries(count: usize) -> (Server, HttpApp, Vec<Connected>) {
-    let first = Instant::now();
-    loop {
-        let started = Instant::now();
-        let server = Server::start(OK, false).await;
-        let app = server.apply();
-        let mut connected = vec![app.connect().await.unwrap()];
-        for _ in 0..count {
-            deliver(&app, &command()).await.unwrap();
-            connected.push(app.connect().await.unwrap());
-        }
-        if started.elapsed() < Duration::from_millis(500) {
-            return (server, app, connected);
-        }
-        assert!(
-            first.elapsed() < Duration::from_secs(60),
-            "every attempt took longer than the maximum connection age"
-        );
-    }
+/// Keeps paused time from advancing while the test waits for a socket, until the result is dropped. Tokio does
+/// not auto-advance while a blocking task runs.
+fn hold_clock() -> std::sync::mpsc::Sender<()> {
+    let (guard, dropped) = std::sync::mpsc::channel();
+    tokio::task::spawn_blocking(move || dropped.recv_timeout(Duration::from_secs(60)));
+    guard
 }
 
-#[tokio::test]
+/// Makes `count` deliveries and returns the connection state before the first and after each.
+async fn deliveries(count: usize) -> (Server, HttpApp, Vec<Connected>) {
+    let server = Server::start(OK, false).await;
+    let app = server.apply();
+    let mut connected = vec![app.connect().await.unwrap()];
+    for _ in 0..count {
+        deliver(&app, &command()).await.unwrap();
+        connected.push(app.connect().await.unwrap());
+    }
+    (server, app, connected)
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_connection_is_reused_until_it_has_been_idle_for_a_second() {
+    let _clock = hold_clock();
     let (server, app, connected) = deliveries(3).await;
     assert_eq!(connected, [Connected::Fresh, Connected::Kept, Connected::Kept, Connected::Kept]);
     assert_eq!(server.connections.load(Ordering::SeqCst), 1);
-    tokio::time::sleep(Duration::from_millis(1100)).await;
+    tokio::time::advance(Duration::from_secs(1)).await;
     assert_eq!(app.connect().await, Ok(Connected::Fresh));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nothing_is_delivered_after_a_disconnect_until_the_next_connect() {
+    let _clock = hold_clock();
     let (server, app, connected) = deliveries(1).await;
     assert_eq!(connected, [Connected::Fresh, Connected::Kept]);
     app.disconnect().await;

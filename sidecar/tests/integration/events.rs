@@ -153,7 +153,9 @@ fn outcomes_lost_on_every_agent_are_recovered_by_one_rebuild() {
     };
     assert_eq!(kept(&fixture), 0, "a snapshot was stored before its events");
 
-    fixture.members.all.iter_mut().for_each(|member| _ = member.terminate());
+    for member in &mut fixture.members.all {
+        member.terminate();
+    }
     fixture.members.start();
     fixture.members.until_ready();
     fixture.write(1, 30..35);

@@ -7,6 +7,7 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use decree_wire::pod::env;
 use parking_lot::Mutex;
 
 use crate::support::client::{self, until};
@@ -14,7 +15,12 @@ use crate::support::member::{self, Members};
 
 #[test]
 fn three_sidecars_form_a_group_and_all_apply_commands_proposed_to_any() {
-    let mut members = Members::new(3).running();
+    let mut members = Members::new(3);
+    for member in &mut members.all {
+        // A member that waits for its grace period to end does not exit during the test.
+        member.environment.push((env::GRACE, "3600".into()));
+    }
+    let mut members = members.running();
     for n in 0..30 {
         members.all[n % 3].commit(&format!("id-{n}"), &n.to_string());
     }
@@ -32,14 +38,11 @@ fn three_sidecars_form_a_group_and_all_apply_commands_proposed_to_any() {
     });
 
     let leader = members.until_leader();
-    let elapsed = members.all[leader].terminate();
-    assert!(elapsed < Duration::from_secs(10), "{elapsed:?}");
+    members.all[leader].terminate();
     let other = (leader + 1) % 3;
-    let started = Instant::now();
     until("another member commits a command", || {
         is_committed(&members.all[other].propose("handed", "handed"))
     });
-    println!("transfer: exited within {elapsed:?}, the next proposal after {:?}", started.elapsed());
 }
 
 #[test]

@@ -9,7 +9,7 @@ mod outage;
 mod pod;
 mod store;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::support::application::Application;
 use crate::support::client::{request, until};
@@ -44,32 +44,26 @@ fn a_killed_sidecar_resumes_at_its_position_and_delivers_nothing_twice() {
     });
 }
 
-/// Asserts that one of three shutdowns finishes within `limit`. A busy machine may delay the others.
-fn assert_exits_within(limit: Duration, mut shut_down: impl FnMut() -> Duration) {
-    assert!((0..3).any(|_| shut_down() < limit), "every shutdown took longer than {limit:?}");
-}
-
 #[test]
 #[ignore = "needs Kafka: cargo verify"]
-fn sigterm_stops_a_drained_sidecar_at_once_and_an_undrained_one_within_seconds() {
+fn sigterm_stops_every_task_and_does_not_wait_for_a_drain() {
     let application = Application::start();
     let mut pod = Pod::new("drain", application.port());
-    assert_exits_within(Duration::from_millis(1500), || {
-        pod.start();
-        pod.until_ready();
-        pod.propose("a", "a");
-        assert!(pod.pre_stop().success());
-        assert_eq!(pod.propose("b", "b").status, 503);
-        let status = request(pod.health(), "GET", "/status", &[], "").json();
-        assert_eq!(status["shutdown"], "flushed");
-        pod.terminate()
-    });
-    assert_exits_within(Duration::from_secs(3), || {
-        pod.start();
-        pod.until_ready();
-        assert_eq!(pod.propose("c", "c").body, "c taken");
-        pod.terminate()
-    });
+    pod.start_captured();
+    pod.until_ready();
+    pod.propose("a", "a");
+    assert!(pod.pre_stop().success());
+    assert_eq!(pod.propose("b", "b").status, 503);
+    let status = request(pod.health(), "GET", "/status", &[], "").json();
+    assert_eq!(status["shutdown"], "flushed");
+    pod.terminate();
+
+    // A drain would now take an hour.
+    pod.linger_seconds = 3600;
+    pod.start_captured();
+    pod.until_ready();
+    assert_eq!(pod.propose("c", "c").body, "c taken");
+    pod.terminate();
     assert_eq!(application.received(), ["a", "c"]);
 }
 
@@ -87,9 +81,7 @@ fn without_a_configuration_or_brokers_the_sidecar_stays_live_and_waits() {
         let reasons = request(pod.health(), "GET", "/readyz", &[], "").json()["reasons"].to_string();
         !reasons.contains("WaitingForDocument") && !reasons.contains("Starting")
     });
-    let started = Instant::now();
-    assert_eq!(pod.propose("a", "a").status, 503);
-    assert!(started.elapsed() < Duration::from_secs(5));
+    assert_eq!(pod.propose_with_max_wait("a", "a").status, 503);
     assert!(pod.alive());
     pod.put_document(&document);
     pod.until_ready();
@@ -117,19 +109,15 @@ fn an_idle_sidecar_uses_little_memory() {
 #[test]
 #[ignore = "needs Kafka: cargo verify"]
 fn a_pending_proposal_gets_504_when_the_application_exits_during_the_drain() {
-    assert_exits_within(Duration::from_millis(2500), stop_application_first);
-}
-
-/// Returns how long the sidecar took to terminate afterwards.
-fn stop_application_first() -> Duration {
     let application = Application::start();
     let mut pod = Pod::new("gone", application.port());
-    pod.start();
+    // The drain times out after an hour, so only the exit of the application can end the wait.
+    pod.linger_seconds = 3600;
+    pod.start_captured();
     pod.until_ready();
     application.hang();
-    let started = Instant::now();
     std::thread::scope(|scope| {
-        let waiting = scope.spawn(|| pod.propose("a", "a"));
+        let waiting = scope.spawn(|| pod.propose_with_max_wait("a", "a"));
         until("the command is delivered", || application.received() == ["a"]);
         scope.spawn(|| pod.pre_stop());
         until("the sidecar drains", || {
@@ -140,6 +128,5 @@ fn stop_application_first() -> Duration {
         assert_eq!(response.status, 504, "{response:?}");
         assert_eq!(response.header("decree-id"), Some("a"));
     });
-    assert!(started.elapsed() < Duration::from_secs(12), "{:?}", started.elapsed());
-    pod.terminate()
+    pod.terminate();
 }

@@ -141,7 +141,7 @@ mod tests {
         writer.apply_watcher_event(&watcher::Event::InitDone);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn every_concurrent_lookup_completes_once_the_cache_has_synced() {
         let (cached, mut writer) = cached();
         // Each lookup runs in a separate task, so that the waiters have different wakers.

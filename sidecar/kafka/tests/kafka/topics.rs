@@ -128,20 +128,31 @@ async fn setting_one_configuration_entry_leaves_the_others_unchanged() {
     assert!(matches!(&result, Err(Error::Invalid { detail, .. }) if detail.contains("soon")), "{result:?}");
 }
 
-#[tokio::test]
-async fn admin_calls_fail_in_time_and_name_the_unreachable_brokers() {
-    let connection = Connection::plain(["127.0.0.1:1"], "test");
-    let admin = Admin::open(&connection, Duration::from_secs(1)).expect("the settings are valid");
-    let started = tokio::time::Instant::now();
-    for result in [
+/// Makes one call of each kind, and returns their errors.
+async fn failing_calls(admin: &Admin) -> [Error; 4] {
+    [
         admin.topic("t").await.map(|_| ()),
         admin.topic_config("t").await.map(|_| ()),
         admin.watermarks("t").await.map(|_| ()),
         admin.committed("g", "t").await.map(|_| ()),
-    ] {
-        let error = result.expect_err("no broker is listening");
-        assert!(matches!(error, Error::Unreachable { .. }), "{error:?}");
-        assert!(error.to_string().contains("127.0.0.1:1"), "{error}");
-    }
-    assert!(started.elapsed() < Duration::from_secs(9), "{:?}", started.elapsed());
+    ]
+    .map(|result| result.expect_err("no broker is listening"))
+}
+
+#[tokio::test]
+async fn admin_calls_fail_in_time_and_name_the_unreachable_brokers() {
+    let connection = Connection::plain(["127.0.0.1:1"], "test");
+    let open = |timeout| Admin::open(&connection, timeout).expect("the settings are valid");
+    let calls = async {
+        for error in failing_calls(&open(Duration::from_secs(1))).await {
+            assert!(matches!(error, Error::Unreachable { .. }), "{error:?}");
+            assert!(error.to_string().contains("127.0.0.1:1"), "{error}");
+        }
+        // This takes minutes if any call falls back to librdkafka's socket timeout.
+        let admin = open(Duration::from_millis(20));
+        for _ in 0..15 {
+            failing_calls(&admin).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), calls).await.expect("every call uses the client's timeout");
 }

@@ -1,14 +1,18 @@
 //! Every call returns in time, with either a response or an error that tells whether the peer may have
 //! received it.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use decree_sidecar::backend::raft::peers::{Error, MAX_BODY_BYTES};
+use tokio::time::timeout;
 
 use super::listener::{CALL_TIMEOUT, Caller, Listener};
 use super::proxy::Proxy;
 use crate::support::authority::Authority;
+
+/// A call timeout that does not expire during a test.
+const NEVER: Duration = Duration::from_secs(3600);
 
 #[tokio::test]
 async fn concurrent_calls_share_one_connection_and_carry_the_callers_identity() {
@@ -38,8 +42,7 @@ async fn bodies_up_to_the_limit_pass_and_larger_ones_are_rejected() {
     let caller = Caller::new(authority.agent("a-1"));
     caller.wait_until_reachable(&listener.target("a-0")).await;
     let large = Bytes::from(vec![7; MAX_BODY_BYTES]);
-    let response =
-        caller.peers.call(&listener.target("a-0"), "/size", large, CALL_TIMEOUT * 4).await.unwrap();
+    let response = caller.peers.call(&listener.target("a-0"), "/size", large, CALL_TIMEOUT).await.unwrap();
     assert_eq!(response, MAX_BODY_BYTES.to_string());
     let larger = Bytes::from(vec![7; MAX_BODY_BYTES + 1]);
     let refused = caller.peers.call(&listener.target("a-0"), "/size", larger, CALL_TIMEOUT).await;
@@ -59,28 +62,21 @@ async fn errors_distinguish_unsent_requests_from_possibly_received_ones() {
         async move { peers.call(&target, path, Bytes::new(), limit).await }
     };
     caller.wait_until_reachable(&target).await;
-    let started = Instant::now();
-    let timed_out = call("/hang", Duration::from_millis(200)).await;
+    let timed_out =
+        timeout(CALL_TIMEOUT, call("/hang", Duration::from_millis(200))).await.expect("the call times out");
     assert!(matches!(timed_out, Err(Error::NoAnswer { .. })), "{timed_out:?}");
-    assert!(started.elapsed() < CALL_TIMEOUT);
 
-    let in_flight = tokio::spawn(call("/slow", CALL_TIMEOUT));
+    let in_flight = tokio::spawn(call("/slow", NEVER));
     listener.wait_for_slow_call().await;
     drop(listener);
-    let lost = in_flight.await.unwrap();
+    let lost = timeout(CALL_TIMEOUT, in_flight).await.expect("a lost connection fails the call").unwrap();
     assert!(matches!(lost, Err(Error::NoAnswer { .. })), "{lost:?}");
-    assert!(started.elapsed() < CALL_TIMEOUT, "a lost connection fails before the timeout");
 
     let unreachable = call("/echo", CALL_TIMEOUT).await;
     assert!(matches!(unreachable, Err(Error::NotSent { .. })), "{unreachable:?}");
 
     let listener = Listener::open_at(address, authority.agent("a-0")).await;
-    let started = Instant::now();
-    while let Err(error) = call("/echo", CALL_TIMEOUT).await {
-        assert!(matches!(error, Error::NotSent { .. }), "{error:?}");
-        assert!(started.elapsed() < CALL_TIMEOUT, "the client reconnects");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    caller.wait_until_reachable(&target).await;
     listener.close().await;
 }
 
@@ -93,16 +89,17 @@ async fn an_unresponsive_connection_is_dropped_and_reestablished() {
     let target = proxy.target("a-0");
     caller.wait_until_reachable(&target).await;
     proxy.partition();
-    let started = Instant::now();
     let timed_out = caller.peers.call(&target, "/echo", Bytes::new(), Duration::from_millis(100)).await;
     assert!(matches!(timed_out, Err(Error::NoAnswer { .. })), "{timed_out:?}");
-    let lost = caller.peers.call(&target, "/echo", Bytes::new(), CALL_TIMEOUT * 4).await;
+    let call = caller.peers.call(&target, "/echo", Bytes::new(), NEVER);
+    let lost = timeout(CALL_TIMEOUT, call).await.expect("an unanswered ping fails the call");
     assert!(matches!(lost, Err(Error::NoAnswer { .. } | Error::NotSent { .. })), "{lost:?}");
-    assert!(started.elapsed() < CALL_TIMEOUT, "the ping times out before the call does");
     proxy.heal();
-    let started = Instant::now();
-    while caller.peers.call(&target, "/echo", Bytes::new(), CALL_TIMEOUT).await.is_err() {
-        assert!(started.elapsed() < CALL_TIMEOUT * 2, "the client reconnects");
-    }
+    let reconnect = async {
+        while caller.peers.call(&target, "/echo", Bytes::new(), NEVER).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(CALL_TIMEOUT, reconnect).await.expect("the client reconnects");
     assert!(proxy.connections() >= 2);
 }

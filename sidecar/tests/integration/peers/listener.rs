@@ -18,14 +18,22 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Guards against a hang. It is below the server's request timeout, which would otherwise end a stuck call.
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// The events of a call to `/slow`, which responds only when the test releases it.
+#[derive(Default)]
+struct SlowCall {
+    arrived: Notify,
+    released: Notify,
+}
 
 /// A peer listener that runs until it is dropped.
 pub(crate) struct Listener {
     pub(crate) address: SocketAddr,
     pub(crate) metrics: Metrics,
     pub(crate) identity: watch::Sender<Option<Arc<Identity>>>,
-    slow_call: Arc<Notify>,
+    slow_call: Arc<SlowCall>,
     stop: CancellationToken,
     task: JoinHandle<()>,
 }
@@ -47,7 +55,7 @@ impl Listener {
         let (identity, identities) = watch::channel(Some(identity));
         let (metrics, stop) = (Metrics::default(), CancellationToken::new());
         let refusals = Refusals::new(metrics.clone());
-        let slow_call = Arc::new(Notify::new());
+        let slow_call = Arc::new(SlowCall::default());
         let task = tokio::spawn(serve(socket, router(slow_call.clone()), identities, refusals, stop.clone()));
         Self { address, metrics, identity, slow_call, stop, task }
     }
@@ -59,7 +67,14 @@ impl Listener {
 
     /// Waits until the next call to `/slow` has reached its handler.
     pub(crate) async fn wait_for_slow_call(&self) {
-        tokio::time::timeout(CALL_TIMEOUT, self.slow_call.notified()).await.expect("the slow call arrives");
+        tokio::time::timeout(CALL_TIMEOUT, self.slow_call.arrived.notified())
+            .await
+            .expect("the slow call arrives");
+    }
+
+    /// Lets the pending call to `/slow` respond.
+    pub(crate) fn release_slow_call(&self) {
+        self.slow_call.released.notify_one();
     }
 
     /// The number of peers rejected for `reason`.
@@ -99,23 +114,20 @@ impl Caller {
     pub(crate) async fn wait_until_reachable(&self, target: &Target) {
         let started = Instant::now();
         while let Err(error) = self.peers.call(target, "/echo", Bytes::new(), CALL_TIMEOUT).await {
-            assert!(
-                matches!(error, Error::NotSent { .. }) && started.elapsed() < 4 * CALL_TIMEOUT,
-                "{error:?}"
-            );
+            assert!(matches!(error, Error::NotSent { .. }) && started.elapsed() < CALL_TIMEOUT, "{error:?}");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 }
 
-fn router(slow_call: Arc<Notify>) -> Router {
+fn router(slow_call: Arc<SlowCall>) -> Router {
     let echo = |Extension(peer): Extension<Peer>, body: Bytes| async move {
         format!("{} says {}", peer.pod, String::from_utf8_lossy(&body))
     };
     let size = |body: Bytes| async move { body.len().to_string() };
     let slow = move || async move {
-        slow_call.notify_one();
-        tokio::time::sleep(Duration::from_secs(2)).await;
+        slow_call.arrived.notify_one();
+        slow_call.released.notified().await;
         "at last"
     };
     Router::new()

@@ -46,6 +46,7 @@ async fn rotating_the_ca_with_an_overlap_fails_no_call() {
             call("/echo").await.unwrap().unwrap();
             assert!(rotated.elapsed() < CALL_TIMEOUT, "a new certificate opens a new connection");
         }
+        listener.release_slow_call();
         assert_eq!(in_flight.await.unwrap().unwrap(), "at last", "the call in flight completes");
         listener.identity.send_replace(listener_identity);
         call("/echo").await.unwrap().unwrap();

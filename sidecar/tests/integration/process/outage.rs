@@ -3,7 +3,6 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::time::{Duration, Instant};
 
 use super::pod::Pod;
 use crate::support::application::Application;
@@ -38,9 +37,7 @@ fn assert_rejected(pod: &Pod, rounds: usize) {
 
 /// Asserts that thousands of rejected proposals do not grow the process.
 fn assert_rejected_without_growth(pod: &Pod) {
-    let started = Instant::now();
-    assert_eq!(pod.propose("patient", "x").status, 503);
-    assert!(started.elapsed() < Duration::from_secs(10), "the rejection took {:?}", started.elapsed());
+    assert_eq!(pod.propose_with_max_wait("patient", "x").status, 503);
     assert_rejected(pod, ROUNDS);
     let before = pod.resident_kib();
     assert_rejected(pod, 2 * ROUNDS);

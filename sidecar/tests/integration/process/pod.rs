@@ -5,13 +5,14 @@ use std::io::Read;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use decree_kafka::{
     Admin, Connection, Header, NewRecord, NewTopic, Producer, ProducerSettings, PropagationWaiter,
 };
 use decree_wire::control::Control;
 use decree_wire::document::{Document, Mode};
+use decree_wire::pod::env;
 use decree_wire::record::encode_control;
 
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
@@ -26,6 +27,8 @@ pub(crate) struct Pod {
     brokers: String,
     topic: String,
     topic_id: String,
+    /// The duration of the application's `preStop` sleep, from the next start on.
+    pub(crate) linger_seconds: u64,
     child: Option<Child>,
 }
 
@@ -60,6 +63,7 @@ impl Pod {
             brokers,
             topic,
             topic_id,
+            linger_seconds: 0,
             child: None,
         };
         for folder in ["document", "state", "run"] {
@@ -137,6 +141,8 @@ impl Pod {
             .env("DECREE_POD", "a-0")
             .env("DECREE_CLASS", "a")
             .env("DECREE_RESTART", "Container")
+            .env(env::LINGER, self.linger_seconds.to_string())
+            .env(env::GRACE, (self.linger_seconds + 30).to_string())
             .env("DECREE_LOG", "info");
         for (flag, folder) in [("--document", "document"), ("--state", "state"), ("--run", "run")] {
             command.arg(flag).arg(self.path(folder));
@@ -175,13 +181,13 @@ impl Pod {
         }
     }
 
-    /// Sends SIGTERM, asserts a clean exit and returns how long it took.
-    pub(crate) fn terminate(&mut self) -> Duration {
-        let mut child = self.child.take().unwrap();
-        let started = Instant::now();
-        let sent = Command::new("kill").arg("-TERM").arg(child.id().to_string()).status().unwrap();
-        assert!(sent.success() && child.wait().unwrap().success());
-        started.elapsed()
+    /// Sends SIGTERM and asserts a clean exit in which every task stopped by itself. Requires
+    /// [`Pod::start_captured`].
+    pub(crate) fn terminate(&mut self) {
+        let pid = self.child.as_ref().unwrap().id();
+        assert!(Command::new("kill").arg("-TERM").arg(pid.to_string()).status().unwrap().success());
+        let (status, output) = self.wait_for_exit();
+        assert!(status.success() && !output.contains("abandoning tasks"), "{status}: {output}");
     }
 
     pub(crate) fn pre_stop(&self) -> ExitStatus {
@@ -199,6 +205,11 @@ impl Pod {
 
     pub(crate) fn propose(&self, id: &str, body: &str) -> TestResponse {
         request(self.address(0), "POST", "/v1/commands", &[("ce-id", id)], body)
+    }
+
+    /// Proposes with a wait that outlasts the client's read timeout, so a response cannot be due to its expiry.
+    pub(crate) fn propose_with_max_wait(&self, id: &str, body: &str) -> TestResponse {
+        request(self.address(0), "POST", "/v1/commands", &[("ce-id", id), ("prefer", "wait=300")], body)
     }
 
     pub(crate) fn resident_kib(&self) -> u64 {

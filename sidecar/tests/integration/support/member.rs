@@ -4,7 +4,6 @@ use std::fs::File;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
 
 use decree_wire::document::group::{Fixed, FixedMember, Group, IdentityFiles};
 use decree_wire::document::{Class, Document, Mode};
@@ -312,13 +311,12 @@ impl Member {
         self.child.as_mut().unwrap().try_wait().unwrap().is_some_and(|status| status.success())
     }
 
-    /// Sends SIGTERM, asserts a clean exit and returns how long it took.
-    pub(crate) fn terminate(&mut self) -> Duration {
-        let mut child = self.child.take().unwrap();
-        let started = Instant::now();
-        let sent = Command::new("kill").arg("-TERM").arg(child.id().to_string()).status().unwrap();
-        assert!(sent.success() && child.wait().unwrap().success());
-        started.elapsed()
+    /// Sends SIGTERM and waits for a clean exit.
+    pub(crate) fn terminate(&mut self) {
+        self.signal();
+        until("the member exits", || self.has_exited() || self.has_failed());
+        assert!(self.has_exited(), "{} failed", self.pod);
+        self.child = None;
     }
 
     /// Waits for the process to exit by itself and restarts it, like the kubelet.

@@ -324,6 +324,8 @@ impl From<decree_kafka::Error> for Error {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
     use crate::backend::kafka::topics::conformance;
 
@@ -334,9 +336,8 @@ mod tests {
         let error = topics.brokers().await.unwrap_err();
         assert_eq!(error.reason(), "KafkaUnreachable");
         assert!(error.to_string().contains("127.0.0.1:1"), "{error}");
-        let started = Instant::now();
-        assert_eq!(topics.topic("t").await.unwrap_err(), error);
-        assert!(started.elapsed() < Duration::from_secs(1));
+        tokio::time::pause();
+        assert_eq!(topics.topic("t").now_or_never().expect("no request is sent").unwrap_err(), error);
     }
 
     #[tokio::test]
