@@ -242,8 +242,9 @@ async fn an_empty_body_gets_a_content_length_unless_the_method_is_safe() {
 }
 
 #[tokio::test]
+#[ignore = "needs IPv6: cargo verify"]
 async fn an_application_that_listens_only_on_ipv6_is_reached() {
-    let Ok(listener) = TcpListener::bind("[::1]:0").await else { return }; // a machine without IPv6
+    let listener = TcpListener::bind("[::1]:0").await.unwrap();
     let server = Server::on(listener, OK, false);
     let app = server.app(Target::Apply { path: "/decisions".into() }, Some("/health"));
     assert_eq!(app.healthy().await, Ok(()));

@@ -129,8 +129,9 @@ async fn other_requests_are_forwarded_without_hop_by_hop_headers() {
 }
 
 #[tokio::test]
+#[ignore = "needs IPv6: cargo verify"]
 async fn an_application_that_listens_only_on_ipv6_is_reached() {
-    let Ok(listener) = TcpListener::bind("[::1]:0").await else { return }; // a machine without IPv6
+    let listener = TcpListener::bind("[::1]:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let router = Router::new().fallback(|| async { "six" });
     tokio::spawn(async move { axum::serve(listener, router).await });

@@ -128,8 +128,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs IPv6: cargo verify"]
     fn ipv4_and_ipv6_listeners_are_listed_but_connections_are_not() {
-        let Ok(listener) = TcpListener::bind("[::1]:0") else { return }; // a machine without IPv6
+        let listener = TcpListener::bind("[::1]:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let _client = std::net::TcpStream::connect(("::1", port)).unwrap();
         let _server = listener.accept().unwrap();
