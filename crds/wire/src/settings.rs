@@ -114,8 +114,23 @@ impl Settings {
         if self.classes.is_empty() {
             self.classes.insert(String::new(), ClassSettings::default());
         }
-        let mut origin = Some(Box::new(origin));
-        self.classes.values_mut().for_each(|class| class.extensions.origin = origin.take());
+        self.change_engine_settings(|engine| engine.origin = Some(origin));
+    }
+
+    /// The settings of the whole engine that are in effect at the log's level.
+    #[must_use]
+    pub fn engine_settings(&self) -> EngineSettings {
+        let mut engine = EngineSettings::decode(self.classes.values());
+        engine.read_only &= self.level() >= READ_ONLY_LEVEL;
+        engine.schedules.retain(|_, _| self.level() >= SCHEDULES_LEVEL);
+        engine
+    }
+
+    /// Changes the settings of the whole engine.
+    pub fn change_engine_settings(&mut self, change: impl FnOnce(&mut EngineSettings)) {
+        let mut engine = EngineSettings::decode(self.classes.values());
+        change(&mut engine);
+        engine.encode(self.classes.values_mut());
     }
 
     /// The first position of the deduplication window at `position`.
@@ -157,6 +172,45 @@ impl Settings {
                 Some(format!("protocol level {} has no generator {}", self.level(), hook.generator))
             }
         })
+    }
+}
+
+/// The settings that apply to every class. They are stored in [`ClassExtensions`], because [`Settings`] cannot grow.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct EngineSettings {
+    /// The schedules, by name.
+    pub schedules: BTreeMap<String, Schedule>,
+    /// Every new command is void.
+    pub read_only: bool,
+    /// The log was started for `spec.import`.
+    pub imports: bool,
+    /// Where the log's earlier entries came from, if they were imported.
+    pub origin: Option<Origin>,
+}
+
+impl EngineSettings {
+    /// Collects the settings from an engine's classes.
+    pub fn decode<'a>(classes: impl DoubleEndedIterator<Item = &'a ClassSettings>) -> Self {
+        let mut engine = Self::default();
+        for ClassSettings { extensions, .. } in classes.rev() {
+            engine.schedules.extend(extensions.schedules.clone());
+            engine.read_only |= extensions.read_only;
+            engine.imports |= extensions.imports;
+            engine.origin = extensions.origin.as_deref().cloned().or(engine.origin);
+        }
+        engine
+    }
+
+    /// Stores the flags in every class, and the rest in the first. Schedules stay in a class that already has some.
+    pub fn encode<'a>(mut self, classes: impl Iterator<Item = &'a mut ClassSettings>) {
+        let all: Vec<_> = classes.map(|class| &mut class.extensions).collect();
+        let holder = all.iter().position(|extensions| !extensions.schedules.is_empty()).unwrap_or(0);
+        for (index, extensions) in all.into_iter().enumerate() {
+            (extensions.read_only, extensions.imports) = (self.read_only, self.imports);
+            extensions.origin = self.origin.take().map(Box::new);
+            extensions.schedules = if index == holder { self.schedules.clone() } else { BTreeMap::new() };
+        }
     }
 }
 
@@ -258,11 +312,10 @@ pub struct ClassExtensions {
     /// The upstreams whose responses to a command's calls are recorded in the log. Needs [`RECORDING_LEVEL`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub recorded: Vec<String>,
-    /// The engine's schedules, by name. They apply to every class, but one class holds them, because [`Settings`]
-    /// cannot grow. Needs [`SCHEDULES_LEVEL`].
+    /// See [`EngineSettings`]. Needs [`SCHEDULES_LEVEL`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub schedules: BTreeMap<String, Schedule>,
-    /// Makes every new command void. Set in any class, it applies to all. Needs [`READ_ONLY_LEVEL`].
+    /// See [`EngineSettings`]. Needs [`READ_ONLY_LEVEL`].
     #[serde(skip_serializing_if = "is_false")]
     pub read_only: bool,
     /// Commands are delivered without their [invalid attributes](crate::validity). Needs [`ATTRIBUTES_LEVEL`].
@@ -274,10 +327,10 @@ pub struct ClassExtensions {
     /// The JSON pointers that state hashes leave out. Needs [`STATE_IGNORE_LEVEL`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub state_ignore: Vec<String>,
-    /// The log was started for `spec.import`. Set in any class, it applies to all. Needs [`IMPORT_MARK_LEVEL`].
+    /// See [`EngineSettings`]. Needs [`IMPORT_MARK_LEVEL`].
     #[serde(skip_serializing_if = "is_false")]
     pub imports: bool,
-    /// See [`Settings::origin`]. One class holds it for all.
+    /// See [`EngineSettings`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<Box<Origin>>,
 }
@@ -396,4 +449,23 @@ pub enum DigestOf {
     Status,
     /// Agents are not compared.
     None,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_of_the_engines_settings_leaves_the_others_where_they_are_stored() {
+        let mut classes = [ClassSettings::default(), ClassSettings::default()];
+        let schedules = BTreeMap::from([("expire".to_owned(), Schedule::default())]);
+        let engine = EngineSettings { schedules, read_only: true, ..EngineSettings::default() };
+        engine.clone().encode(classes.iter_mut().rev());
+        assert_eq!(EngineSettings::decode(classes.iter()), engine);
+        EngineSettings { read_only: false, imports: true, ..engine }.encode(classes.iter_mut());
+        let stored = classes
+            .map(|class| class.extensions)
+            .map(|own| (own.schedules.len(), own.read_only, own.imports));
+        assert_eq!(stored, [(0, false, true), (1, false, true)]);
+    }
 }

@@ -193,6 +193,12 @@ impl Engine {
         self.settings_at(cluster, None)
     }
 
+    /// The settings that apply to every class.
+    #[cfg(feature = "controller")]
+    pub(crate) fn engine_settings(&self) -> decree_wire::settings::EngineSettings {
+        decree_wire::settings::EngineSettings::decode(self.classes.iter().map(|class| &class.settings))
+    }
+
     /// Like [`Self::settings`], for a log at this protocol level.
     #[must_use]
     pub fn settings_at(&self, cluster: &str, level: Option<u32>) -> Settings {

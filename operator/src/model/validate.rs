@@ -10,6 +10,7 @@ use decree_wire::document::Mechanism;
 use decree_wire::document::proxy::DEFAULT_MAX_BODY;
 use decree_wire::position::EngineName;
 use decree_wire::record::MAX_VALUE;
+use decree_wire::settings::EngineSettings;
 
 use crate::model::conditions::{Problem, ValidationErrors};
 use crate::model::spec::{Backend, Class, Engine, Kafka};
@@ -47,18 +48,16 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
     let recorded =
         spec.upstreams.iter().filter(|upstream| upstream.record).map(|upstream| upstream.name.clone());
     classes.iter_mut().for_each(|class| class.settings.extensions.recorded = recorded.clone().collect());
-    classes.iter_mut().for_each(|class| class.settings.extensions.read_only = spec.read_only);
-    classes.iter_mut().for_each(|class| class.settings.extensions.imports = spec.import.is_some());
     class::check_enrichments(spec, &mut errors);
     errors.require(!spec.agents.is_empty(), "spec.agents must have at least one class");
     unique(classes.iter().map(|class| &class.name), "spec.agents[].class", &mut errors);
     let services = classes.iter().filter_map(|class| class.service.as_ref()).map(|service| &service.name);
     unique(services, "spec.agents[].replicate.service.name", &mut errors);
     unique(spec.schedules.iter().map(|schedule| &schedule.name), "spec.schedules[].name", &mut errors);
-    let schedules = schedules::schedules(spec, &mut errors);
-    if let Some(first) = classes.first_mut() {
-        first.settings.extensions.schedules = schedules;
-    }
+    let mut shared = EngineSettings::default();
+    shared.schedules = schedules::schedules(spec, &mut errors);
+    (shared.read_only, shared.imports) = (spec.read_only, spec.import.is_some());
+    shared.encode(classes.iter_mut().map(|class| &mut class.settings));
     let heartbeat = Duration::from(spec.failure_detection.heartbeat);
     errors.require(
         !spec.failure_detection.heartbeat.is_negative() && heartbeat >= Duration::from_millis(100),

@@ -6,8 +6,8 @@ use crate::group::{Durability, Genesis};
 use crate::hook::{GENERATOR, newest_generator};
 use crate::position::Incarnation;
 use crate::settings::{
-    ATTRIBUTES_LEVEL, DETERMINISTIC_LEVEL, FIELD_ORDER_LEVEL, READ_ONLY_LEVEL, RECORDING_LEVEL,
-    SCHEDULES_LEVEL, STATE_IGNORE_LEVEL, Settings,
+    ATTRIBUTES_LEVEL, DETERMINISTIC_LEVEL, EngineSettings, FIELD_ORDER_LEVEL, READ_ONLY_LEVEL,
+    RECORDING_LEVEL, SCHEDULES_LEVEL, STATE_IGNORE_LEVEL, Settings,
 };
 
 /// Configuration of the Raft group formed by the engine's sidecars.
@@ -148,7 +148,8 @@ impl Group {
                 settings.totals.as_ref() == settings.enabled_totals(),
                 "group.fixed.settings.totals requires group.fixed.settings.level 3",
             );
-            for (name, schedule) in settings.classes.values().flat_map(|class| &class.extensions.schedules) {
+            let engine = EngineSettings::decode(settings.classes.values());
+            for (name, schedule) in &engine.schedules {
                 check(settings.level() >= SCHEDULES_LEVEL, "schedules require group.fixed.settings.level 9");
                 for error in schedule.validation_errors() {
                     check(false, &format!("schedule {name}: {error}"));
@@ -167,8 +168,7 @@ impl Group {
                 "deterministic.generator must be 1, or 2 with group.fixed.settings.level 11",
             );
             check(
-                settings.level() >= READ_ONLY_LEVEL
-                    || settings.classes.values().all(|class| !class.extensions.read_only),
+                settings.level() >= READ_ONLY_LEVEL || !engine.read_only,
                 "readOnly requires group.fixed.settings.level 10",
             );
             check(

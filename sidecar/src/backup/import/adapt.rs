@@ -68,10 +68,9 @@ impl Adapter {
     /// The entry at position 0 of a seed that was created at `log_time`, and the settings in it.
     pub(super) fn seed_settings(&self, log_time: i64) -> (StoredEntry, Settings) {
         let mut settings = self.own.clone();
-        for class in settings.classes.values_mut() {
-            // Schedules start with the engine, and the seed's requests must not be void.
-            (class.extensions.schedules, class.extensions.read_only) = (BTreeMap::new(), false);
-        }
+        // Schedules start with the engine, and the seed's requests must not be void.
+        settings
+            .change_engine_settings(|engine| (engine.schedules, engine.read_only) = (BTreeMap::new(), false));
         self.settings(&mut settings);
         let entry = Entry {
             position: Position(0),

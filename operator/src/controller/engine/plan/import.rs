@@ -12,7 +12,7 @@ use crate::remediation::detector::suspect::Liveness;
 
 /// Whether the log with these settings was started for an import. `None` if they predate the mark, but not imports.
 fn is_for_import(settings: &Settings) -> Option<bool> {
-    let is_marked = settings.classes.values().any(|class| class.extensions.imports);
+    let is_marked = settings.engine_settings().imports;
     (!(IMPORT_LEVEL..IMPORT_MARK_LEVEL).contains(&settings.level())).then_some(is_marked)
 }
 

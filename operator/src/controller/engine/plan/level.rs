@@ -77,13 +77,12 @@ fn ignores_state(engine: &Engine) -> bool {
 }
 
 fn has_schedules(engine: &Engine) -> bool {
-    engine.classes.iter().any(|class| !class.settings.extensions.schedules.is_empty())
+    !engine.engine_settings().schedules.is_empty()
 }
 
 /// Names the sidecars that cannot fire the engine's `@every` schedules.
 fn pending_intervals(engine: &Engine, fetched: &Fetched) -> Option<String> {
-    let mut schedules = engine.classes.iter().flat_map(|class| class.settings.extensions.schedules.values());
-    schedules.find(|schedule| schedule.timetable.is_interval())?;
+    engine.engine_settings().schedules.values().find(|schedule| schedule.timetable.is_interval())?;
     let behind = outdated::below_level(&fetched.view, &fetched.pods, INTERVAL_LEVEL);
     (!behind.is_empty()).then(|| {
         let behind = pods::format_names(behind);

@@ -24,7 +24,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The settings with writes allowed.
 pub(super) fn writable(mut settings: Settings) -> Settings {
-    settings.classes.values_mut().for_each(|class| class.extensions.read_only = false);
+    settings.change_engine_settings(|engine| engine.read_only = false);
     settings
 }
 
