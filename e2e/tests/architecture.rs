@@ -15,9 +15,10 @@ use architecture::imports::{self, Edges};
 use architecture::tree;
 
 /// Each crate's name, its folder and the workspace crates that it may depend on.
-const CRATES: [(&str, &str, &[&str]); 13] = [
+const CRATES: [(&str, &str, &[&str]); 14] = [
     ("decree-wire", "crds/wire", &[]),
-    ("decree-crds", "crds", &["decree-wire"]),
+    ("decree-no-schema", "crds/no-schema", &[]),
+    ("decree-crds", "crds", &["decree-wire", "decree-no-schema"]),
     ("decree-tls", "sidecar/tls", &[]),
     ("decree-kafka", "sidecar/kafka", &["decree-wire", "decree-tls"]),
     ("decree-pulsar", "sidecar/pulsar", &["decree-wire", "decree-tls"]),
@@ -131,12 +132,30 @@ fn the_core_of_the_replica_has_no_async_code_io_or_clock() {
     let effects =
         ["async", "await", "tokio", "tracing", "Instant", "SystemTime", "now_ms", "fs", "io", "Mutex"];
     let driver = ["Journal", "ReplicaState", "Dispatcher", "Log", "App", "Snapshots", "Events"];
-    for file in tree::files(&replica.join("core")).into_iter().chain([replica.join("core.rs")]) {
+    assert_no_word(&replica.join("core"), &[&effects[..], &driver].concat());
+}
+
+#[test]
+fn observers_reach_neither_the_rest_of_the_replica_nor_each_other() {
+    let shared = ["ReplicaState", "Publisher", "Writers", "Progress", "Handle", "Journal"];
+    let driver = ["Context", "Core", "Checkpointer", "Dispatcher", "Log", "App"];
+    assert_no_word(&root().join("sidecar/src/replica/observers"), &[shared, driver].concat());
+
+    let mut edges = imports::edges(&tree::modules(&root().join("sidecar/src/lib.rs")));
+    edges.retain(|name, _| name.starts_with("replica::observers::"));
+    assert!(!edges.is_empty());
+    for (observer, imported) in edges {
+        assert_eq!(imported.iter().find(|name| name.starts_with("replica::observers")), None, "{observer}");
+    }
+}
+
+/// Checks the code of a module and its submodules.
+fn assert_no_word(module: &Path, forbidden: &[&str]) {
+    for file in tree::files(module).into_iter().chain([module.with_extension("rs")]) {
         let text = std::fs::read_to_string(&file).unwrap();
         let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
         let mut words = code.flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && c != '_'));
-        let found = words.find(|word| effects.contains(word) || driver.contains(word));
-        assert_eq!(found, None, "{}", file.display());
+        assert_eq!(words.find(|word| forbidden.contains(word)), None, "{}", file.display());
     }
 }
 

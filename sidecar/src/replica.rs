@@ -4,7 +4,7 @@
 //! ```text
 //!   apply_loop ─ entries ─▶ driver ◀─ inputs, effects ─▶ core
 //!     │    │                  ├─▶ delivery ─▶ application
-//!     │    └─▶ restore        ├─▶ checkpointer ─▶ journal, and the state that a Handle reads
+//!     │    └─▶ restore        ├─▶ checkpointer ─▶ journal, and the status that a Handle reads
 //!     └─▶ recovery            └─▶ observers: events, totals, history, state checks, snapshots
 //! ```
 
@@ -46,6 +46,7 @@ mod monitor;
 mod observer;
 mod observers;
 mod progress;
+mod publisher;
 mod recent;
 mod recovery;
 mod replay_rate;
@@ -58,7 +59,9 @@ mod snapshot;
 mod state;
 mod state_checker;
 mod state_endpoints;
+mod status;
 mod streams;
+mod traffic;
 mod waiters;
 
 use self::core::decision::ActiveSettings;
@@ -68,8 +71,11 @@ use checkpointer::{Checkpointer, Current};
 use context::Context;
 use delivery::Dispatcher;
 use journal::open::Recovered;
+use monitor::Monitor;
 use observer::{Observer, Reset};
 use observers::Observers;
+use observers::replay_check::ReplayCheck;
+use publisher::Writers;
 use schema::{Checkpoint, DeliveryIntent};
 use state::ReplicaState;
 
@@ -78,7 +84,6 @@ pub(crate) use self::core::totals::{AppliedTotals, LogTotals};
 pub use config::Config;
 pub(crate) use diagnosis::READ_ONLY;
 pub use handle::Handle;
-pub(crate) use handle::PassThroughGuard;
 pub(crate) use history_writer::HistoryWriter;
 pub use journal::Error;
 pub(crate) use journal::{Journal, crash, fuzz};
@@ -88,6 +93,7 @@ pub(crate) use snapshot::{SnapshotAccess, Values};
 pub(crate) use state_checker::StateChecker;
 pub(crate) use state_endpoints::{StateEndpoints, StateTransfer};
 pub(crate) use streams::Streams;
+pub(crate) use traffic::PassThroughGuard;
 
 #[doc(hidden)]
 pub use crate::compat::in_replica::*;
@@ -96,7 +102,7 @@ pub use crate::compat::in_replica::*;
 #[derive(Debug)]
 pub struct Replica {
     context: Context,
-    app: Arc<dyn App>,
+    monitor: Monitor,
 }
 
 impl Replica {
@@ -127,37 +133,37 @@ impl Replica {
         if recovered.intent.is_none() && recovered.unreadable_intent {
             recovered.intent = Some(assumed_intent(recovered.checkpoint.as_ref(), &*detector));
         }
-        let recorded = recorded_state(&recovered, config.restart);
-        let state = Arc::new(ReplicaState::new(journal, detector, recorded, config.skips.clone()));
-        let mut observers = Observers::new(&config, &state);
+        let (state, writers) = ReplicaState::new(journal, detector, config.skips.clone());
+        let Writers { checkpointer, dispatcher, apply_loop: halts, log_observer, monitor, end, findings } =
+            writers;
+        dispatcher.lock().recorded = recorded_state(&recovered, config.restart);
+        let check = ReplayCheck::new(&config, state.history.clone(), state.journal.clone(), findings.clone());
+        let mut observers = Observers::new(check, log_observer, &findings);
         let current = recovered.checkpoint.zip(recovered.settings).map(|(checkpoint, settings)| Current {
             checkpoint,
             settings: ActiveSettings::new(settings, &config.class),
             totals: Arc::new(recovered.totals),
             schedules: Arc::new(recovered.schedules),
         });
-        let position = current.as_ref().and_then(|current| current.checkpoint.position());
-        let target = recovered.replay_target.filter(|target| position < Some(target.last.position));
-        state.set_earlier_position(target.as_ref().map(|target| target.last.position));
-        if let Some(current @ Current { checkpoint, .. }) = &current {
-            observers.reset(Reset::Resumed(current));
-            state.resume(checkpoint, checkpoint.reached && same_instance_listening(&state));
-        } else if let Some(target) = &target {
-            state.set_incarnation(&target.incarnation);
-        }
-        let mode = if config.replicates { DeliveryMode::Replicate } else { DeliveryMode::Apply };
-        let mut dispatcher = Dispatcher::new(Arc::clone(&app), Arc::clone(&state), mode, recovered.attempts);
+        current.iter().for_each(|current| observers.reset(Reset::Resumed(current)));
         let max_attempts = current.as_ref().map(|current| current.settings.class.max_attempts);
+        let checkpointer =
+            Checkpointer::resume((state.clone(), checkpointer), current, recovered.replay_target, || {
+                same_instance_listening(&state)
+            });
+        let mode = if config.replicates { DeliveryMode::Replicate } else { DeliveryMode::Apply };
+        let mut dispatcher =
+            Dispatcher::new(app.clone(), state.clone(), (dispatcher, findings), mode, recovered.attempts);
         dispatcher.resume(
             recovered.intent.as_ref(),
             max_attempts.unwrap_or(ClassSettings::default().max_attempts),
         )?;
         observers.replay_check.resume(recovered.contradictions, recovered.mismatch);
-        let (handle, checkpointer) =
-            (Handle::new(Arc::clone(&state)), Checkpointer::new(Arc::clone(&state), current, target));
+        let (handle, monitor) =
+            (Handle::new(state.clone()), Monitor { state: state.clone(), app, checks: monitor });
         let context =
-            Context { config, log, state, dispatcher, checkpointer, observers, lineage: None, volume: None };
-        Ok((Self { context, app }, handle))
+            Context { config, log, state, dispatcher, checkpointer, observers, halts, end, volume: None };
+        Ok((Self { context, monitor }, handle))
     }
 
     /// Names this agent in the history, and lets an administrator accept differences from it up to a position.
@@ -230,7 +236,7 @@ impl Replica {
     /// # Errors
     /// If the journal failed. The replica's guarantees no longer hold, and the process must exit.
     pub async fn run(self, stop: CancellationToken) -> Result<(), Error> {
-        let monitor = monitor::run(Arc::clone(&self.context.state), self.app, Arc::clone(&self.context.log));
+        let monitor = self.monitor.run(Arc::clone(&self.context.log), self.context.end.clone());
         tokio::select! {
             biased;
             () = monitor => Ok(()),

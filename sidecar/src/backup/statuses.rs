@@ -51,10 +51,8 @@ impl RecordedStatuses {
 
 impl ClassStatuses {
     fn add(&mut self, record: &HistoryRecord) {
-        let ends = record.statuses.iter().skip(1).map(|(next, _)| *next).chain([record.last.next()]);
-        for ((first, status), end) in record.statuses.iter().zip(ends).filter(|((_, status), _)| *status != 0)
-        {
-            self.fill(*first, end, *status);
+        for (first, end, status) in record.runs().filter(|(.., status)| *status != 0) {
+            self.fill(first, end, status);
         }
         for (position, status) in &record.corrections {
             let known = self.corrections.entry(*position).or_insert(*status);

@@ -117,6 +117,12 @@ impl HistoryRecord {
         self.statuses.first().map(|(first, _)| *first)
     }
 
+    /// Each run's first position, the position after it, and its status.
+    pub(crate) fn runs(&self) -> impl Iterator<Item = (Position, Position, u16)> {
+        let ends = self.statuses.iter().skip(1).map(|(next, _)| *next).chain([self.last.next()]);
+        self.statuses.iter().zip(ends).map(|((first, status), end)| (*first, end, *status))
+    }
+
     pub(crate) fn covers(&self, position: Position) -> bool {
         self.first().is_some_and(|first| (first..=self.last).contains(&position))
     }

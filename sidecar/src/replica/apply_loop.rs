@@ -17,6 +17,7 @@ use super::observer::Reset;
 use super::restore::{self, Restorer};
 use super::resume::{self, VerifiedLog};
 use super::state::ReplicaState;
+use super::status::{Halted, LogEnd};
 use super::{diagnosis, recovery};
 use crate::log::{Batch, Reader};
 
@@ -92,7 +93,7 @@ impl ApplyLoop {
             Box::pin(restorer.restore(context, stop)).await?;
         }
         let mut log = open(context, stop).await?;
-        restorer.end_trimmed_halt(&context.state);
+        restorer.end_trimmed_halt(context);
         context.set_lineage(&log.lineage)?;
         context.check_past_skips()?;
         context.observers.events.outbox().set_lineage(log.lineage.clone());
@@ -101,12 +102,15 @@ impl ApplyLoop {
             log = open(context, stop).await?;
         }
         if let (None, Some(first)) = (context.checkpointer.position(), log.ahead.first()) {
-            context.state.set_first_position(first.entry.position);
+            context.checkpointer.set_first_position(first.entry.position);
         }
-        if context.state.start_head().is_none() {
-            context.state.set_start_head(start_head(context).await?);
+        if context.checkpointer.start_head().is_none() {
+            let head = start_head(context).await?;
+            context.end.lock().raise(head);
+            context.end.lock().reported_at = Some(Instant::now());
+            context.checkpointer.set_start_head(head);
         }
-        context.state.set_waiting(None);
+        context.set_waiting(None);
         Ok(log)
     }
 
@@ -116,25 +120,25 @@ impl ApplyLoop {
         let can_continue = match halt {
             Halt::Stopped | Halt::Failed(_) => return Err(halt),
             Halt::Local(trouble) => {
-                context.state.halt(trouble, false);
+                context.set_halted(Some(Halted::Local(trouble)));
                 stop.cancelled().await;
                 return Err(Halt::Stopped);
             }
             Halt::Shared(trouble) => loop {
                 // The halt stops being shared if the application restarts, or if an administrator accepts a new log
                 // and other agents continue on it.
-                context
-                    .state
-                    .halt(trouble.clone(), context.is_instance_known() && !context.is_log_replaced());
+                let is_shared = context.is_instance_known() && !context.is_log_replaced();
+                let halted = if is_shared { Halted::Shared } else { Halted::Local };
+                context.set_halted(Some(halted(trouble.clone())));
                 sleep_or_stop(stop, POLL_INTERVAL).await?;
             },
             Halt::LogShortened(trouble) => {
-                context.state.halt(trouble, false);
+                context.set_halted(Some(Halted::Local(trouble)));
                 while let Err(Halt::LogShortened(_) | Halt::Wait(_)) = open(context, stop).await {
                     sleep_or_stop(stop, SHORT_LOG_CHECK_INTERVAL).await?;
                 }
                 // The next pass detects any other problem with the log.
-                context.state.clear_halt();
+                context.set_halted(None);
                 true
             }
             Halt::Poisoned(trouble) | Halt::Held(trouble) => {
@@ -148,11 +152,11 @@ impl ApplyLoop {
             Halt::LostEntries(lost) => recovery::handle_lost_entries(context, lost).await?,
             Halt::Wait(trouble) => {
                 tracing::warn!(reason = trouble.reason, message = trouble.message, "the replica is waiting");
-                context.state.clear_end();
-                context.state.set_waiting(Some(trouble));
+                context.end.update(LogEnd::clear);
+                context.set_waiting(Some(trouble));
                 let is_known = context.is_instance_known();
                 if is_known {
-                    context.state.set_unknown(None);
+                    context.halts.update(|halts| halts.unknown = None);
                 }
                 is_known
             }
@@ -183,7 +187,7 @@ async fn find_settings(
     stop: &CancellationToken,
 ) -> Result<(), Halt> {
     let VerifiedLog { lineage, mut reader, ahead: mut entries } = log;
-    let Context { config, state, checkpointer, observers, .. } = context;
+    let Context { config, halts, checkpointer, observers, .. } = context;
     let settings = loop {
         let cluster = ancestor::last(&lineage.ancestors).is_none().then(|| config.cluster.borrow().clone());
         if let Some(settings) = resume::settings(&entries, &config.engine, cluster.as_deref())? {
@@ -191,13 +195,13 @@ async fn find_settings(
         }
         let batch = read(reader.as_mut(), stop).await?;
         if batch.end.is_some_and(|end| batch.next >= end) {
-            state.set_waiting(Some(diagnosis::waiting_for_settings()));
+            halts.update(|halts| halts.waiting = Some(diagnosis::waiting_for_settings()));
         }
         entries = batch.entries;
     };
     let current = checkpointer.start(lineage.incarnation, ActiveSettings::new(settings, &config.class))?;
     observers.reset(Reset::Resumed(current));
-    state.publish_position(&current.checkpoint, current.checkpoint.next(), false);
+    checkpointer.publish_checkpoint();
     Ok(())
 }
 
@@ -215,17 +219,17 @@ async fn start_head(context: &Context) -> Result<Position, Halt> {
 }
 
 /// Publishes how far the replica is behind, before it processes `batch`.
-fn publish_backlog(Context { state, checkpointer, .. }: &Context, batch: &Batch) {
+fn publish_backlog(Context { end, checkpointer, .. }: &Context, batch: &Batch) {
     // Do this before updating the end, or the lag would be the age of the last processed entry.
     if let Some(first) = batch.entries.first() {
         if checkpointer.position().is_none() {
-            state.set_first_position(first.entry.position);
+            checkpointer.set_first_position(first.entry.position);
         }
-        state.set_log_time(first.entry.log_time);
+        checkpointer.set_log_time(first.entry.log_time);
     }
     match batch.end {
-        Some(end) => state.set_end(end),
-        None => state.raise_end(batch.next),
+        Some(reported) => end.update(|end| end.set(reported)),
+        None => end.update(|end| end.raise(batch.next)),
     }
 }
 
@@ -237,7 +241,7 @@ async fn poll(context: &mut Context, stop: &CancellationToken) -> Result<(), Hal
         context.check_past_skips()?;
     }
     context.observers.streams.expire_warning();
-    if context.observers.state_checks.poll(context.checkpointer.position()) {
+    if context.observers.state_checks.poll(context.checkpointer.position()) && context.state.reached() {
         context.check_state(stop).await;
     }
     Ok(())
@@ -248,7 +252,7 @@ async fn commit(state: &ReplicaState, reader: &mut dyn Reader, committed: &mut (
     if committed.0.elapsed() < COMMIT_INTERVAL {
         return;
     }
-    let next = state.next();
+    let next = state.status.progress().next;
     if committed.1 == Some(next) {
         return;
     }

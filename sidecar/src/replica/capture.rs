@@ -26,9 +26,9 @@ pub(super) async fn take_part(context: &mut Context, stop: &CancellationToken) {
     let (Some(task), Some(access)) = (rounds.task.take(), rounds.access.clone()) else { return };
     let Some(last) = context.checkpointer.checkpoint().and_then(|checkpoint| checkpoint.last) else { return };
     // To the other agents, this is like a slow delivery.
-    context.state.set_delivering(Some(Instant::now()));
+    context.dispatcher.set_delivering(Some(Instant::now()));
     stop.run_until_cancelled(Round { context, access, last }.run(task)).await;
-    context.state.set_delivering(None);
+    context.dispatcher.set_delivering(None);
 }
 
 /// A round that started at the entry `last`.
@@ -44,9 +44,9 @@ impl Round<'_> {
             let (vote, _) = self.vote().await;
             return self.access.snapshots.vote(self.last.position, vote);
         };
-        self.context.state.set_working(true);
+        self.context.dispatcher.set_working(true);
         let captured = self.capture().await;
-        self.context.state.set_working(false);
+        self.context.dispatcher.set_working(false);
         if let Ok(capture) = &captured {
             self.access.snapshots.vote(self.last.position, capture.vote.clone());
         }
@@ -56,9 +56,8 @@ impl Round<'_> {
 
     /// This replica's vote, and the state check that went into it.
     async fn vote(&mut self) -> (Vote, Result<Option<StateHash>, String>) {
-        let (Context { dispatcher, checkpointer, observers, .. }, position) =
-            (&mut *self.context, self.last.position);
-        let state = observers.state_checks.hash(position, dispatcher).await;
+        let state = self.context.hash_state(self.last.position).await;
+        let (Context { checkpointer, observers, .. }, position) = (&*self.context, self.last.position);
         let digest = checkpointer
             .checkpoint()
             .map(|checkpoint| checkpoint.chain.at(position).hash)
@@ -80,7 +79,7 @@ impl Round<'_> {
             return Err(Error::failed("the skipped commands have just changed"));
         }
         let skips = self.context.config.skips.borrow().clone();
-        let lineage = self.context.lineage.clone().ok_or_else(unprocessed)?;
+        let lineage = self.context.dispatcher.lineage.clone().ok_or_else(unprocessed)?;
         let position = self.last.position;
         let id = SnapshotId {
             class: self.context.config.class.clone(),
@@ -99,7 +98,7 @@ impl Round<'_> {
         let (vote, state_hash) = self.vote().await;
         let state_hash = state_hash.map_err(|why| Error::Failed(format!("cannot check the state: {why}")))?;
         let context = &*self.context;
-        if context.state.has_warning(reason::STATE_CHANGED) {
+        if context.state.status.read().findings.has_warning(reason::STATE_CHANGED) {
             return Err(Error::failed("the application's state changed without a command"));
         }
         let Current { checkpoint, settings, totals, schedules } =

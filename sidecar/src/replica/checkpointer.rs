@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use decree_wire::position::{Incarnation, Position};
+use tokio::time::Instant;
 
 use super::config::Config;
 use super::core::Core;
@@ -15,11 +16,15 @@ use super::halt::Halt;
 use super::handle::resolution;
 use super::journal::Error;
 use super::journal::record::Update;
-use super::progress::Counts;
+use super::publisher::Writer;
+use super::replay_rate::ReplayEstimator;
+use super::resolution::Resolution;
 use super::resume::{self, ResumePoint};
 use super::schema::{ApplyResult, Attempts, Checkpoint, DigestMismatch, ReplayTarget};
 use super::snapshot::Values;
 use super::state::ReplicaState;
+use super::status::{CatchUp, Digests, StartHead};
+use super::waiters::Watermarks;
 use crate::snapshot::manifest::Lineage;
 
 /// The checkpoint, and the settings, totals and schedules in effect there.
@@ -47,6 +52,7 @@ impl Current {
 #[derive(Debug)]
 pub(super) struct Checkpointer {
     state: Arc<ReplicaState>,
+    status: Writer<CatchUp>,
     /// `None` until the log's first settings are found or a snapshot is restored.
     current: Option<Current>,
     /// The position and digest from before a rebuild. Cleared once the replay has passed that position.
@@ -54,12 +60,27 @@ pub(super) struct Checkpointer {
 }
 
 impl Checkpointer {
-    pub(super) fn new(
-        state: Arc<ReplicaState>,
+    /// Publishes where the previous sidecar process stopped. `is_same_instance` tells that its application still runs.
+    pub(super) fn resume(
+        (state, status): (Arc<ReplicaState>, Writer<CatchUp>),
         current: Option<Current>,
         replay_target: Option<ReplayTarget>,
+        is_same_instance: impl FnOnce() -> bool,
     ) -> Self {
-        Self { state, current, replay_target }
+        let checkpoint = current.as_ref().map(|current| &current.checkpoint);
+        let position = checkpoint.and_then(Checkpoint::position);
+        let replay_target = replay_target.filter(|target| position < Some(target.last.position));
+        let reached = checkpoint.is_some_and(|own| own.reached && is_same_instance());
+        status.update(|status| {
+            status.incarnation = replay_target.as_ref().map(|target| target.incarnation.clone());
+            status.earlier_position = replay_target.as_ref().map(|target| target.last.position);
+            status.head = if reached { StartHead::ReachedBefore } else { StartHead::Unknown };
+            let rebuilding = checkpoint.filter(|own| own.rebuilding);
+            status.rebuild = rebuilding.map(|own| ReplayEstimator::new(own.next(), Instant::now()));
+        });
+        let checkpointer = Self { state, status, current, replay_target };
+        checkpointer.publish_checkpoint();
+        checkpointer
     }
 
     pub(super) fn current(&self) -> Option<&Current> {
@@ -186,7 +207,7 @@ impl Checkpointer {
         if let Some(instance) = dispatcher.connected()
             && entries.iter().any(|applied| matches!(applied.result, Some(ApplyResult::Applied(_))))
         {
-            self.state.set_instance(instance);
+            dispatcher.set_instance(Some(instance));
             if checkpoint.instance.as_ref() != Some(instance) {
                 checkpoint.instance = Some(instance.clone());
             }
@@ -200,7 +221,7 @@ impl Checkpointer {
             attempts: dispatcher.has_cleared_attempts().then_some(&dispatcher.attempts),
             mismatch,
             history_from,
-            start_head: self.state.start_head(),
+            start_head: self.status.lock().start_head(),
         };
         let count = self.state.journal.record(entries, &update, checkpoint)?;
         for Applied { entry, .. } in &entries[..count] {
@@ -214,8 +235,7 @@ impl Checkpointer {
 
     /// Publishes the entries that were recorded last, and wakes their waiters.
     pub(super) fn publish(&self, entries: Vec<Applied>) -> Result<(), Error> {
-        let Some(Current { checkpoint, settings, .. }) = self.current() else { return Ok(()) };
-        let (mut counts, mut resolved) = (Counts::default(), Vec::with_capacity(entries.len()));
+        let (mut counts, mut resolved) = (self.status.lock().counts, Vec::with_capacity(entries.len()));
         for Applied { entry, result, .. } in entries {
             match &result {
                 Some(ApplyResult::Applied(outcome)) => {
@@ -233,20 +253,67 @@ impl Checkpointer {
                 resolved.push((position, resolution(position, result, |of| self.state.journal.result(of))?));
             }
         }
-        self.state.publish_results(
-            checkpoint,
-            checkpoint.next(),
-            resolved,
-            settings.class.has_digest(),
-            counts,
-        );
+        self.status.lock().counts = counts;
+        self.advance(None, resolved, true);
         Ok(())
+    }
+
+    /// Publishes a checkpoint at which the replica starts, without its digest.
+    pub(super) fn publish_checkpoint(&self) {
+        self.advance(None, Vec::new(), false);
+    }
+
+    /// Publishes the checkpoint, and wakes the waiters with `resolved`. The log has no entry between it and `next`.
+    fn advance(&self, next: Option<Position>, resolved: Vec<(Position, Resolution)>, with_digest: bool) {
+        let Some(Current { checkpoint, settings, .. }) = self.current() else { return };
+        let Checkpoint { incarnation, chain, kept, floor, .. } = checkpoint;
+        let (position, next) = (checkpoint.position(), next.unwrap_or(checkpoint.next()));
+        self.state.status.waiters.advance(Watermarks { next, kept: kept.from, floor: *floor }, resolved);
+        let mut status = self.status.lock();
+        (status.incarnation, status.position, status.next) = (Some(incarnation.clone()), position, next);
+        status.digests = position.filter(|_| with_digest && settings.class.has_digest()).map(|at| Digests {
+            generation: settings.class.digest_generation,
+            current: chain.at(at),
+            compared: chain.compared.clone(),
+        });
+        drop(status);
+        self.state.status.notify();
+    }
+
+    pub(super) fn set_first_position(&self, first: Position) {
+        self.status.update(|status| status.set_first_position(first));
+    }
+
+    pub(super) fn set_start_head(&self, head: Position) {
+        self.status.update(|status| status.set_start_head(head));
+    }
+
+    pub(super) fn start_head(&self) -> Option<Position> {
+        self.status.lock().start_head()
+    }
+
+    /// Records the log time of the entry about to be processed.
+    pub(super) fn set_log_time(&self, log_time: i64) {
+        self.status.lock().log_time = Some(log_time);
+    }
+
+    /// Publishes that the log is replayed from its start into a new, empty instance.
+    pub(super) fn start_rebuild(&self, why: &str) {
+        let target = self.replay_target().map(|target| target.last.position);
+        tracing::warn!(why, remembered = ?target, "rebuilding the application");
+        self.state.status.waiters.advance(Watermarks::default(), Vec::new());
+        self.status.update(|status| status.start_rebuild(target));
+    }
+
+    /// Marks the replay as finished because it can get no further.
+    pub(super) fn end_rebuild(&self) {
+        self.status.update(|status| status.rebuild = None);
     }
 
     /// Publishes that the log has no entry between the checkpoint and `next`.
     pub(super) fn read_up_to(&mut self, next: Position) -> Result<(), Error> {
-        let Some(Current { checkpoint, settings, .. }) = &mut self.current else { return Ok(()) };
-        self.state.publish_position(checkpoint, next, settings.class.has_digest());
+        self.advance(Some(next), Vec::new(), true);
+        let Some(Current { checkpoint, .. }) = &mut self.current else { return Ok(()) };
         if !checkpoint.reached && self.state.reached() {
             (checkpoint.reached, checkpoint.rebuilding) = (true, false);
             self.state.journal.save_checkpoint(checkpoint)?;
@@ -293,7 +360,7 @@ impl Checkpointer {
             tracing::warn!(before = %checkpoint.incarnation, now = %incarnation, "the log continues in a new epoch");
             checkpoint.incarnation = incarnation.clone();
             journal.save_checkpoint(checkpoint)?;
-            self.state.publish_position(checkpoint, checkpoint.next(), false);
+            self.publish_checkpoint();
         }
         Ok(())
     }

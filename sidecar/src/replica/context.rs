@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use decree_wire::comparison::StateHash;
 use decree_wire::document::skips::Place;
+use decree_wire::heartbeat::Trouble;
 use decree_wire::position::Position;
 use tokio_util::sync::CancellationToken;
 
@@ -15,8 +17,12 @@ use super::halt::{Halt, sleep_or_stop};
 use super::observer::Reset;
 use super::observers::Observers;
 use super::progress::ApplicationHealth;
+use super::publisher::Writer;
 use super::schema::ApplyResult;
 use super::state::ReplicaState;
+use super::status::{Halted, Halts, LogEnd};
+use crate::app::instance::InstanceId;
+use crate::app::instance::verdict::{Observation, Recovery, plan_recovery, verdict};
 use crate::log::Log;
 use crate::snapshot::manifest::Lineage;
 use crate::snapshot::volume::Volume;
@@ -31,17 +37,24 @@ pub(super) struct Context {
     pub(super) dispatcher: Dispatcher,
     pub(super) checkpointer: Checkpointer,
     pub(super) observers: Observers,
-    /// The log's epochs, once it has been verified.
-    pub(super) lineage: Option<Lineage>,
+    pub(super) halts: Writer<Halts>,
+    pub(super) end: Writer<LogEnd>,
     /// The application's snapshot volume, once it is claimed.
     pub(super) volume: Option<Arc<Volume>>,
 }
 
 impl Context {
+    pub(super) fn set_halted(&self, halted: Option<Halted>) {
+        self.halts.update(|halts| halts.halted = halted);
+    }
+
+    pub(super) fn set_waiting(&self, trouble: Option<Trouble>) {
+        self.halts.update(|halts| halts.waiting = trouble);
+    }
+
     /// Continues on a verified log.
     pub(super) fn set_lineage(&mut self, lineage: &Lineage) -> Result<(), Halt> {
-        self.lineage = Some(lineage.clone());
-        self.state.set_lineage(lineage.clone());
+        self.dispatcher.lineage = Some(lineage.clone());
         self.checkpointer.advance_epoch(lineage, &mut self.dispatcher)
     }
 
@@ -54,7 +67,11 @@ impl Context {
 
     /// Whether the listening instance is the one that holds the applied commands.
     pub(super) fn is_instance_known(&self) -> bool {
-        self.state.is_instance_known(self.config.restart)
+        let (recorded, observation) = (self.state.recorded(), self.state.observe());
+        // An open connection still leads to the same instance. If it is lost, the reconnect decides.
+        let is_undecided =
+            observation == Observation::Hidden && recorded.begun.is_none() && !recorded.haunted;
+        is_undecided || plan_recovery(verdict(&recorded, &observation), self.config.restart) == Recovery::GoOn
     }
 
     pub(super) fn check_instance(&self) -> Result<(), Halt> {
@@ -80,7 +97,9 @@ impl Context {
     /// Fails if the application received a command that has since been skipped.
     pub(super) fn check_past_skips(&mut self) -> Result<(), Halt> {
         let skipped = self.config.skips.borrow_and_update().skipped.clone();
-        let Some((checkpoint, lineage)) = self.checkpointer.checkpoint().zip(self.lineage.as_ref()) else {
+        let Some((checkpoint, lineage)) =
+            self.checkpointer.checkpoint().zip(self.dispatcher.lineage.as_ref())
+        else {
             return Ok(());
         };
         for Place { log, position } in skipped {
@@ -104,8 +123,7 @@ impl Context {
 
     /// Starts a rebuild, because the application may hold the skipped command at `position`.
     pub(super) fn received_skipped(&self, position: Position) -> Halt {
-        self.state.invalidate_state(diagnosis::has_skipped(position));
-        Halt::StateUnknown
+        self.dispatcher.invalidate_state(diagnosis::has_skipped(position))
     }
 
     /// Waits until the outbox of downstream events can take more outcomes.
@@ -121,27 +139,53 @@ impl Context {
     /// Starts a rebuild if this agent must emit outcomes that it no longer has.
     pub(super) fn check_outcomes_needed(&self) -> Result<(), Halt> {
         if self.observers.events.outbox().wants_rebuild() {
-            self.state.invalidate_state("only a replay can produce the events that were not emitted".into());
-            return Err(Halt::StateUnknown);
+            let why = "only a replay can produce the events that were not emitted";
+            return Err(self.dispatcher.invalidate_state(why));
         }
         Ok(())
     }
 
     /// Hashes and publishes the state of a healthy application.
     pub(super) async fn check_state(&mut self, stop: &CancellationToken) {
-        let is_healthy =
-            self.state.with_progress(|progress| progress.application == ApplicationHealth::Healthy);
+        let is_healthy = self.state.status.progress().application == ApplicationHealth::Healthy;
         if let Some(position) = self.checkpointer.position().filter(|_| is_healthy) {
             // A failure has been reported as a warning.
-            let _ = stop
-                .run_until_cancelled(self.observers.state_checks.hash(position, &mut self.dispatcher))
-                .await;
+            let _ = stop.run_until_cancelled(self.hash_state(position)).await;
         }
+    }
+
+    /// Hashes and publishes the state, which is that after `position`. Returns `None` without `app.stateCheck`.
+    pub(super) async fn hash_state(&mut self, position: Position) -> Result<Option<StateHash>, String> {
+        let Some(path) = self.observers.state_checks.path() else { return Ok(None) };
+        let instance = self.settled_instance().ok_or("the application's state is unknown")?;
+        // The application may serve only one connection at a time.
+        self.dispatcher.disconnect().await;
+        let _busy = self.state.traffic.track();
+        let found = self.observers.state_checks.hash(position, path).await;
+        // A restarted application would have returned an empty state.
+        if self.settled_instance().as_ref() != Some(&instance) {
+            return Err("the application restarted".into());
+        }
+        self.observers.state_checks.report(instance, found).map(Some)
+    }
+
+    /// The listening instance, if it holds exactly the applied commands.
+    fn settled_instance(&self) -> Option<InstanceId> {
+        let instance = match self.state.observe() {
+            Observation::Life(instance) => instance,
+            Observation::Hidden => InstanceId::unidentified(),
+            Observation::Nobody => return None,
+        };
+        (!self.state.in_doubt() && self.is_instance_known()).then_some(instance)
     }
 
     /// Fails once a replay has reached its head with a contradiction, and rejects the snapshot that may have caused it.
     pub(super) async fn check_replay(&mut self) -> Result<(), Halt> {
         let Observers { replay_check, snapshots, .. } = &mut self.observers;
+        replay_check.start_head = self.checkpointer.start_head();
+        if !self.state.reached() {
+            return Ok(());
+        }
         let Some(trouble) = replay_check.conclude()? else { return Ok(()) };
         if let (Some(snapshot), Some(why), Some(access)) =
             (&replay_check.compacted_snapshot, replay_check.first_contradiction(), &snapshots.access)

@@ -1,47 +1,45 @@
-//! Delivers one command, retrying until it has an outcome. A delivery in doubt is repeated only if the
+//! Gives commands to the application, and counts their failed attempts. A delivery in doubt is repeated only if the
 //! command is idempotent.
 
-use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::document::batch::BatchLimits;
-use decree_wire::heartbeat::{Refused, Trouble};
+use decree_wire::heartbeat::Trouble;
 use decree_wire::position::Position;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::batch_size::BatchSize;
 use super::core::policy::RetryPolicy;
-use super::diagnosis;
-use super::halt::{self, Backoff, Halt};
-use super::journal;
-use super::progress::ApplicationHealth;
+use super::halt::{Backoff, Halt};
+use super::publisher::Writer;
 use super::schema::{Attempts, DeliveryIntent, FailedBatch};
 use super::state::ReplicaState;
-use crate::app::classify::{Counted, DeliveryMode, Disposition};
-use crate::app::instance;
-use crate::app::instance::verdict::{Observation, RecordedState, Verdict, verdict};
-use crate::app::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome};
-use crate::calls::{AttemptCalls, Calls, Recording};
+use super::status::{DeliveryStatus, Findings, Poison, Problem};
+use super::{diagnosis, journal};
+use crate::app::classify::DeliveryMode;
+use crate::app::instance::InstanceId;
+use crate::app::{App, DeliveryError, Outcome};
+use crate::calls::Calls;
+use crate::snapshot::manifest::Lineage;
 
 mod batch;
+mod connection;
 mod recorded;
+mod report;
+mod single;
 
-/// How long the first instance's listeners must stay unchanged. A starting application may open them one by
-/// one.
-const LISTENER_SETTLE_TIME: Duration = Duration::from_millis(500);
-/// Maximum time for a changed Secret to reach the sidecar. A new application instance sees the change at
-/// once, and rejects the sidecar's credentials until then.
-const SECRET_PROPAGATION: Duration = Duration::from_secs(180);
-/// Interval between restart checks while backing off after a rejection.
-const RESTART_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+use connection::{Connection, Peer};
 
 /// Delivers commands, one at a time.
 #[derive(Debug)]
 pub(super) struct Dispatcher {
     app: Arc<dyn App>,
+    connection: Connection,
     state: Arc<ReplicaState>,
+    status: Writer<DeliveryStatus>,
+    findings: Writer<Findings>,
     mode: DeliveryMode,
     pub(super) attempts: Attempts,
     /// A command that had failed attempts was applied or skipped, and the journal does not know that yet.
@@ -51,33 +49,31 @@ pub(super) struct Dispatcher {
     pub(super) calls: Option<Arc<Calls>>,
     /// Allows one more attempt at the poison command, beyond the attempt limit.
     extra_attempt: bool,
-    /// The instance behind the current connection, identified once, right after connecting.
-    connected: Option<instance::InstanceId>,
-    /// The observed instance and when it was first seen. Used only until a command has been applied.
-    first: Option<(instance::InstanceId, Instant)>,
-    /// The health check timed out on connect, so the next delivery does not excuse further timeouts.
-    silent: bool,
+    /// The log's epochs, once it has been verified.
+    pub(super) lineage: Option<Lineage>,
 }
 
 impl Dispatcher {
     pub(super) fn new(
         app: Arc<dyn App>,
         state: Arc<ReplicaState>,
+        (status, findings): (Writer<DeliveryStatus>, Writer<Findings>),
         mode: DeliveryMode,
         attempts: Attempts,
     ) -> Self {
         Self {
+            connection: Connection::new(Arc::clone(&app), Arc::clone(&state)),
             app,
             state,
+            status,
+            findings,
             mode,
             attempts,
             has_cleared_attempts: false,
             batch_size: None,
             calls: None,
             extra_attempt: false,
-            connected: None,
-            first: None,
-            silent: false,
+            lineage: None,
         }
     }
 
@@ -87,9 +83,9 @@ impl Dispatcher {
         intent: Option<&DeliveryIntent>,
         max_attempts: u32,
     ) -> Result<(), journal::Error> {
-        self.state.set_tally(self.attempts.tally);
+        self.publish_tally();
         if let Some(poison) = self.attempts.poisoned {
-            self.state.halt(self.poisoned(poison), false);
+            self.report_poison(poison, false);
         }
         match intent {
             Some(intent) => self.count_in_doubt(intent, max_attempts),
@@ -99,8 +95,7 @@ impl Dispatcher {
 
     /// Drops the connection and forgets the instance behind it.
     pub(super) async fn disconnect(&mut self) {
-        self.app.disconnect().await;
-        (self.connected, self.first) = (None, None);
+        self.connection.close().await;
     }
 
     /// The limits of the next batch, if the application takes batches.
@@ -120,7 +115,7 @@ impl Dispatcher {
     /// Ends the halt for a poison command once the journal has recorded that it is passed.
     pub(super) fn attempts_saved(&mut self) {
         if std::mem::take(&mut self.has_cleared_attempts) && self.attempts.poisoned.is_none() {
-            self.state.clear_halt();
+            self.status.update(|status| status.poison = None);
         }
     }
 
@@ -147,288 +142,65 @@ impl Dispatcher {
     pub(super) fn forget_after(&mut self, fork: Option<Position>) {
         if self.attempts.forget_after(fork) {
             self.extra_attempt = false;
-            self.state.clear_halt();
+            self.status.update(|status| status.poison = None);
         }
     }
 
     /// Clears failed attempts at positions that a snapshot has passed, and any halt that they caused.
     pub(super) fn forget_up_to(&mut self, last: Position) {
+        self.clear_in_flight();
         if self.attempts.forget_up_to(last) {
             self.extra_attempt = false;
-            self.state.clear_halt();
+            self.status.update(|status| status.poison = None);
         }
     }
 
     /// Waits until a healthy instance accepts connections, and returns it.
-    pub(super) async fn wait_for_instance(
-        &mut self,
-        stop: &CancellationToken,
-    ) -> Result<instance::InstanceId, Halt> {
+    pub(super) async fn wait_for_instance(&mut self, stop: &CancellationToken) -> Result<InstanceId, Halt> {
         let mut backoff = Backoff::default();
         loop {
-            self.connect(stop).await?;
-            if let Some(instance) = self.connected.clone() {
-                self.state.set_delivery_problem(None);
+            if let Some(instance) = self.connect(stop).await? {
+                self.set_problem(None);
                 return Ok(instance);
             }
             backoff.pause_for_listener(stop).await?;
         }
     }
 
-    /// Marks the command at `position` as poison and describes why.
-    fn poisoned(&self, position: Position) -> Trouble {
-        self.state.set_poisoned(position);
-        diagnosis::poisoned(position, self.attempts.at(position), self.attempts.only_rejected(position))
-    }
-
-    /// Delivers until there is an outcome, with no timeout.
-    pub(super) async fn deliver(
-        &mut self,
-        delivery: &Delivery<'_>,
-        policy: RetryPolicy<'_>,
-        recording: Recording<'_>,
-        stop: &CancellationToken,
-    ) -> Result<Outcome, Halt> {
-        let position = delivery.place.position;
-        let recorded = self.calls.as_ref().and_then(|calls| calls.begin(delivery.place, recording));
-        let since = Instant::now();
-        let mut backoff = Backoff::default();
-        let (mut untried, mut upstream_failures) = (true, 0);
-        // When the application began to refuse every attempt. An outage before that does not count.
-        let mut refusing: Option<Instant> = None;
-        loop {
-            let poison = self.attempts.poison(position, policy.max_attempts);
-            if poison && !(self.extra_attempt && self.attempts.only_rejected(position)) {
-                return Err(Halt::Poisoned(self.poisoned(position)));
-            }
-            self.connect(stop).await?;
-            let Some(instance) = self.connected.clone() else {
-                refusing = None;
-                backoff.pause_for_listener(stop).await?;
-                continue;
-            };
-            if !self.state.may_deliver(slice::from_ref(delivery)) {
-                return Err(Halt::Held(diagnosis::withheld(position)));
-            }
-            self.extra_attempt &= !poison; // this uses up the extra attempt
-            let attempt = self.attempts.at(position) + 1;
-            let idempotent = policy.idempotent;
-            let intent =
-                DeliveryIntent { position, attempt, instance: instance.clone(), idempotent, batch_end: None };
-            self.state.journal.begin_delivery(&intent)?;
-            if self.state.in_doubt() {
-                self.attempts.tally.redelivered += 1;
-                self.state.set_tally(self.attempts.tally);
-            }
-            self.state.set_working(!std::mem::take(&mut self.silent));
-            let sent = Instant::now();
-            let responding = self.await_response(position, self.send(delivery));
-            let (mut response, is_rejected_batch) = match &recorded {
-                Some(recorded) => recorded.attempt(responding).await,
-                None => responding.await,
-            };
-            let took = sent.elapsed();
-            self.state.set_working(false);
-            if let Some(status) =
-                response.as_ref().ok().filter(|sent| sent.is_aborted()).map(|sent| sent.status)
-                && !(policy.classify(self.mode, Ok(status), took) == Disposition::Outcome
-                    && self.confirm_abort(&intent, status, recording).await)
-            {
-                response = Err(DeliveryError::Lost(format!("the response with status {status} was aborted")));
-            }
-            let calls = match &recorded {
-                Some(recorded) => self.check_calls(recorded, delivery, response.is_ok())?,
-                None => AttemptCalls::default(),
-            };
-            let took = calls.unexplained(took);
-            let status = response.as_ref().map(|outcome| outcome.status);
-            let disposition = if status == Ok(401) && self.is_credential_race(&instance, since, &mut untried)
-            {
-                Disposition::Again(Counted::No)
-            } else if is_rejected_batch {
-                match (RetryPolicy { final_statuses: &[], ..policy }).classify(self.mode, status, took) {
-                    // The status is not the command's own, so it cannot be its outcome.
-                    Disposition::Outcome => Disposition::Again(Counted::Yes),
-                    other => other,
-                }
-            } else {
-                policy.classify(self.mode, status, took)
-            };
-            match (disposition, response) {
-                (Disposition::Outcome, Ok(outcome)) => {
-                    self.state.set_delivery_problem(None);
-                    self.clear_attempts(position);
-                    return Ok(outcome);
-                }
-                (Disposition::InDoubt, response) => self.in_doubt(&intent, policy, &response, took)?,
-                (Disposition::Again(_), _)
-                    if let Some(call) = recorded.as_ref().zip(calls.failure.as_ref()) =>
-                {
-                    // The attempt says nothing about the command, so it does not use up an extra attempt either.
-                    self.extra_attempt |= poison;
-                    (upstream_failures, refusing) = (upstream_failures + 1, None);
-                    self.record_retry(&intent, policy, Counted::No).await?;
-                    self.wait_for_upstream(delivery, call, (upstream_failures, since), stop).await?;
-                    continue;
-                }
-                (Disposition::Again(counted), response) => {
-                    let counts = self.record_retry(&intent, policy, counted).await?;
-                    // A 401, or a 503 that does not count, says nothing about this command.
-                    let is_refusal = counts || matches!(response, Ok(Outcome { status: 408 | 429, .. }));
-                    refusing = refusing.or(Some(sent)).filter(|_| is_refusal);
-                    let is_overdue =
-                        refusing.is_some_and(|start| start.elapsed() >= self.app.overdue_after());
-                    let refused = is_overdue.then_some(Refused { position, counted: counts });
-                    self.report_retry(delivery, since, &response, refused);
-                    if counts {
-                        // After the last attempt, the halt is reported without delay.
-                        if self.attempts.poisoned != Some(position) {
-                            self.back_off(halt::rejection_backoff(self.attempts.rejections(position)), stop)
-                                .await?;
-                        }
-                        continue;
-                    }
-                }
-                (Disposition::Outcome, Err(response)) => {
-                    self.record_retry(&intent, policy, Counted::No).await?;
-                    self.report_retry(delivery, since, &Err(response), None);
-                }
-            }
-            backoff.pause(stop).await?;
-        }
-    }
-
-    /// Whether a 401 may be caused by a credential rotation. It must then not become the outcome, or the
-    /// application would miss the command.
-    ///
-    /// A 401 is final if the instance has already accepted a command or keeps responding 401 for [`SECRET_PROPAGATION`].
-    /// After a rotation, however, the other credentials are tried once, which `untried` tracks.
-    fn is_credential_race(
-        &self,
-        instance: &instance::InstanceId,
-        since: Instant,
-        untried: &mut bool,
-    ) -> bool {
-        let is_new = self.app.has_credentials()
-            && since.elapsed() < SECRET_PROPAGATION
-            && self.state.recorded().life.as_ref() != Some(instance);
-        self.app.swap_credentials() && std::mem::take(untried) || is_new
+    /// Reports the command at `position` as poison and describes why.
+    fn report_poison(&self, position: Position, is_restoring: bool) -> Trouble {
+        let trouble =
+            diagnosis::poisoned(position, self.attempts.at(position), self.attempts.only_rejected(position));
+        self.status.update(|status| {
+            status.poison = Some(match status.poison {
+                None | Some(Poison::InSnapshot(_)) if is_restoring => Poison::InSnapshot(position),
+                _ => Poison::Halting(position, trouble.clone()),
+            });
+        });
+        trouble
     }
 
     /// The instance behind the current connection.
-    pub(super) fn connected(&self) -> Option<&instance::InstanceId> {
-        self.connected.as_ref()
+    pub(super) fn connected(&self) -> Option<&InstanceId> {
+        self.connection.instance.as_ref()
     }
 
-    /// Connects to an instance that may receive the next command. Leaves `connected` as `None` if there is
-    /// none yet.
-    async fn connect(&mut self, stop: &CancellationToken) -> Result<(), Halt> {
-        let started = Instant::now();
-        let mut connected = self.reach_application(stop).await?;
-        if connected == Ok(Connected::Kept) && self.connected.is_none() {
-            // The current listeners do not identify the peer of an older connection, so reconnect.
-            self.app.disconnect().await;
-            connected = self.reach_application(stop).await?;
+    /// Connects to an instance that may receive the next command, if there is one yet.
+    async fn connect(&mut self, stop: &CancellationToken) -> Result<Option<InstanceId>, Halt> {
+        match self.connection.open(stop).await? {
+            Peer::Ready(instance) => return Ok(Some(instance)),
+            Peer::Pending => {}
+            Peer::Unreachable(trouble) => self.set_problem(Some(Problem::Unreachable(trouble))),
         }
-        match connected {
-            Ok(Connected::Kept) => {}
-            Ok(fresh) => (self.connected, self.silent) = (None, matches!(fresh, Connected::Silent(_))),
-            // The application is busy with other requests, not unhealthy.
-            Err(HealthError::Silent { .. })
-                if self.state.responded_since(started, self.app.overdue_after()) =>
-            {
-                self.connected = None;
-                return Ok(());
-            }
-            Err(unhealthy) => {
-                self.connected = None;
-                self.state
-                    .set_delivery_problem(Some(ApplicationHealth::Unwell(diagnosis::unhealthy(&unhealthy))));
-                return Ok(());
-            }
-        }
-        if self.connected.is_none() {
-            self.connected = self.identify_instance()?;
-        }
-        Ok(())
+        Ok(None)
     }
 
-    async fn reach_application(
-        &self,
-        stop: &CancellationToken,
-    ) -> Result<Result<Connected, HealthError>, Halt> {
-        let connected = tokio::select! {
-            biased;
-            () = stop.cancelled() => return Err(Halt::Stopped),
-            connected = self.app.connect() => connected,
-        };
-        Ok(match connected {
-            // A silent instance may still be starting. One that has accepted commands is merely busy, and
-            // would get no deliveries for as long as it stayed so.
-            Ok(Connected::Silent(silent)) if !self.has_accepted_command() => {
-                self.app.disconnect().await;
-                Err(silent)
-            }
-            connected => connected,
-        })
-    }
-
-    /// Whether the listening instance has accepted a command before.
-    fn has_accepted_command(&self) -> bool {
-        let instance = self.state.recorded().life;
-        instance.is_some_and(|instance| self.state.observe() == Observation::Life(instance))
-    }
-
-    /// Identifies the instance behind a new connection, if it may receive the next command.
-    fn identify_instance(&mut self) -> Result<Option<instance::InstanceId>, Halt> {
-        let observation = self.state.observe();
-        let recorded = self.state.recorded();
-        match verdict(&recorded, &observation) {
-            Verdict::Known => {}
-            Verdict::New(_) | Verdict::Alive(_) | Verdict::Gone(_) | Verdict::Hidden(_) => {
-                return Err(Halt::StateUnknown);
-            }
-        }
-        let instance = match observation {
-            Observation::Nobody => {
-                self.state
-                    .set_delivery_problem(Some(ApplicationHealth::Unwell(diagnosis::nothing_listens())));
-                return Ok(None);
-            }
-            Observation::Life(instance) => instance,
-            Observation::Hidden => instance::InstanceId::unidentified(),
-        };
-        let has_received = recorded.life.is_some() || recorded.begun.is_some();
-        Ok((has_received || self.settled(&instance)).then_some(instance))
-    }
-
-    /// Whether the first instance's listeners have been stable for [`LISTENER_SETTLE_TIME`].
-    fn settled(&mut self, instance: &instance::InstanceId) -> bool {
-        match &self.first {
-            Some((observation, since)) if observation == instance => since.elapsed() >= LISTENER_SETTLE_TIME,
-            _ => {
-                self.first = Some((instance.clone(), Instant::now()));
-                false
-            }
-        }
-    }
-
-    /// Sends one command. Also returns whether the response rejects the batch that contains it.
-    async fn send(&self, delivery: &Delivery<'_>) -> (Result<Outcome, DeliveryError>, bool) {
-        if self.batch_size.is_none() {
-            return (self.app.deliver(delivery).await, false);
-        }
-        match self.app.deliver_batch(slice::from_ref(delivery)).await {
-            Ok(BatchResponse::Outcomes(outcomes)) => match <[Outcome; 1]>::try_from(outcomes) {
-                Ok([outcome]) => (Ok(outcome), false),
-                Err(all) => (
-                    Err(DeliveryError::Invalid(format!("it has {} outcomes for 1 command", all.len()))),
-                    false,
-                ),
-            },
-            Ok(BatchResponse::Rejected(response)) => (Ok(response), true),
-            Err(error) => (Err(error), false),
-        }
+    /// Records the intent, and that the application is at work.
+    fn begin(&mut self, intent: &DeliveryIntent) -> Result<Instant, journal::Error> {
+        self.state.journal.begin_delivery(intent)?;
+        let is_silent = std::mem::take(&mut self.connection.is_silent);
+        self.set_working(!is_silent);
+        Ok(Instant::now())
     }
 
     /// Waits for the response while the connection stays open, and reports the delivery once it is overdue.
@@ -444,77 +216,8 @@ impl Dispatcher {
             since = self.calls.as_ref().and_then(|calls| calls.last_wait()).filter(|wait| *wait > start);
         }
         let overdue = diagnosis::overdue(position, overdue_after);
-        self.state.set_delivery_problem(Some(ApplicationHealth::Overdue(overdue)));
+        self.set_problem(Some(Problem::Overdue(overdue)));
         pending.await
-    }
-
-    /// Records that the delivery must be retried. Returns whether it counts as a failed attempt.
-    async fn record_retry(
-        &mut self,
-        intent: &DeliveryIntent,
-        policy: RetryPolicy<'_>,
-        counted: Counted,
-    ) -> Result<bool, Halt> {
-        self.state.clear_in_flight();
-        let counts = match counted {
-            Counted::No => false,
-            Counted::Yes => true,
-            Counted::UnlessUnwell => self.app.healthy().await.is_ok(),
-        };
-        if counts {
-            self.attempts.reject(intent.position, policy.max_attempts);
-        }
-        if self.state.in_doubt() {
-            // This attempt was not applied, but the earlier one is still in doubt, so keep its delivery
-            // intent.
-            self.state.journal.save_attempts(&self.attempts)?;
-            let before = DeliveryIntent { attempt: self.attempts.at(intent.position), ..intent.clone() };
-            self.state.journal.begin_delivery(&before)?;
-        } else {
-            self.state.journal.abort_delivery(&self.attempts)?;
-        }
-        self.state.count_retry();
-        Ok(counts)
-    }
-
-    /// Reports why the command is being retried, and whether it is overdue.
-    fn report_retry(
-        &self,
-        delivery: &Delivery<'_>,
-        since: Instant,
-        response: &Result<Outcome, DeliveryError>,
-        refused: Option<Refused>,
-    ) {
-        let (position, why) = (delivery.place.position, describe_result(response));
-        let overdue_after = self.app.overdue_after();
-        let trouble = if since.elapsed() < overdue_after {
-            diagnosis::not_processed(position, &why)
-        } else {
-            diagnosis::overdue_rejected(position, delivery.command, &why, overdue_after)
-        };
-        // An application that responds is alive. Every agent may get the same rejection, so keep serving
-        // reads.
-        let health = match response {
-            Ok(_) => ApplicationHealth::Refusing(trouble),
-            Err(_) => ApplicationHealth::Unwell(trouble),
-        };
-        self.state.set_delivery_problem_and_refusal(Some(health), refused);
-    }
-
-    /// Backs off after a rejection.
-    async fn back_off(&self, pause: Duration, stop: &CancellationToken) -> Result<(), Halt> {
-        let refused = Instant::now();
-        while refused.elapsed() < pause {
-            halt::sleep_or_stop(stop, RESTART_CHECK_INTERVAL.min(pause.saturating_sub(refused.elapsed())))
-                .await?;
-            // Start the rebuild without delay if the application restarts.
-            let observation = self.state.observe();
-            match verdict(&self.state.recorded(), &observation) {
-                Verdict::Known | Verdict::Hidden(_) => {}
-                Verdict::New(_) | Verdict::Alive(_) | Verdict::Gone(_) => return Err(Halt::StateUnknown),
-            }
-        }
-        Ok(())
     }
 
     /// Records a delivery in doubt. Returns `Ok` only if the command is idempotent and may be retried.
@@ -530,22 +233,17 @@ impl Dispatcher {
         }
         let (position, attempt, response) = (intent.position, intent.attempt, describe_result(response));
         tracing::warn!(%position, attempt, end = response, ?took, "a delivery is in doubt");
-        self.connected = None;
-        self.state.set_delivery_problem(None);
-        self.state.clear_in_flight();
+        self.connection.instance = None;
+        self.set_problem(None);
+        self.clear_in_flight();
         self.count_in_doubt(intent, policy.max_attempts)?;
-        let recorded = self.state.recorded();
-        self.state.set_recorded(RecordedState { begun: Some(intent.pending()), ..recorded });
+        self.status.lock().recorded.begun = Some(intent.pending());
         if intent.idempotent { Ok(()) } else { Err(Halt::StateUnknown) }
     }
 
     /// Counts a delivery in doubt as a failed attempt, and halts at once if it was the last. A batch is only
     /// remembered.
-    pub(super) fn count_in_doubt(
-        &mut self,
-        intent: &DeliveryIntent,
-        max_attempts: u32,
-    ) -> Result<(), journal::Error> {
+    fn count_in_doubt(&mut self, intent: &DeliveryIntent, max_attempts: u32) -> Result<(), journal::Error> {
         let is_counted = match intent.batch_end {
             Some(_) => self.attempts.is_suspect(intent.position),
             None => self.attempts.at(intent.position) >= intent.attempt,
@@ -554,16 +252,16 @@ impl Dispatcher {
             return Ok(()); // when it ended, or at an earlier start
         }
         self.attempts.tally.doubts += 1;
-        if let Some(response) = intent.batch_end {
-            self.attempts.batch = Some(FailedBatch { positions: intent.position..=response, received: true });
+        if let Some(last) = intent.batch_end {
+            self.attempts.batch = Some(FailedBatch { positions: intent.position..=last, received: true });
             self.batch_size.iter_mut().for_each(BatchSize::halve);
         }
         let poison =
             intent.batch_end.is_none() && self.attempts.fail(intent.position, intent.attempt, max_attempts);
         self.state.journal.save_attempts(&self.attempts)?;
-        self.state.set_tally(self.attempts.tally);
+        self.publish_tally();
         if poison {
-            self.state.halt(self.poisoned(intent.position), false);
+            self.report_poison(intent.position, false);
         }
         Ok(())
     }
@@ -573,7 +271,7 @@ impl Dispatcher {
 fn describe_result(response: &Result<Outcome, DeliveryError>) -> String {
     match response {
         Ok(outcome) => format!("it responded with status {}", outcome.status),
-        Err(response) => response.to_string(),
+        Err(error) => error.to_string(),
     }
 }
 
@@ -591,12 +289,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
         let skips = tokio::sync::watch::channel(Default::default()).1;
-        let state = Arc::new(ReplicaState::new(
-            journal,
-            Arc::new(ScriptedDetector::new(1)),
-            RecordedState::default(),
-            skips,
-        ));
+        let (state, writers) = ReplicaState::new(journal, Arc::new(ScriptedDetector::new(1)), skips);
+        let writers = (writers.dispatcher, writers.findings);
         let mut attempts = Attempts::default();
         attempts.reject(Position(100), 3);
         let surviving = attempts.clone();
@@ -604,9 +298,9 @@ mod tests {
             attempts.reject(Position(101), 3);
         }
         let app = Arc::new(ScriptedApp::default());
-        let mut dispatcher = Dispatcher::new(app, Arc::clone(&state), DeliveryMode::Apply, attempts);
+        let mut dispatcher = Dispatcher::new(app, Arc::clone(&state), writers, DeliveryMode::Apply, attempts);
         dispatcher.resume(None, 3).unwrap();
-        let state = || state.progress().borrow().state;
+        let state = || state.status.progress().state;
         dispatcher.forget_after(Some(Position(101)));
         assert_eq!(state(), State::Halted, "the poison command is still in the log");
         dispatcher.forget_after(Some(Position(100)));

@@ -44,7 +44,7 @@ impl<'a> Driver<'a> {
             if self.stop.is_cancelled() {
                 return Err(Halt::Stopped);
             }
-            self.context.state.set_log_time(next.append_time());
+            self.context.checkpointer.set_log_time(next.append_time());
             if next.settings.log.events.is_some() {
                 self.context.wait_for_outbox(self.stop).await?;
             }
@@ -66,8 +66,9 @@ impl<'a> Driver<'a> {
 
     fn step(&mut self) {
         let Context { config, state, dispatcher, checkpointer, observers, .. } = &*self.context;
-        let (is_in_doubt, state_check_interval_ms) =
-            (state.in_doubt(), observers.state_checks.active_interval_ms());
+        let is_in_doubt = state.in_doubt();
+        // There are no checks during a replay.
+        let state_check_interval_ms = observers.state_checks.interval_ms().filter(|_| state.reached());
         self.core.step(&Conditions {
             skips: &config.skips.borrow(),
             attempts: &dispatcher.attempts,
@@ -99,13 +100,13 @@ impl<'a> Driver<'a> {
     }
 
     async fn deliver(&mut self, commands: &[Arc<Decided>]) -> Result<(), Halt> {
-        let Context { state, dispatcher, observers, .. } = &mut *self.context;
+        let Context { dispatcher, observers, .. } = &mut *self.context;
         let batch: Vec<_> = commands.iter().filter_map(|entry| entry.delivery()).collect();
         let (first, class) = (&batch[0], &commands[0].settings.class);
         let policy = RetryPolicy::of(first.command, class);
         let was_attempted = dispatcher.attempts.is_suspect(first.place.position);
         observers.delivering();
-        state.set_delivering(Some(Instant::now()));
+        dispatcher.set_delivering(Some(Instant::now()));
         let outcomes = if batch.len() == 1 {
             let recording = Recording {
                 upstreams: &class.extensions.recorded,
@@ -117,7 +118,7 @@ impl<'a> Driver<'a> {
         } else {
             dispatcher.deliver_batch(&batch, policy, self.stop).await
         };
-        state.set_delivering(None);
+        dispatcher.set_delivering(None);
         self.core.responded(outcomes?, was_attempted || dispatcher.has_cleared_attempts());
         Ok(())
     }
@@ -132,13 +133,15 @@ impl<'a> Driver<'a> {
     }
 
     fn emit(&mut self, entries: Vec<Applied>) -> Result<(), Halt> {
-        let Context { state, dispatcher, checkpointer, observers, .. } = &mut *self.context;
+        let Context { dispatcher, checkpointer, observers, .. } = &mut *self.context;
         // Observers go first. A client that has its response may ask them about it.
-        entries.iter().try_for_each(|applied| observers.applied(applied))?;
+        let head = checkpointer.start_head();
+        for applied in &entries {
+            observers.applied(applied, head.is_some_and(|head| applied.entry.position() >= head))?;
+        }
         checkpointer.publish(entries)?;
         if self.core.unrecorded().is_empty() {
-            // The application may have stopped before the end of a batch.
-            state.clear_in_flight();
+            dispatcher.clear_in_flight();
         }
         dispatcher.attempts_saved();
         Ok(())

@@ -7,10 +7,11 @@ use decree_wire::command::Identity;
 use decree_wire::comparison::Responses;
 use decree_wire::heartbeat::{State, Trouble, reason};
 use decree_wire::position::Position;
-use decree_wire::settings::{NORMALIZED_CALLS_LEVEL, SNAPSHOT_LEVEL};
+use decree_wire::settings::{NORMALIZED_CALLS_LEVEL, RECLAIM_LEVEL, SNAPSHOT_LEVEL};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::core::decision::ActiveSettings;
 use super::core::identity::IdentityKey;
 use super::core::schedules::ActiveSchedules;
 use super::core::totals::LogTotals;
@@ -20,6 +21,7 @@ use super::progress::{ApplicationHealth, Progress};
 use super::resolution::{KnownCommand, Resolution};
 use super::schema::ApplyResult;
 use super::state::ReplicaState;
+use super::traffic::PassThroughGuard;
 use super::waiters::{Wait, Watermarks};
 use crate::app::instance::verdict::{Observation, RecordedState, Verdict, verdict};
 use crate::app::instance::{InstanceDetector, InstanceId};
@@ -60,7 +62,7 @@ impl Handle {
         }
         let known = move |handle: &Self| {
             // An entry that the replay has not reached was applied only to a previous instance.
-            let Watermarks { floor, next, .. } = handle.state.waiters.watermarks();
+            let Watermarks { floor, next, .. } = handle.state.status.waiters.watermarks();
             let found = handle.state.journal.identity(&key, next)?.filter(|(position, _)| *position >= floor);
             let Some((position, fingerprint)) = found else { return Ok(None) };
             let result = handle.state.journal.result(position)?;
@@ -95,7 +97,7 @@ impl Handle {
     /// # Errors
     /// If the journal cannot be read.
     pub async fn resolved(&self, position: Position) -> Result<Resolution, Error> {
-        match self.state.waiters.wait(position) {
+        match self.state.status.waiters.wait(position) {
             Wait::Processed(watermarks) => {
                 self.read(move |handle| handle.stored_resolution(position, watermarks)).await
             }
@@ -109,12 +111,12 @@ impl Handle {
     /// Subscribes to the replica's progress.
     #[must_use]
     pub fn progress(&self) -> watch::Receiver<Progress> {
-        self.state.progress()
+        self.state.status.subscribe()
     }
 
     /// Reads the progress without subscribing to it.
     pub(crate) fn with_progress<T>(&self, read: impl FnOnce(&Progress) -> T) -> T {
-        self.state.with_progress(read)
+        read(&self.state.status.progress())
     }
 
     /// Whether the replica has entries waiting, and is delivering them to an instance whose state is known.
@@ -126,45 +128,54 @@ impl Handle {
 
     /// The counters and sets in the log, up to the replica's position.
     pub(crate) fn totals(&self) -> LogTotals {
-        self.state.totals().clone()
+        let facts = &self.state.status.read().log;
+        let settings = facts.settings.as_ref().map(|settings| &settings.log);
+        LogTotals {
+            applied: Arc::clone(&facts.totals),
+            enabled: settings.and_then(|settings| settings.enabled_totals()).cloned(),
+            reclaims: settings.is_some_and(|settings| settings.level() >= RECLAIM_LEVEL),
+        }
+    }
+
+    pub(super) fn settings(&self) -> Option<Arc<ActiveSettings>> {
+        self.state.status.read().log.settings.clone()
     }
 
     /// Subscribes to the schedules in effect at the replica's position.
     pub(crate) fn schedules(&self) -> watch::Receiver<Arc<ActiveSchedules>> {
-        self.state.schedules.subscribe()
+        self.state.status.read().log.schedules.subscribe()
     }
 
     /// Whether the replica has found any of the log's settings.
     pub(crate) fn has_settings(&self) -> bool {
-        self.state.level() > 0
+        self.settings().is_some()
     }
 
     /// The default source of commands, if it was imported from another engine.
     pub(crate) fn imported_source(&self) -> Option<String> {
-        self.state.with_origin(|origin| decree_wire::command::engine_source(&origin.engine))
+        Some(decree_wire::command::engine_source(&self.settings()?.engine.origin.as_ref()?.engine))
     }
 
     /// Whether the log is read-only at the replica's position.
     pub(crate) fn is_read_only(&self) -> bool {
-        self.state.is_read_only()
+        self.settings().is_some_and(|settings| settings.engine.read_only)
     }
 
     /// Whether the log has reached [`NORMALIZED_CALLS_LEVEL`], as far as the replica has read.
     pub(crate) fn normalizes_calls(&self) -> bool {
-        self.state.level() >= NORMALIZED_CALLS_LEVEL
+        self.state.status.read().log.level >= NORMALIZED_CALLS_LEVEL
     }
 
     /// Whether the log's protocol level, as far as the replica has read, allows snapshots and seals.
     pub(crate) fn supports_snapshots(&self) -> bool {
-        self.state.level() >= SNAPSHOT_LEVEL
+        self.state.status.read().log.level >= SNAPSHOT_LEVEL
     }
 
     /// The replica's position, if it is fit to provide a snapshot.
     pub(crate) fn snapshot_position(&self) -> Option<Position> {
         let supported = self.supports_snapshots();
-        let is_intact = !self.state.has_warning(reason::STATE_CHANGED);
-        let progress = self.state.progress();
-        let progress = progress.borrow();
+        let is_intact = !self.state.status.read().findings.has_warning(reason::STATE_CHANGED);
+        let progress = self.state.status.progress();
         let is_healthy =
             is_intact && progress.application == ApplicationHealth::Healthy && progress.suspicion.is_none();
         progress.position.filter(|_| supported && is_healthy && progress.state == State::Running)
@@ -184,48 +195,52 @@ impl Handle {
 
     /// The lag at this moment, even during a delivery. `None` unless the replica is running and knows the log's end.
     pub(crate) fn running_lag(&self) -> Option<Duration> {
-        self.state.refresh();
+        self.state.status.refresh();
         self.with_progress(|progress| progress.lag_ms.filter(|_| progress.state == State::Running))
             .map(Duration::from_millis)
     }
 
     /// When the replica last passed the note of a lagging agent of its class.
     pub(crate) fn lag_note_passed(&self) -> Option<Instant> {
-        *self.state.lag_note_passed.lock()
+        self.state.status.read().log.lag_note_passed
     }
 
     /// Notes that this agent has returned the outcome of the command at `position` to a client.
     pub(crate) fn acknowledge(&self, position: Position) {
-        self.state.history().acknowledge(position);
-        self.state.history_changed.notify_one();
+        self.state.history.write().acknowledge(position);
     }
 
     /// Whether the log still lacks the status of a command that this agent has just acknowledged.
     pub(crate) fn awaits_history_record(&self) -> bool {
-        self.state.history().awaits_record()
+        self.state.history.read().awaits_record()
     }
 
     /// Whether the outcomes differ from those of a majority of the class, or from the history.
     pub(crate) fn has_wrong_outcomes(&self) -> bool {
-        self.state.history().is_outvoted() || self.state.has_contradiction()
+        self.state.history.read().is_outvoted() || self.state.status.read().findings.contradiction.is_some()
     }
 
     /// Fingerprints of the responses within the last `window`.
     pub(crate) fn recent_responses(&self, window: Duration) -> Option<Responses> {
-        self.state.recent().since(Instant::now().checked_sub(window)?)
+        self.state.history.recent.lock().since(Instant::now().checked_sub(window)?)
     }
 
     /// How long the current command has been in delivery, including retries.
     pub(crate) fn delivering_for(&self) -> Option<Duration> {
-        self.state.delivering_for()
+        self.state.status.read().delivery.since.map(|since| since.elapsed())
     }
 
     /// Tracks a pass-through request until the guard is dropped, so that a busy application is not reported
     /// unhealthy.
     #[must_use]
     pub fn track_pass_through(&self) -> PassThroughGuard {
-        self.state.count_pass_through(true);
-        PassThroughGuard(Arc::clone(&self.state))
+        self.state.traffic.track()
+    }
+
+    /// Why the application's state is unknown or still being rebuilt, regardless of which instance is listening.
+    fn unknown_state(&self) -> Option<Trouble> {
+        let progress = self.state.status.progress();
+        progress.unknown.clone().or_else(|| progress.rebuild.as_ref().map(diagnosis::rebuilding))
     }
 
     /// The instance that holds exactly the applied commands, without checking that it is still listening. `None` if
@@ -235,12 +250,12 @@ impl Handle {
         else {
             return None;
         };
-        instance.filter(|instance| !instance.is_unidentified() && self.state.unknown_state().is_none())
+        instance.filter(|instance| !instance.is_unidentified() && self.unknown_state().is_none())
     }
 
     /// Whether no command has been applied and none is in doubt, so that every instance has the right state.
     pub(crate) fn accepts_any_instance(&self) -> bool {
-        self.state.recorded() == RecordedState::default() && self.state.unknown_state().is_none()
+        self.state.recorded() == RecordedState::default() && self.unknown_state().is_none()
     }
 
     pub(crate) fn detector(&self) -> Arc<dyn InstanceDetector> {
@@ -272,7 +287,7 @@ impl Handle {
     fn observe_known(&self) -> Result<Observation, Trouble> {
         // Read this first, so that the next check catches a replay that starts in between.
         let recorded = self.state.recorded();
-        if let Some(unknown) = self.state.unknown_state() {
+        if let Some(unknown) = self.unknown_state() {
             return Err(unknown);
         }
         let observation = self.state.observe();
@@ -289,7 +304,7 @@ impl Handle {
     /// notified.
     #[must_use]
     pub fn is_delivering(&self) -> bool {
-        self.state.worked_since(Instant::now() - RECORD_LATENCY)
+        self.state.status.read().delivery.worked_since(Instant::now() - RECORD_LATENCY)
     }
 
     fn stored_resolution(&self, position: Position, watermarks: Watermarks) -> Result<Resolution, Error> {
@@ -318,21 +333,4 @@ pub(super) fn resolution(
         ApplyResult::Void(why) => Resolution::Void(why),
         ApplyResult::Skipped => Resolution::Skipped { of: position },
     })
-}
-
-/// Guard for a pass-through request that awaits the application's response.
-#[derive(Debug)]
-pub struct PassThroughGuard(Arc<ReplicaState>);
-
-impl PassThroughGuard {
-    /// Records that the application responded.
-    pub fn responded(self) {
-        self.0.record_response();
-    }
-}
-
-impl Drop for PassThroughGuard {
-    fn drop(&mut self) {
-        self.0.count_pass_through(false);
-    }
 }

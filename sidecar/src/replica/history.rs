@@ -8,8 +8,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use decree_wire::position::Position;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::recent::RecentResponses;
 use crate::log::note::HistoryRecord;
 
 #[cfg(test)]
@@ -96,6 +99,26 @@ pub(super) struct Schedule {
     pub(super) is_draining: bool,
 }
 
+/// The history as the replay check shares it with the task that appends its records.
+#[derive(Debug, Default)]
+pub(super) struct SharedHistory {
+    history: Mutex<History>,
+    pub(super) changed: Notify,
+    pub(super) recent: Mutex<RecentResponses>,
+}
+
+impl SharedHistory {
+    pub(super) fn read(&self) -> impl std::ops::Deref<Target = History> {
+        self.history.lock()
+    }
+
+    pub(super) fn write(&self) -> MutexGuard<'_, History> {
+        let history = self.history.lock();
+        self.changed.notify_one();
+        history
+    }
+}
+
 /// The recent history of one application instance.
 #[derive(Debug, Default)]
 pub(super) struct History {
@@ -176,11 +199,10 @@ impl History {
         skips: usize,
     ) -> Vec<Finding> {
         let mut findings = Vec::new();
-        let ends = record.statuses.iter().skip(1).map(|(next, _)| *next).chain([record.last.next()]);
-        for ((first, status), end) in record.statuses.iter().zip(ends) {
-            for index in self.index(*first)..self.index(end) {
+        for (first, end, status) in record.runs() {
+            for index in self.index(first)..self.index(end) {
                 if self.commands[index].recorded == UNCHECKED {
-                    findings.extend(self.compare_status(index, *status));
+                    findings.extend(self.compare_status(index, status));
                 }
             }
         }

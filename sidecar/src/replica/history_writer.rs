@@ -33,25 +33,26 @@ impl HistoryWriter<'_> {
         let state = self.replica.state();
         let jitter = MAX_JITTER * u32::from(random_id().as_bytes()[0]) / 256;
         loop {
-            while state.history().is_idle() {
-                state.history_changed.notified().await;
+            while state.history.read().is_idle() {
+                state.history.changed.notified().await;
             }
             sleep(POLL_INTERVAL).await;
             // A replica that halted for its log may be connected to another one by now.
-            let (is_following, is_behind) = state.with_progress(|progress| {
+            let (is_following, is_behind) = self.replica.with_progress(|progress| {
                 let is_stuck = progress.poisoned.is_some() || progress.withheld.is_some();
                 (progress.state == State::Running || is_stuck, progress.lag_ms > Some(MAX_LAG_MS))
             });
             let is_last_resort = is_behind || is_outvoted();
             let schedule = Schedule { jitter, is_last_resort, is_draining: is_draining() };
-            let Some(mut record) = is_following.then(|| state.history().due(schedule)).flatten() else {
+            let Some(mut record) = is_following.then(|| state.history.read().due(schedule)).flatten() else {
                 continue;
             };
-            record.skips = state.skips_up_to(record.last);
+            let settings = self.replica.settings();
+            record.skips = settings.map_or(0, |own| own.skips_up_to(&state.skips.borrow(), record.last));
             let content = Content::History(record.clone());
             let note = Note { agent: self.agent.into(), class: self.class.into(), content };
             match self.log.append(&note.entry()).await {
-                Ok(_) => state.history().appended(&record),
+                Ok(_) => state.history.write().appended(&record),
                 Err(error) => {
                     // An unavailable log is reported elsewhere.
                     tracing::debug!(%error, "cannot append a history record");

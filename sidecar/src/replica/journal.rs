@@ -76,6 +76,24 @@ pub(crate) struct Journal {
     _lock: FileLock,
 }
 
+/// The part of the journal that belongs to the replay check.
+pub(super) trait FindingStore: Send + Sync + std::fmt::Debug {
+    fn save_contradictions(&self, contradictions: &[Contradiction]) -> Result<(), Error>;
+
+    /// Sets or clears the record of a replay that produced a different digest.
+    fn save_mismatch(&self, mismatch: Option<DigestMismatch>) -> Result<(), Error>;
+}
+
+impl FindingStore for Journal {
+    fn save_contradictions(&self, contradictions: &[Contradiction]) -> Result<(), Error> {
+        self.write(|batch| put(batch, CONTRADICTIONS, &contradictions))
+    }
+
+    fn save_mismatch(&self, mismatch: Option<DigestMismatch>) -> Result<(), Error> {
+        self.write(|batch| put_or_remove(batch, MISMATCH, mismatch.as_ref()))
+    }
+}
+
 impl Journal {
     /// Writes the intent for a delivery that is about to start.
     pub(super) fn begin_delivery(&self, intent: &DeliveryIntent) -> Result<(), Error> {
@@ -113,15 +131,6 @@ impl Journal {
     /// Sets or clears the position and digest that the replay must reproduce.
     pub(super) fn save_replay_target(&self, target: Option<&ReplayTarget>) -> Result<(), Error> {
         self.write(|batch| put_or_remove(batch, REPLAY_TARGET, target))
-    }
-
-    pub(super) fn save_contradictions(&self, contradictions: &[Contradiction]) -> Result<(), Error> {
-        self.write(|batch| put(batch, CONTRADICTIONS, &contradictions))
-    }
-
-    /// Sets or clears the record of a replay that produced a different digest.
-    pub(super) fn save_mismatch(&self, mismatch: Option<DigestMismatch>) -> Result<(), Error> {
-        self.write(|batch| put_or_remove(batch, MISMATCH, mismatch.as_ref()))
     }
 
     /// Saves the initial checkpoint and the log's first settings, which apply from its start.

@@ -1,13 +1,19 @@
-//! A background monitor for what changes between deliveries: the application's health, the log's end and the
-//! lag.
+//! A background monitor for what changes between deliveries: the application's health, the log's end, the
+//! lag and the held command.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use decree_wire::heartbeat::Withheld;
+use decree_wire::position::Position;
 use tokio::time::Instant;
 
 use super::diagnosis;
+use super::journal::Error;
+use super::publisher::Writer;
+use super::schema::ApplyResult;
 use super::state::ReplicaState;
+use super::status::{Checks, LogEnd, Status};
 use crate::app::{App, HealthError};
 use crate::log::Log;
 
@@ -16,27 +22,62 @@ const TICK: Duration = Duration::from_secs(1);
 /// report it.
 const HEAD_REFRESH_AFTER: Duration = Duration::from_secs(5);
 
-/// Runs until dropped.
-pub(super) async fn run(state: Arc<ReplicaState>, app: Arc<dyn App>, log: Arc<dyn Log>) {
-    loop {
-        if let Err(error) = state.report_held() {
-            tracing::warn!(%error, "cannot determine whether the held command was applied");
-        }
-        let started = Instant::now();
-        match app.healthy().await {
-            // The application may serve one request at a time, so a timeout while it is busy means nothing.
-            Err(HealthError::Silent { .. })
-                if state.worked_since(started) || state.responded_since(started, app.overdue_after()) =>
-            {
-                state.refresh();
+#[derive(Debug)]
+pub(super) struct Monitor {
+    pub(super) state: Arc<ReplicaState>,
+    pub(super) app: Arc<dyn App>,
+    pub(super) checks: Writer<Checks>,
+}
+
+impl Monitor {
+    /// Runs until dropped, on the apply loop's task.
+    pub(super) async fn run(self, log: Arc<dyn Log>, end: Writer<LogEnd>) {
+        let Self { state, app, checks } = &self;
+        loop {
+            match self.held_command() {
+                Ok(report) => checks.update(|checks| checks.withheld = report),
+                Err(error) => tracing::warn!(%error, "cannot determine whether the held command was applied"),
             }
-            health => state.set_health(health.map_err(|unhealthy| diagnosis::unhealthy(&unhealthy))),
+            let started = Instant::now();
+            let health = app.healthy().await.inspect(|()| state.traffic.track().responded());
+            let is_busy = state.status.read().delivery.worked_since(started)
+                || state.traffic.responded_since(started, app.overdue_after());
+            checks.update(|checks| match health {
+                // The application may serve one request at a time, so a timeout while it is busy means nothing.
+                Err(HealthError::Silent { .. }) if is_busy => {}
+                health => checks.health = Some(health.map_err(|unhealthy| diagnosis::unhealthy(&unhealthy))),
+            });
+            let is_stale = end.lock().reported_at.is_some_and(|at| at.elapsed() >= HEAD_REFRESH_AFTER);
+            if is_stale && let Ok(head) = log.head().await {
+                end.update(|end| end.set(head));
+            }
+            tokio::time::sleep(TICK).await;
         }
-        if state.end_reported_at().is_some_and(|reported| reported.elapsed() >= HEAD_REFRESH_AFTER)
-            && let Ok(head) = log.head().await
-        {
-            state.set_end(head);
+    }
+
+    /// Whether the held command has been applied, once that is settled. The apply loop cannot run during this call, and
+    /// does not deliver a held command afterward, so the report stays true.
+    fn held_command(&self) -> Result<Option<Withheld>, Error> {
+        let Some(held) = self.state.skips.borrow().withheld.clone() else { return Ok(None) };
+        let (position, applied) = (held.place.position, self.has_applied(held.place.position)?);
+        let Status { delivery, catch_up, .. } = &*self.state.status.read();
+        let is_in_flight = delivery.in_flight.as_ref().is_some_and(|positions| positions.contains(&position))
+            || delivery.restoring.is_some_and(|last| (catch_up.next..=last).contains(&position));
+        Ok((!is_in_flight).then_some(Withheld { position, asked: held.asked, applied }))
+    }
+
+    /// Whether any of this agent's instances received the command. Errs toward `true` if the journal no
+    /// longer knows.
+    fn has_applied(&self, position: Position) -> Result<bool, Error> {
+        let ReplicaState { status, journal, .. } = &*self.state;
+        let watermarks = status.waiters.watermarks();
+        let passed = position < watermarks.next;
+        if !passed && status.read().catch_up.earlier_position < Some(position) {
+            return Ok(false);
         }
-        tokio::time::sleep(TICK).await;
+        Ok(match journal.result(position)? {
+            Some(result) => matches!(result, ApplyResult::Applied(_)),
+            None => !passed || position < watermarks.floor || journal.is_in_window(position)?,
+        })
     }
 }

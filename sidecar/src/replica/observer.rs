@@ -24,13 +24,15 @@ impl<'a> Reset<'a> {
     }
 }
 
-/// A feature that follows the replica. Observers do not depend on each other, so their order does not matter.
+/// A feature that follows the replica. It owns its state, sees only what it is told here, and publishes through a
+/// writer for its part of the status.
 pub(super) trait Observer {
     /// The application is about to receive commands. There may be no result.
     fn delivering(&mut self) {}
 
-    /// An entry is in the journal. Called once for each, in order, before any client learns its result.
-    fn applied(&mut self, applied: &Applied) -> Result<(), Error>;
+    /// An entry is in the journal. Called once for each, in order, before any client learns its result. It is live if it
+    /// was ordered after this replica started.
+    fn applied(&mut self, applied: &Applied, is_live: bool) -> Result<(), Error>;
 
     /// The next entry does not follow the last one that was applied.
     fn reset(&mut self, _reset: Reset<'_>) {}

@@ -1,16 +1,13 @@
 //! The features that observe a replica.
 
-use std::sync::Arc;
-
-use super::config::Config;
 use super::core::applied::Applied;
 use super::journal::Error;
 use super::observer::{Observer, Reset};
-use super::state::ReplicaState;
+use super::publisher::Writer;
+use super::status::{Findings, LogFacts};
 use crate::events::Events;
 
 mod events;
-mod lag_notes;
 mod log_state;
 pub(super) mod outcome_file;
 pub(super) mod replay_check;
@@ -18,7 +15,6 @@ pub(super) mod snapshots;
 pub(super) mod state_checks;
 mod streams;
 
-use lag_notes::LagNotes;
 use log_state::LogStatePublisher;
 use outcome_file::OutcomeFile;
 use replay_check::ReplayCheck;
@@ -29,7 +25,6 @@ use streams::StreamReports;
 /// Every observer. One whose feature is off does nothing.
 #[derive(Debug)]
 pub(super) struct Observers {
-    lag_notes: LagNotes,
     log_state: LogStatePublisher,
     pub(super) events: Events,
     pub(super) outcome_file: OutcomeFile,
@@ -40,39 +35,34 @@ pub(super) struct Observers {
 }
 
 impl Observers {
-    pub(super) fn new(config: &Config, state: &Arc<ReplicaState>) -> Self {
+    pub(super) fn new(
+        replay_check: ReplayCheck,
+        facts: Writer<LogFacts>,
+        findings: &Writer<Findings>,
+    ) -> Self {
         Self {
-            lag_notes: LagNotes { class: config.class.clone(), state: Arc::clone(state) },
-            log_state: LogStatePublisher(Arc::clone(state)),
+            log_state: LogStatePublisher(facts),
             events: Events::default(),
             outcome_file: OutcomeFile::default(),
-            replay_check: ReplayCheck::new(config, Arc::clone(state)),
-            snapshots: SnapshotRounds::new(config.class.clone(), Arc::clone(state)),
-            state_checks: StateChecks::new(config.restart, Arc::clone(state)),
-            streams: StreamReports::new(Arc::clone(state)),
+            replay_check,
+            snapshots: SnapshotRounds::default(),
+            state_checks: StateChecks::new(findings.clone()),
+            streams: StreamReports::new(findings.clone()),
         }
     }
 
-    fn all(&mut self) -> [&mut dyn Observer; 8] {
-        let Self {
-            lag_notes,
-            log_state,
-            events,
-            outcome_file,
-            replay_check,
-            snapshots,
-            state_checks,
-            streams,
-        } = self;
-        [lag_notes, log_state, events, outcome_file, replay_check, snapshots, state_checks, streams]
+    /// The log's state comes last, so that nothing from one digest generation is reported under the next.
+    fn all(&mut self) -> [&mut dyn Observer; 7] {
+        let Self { log_state, events, outcome_file, replay_check, snapshots, state_checks, streams } = self;
+        [events, outcome_file, replay_check, snapshots, state_checks, streams, log_state]
     }
 
     pub(super) fn delivering(&mut self) {
         self.all().into_iter().for_each(Observer::delivering);
     }
 
-    pub(super) fn applied(&mut self, applied: &Applied) -> Result<(), Error> {
-        self.all().into_iter().try_for_each(|observer| observer.applied(applied))
+    pub(super) fn applied(&mut self, applied: &Applied, is_live: bool) -> Result<(), Error> {
+        self.all().into_iter().try_for_each(|observer| observer.applied(applied, is_live))
     }
 
     pub(super) fn reset(&mut self, reset: Reset<'_>) {

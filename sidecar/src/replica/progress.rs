@@ -119,57 +119,6 @@ pub struct Tally {
     pub rebuilds: u64,
 }
 
-impl Counts {
-    pub(super) fn add(&mut self, more: Self) {
-        let Self { applied, rejected, duplicates, reused, void, control, retries } = more;
-        self.applied += applied;
-        self.rejected += rejected;
-        self.duplicates += duplicates;
-        self.reused += reused;
-        self.void += void;
-        self.control += control;
-        self.retries += retries;
-    }
-}
-
-impl Default for Progress {
-    fn default() -> Self {
-        Self {
-            state: State::Waiting,
-            incarnation: None,
-            position: None,
-            next: Position(0),
-            version: None,
-            end: None,
-            went_to: None,
-            start_head: None,
-            reached: false,
-            remaining_ms: None,
-            lag: None,
-            lag_ms: None,
-            digest: None,
-            compared: None,
-            digest_generation: 0,
-            state_hash: None,
-            has_rules: false,
-            shared: false,
-            trouble: None,
-            suspicion: None,
-            warnings: Vec::new(),
-            unknown: None,
-            calls_for: None,
-            in_doubt: None,
-            poisoned: None,
-            refused: None,
-            withheld: None,
-            rebuild: None,
-            application: ApplicationHealth::Unknown,
-            counts: Counts::default(),
-            tally: Tally::default(),
-        }
-    }
-}
-
 impl Progress {
     /// Whether the replica has processed everything up to the reported end of the log.
     #[must_use]

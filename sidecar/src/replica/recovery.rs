@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::context::Context;
 use super::diagnosis;
 use super::halt::{Halt, LostEntries, POLL_INTERVAL, sleep_or_stop};
+use super::status::Halted;
 use crate::app::instance::verdict::{Recovery, plan_recovery, verdict};
 
 /// Interval between instance checks while the application's state is unknown.
@@ -29,19 +30,19 @@ pub(super) async fn wait_at_command(
     stop: &CancellationToken,
 ) -> Result<bool, Halt> {
     // Every agent stops at a held command, so one that was only rejected keeps serving reads.
-    context.state.halt(trouble, context.dispatcher.attempts.poisoned.is_none());
-    context.state.set_delivery_problem(None);
-    context.state.end_replay();
+    let scope = if context.dispatcher.attempts.poisoned.is_none() { Halted::Shared } else { Halted::Local };
+    context.set_halted(Some(scope(trouble)));
+    context.dispatcher.set_problem(None);
+    context.checkpointer.end_rebuild();
     let halted = Instant::now();
     while !has_changed(context) {
         if halted.elapsed() >= POISON_RETRY_INTERVAL && context.dispatcher.allow_extra_attempt() {
-            return Ok(true);
+            break;
         }
         sleep_or_stop(stop, POLL_INTERVAL).await?;
     }
-    if context.dispatcher.attempts.poisoned.is_none() {
-        context.state.clear_halt();
-    }
+    // A poison command keeps the replica halted until it is passed.
+    context.set_halted(None);
     Ok(context.is_instance_known())
 }
 
@@ -52,12 +53,12 @@ pub(super) async fn wait_for_acceptance(
     trouble: Trouble,
     stop: &CancellationToken,
 ) -> Result<bool, Halt> {
-    context.state.halt(trouble, false);
+    context.set_halted(Some(Halted::Local(trouble)));
     while context.observers.replay_check.contradiction().is_some() && !has_changed(context) {
         sleep_or_stop(stop, POLL_INTERVAL).await?;
     }
     // The contradiction itself keeps the replica halted for as long as it lasts.
-    context.state.clear_halt();
+    context.set_halted(None);
     Ok(context.is_instance_known())
 }
 
@@ -66,15 +67,17 @@ pub(super) async fn wait_until_known(context: &mut Context, stop: &CancellationT
     loop {
         let (why, remediation) = match plan(context) {
             Recovery::GoOn => {
-                context.state.set_unknown(None);
+                context.halts.update(|halts| halts.unknown = None);
                 return Ok(());
             }
             Recovery::Rebuild(why) => return start_rebuild(context, &why).await,
             Recovery::Wait(why) => (why, None),
             Recovery::Call(remediation, why) => (why, Some(remediation)),
         };
-        context.state.set_waiting(None);
-        context.state.set_unknown(Some((diagnosis::state_unknown(&why, remediation), remediation)));
+        context.set_waiting(None);
+        context
+            .halts
+            .update(|halts| halts.set_unknown(diagnosis::state_unknown(&why, remediation), remediation));
         sleep_or_stop(stop, INSTANCE_CHECK_INTERVAL).await?;
     }
 }
@@ -100,10 +103,14 @@ async fn start_rebuild(context: &mut Context, why: &str) -> Result<(), Halt> {
     context.dispatcher.start_rebuild().await;
     context.start_over(matched_log)?;
     context.dispatcher.attempts_saved();
-    let target = context.checkpointer.replay_target().map(|target| target.last.position);
-    tracing::warn!(why, remembered = ?target, "rebuilding the application");
-    context.state.start_rebuild(context.dispatcher.attempts.tally);
-    context.state.set_earlier_position(target);
+    // The log's start, and so the number of entries to replay, is not known yet.
+    context.end.lock().clear();
+    // This comes first, so that readers never see an empty application without the rebuild.
+    context.checkpointer.start_rebuild(why);
+    context.dispatcher.set_instance(None);
+    context.dispatcher.set_problem(None);
+    context.dispatcher.publish_tally();
+    context.halts.update(|halts| halts.unknown = None);
     Ok(())
 }
 
@@ -124,7 +131,7 @@ pub(super) async fn handle_lost_entries(
         return Ok(true);
     };
     let holds_state = checkpoint.instance.is_some() || context.state.in_doubt();
-    context.state.invalidate_state(why.clone());
+    context.dispatcher.invalidate_state(why.clone());
     if holds_state || context.volume.is_some() {
         return Ok(false);
     }

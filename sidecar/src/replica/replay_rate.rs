@@ -9,7 +9,7 @@ const MIN_SAMPLE: u64 = 20;
 
 /// The position and time at which a replay started.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ReplayEstimator {
+pub(crate) struct ReplayEstimator {
     from: Position,
     began: Instant,
 }

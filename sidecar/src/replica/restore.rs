@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::context::Context;
 use super::halt::{Halt, sleep_or_stop};
 use super::snapshot::SnapshotAccess;
-use super::state::ReplicaState;
+use super::status::Halted;
 use super::{diagnosis, resume};
 use crate::log::Log;
 use crate::snapshot::candidate::Candidate;
@@ -77,7 +77,7 @@ impl Restorer {
             let earliest = stop.run_until_cancelled(context.log.earliest()).await.ok_or(Halt::Stopped)?;
             earliest.map_err(|error| Halt::Wait(diagnosis::unreachable(&error)))?;
             let restored = self.restore_newest(context, &access, &lineage, stop).await;
-            context.state.end_restore();
+            context.dispatcher.end_restore();
             let failure = match restored? {
                 Ok(true) => return Ok(()),
                 Ok(false) => None,
@@ -110,7 +110,7 @@ impl Restorer {
             && context.log.own_end().is_none()
             && started.elapsed() < SYNC_TIMEOUT
         {
-            context.state.set_waiting(Some(diagnosis::restoring(None)));
+            context.set_waiting(Some(diagnosis::restoring(None)));
             sleep_or_stop(stop, SYNC_POLL_INTERVAL).await?;
         }
         let mut candidates =
@@ -137,13 +137,13 @@ impl Restorer {
             // The operator may skip a held command as soon as this agent has reported that it lacks it.
             context.config.skips.mark_unchanged();
             context
-                .state
-                .begin_restore(lineage, position)
+                .dispatcher
+                .begin_restore(position)
                 .map_err(|held| Halt::Held(diagnosis::withheld(held)))?;
             if !snapshot.manifest.respects(&context.config.skips.borrow(), lineage) {
                 continue;
             }
-            context.state.set_waiting(Some(diagnosis::restoring(Some(position))));
+            context.set_waiting(Some(diagnosis::restoring(Some(position))));
             match stop.run_until_cancelled(access.snapshots.stage(snapshot)).await.ok_or(Halt::Stopped)? {
                 Ok(staging) => {
                     self.install(Installation { context, access, snapshot, staging, lineage, stop }).await?;
@@ -172,7 +172,7 @@ impl Restorer {
     async fn install(&mut self, mut installation: Installation<'_>) -> Result<(), Halt> {
         let installed = async {
             let values = installation.read_values()?;
-            self.end_trimmed_halt(&installation.context.state);
+            self.end_trimmed_halt(installation.context);
             Box::pin(installation.load(&values)).await?;
             Ok(values)
         };
@@ -212,8 +212,7 @@ impl Restorer {
             if log_continues(&*context.log, start).await? {
                 self.failed_checks.push(snapshot.manifest.id.position);
                 let why = format!("it was restored from a snapshot that failed its check ({what})");
-                context.state.invalidate_state(why);
-                return Err(Halt::StateUnknown);
+                return Err(context.dispatcher.invalidate_state(why));
             }
         }
         Ok(())
@@ -235,30 +234,30 @@ impl Restorer {
             && let Some(newest) = candidates.iter().map(|snapshot| snapshot.manifest.id.position).max()
             && resume::check_readable(&*context.log, newest.next()).await.is_ok()
         {
-            context.state.invalidate_state("it fell behind the start of the log and needs a snapshot".into());
-            self.end_trimmed_halt(&context.state);
+            context.dispatcher.invalidate_state("it fell behind the start of the log and needs a snapshot");
+            self.end_trimmed_halt(context);
             return Ok(true);
         }
         // A member's log is purged as soon as it reconnects, but the snapshots take longer to arrive.
         let is_local = snapshots.settings().is_some_and(|settings| !settings.has_bucket());
         if is_local && self.trimmed_since.get_or_insert_with(Instant::now).elapsed() < SYNC_TIMEOUT {
-            context.state.set_unknown(Some((diagnosis::awaiting_snapshot(), None)));
+            context.halts.update(|halts| halts.set_unknown(diagnosis::awaiting_snapshot(), None));
             sleep_or_stop(stop, SYNC_RETRY_DELAY).await?;
             return Ok(false);
         }
         self.is_halted = true;
-        context.state.halt(trouble, false);
+        context.set_halted(Some(Halted::Local(trouble)));
         stop.run_until_cancelled(snapshots.enabled()).await.ok_or(Halt::Stopped)?;
         sleep_or_stop(stop, TRIMMED_RETRY_DELAY).await?;
         Ok(false)
     }
 
-    pub(super) fn end_trimmed_halt(&mut self, state: &ReplicaState) {
-        if self.trimmed_since.take().is_some() && state.recorded().lost.is_none() {
-            state.set_unknown(None);
+    pub(super) fn end_trimmed_halt(&mut self, context: &Context) {
+        if self.trimmed_since.take().is_some() && context.state.recorded().lost.is_none() {
+            context.halts.update(|halts| halts.unknown = None);
         }
         if std::mem::take(&mut self.is_halted) {
-            state.clear_halt();
+            context.set_halted(None);
         }
     }
 }

@@ -8,16 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use decree_wire::command::Command;
 use decree_wire::document::extensions::StreamLimits;
-use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::diagnosis;
-use super::state::ReplicaState;
 use crate::app::http::stream::StreamArbiter;
 use crate::calls::Calls;
 use crate::log::note::{Content, Note, StreamStop};
@@ -25,8 +21,6 @@ use crate::log::{self, Log};
 
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How long a stopped stream is reported.
-const WARNING_TIME: Duration = Duration::from_secs(3600);
 
 /// One agent's part in stopping streams.
 #[derive(Debug)]
@@ -45,7 +39,6 @@ struct Current {
     from_snapshot: Option<Option<StreamStop>>,
     /// The last stream that had a stop, and the number of events that were read.
     ended: Option<(Position, StreamStop, u64)>,
-    warned: Option<Instant>,
 }
 
 impl Streams {
@@ -71,25 +64,9 @@ impl Streams {
         self.current().from_snapshot = None;
     }
 
-    /// Reports it if the response to this command was stopped, or should have been.
-    pub(super) fn report(&self, state: &ReplicaState, position: Position, command: &Command) {
-        let mut current = self.current();
-        let Some((_, stop, read)) = current.ended.take().filter(|(at, ..)| *at == position) else { return };
-        let request = diagnosis::describe(command);
-        if read != stop.events {
-            state.report_suspicion(diagnosis::stream_differs(position, &request, read, stop.events));
-        }
-        if state.is_live(position) {
-            state.clear_warning(reason::STREAM_STOPPED);
-            state.warn(diagnosis::stream_stopped(position, &request, stop.events, stop.idle));
-            current.warned = Some(Instant::now());
-        }
-    }
-
-    pub(super) fn expire_warning(&self, state: &ReplicaState) {
-        if self.current().warned.take_if(|warned| warned.elapsed() >= WARNING_TIME).is_some() {
-            state.clear_warning(reason::STREAM_STOPPED);
-        }
+    /// The stop of the response to the command at `position`, if it had one, and the number of events that were read.
+    pub(super) fn take_ended(&self, position: Position) -> Option<(Position, StreamStop, u64)> {
+        self.current().ended.take().filter(|(at, ..)| *at == position)
     }
 }
 

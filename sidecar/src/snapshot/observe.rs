@@ -79,10 +79,14 @@ impl Snapshots {
     }
 
     /// Processes a note for this agent's class.
-    pub(crate) fn observe_note(&self, Note { agent, content, .. }: Note, log_time: i64, is_live: bool) {
+    pub(crate) fn observe_note(&self, Note { agent, content, .. }: &Note, log_time: i64, is_live: bool) {
         match content {
-            Content::Behind {} => self.0.rounds.lock().observe_behind(agent, log_time, Instant::now()),
-            Content::SnapshotRejected { manifest, why } if is_live => self.adopt_rejection(manifest, why),
+            Content::Behind {} => {
+                self.0.rounds.lock().observe_behind(agent.clone(), log_time, Instant::now())
+            }
+            Content::SnapshotRejected { manifest, why } if is_live => {
+                self.adopt_rejection(manifest.clone(), why.clone())
+            }
             Content::Call(CallNote { part: Some(part), .. }) => {
                 self.0.rounds.lock().unsaved.bytes += part.data.len() as u64;
             }

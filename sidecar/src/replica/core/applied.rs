@@ -9,6 +9,7 @@ use super::decision::Decided;
 use super::idempotent::idempotent;
 use super::step::Action;
 use crate::app::{Delivery, Outcome};
+use crate::log::note::Note;
 use crate::replica::schema::{ApplyResult, Chain};
 
 /// A processed entry.
@@ -17,6 +18,8 @@ pub(crate) struct Applied {
     pub(crate) entry: Arc<Decided>,
     /// `None` for a control entry.
     pub(crate) result: Option<ApplyResult>,
+    /// The note for this class, if the entry is one.
+    pub(crate) note: Option<Note>,
     /// The digest after the entry.
     pub(crate) chain: Chain,
     /// The part of the response that the digest covers, if any.
@@ -57,7 +60,14 @@ impl Applied {
             Action::Void(why) => Some(ApplyResult::Void(why.clone())),
             _ => delivery,
         };
-        Self { entry, result, chain, response, is_redelivery }
+        Self {
+            note: Note::read(entry.body(), &entry.role.class),
+            entry,
+            result,
+            chain,
+            response,
+            is_redelivery,
+        }
     }
 
     /// What the application received and how it responded, if it did.

@@ -10,7 +10,7 @@ use decree_wire::document::skips::Skips;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::hook::encode_entropy;
 use decree_wire::position::{EngineName, Incarnation, Position};
-use decree_wire::settings::{ClassSettings, Settings};
+use decree_wire::settings::{ClassSettings, EngineSettings, Settings};
 use decree_wire::{ancestor, record, validity};
 
 use super::identity::IdentityKey;
@@ -37,23 +37,31 @@ pub(crate) struct Role {
 /// The epoch in which `position` was ordered, even in another engine, so that a replay gets the original seed.
 pub(super) fn original_epoch<'a>(
     lineage: &'a Lineage,
-    settings: &'a Settings,
+    settings: &'a ActiveSettings,
     position: Position,
 ) -> &'a Incarnation {
-    let imported = settings.origin().map_or(&[][..], |origin| &origin.epochs);
+    let imported = settings.engine.origin.as_ref().map_or(&[][..], |origin| &origin.epochs);
     ancestor::epoch_at(lineage.epoch_of(position), imported, position)
 }
 
-/// The log's settings, with those of the agent's class.
+/// The log's settings, decoded for the agent's class.
 #[derive(Debug)]
 pub(crate) struct ActiveSettings {
     pub(crate) log: Settings,
+    pub(crate) engine: EngineSettings,
     pub(crate) class: ClassSettings,
 }
 
 impl ActiveSettings {
     pub(crate) fn new(log: Settings, class: &str) -> Arc<Self> {
-        Arc::new(Self { class: log.classes.get(class).cloned().unwrap_or_default(), log })
+        let class = log.classes.get(class).cloned().unwrap_or_default();
+        Arc::new(Self { engine: log.engine_settings(), class, log })
+    }
+
+    /// The number of skipped commands up to `last`, including imported ones.
+    pub(crate) fn skips_up_to(&self, skips: &Skips, last: Position) -> usize {
+        let imported = self.engine.origin.iter().flat_map(|origin| &origin.skipped);
+        imported.chain(skips.skipped.iter().map(|place| &place.position)).filter(|at| **at <= last).count()
     }
 }
 
@@ -97,7 +105,7 @@ impl Input {
 pub(crate) struct Decided {
     /// A command is as this class receives it: a totals record or a trigger is replaced, and entropy is added.
     input: Input,
-    role: Arc<Role>,
+    pub(super) role: Arc<Role>,
     pub(super) action: Action,
     /// The entry's log time, made monotonic.
     pub(crate) log_time: i64,
@@ -135,7 +143,7 @@ impl Decided {
     pub(super) fn is_skipped(&self, skips: &Skips) -> bool {
         let position = self.position();
         skips.skips(self.role.lineage.epoch_of(position), position)
-            || self.settings.log.origin().is_some_and(|origin| origin.skipped.contains(&position))
+            || self.settings.engine.origin.as_ref().is_some_and(|origin| origin.skipped.contains(&position))
     }
 
     /// Whether the application receives the entry, unless it is skipped.
@@ -146,7 +154,7 @@ impl Decided {
     /// What the application receives, if anything.
     pub(crate) fn delivery(&self) -> Option<Delivery<'_>> {
         let (command, (identity, ..)) = self.command().zip(self.input.identity.as_ref())?;
-        let incarnation = original_epoch(&self.role.lineage, &self.settings.log, self.position());
+        let incarnation = original_epoch(&self.role.lineage, &self.settings, self.position());
         let place = Place { incarnation, position: self.position(), log_time: self.log_time };
         Some(Delivery { command, identity, place })
     }
@@ -239,7 +247,7 @@ impl Decider {
             && let Some(key) = &hook.key
         {
             // As part of the command it reaches a snapshot's stored commands, whose restore then needs no key.
-            let entropy = key.entropy(original_epoch(&self.role.lineage, &settings.log, position), position);
+            let entropy = key.entropy(original_epoch(&self.role.lineage, &settings, position), position);
             command.extensions.insert(name::ENTROPY.to_owned(), encode_entropy(hook.generator, entropy));
         }
         if let (Action::Deliver, Body::Command(command)) = (&action, &mut input.entry.body)
@@ -277,7 +285,7 @@ impl Decider {
             _ => return None,
         };
         let LogState { log_time, settings, schedules: active, .. } = &mut self.state;
-        if step::refusal(&settings.log, entry.position).is_some() {
+        if step::refusal(&settings.engine, entry.position).is_some() {
             return Some(Action::Pass);
         }
         Some(match active.fire(record, &settings.log, *log_time) {
@@ -314,10 +322,11 @@ impl Decider {
         Context {
             engine: &self.role.engine,
             version: self.role.version,
-            incarnation: original_epoch(&self.role.lineage, &self.state.settings.log, position),
+            incarnation: original_epoch(&self.role.lineage, &self.state.settings, position),
             replicates: self.role.replicates,
             floor: self.state.floor,
             settings: &self.state.settings.log,
+            shared: &self.state.settings.engine,
         }
     }
 }

@@ -6,9 +6,9 @@ use decree_wire::command::Command;
 use decree_wire::comparison::ResponseFingerprint;
 use decree_wire::delivery::Place;
 use decree_wire::position::Position;
-use decree_wire::settings::{ClassSettings, DigestOf, Settings};
+use decree_wire::settings::{ClassSettings, DigestOf};
 
-use super::decision::original_epoch;
+use super::decision::{ActiveSettings, original_epoch};
 use super::idempotent::idempotent;
 use super::policy::RetryPolicy;
 use crate::app::{Delivery, Outcome};
@@ -23,8 +23,8 @@ const MAX_LOOKUPS: usize = 4096;
 /// The delivery of a stored command. It has no deduplication, digest or outcome.
 pub(crate) fn delivery<'a>(
     stored: &'a StoredCommand,
-    (lineage, settings): (&'a Lineage, &'a Settings),
-    class: &'a ClassSettings,
+    lineage: &'a Lineage,
+    settings: &'a ActiveSettings,
 ) -> (Delivery<'a>, RetryPolicy<'a>) {
     let StoredCommand { position, log_time, identity, succeeded, command, .. } = stored;
     let place = Place {
@@ -32,7 +32,7 @@ pub(crate) fn delivery<'a>(
         position: *position,
         log_time: *log_time,
     };
-    let live = RetryPolicy::of(command, class);
+    let live = RetryPolicy::of(command, &settings.class);
     // A command that succeeded before must not be dropped because of a rejection now.
     let final_statuses = if *succeeded == Some(true) { &[] } else { live.final_statuses };
     (Delivery { command, identity, place }, RetryPolicy { idempotent: false, final_statuses, ..live })

@@ -5,7 +5,7 @@ use decree_wire::control::Control;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::heartbeat::Trouble;
 use decree_wire::position::{EngineName, Incarnation, Position};
-use decree_wire::settings::{EventSettings, SNAPSHOT_LEVEL, Settings};
+use decree_wire::settings::{EngineSettings, EventSettings, SNAPSHOT_LEVEL, Settings};
 
 use crate::replica::diagnosis;
 
@@ -43,6 +43,7 @@ pub(super) struct Context<'a> {
     pub(super) floor: Position,
     /// The settings in effect at the entry's position.
     pub(super) settings: &'a Settings,
+    pub(super) shared: &'a EngineSettings,
 }
 
 /// The deduplication key and fingerprint of an entry, if it is a command.
@@ -53,7 +54,7 @@ pub(super) fn identity(
 ) -> Option<(Identity, Fingerprint)> {
     match &entry.body {
         Body::Command(command) => {
-            let engine = context.settings.origin().map_or(context.engine, |origin| &origin.engine);
+            let engine = context.shared.origin.as_ref().map_or(context.engine, |origin| &origin.engine);
             let identity = command.identity(engine, context.incarnation, entry.position);
             Some((identity, fingerprint(command)))
         }
@@ -131,22 +132,22 @@ fn adopt_settings(settings: &Settings, position: Position, context: Context<'_>)
                 let before = context.settings.classes.get(name).map_or(0, |before| before.digest_generation);
                 class.digest_generation = class.digest_generation.max(before);
             }
-            context.settings.origin().into_iter().for_each(|origin| adopted.set_origin(origin.clone()));
+            context.shared.origin.iter().for_each(|origin| adopted.set_origin(origin.clone()));
             Action::Settings(adopted)
         }
     }
 }
 
 /// Why the log accepts no command at `position`, if it accepts none.
-pub(super) fn refusal(settings: &Settings, position: Position) -> Option<&'static str> {
-    if settings.origin().is_some_and(|origin| origin.is_in_gap(position)) {
+pub(super) fn refusal(settings: &EngineSettings, position: Position) -> Option<&'static str> {
+    if settings.origin.as_ref().is_some_and(|origin| origin.is_in_gap(position)) {
         return Some("the command was ordered before the import was complete; send it again");
     }
-    settings.is_read_only().then_some(diagnosis::READ_ONLY)
+    settings.read_only.then_some(diagnosis::READ_ONLY)
 }
 
 fn admit_command(command: &Command, position: Position, context: Context<'_>) -> Action {
-    if let Some(why) = refusal(context.settings, position) {
+    if let Some(why) = refusal(context.shared, position) {
         return Action::Void(why.to_owned());
     }
     let window = context.settings.dedup.window;
@@ -222,6 +223,7 @@ mod tests {
         let (engine, incarnation) = (engine(), Incarnation("i".into()));
         let settings = Settings { version, ..settings() };
         let context = Context {
+            shared: &EngineSettings::default(),
             engine: &engine,
             version: 2,
             incarnation: &incarnation,
@@ -311,6 +313,7 @@ mod tests {
         let adopted = |before, written| {
             let settings = Settings { events: before, ..settings() };
             let context = Context {
+                shared: &EngineSettings::default(),
                 engine: &engine,
                 version: 2,
                 incarnation: &incarnation,

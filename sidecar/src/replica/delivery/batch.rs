@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Dispatcher;
@@ -24,31 +23,28 @@ impl Dispatcher {
         stop: &CancellationToken,
     ) -> Result<Vec<Outcome>, Halt> {
         let [first, .., last] = batch else { return Ok(Vec::new()) };
-        self.connect(stop).await?;
-        let Some(instance) = self.connected.clone().filter(|_| self.state.may_deliver(batch)) else {
+        let Some(instance) = self.connect(stop).await?.filter(|_| self.may_deliver(batch)) else {
             return Ok(Vec::new());
         };
         let (position, batch_end) = (first.place.position, Some(last.place.position));
         let intent =
             DeliveryIntent { position, attempt: 1, instance, idempotent: policy.idempotent, batch_end };
-        self.state.journal.begin_delivery(&intent)?;
-        self.state.set_working(!std::mem::take(&mut self.silent));
-        let sent = Instant::now();
+        let sent = self.begin(&intent)?;
         let response = self.await_response(position, self.app.deliver_batch(batch)).await;
         let took = sent.elapsed();
-        self.state.set_working(false);
+        self.set_working(false);
         if let Ok(BatchResponse::Rejected(Outcome { status: 413, .. })) = response {
             self.batch_size.iter_mut().for_each(BatchSize::halve);
         }
         match self.applied(batch.len(), response, policy, took) {
             Ok(outcomes) if outcomes.is_empty() => {
-                self.state.clear_in_flight();
+                self.clear_in_flight();
                 self.state.journal.abort_delivery(&self.attempts)?;
-                self.state.count_retry();
+                self.status.update(|status| status.retries += 1);
                 Ok(outcomes)
             }
             Ok(outcomes) => {
-                self.state.set_delivery_problem(None);
+                self.set_problem(None);
                 Ok(outcomes)
             }
             Err(error) => self.in_doubt(&intent, policy, &Err(error), took).map(|()| Vec::new()),

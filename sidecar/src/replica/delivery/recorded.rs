@@ -11,8 +11,8 @@ use crate::app::instance::verdict::Observation;
 use crate::calls::{self, AttemptCalls, FailedCall, RecordedDelivery, Recording};
 use crate::replica::diagnosis;
 use crate::replica::halt::{self, Halt};
-use crate::replica::progress::ApplicationHealth;
 use crate::replica::schema::DeliveryIntent;
+use crate::replica::status::Problem;
 
 impl Dispatcher {
     /// Ends the calls of an attempt, and reports those that got no recorded response.
@@ -28,16 +28,12 @@ impl Dispatcher {
         }
         match recorded.command.take_missing() {
             Some((_, calls::Error::Trimmed)) => {
-                self.state.clear_in_flight();
-                self.state.invalidate_state(diagnosis::CALL_TRIMMED.into());
-                return Err(Halt::StateUnknown);
+                self.clear_in_flight();
+                return Err(self.invalidate_state(diagnosis::CALL_TRIMMED));
             }
             Some((upstream, _)) => {
-                self.state.report_suspicion(diagnosis::call_not_recorded(
-                    position,
-                    delivery.command,
-                    &upstream,
-                ));
+                let suspicion = diagnosis::call_not_recorded(position, delivery.command, &upstream);
+                self.findings.update(|findings| findings.suspect(suspicion));
             }
             None => {}
         }
@@ -75,7 +71,7 @@ impl Dispatcher {
             diagnosis::upstream_unavailable(position, delivery.command, &failure.upstream, failure.status);
         let refused =
             (since.elapsed() >= self.app.overdue_after()).then_some(Refused { position, counted: false });
-        self.state.set_delivery_problem_and_refusal(Some(ApplicationHealth::Refusing(trouble)), refused);
+        self.set_problem(Some(Problem::Refusing(trouble, refused)));
         tokio::select! {
             biased;
             paused = self.back_off(halt::rejection_backoff(failures), stop) => paused,

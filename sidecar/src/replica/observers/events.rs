@@ -10,7 +10,7 @@ use crate::replica::journal::Error;
 use crate::replica::observer::{Observer, Reset};
 
 impl Observer for Events {
-    fn applied(&mut self, applied: &Applied) -> Result<(), Error> {
+    fn applied(&mut self, applied: &Applied, _is_live: bool) -> Result<(), Error> {
         let entry = &applied.entry;
         let level = entry.settings_after().log.level();
         self.invalid_attributes().observe(level, entry.command());

@@ -2,27 +2,37 @@
 
 use std::sync::Arc;
 
+use tokio::time::Instant;
+
+use crate::log::note::{Content, Note};
 use crate::replica::core::applied::Applied;
 use crate::replica::journal::Error;
 use crate::replica::observer::{Observer, Reset};
-use crate::replica::state::ReplicaState;
+use crate::replica::publisher::Writer;
+use crate::replica::status::LogFacts;
 
 #[derive(Debug)]
-pub(super) struct LogStatePublisher(pub(super) Arc<ReplicaState>);
+pub(super) struct LogStatePublisher(pub(super) Writer<LogFacts>);
 
 impl Observer for LogStatePublisher {
-    fn applied(&mut self, Applied { entry, .. }: &Applied) -> Result<(), Error> {
-        entry.totals.iter().for_each(|totals| self.0.set_totals(Arc::clone(totals)));
-        entry.schedules.iter().for_each(|schedules| _ = self.0.schedules.send_replace(Arc::clone(schedules)));
-        entry.new_settings.iter().for_each(|settings| self.0.publish_settings(settings));
+    fn applied(&mut self, Applied { entry, note, .. }: &Applied, _is_live: bool) -> Result<(), Error> {
+        let mut facts = self.0.lock();
+        entry.totals.iter().for_each(|totals| facts.totals = Arc::clone(totals));
+        entry.schedules.iter().for_each(|schedules| _ = facts.schedules.send_replace(Arc::clone(schedules)));
+        entry.new_settings.iter().for_each(|settings| facts.set_settings(settings));
+        // This agent's own notes count too. Its reply withdraws them.
+        if let Some(Note { content: Content::KeepsUp(false), .. }) = note {
+            facts.lag_note_passed = Some(Instant::now());
+        }
         Ok(())
     }
 
     fn reset(&mut self, reset: Reset<'_>) {
-        self.0.set_totals(reset.current().map(|current| Arc::clone(&current.totals)).unwrap_or_default());
-        self.0
+        let (mut facts, current) = (self.0.lock(), reset.current());
+        facts.totals = current.map(|current| Arc::clone(&current.totals)).unwrap_or_default();
+        facts
             .schedules
-            .send_replace(reset.current().map(|current| Arc::clone(&current.schedules)).unwrap_or_default());
-        reset.current().iter().for_each(|current| self.0.publish_settings(&current.settings));
+            .send_replace(current.map(|current| Arc::clone(&current.schedules)).unwrap_or_default());
+        current.iter().for_each(|current| facts.set_settings(&current.settings));
     }
 }

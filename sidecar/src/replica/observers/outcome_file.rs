@@ -38,7 +38,7 @@ impl Observer for OutcomeFile {
         }
     }
 
-    fn applied(&mut self, applied: &Applied) -> Result<(), Error> {
+    fn applied(&mut self, applied: &Applied, _is_live: bool) -> Result<(), Error> {
         let Some((backtest, budget)) = &self.backtest else { return Ok(()) };
         let (entry, position) = (&applied.entry, applied.entry.position());
         let Body::Command(command) = entry.body() else { return Ok(()) };

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use decree_wire::document::skips::Skips;
 use decree_wire::heartbeat::Trouble;
 use decree_wire::position::{EngineName, Position};
 use decree_wire::settings::DigestOf;
@@ -13,13 +14,15 @@ use tokio::sync::watch;
 use crate::log::note::{Content, HistoryRecord, Note};
 use crate::replica::config::Config;
 use crate::replica::core::applied::Applied;
+use crate::replica::core::decision::ActiveSettings;
 use crate::replica::core::restore::CommandCheck;
 use crate::replica::diagnosis;
-use crate::replica::history::{Finding, ReportedMismatch, UNCHECKED};
-use crate::replica::journal::Error;
+use crate::replica::history::{Finding, ReportedMismatch, SharedHistory, UNCHECKED};
+use crate::replica::journal::{Error, FindingStore};
 use crate::replica::observer::{Observer, Reset};
+use crate::replica::publisher::Writer;
 use crate::replica::schema::{ApplyResult, Contradiction, DigestMismatch};
-use crate::replica::state::ReplicaState;
+use crate::replica::status::Findings;
 use crate::snapshot::candidate::Candidate;
 
 /// Beyond this, only the newest is kept, which shows how far an administrator must accept.
@@ -27,9 +30,13 @@ const MAX_CONTRADICTIONS: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct ReplayCheck {
-    state: Arc<ReplicaState>,
+    history: Arc<SharedHistory>,
+    store: Arc<dyn FindingStore>,
+    findings: Writer<Findings>,
     engine: EngineName,
-    class: String,
+    skips: watch::Receiver<Skips>,
+    settings: Option<Arc<ActiveSettings>>,
+    pub(crate) start_head: Option<Position>,
     /// The pod's name.
     pub(crate) agent: String,
     /// Differences from the history are accepted up to this position.
@@ -43,53 +50,62 @@ pub(crate) struct ReplayCheck {
 }
 
 impl Observer for ReplayCheck {
-    fn applied(&mut self, applied: &Applied) -> Result<(), Error> {
+    fn applied(&mut self, applied: &Applied, is_live: bool) -> Result<(), Error> {
         let (entry, position) = (&applied.entry, applied.entry.position());
+        entry.new_settings.iter().for_each(|settings| self.settings = Some(Arc::clone(settings)));
+        let add = |status, request: &dyn Fn() -> String| {
+            self.history.write().push((position, status, applied.chain.prefix()), is_live, request);
+        };
         if let Some((delivery, outcome)) = applied.exchange() {
             let request = || diagnosis::describe(delivery.command);
-            applied
-                .response
-                .into_iter()
-                .for_each(|response| self.state.recent().push(position, response, request()));
+            if let Some(response) = applied.response {
+                self.history.recent.lock().push(position, response, request());
+            }
             if entry.settings.class.treatment(delivery.command).digest != DigestOf::None {
-                self.add_to_history(
-                    applied,
-                    if applied.is_redelivery { UNCHECKED } else { outcome.status },
-                    request,
-                );
+                add(if applied.is_redelivery { UNCHECKED } else { outcome.status }, &request);
             } else if !entry.settings.class.extensions.recorded.is_empty() {
                 // Its history record keeps a replay from making new calls.
-                self.add_to_history(applied, UNCHECKED, String::new);
+                add(UNCHECKED, &String::new);
             }
         } else if applied.result == Some(ApplyResult::Skipped) {
-            self.add_to_history(applied, UNCHECKED, String::new);
+            add(UNCHECKED, &String::new);
         } else if entry.resets_digest() {
             self.withdraw_mismatch();
-            self.restore_mismatch = None;
-            self.state.history().reset_digests();
-        } else if let Some(Note { agent, content: Content::History(record), .. }) =
-            Note::read(entry.body(), &self.class)
-        {
-            self.compare(&record, &agent)?;
+            (self.restore_mismatch, *self.history.recent.lock()) = Default::default();
+            self.history.write().reset_digests();
+        } else if let Some(Note { agent, content: Content::History(record), .. }) = &applied.note {
+            let skips = entry.settings.skips_up_to(&self.skips.borrow(), record.last);
+            self.compare(record, agent, skips)?;
         }
         Ok(())
     }
 
     fn reset(&mut self, reset: Reset<'_>) {
-        if let Reset::Empty = reset {
-            (self.contradictions, self.compacted_snapshot) = (Vec::new(), None);
-            self.restore_mismatch = None;
-            self.state.set_contradiction(None);
+        if let Some(current) = reset.current() {
+            self.settings = Some(Arc::clone(&current.settings));
+            return;
         }
+        (self.contradictions, self.compacted_snapshot, self.restore_mismatch) = Default::default();
+        (self.start_head, *self.history.write(), *self.history.recent.lock()) = Default::default();
+        self.findings.update(|findings| findings.contradiction = None);
     }
 }
 
 impl ReplayCheck {
-    pub(super) fn new(config: &Config, state: Arc<ReplicaState>) -> Self {
+    pub(in crate::replica) fn new(
+        config: &Config,
+        history: Arc<SharedHistory>,
+        store: Arc<dyn FindingStore>,
+        findings: Writer<Findings>,
+    ) -> Self {
         Self {
-            state,
+            history,
+            store,
+            findings,
             engine: config.engine.clone(),
-            class: config.class.clone(),
+            skips: config.skips.clone(),
+            settings: None,
+            start_head: None,
             agent: String::new(),
             accepted: watch::channel(None).1,
             compacted_snapshot: None,
@@ -102,29 +118,20 @@ impl ReplayCheck {
     /// Reports what the previous sidecar process found.
     pub(crate) fn resume(&mut self, contradictions: Vec<Contradiction>, mismatch: Option<DigestMismatch>) {
         self.contradictions = contradictions;
-        self.state.set_contradiction(self.contradiction());
+        self.findings.update(|findings| findings.contradiction = self.contradiction());
         mismatch.into_iter().for_each(|mismatch| self.report_mismatch(mismatch));
     }
 
     /// Whether an administrator has accepted any difference at `position`.
     pub(crate) fn is_accepted(&self, position: Position) -> bool {
-        let imported = self.state.with_origin(|origin| origin.accepted_replay).flatten();
+        let imported = self.settings.as_ref().and_then(|own| own.engine.origin.as_ref()?.accepted_replay);
         Some(position) <= imported.max(*self.accepted.borrow())
     }
 
-    fn add_to_history(&self, applied: &Applied, status: u16, request: impl FnOnce() -> String) {
-        let position = applied.entry.position();
-        let is_live = self.state.is_live(position);
-        self.state.history().push((position, status, applied.chain.prefix()), is_live, request);
-        self.state.history_changed.notify_one();
-    }
-
     /// Compares a history record with this replica's results.
-    fn compare(&mut self, record: &HistoryRecord, agent: &str) -> Result<(), Error> {
+    fn compare(&mut self, record: &HistoryRecord, agent: &str, skips: usize) -> Result<(), Error> {
         let other = Some(agent).filter(|agent| *agent != self.agent);
-        let skips = self.state.skips_up_to(record.last);
-        let findings = self.state.history().observe(record, other, skips);
-        self.state.history_changed.notify_one();
+        let findings = self.history.write().observe(record, other, skips);
         if findings.is_empty() {
             return Ok(());
         }
@@ -142,21 +149,13 @@ impl ReplayCheck {
         self.save_contradictions()
     }
 
-    /// Takes the first difference in a snapshot's commands as a contradiction. The snapshot's rows must have been
-    /// imported.
+    /// Takes the first difference in a snapshot's commands as a contradiction.
     pub(crate) fn check_restored_commands(&mut self, check: CommandCheck) -> Result<(), Error> {
-        let CommandCheck { mut first_difference, first_tolerated, unverified } = check;
-        let journal = self.state.journal.freeze();
-        for candidate in unverified {
-            let original = journal.delivered(candidate.position)?.and_then(|delivery| delivery.succeeded);
-            if first_difference.is_none() && original == Some(false) {
-                first_difference = Some(candidate);
-            }
-        }
+        let CommandCheck { first_difference, first_tolerated, .. } = check;
         // It is reported at the head, because an entry before that may reset the digests.
         self.restore_mismatch = first_tolerated;
         if first_difference.is_none() && self.reported_mismatch.is_none() {
-            self.state.journal.save_mismatch(first_tolerated.map(|position| DigestMismatch { position }))?;
+            self.store.save_mismatch(first_tolerated.map(|position| DigestMismatch { position }))?;
         }
         self.contradictions = first_difference.into_iter().collect();
         self.save_contradictions()
@@ -182,8 +181,8 @@ impl ReplayCheck {
 
     /// Stores the contradictions, and keeps the agent from becoming ready while there is one.
     fn save_contradictions(&self) -> Result<(), Error> {
-        self.state.journal.save_contradictions(&self.contradictions)?;
-        self.state.set_contradiction(self.contradiction());
+        self.store.save_contradictions(&self.contradictions)?;
+        self.findings.update(|findings| findings.contradiction = self.contradiction());
         Ok(())
     }
 
@@ -197,7 +196,7 @@ impl ReplayCheck {
         let first = self.contradictions.iter().find(|found| !self.is_accepted(found.position))?;
         let positions = self.contradictions.iter().map(|found| found.position);
         // Up to the head, so that one action also covers the digests.
-        let accept = positions.chain(self.state.start_head()).max()?;
+        let accept = positions.chain(self.start_head).max()?;
         Some(diagnosis::history_mismatch(&first.what, self.compacted_position(), (&self.engine, accept)))
     }
 
@@ -208,9 +207,6 @@ impl ReplayCheck {
     /// Reports how the replay differed from the history, once it has reached its head. Returns a contradiction that
     /// must halt the replica.
     pub(crate) fn conclude(&mut self) -> Result<Option<Trouble>, Error> {
-        if !self.state.reached() {
-            return Ok(None);
-        }
         self.compare_digests()?;
         let contradiction = self.contradiction();
         if contradiction.is_none() && !self.contradictions.is_empty() {
@@ -221,16 +217,16 @@ impl ReplayCheck {
     }
 
     fn compare_digests(&mut self) -> Result<(), Error> {
-        let mismatches = [self.restore_mismatch, self.state.history().mismatch()];
+        let mismatches = [self.restore_mismatch, self.history.read().mismatch()];
         let found = mismatches.into_iter().flatten().find(|position| !self.is_accepted(*position));
         let is_accepted = self.reported_mismatch.is_some_and(|reported| self.is_accepted(reported.position));
         let is_withdrawn = found.is_none() && self.reported_mismatch.is_some_and(|reported| reported.in_log);
         if is_accepted || is_withdrawn {
-            self.state.journal.save_mismatch(None)?;
+            self.store.save_mismatch(None)?;
             self.withdraw_mismatch();
         }
         if let Some(position) = found.filter(|_| self.reported_mismatch.is_none()) {
-            self.state.journal.save_mismatch(Some(DigestMismatch { position }))?;
+            self.store.save_mismatch(Some(DigestMismatch { position }))?;
             self.report_mismatch(DigestMismatch { position });
             self.reported_mismatch = Some(ReportedMismatch { position, in_log: true });
         }
@@ -238,12 +234,13 @@ impl ReplayCheck {
     }
 
     pub(crate) fn report_mismatch(&mut self, DigestMismatch { position }: DigestMismatch) {
-        self.state.report_suspicion(diagnosis::not_deterministic(position, self.compacted_position()));
+        let suspicion = diagnosis::not_deterministic(position, self.compacted_position());
+        self.findings.update(|findings| findings.suspect(suspicion));
         self.reported_mismatch = Some(ReportedMismatch { position, in_log: false });
     }
 
     fn withdraw_mismatch(&mut self) {
-        self.state.clear_suspicion();
+        self.findings.update(|findings| findings.suspicion = None);
         self.reported_mismatch = None;
     }
 }

@@ -1,7 +1,5 @@
 //! Reports entries to the snapshot scheduler, which follows the rounds and decides when a snapshot is due.
 
-use std::sync::Arc;
-
 use decree_wire::control::Control;
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
@@ -12,13 +10,10 @@ use crate::replica::core::applied::Applied;
 use crate::replica::journal::Error;
 use crate::replica::observer::{Observer, Reset};
 use crate::replica::snapshot::SnapshotAccess;
-use crate::replica::state::ReplicaState;
 use crate::snapshot::observe::Task;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct SnapshotRounds {
-    class: String,
-    state: Arc<ReplicaState>,
     pub(crate) access: Option<SnapshotAccess>,
     /// What the round that the last entry started requires of this replica.
     pub(crate) task: Option<Task>,
@@ -26,10 +21,6 @@ pub(crate) struct SnapshotRounds {
 }
 
 impl SnapshotRounds {
-    pub(super) fn new(class: String, state: Arc<ReplicaState>) -> Self {
-        Self { class, state, access: None, task: None, delivery_started: None }
-    }
-
     /// The position from which the next snapshot needs to know what was delivered, even beyond the window.
     pub(crate) fn history_needed_from(&self) -> Option<Position> {
         self.access.as_ref()?.snapshots.history_needed_from()
@@ -41,22 +32,19 @@ impl Observer for SnapshotRounds {
         self.delivery_started = Some(Instant::now());
     }
 
-    fn applied(&mut self, Applied { entry, .. }: &Applied) -> Result<(), Error> {
+    fn applied(&mut self, Applied { entry, note, .. }: &Applied, is_live: bool) -> Result<(), Error> {
         let Some(SnapshotAccess { snapshots, .. }) = &self.access else { return Ok(()) };
-        // An agent that is catching up takes part in rounds that began after it started.
-        let is_live = || self.state.is_live(entry.position());
         // The first entry of a batch accounts for all of it.
         let took = self.delivery_started.take().map(|started| started.elapsed()).unwrap_or_default();
         match entry.body() {
             Body::Command(command) => snapshots.count(command.payload.len(), took),
             body if Note::is_in(body) => {
-                if let Some(note) = Note::read(body, &self.class) {
-                    snapshots.observe_note(note, entry.log_time, is_live());
-                }
+                note.iter().for_each(|note| snapshots.observe_note(note, entry.log_time, is_live));
             }
             Body::Void(_) | Body::Control(Control::Barrier(_)) => snapshots.count(0, took),
             Body::Control(Control::Snapshot(step)) => {
-                self.task = snapshots.observe((entry.position(), entry.log_time), step, is_live());
+                // An agent that is catching up takes part in rounds that began after it started.
+                self.task = snapshots.observe((entry.position(), entry.log_time), step, is_live);
             }
             Body::Control(Control::Settings(_) | Control::Unknown { .. }) => {}
         }

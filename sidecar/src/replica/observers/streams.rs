@@ -1,34 +1,58 @@
-//! Reports the responses that were stopped because they did not end.
+//! Reports the responses that were stopped because they did not end, or that should have been.
 
 use std::sync::Arc;
+use std::time::Duration;
+
+use decree_wire::heartbeat::reason;
+use tokio::time::Instant;
 
 use crate::replica::core::applied::Applied;
+use crate::replica::diagnosis;
 use crate::replica::journal::Error;
 use crate::replica::observer::Observer;
-use crate::replica::state::ReplicaState;
+use crate::replica::publisher::Writer;
+use crate::replica::status::Findings;
 use crate::replica::streams::Streams;
+
+/// How long a stopped stream is reported.
+const WARNING_TIME: Duration = Duration::from_secs(3600);
 
 #[derive(Debug)]
 pub(crate) struct StreamReports {
-    state: Arc<ReplicaState>,
+    findings: Writer<Findings>,
     pub(crate) streams: Option<Arc<Streams>>,
+    warned: Option<Instant>,
 }
 
 impl StreamReports {
-    pub(super) fn new(state: Arc<ReplicaState>) -> Self {
-        Self { state, streams: None }
+    pub(super) fn new(findings: Writer<Findings>) -> Self {
+        Self { findings, streams: None, warned: None }
     }
 
-    pub(crate) fn expire_warning(&self) {
-        self.streams.iter().for_each(|streams| streams.expire_warning(&self.state));
+    pub(crate) fn expire_warning(&mut self) {
+        if self.warned.take_if(|warned| warned.elapsed() >= WARNING_TIME).is_some() {
+            self.findings.update(|findings| findings.clear_warning(reason::STREAM_STOPPED));
+        }
     }
 }
 
 impl Observer for StreamReports {
-    fn applied(&mut self, applied: &Applied) -> Result<(), Error> {
-        if let Some((streams, (delivery, _))) = self.streams.as_ref().zip(applied.exchange()) {
-            streams.report(&self.state, delivery.place.position, delivery.command);
-        }
+    fn applied(&mut self, applied: &Applied, is_live: bool) -> Result<(), Error> {
+        let Some((streams, (delivery, _))) = self.streams.as_ref().zip(applied.exchange()) else {
+            return Ok(());
+        };
+        let Some((position, stop, read)) = streams.take_ended(delivery.place.position) else { return Ok(()) };
+        let request = diagnosis::describe(delivery.command);
+        self.findings.update(|findings| {
+            if read != stop.events {
+                findings.suspect(diagnosis::stream_differs(position, &request, read, stop.events));
+            }
+            if is_live {
+                findings.clear_warning(reason::STREAM_STOPPED);
+                findings.warn(diagnosis::stream_stopped(position, &request, stop.events, stop.idle));
+                self.warned = Some(Instant::now());
+            }
+        });
         Ok(())
     }
 }

@@ -8,15 +8,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::app::http::state::StateHeaders;
-use crate::app::instance::InstanceId;
 use crate::app::instance::verdict::Observation;
 use crate::replica::context::Context;
+use crate::replica::core::decision::ActiveSettings;
 use crate::replica::core::restore::{self, CommandCheck, Remaining};
 use crate::replica::halt::{Halt, sleep_or_stop};
 use crate::replica::observer::{Observer, Reset};
 use crate::replica::schema::Contradiction;
 use crate::replica::snapshot::{SnapshotAccess, Values};
-use crate::replica::state::ReplicaState;
 use crate::replica::{diagnosis, journal};
 use crate::snapshot::candidate::Candidate;
 use crate::snapshot::command::StoredCommand;
@@ -102,7 +101,7 @@ impl Installation<'_> {
         let (imported, loaded) = tokio::join!(import, Box::pin(self.load_application(values)));
         let commands = loaded.and_then(|commands| Ok(imported.map(|()| commands)?)).inspect_err(|_| {
             if self.context.state.recorded().life.is_some() {
-                self.context.state.invalidate_state(diagnosis::PARTLY_RESTORED.into());
+                self.context.dispatcher.invalidate_state(diagnosis::PARTLY_RESTORED);
             }
         })?;
         self.adopt(values, commands)?;
@@ -114,19 +113,26 @@ impl Installation<'_> {
         Ok(())
     }
 
-    fn adopt(&mut self, values: &Values, commands: CommandCheck) -> Result<(), journal::Error> {
+    fn adopt(&mut self, values: &Values, mut commands: CommandCheck) -> Result<(), journal::Error> {
         let Context { config, state, dispatcher, checkpointer, observers, .. } = &mut *self.context;
         let compacts = self.access.snapshots.settings().is_some_and(|settings| settings.compacts());
         let is_compacted = compacts && matches!(self.snapshot.manifest.state, AppState::Commands { .. });
         observers.replay_check.compacted_snapshot = is_compacted.then(|| self.snapshot.clone());
+        let journal = state.journal.freeze();
+        for candidate in commands.unverified.drain(..) {
+            if journal.delivered(candidate.position)?.and_then(|original| original.succeeded) == Some(false) {
+                commands.first_difference.get_or_insert(candidate);
+            }
+        }
+        drop(journal);
         observers.replay_check.check_restored_commands(commands)?;
         // The snapshot has passed these positions, whatever happened to an earlier instance there.
         dispatcher.forget_up_to(values.last.position);
         let current = checkpointer.adopt(values, (config, self.lineage), &dispatcher.attempts)?;
         dispatcher.attempts_saved();
         observers.reset(Reset::Restored(current));
-        state.set_first_position(current.checkpoint.next());
-        state.publish_position(&current.checkpoint, current.checkpoint.next(), false);
+        checkpointer.set_first_position(values.last.position.next());
+        checkpointer.publish_checkpoint();
         Ok(())
     }
 
@@ -166,15 +172,15 @@ impl Installation<'_> {
         if !instance.is_unidentified() && state.observe() != Observation::Life(instance.clone()) {
             return Err(Halt::StateUnknown.into());
         }
-        mark_partly_restored(state, &instance)?;
-        state.set_working(true);
+        dispatcher.mark_partly_restored(&instance)?;
+        dispatcher.set_working(true);
         let loaded = self.stop.run_until_cancelled(transfer.load(&load, headers, content)).await;
-        state.set_working(false);
+        dispatcher.set_working(false);
         loaded.ok_or(Halt::Stopped)?.map_err(Interrupted::Unloadable)
     }
 
     async fn replay(&mut self, segments: &[Segment], values: &Values) -> Result<CommandCheck, Interrupted> {
-        let class = values.settings.classes.get(&self.context.config.class).cloned().unwrap_or_default();
+        let settings = ActiveSettings::new(values.settings.clone(), &self.context.config.class);
         let (mut check, mut remaining) = (CommandCheck::default(), Remaining::up_to(values.last.position));
         for segment in segments {
             let mut reader = self.open(&segment.part)?;
@@ -189,14 +195,14 @@ impl Installation<'_> {
                     .streams
                     .iter()
                     .for_each(|streams| streams.follow_snapshot(stored.stream_stop));
-                let (delivery, policy) = restore::delivery(&stored, (self.lineage, &values.settings), &class);
+                let (delivery, policy) = restore::delivery(&stored, self.lineage, &settings);
                 let outcome = dispatcher.deliver(&delivery, policy, stored.recording(), self.stop).await?;
                 // Until this is recorded, the open delivery intent marks the instance.
                 if let Some(instance) = dispatcher.connected().filter(|_| state.recorded().life.is_none()) {
-                    mark_partly_restored(state, instance)?;
+                    dispatcher.mark_partly_restored(instance)?;
                 }
                 if !observers.replay_check.is_accepted(stored.position) {
-                    check.add(&stored, &class, &outcome);
+                    check.add(&stored, &settings.class, &outcome);
                 }
             }
         }
@@ -213,28 +219,20 @@ impl Installation<'_> {
             && !context.observers.replay_check.is_accepted(expected.position)
         {
             context.dispatcher.wait_for_instance(self.stop).await?;
-            let checks = &mut context.observers.state_checks;
-            checks.delivering();
-            let hashing = checks.hash(expected.position, &mut context.dispatcher);
-            match self.stop.run_until_cancelled(hashing).await.ok_or(Halt::Stopped)? {
+            context.observers.state_checks.delivering();
+            let hashed = self.stop.run_until_cancelled(context.hash_state(expected.position)).await;
+            match hashed.ok_or(Halt::Stopped)? {
                 Ok(Some(found)) if found.path == expected.path && found.hash != expected.hash => {
                     let what = diagnosis::state_differs_after_restore(expected);
                     let contradiction = Contradiction { position: expected.position, what };
                     return Ok(context.observers.replay_check.add_contradiction(contradiction)?);
                 }
                 Ok(_) => break,
-                Err(why) => context.state.set_waiting(Some(diagnosis::state_check_failed(&why))),
+                Err(why) => context.set_waiting(Some(diagnosis::state_check_failed(&why))),
             }
             context.check_instance()?;
             sleep_or_stop(self.stop, STATE_CHECK_RETRY_DELAY).await?;
         }
         Ok(())
     }
-}
-
-/// Records that `instance` holds part of the snapshot, so that it is rebuilt if the restore is interrupted.
-fn mark_partly_restored(state: &ReplicaState, instance: &InstanceId) -> Result<(), journal::Error> {
-    state.journal.begin_restore(instance)?;
-    state.set_instance(instance);
-    Ok(())
 }

@@ -1,0 +1,178 @@
+//! The replica's status, in one part for each owner, and the [`Progress`] that follows from them.
+
+use decree_wire::heartbeat::{State, Trouble, Withheld};
+use tokio::time::Instant;
+
+use super::diagnosis;
+use super::progress::{ApplicationHealth, Counts, Progress};
+use crate::util::now_ms;
+
+mod catch_up;
+mod delivery;
+mod findings;
+mod halts;
+mod log_facts;
+
+pub(super) use catch_up::{CatchUp, Digests, LogEnd, StartHead};
+pub(super) use delivery::{Activity, DeliveryStatus, Poison, Problem};
+pub(super) use findings::Findings;
+pub(super) use halts::{Halted, Halts};
+pub(super) use log_facts::LogFacts;
+
+#[derive(Debug, Default)]
+pub(super) struct Status {
+    pub(super) catch_up: CatchUp,
+    pub(super) delivery: DeliveryStatus,
+    pub(super) halts: Halts,
+    pub(super) log: LogFacts,
+    pub(super) checks: Checks,
+    pub(super) end: LogEnd,
+    pub(super) findings: Findings,
+}
+
+/// The latest results of the monitor's checks.
+#[derive(Debug, Default)]
+pub(super) struct Checks {
+    pub(super) health: Option<Result<(), Trouble>>,
+    pub(super) withheld: Option<Withheld>,
+}
+
+impl Default for Progress {
+    fn default() -> Self {
+        Status::default().progress(Instant::now())
+    }
+}
+
+impl Status {
+    /// Why clients need not wait for an outcome.
+    pub(super) fn halt(&self) -> Option<&Trouble> {
+        match (&self.halts.halted, &self.delivery.poison) {
+            (Some(Halted::Local(trouble) | Halted::Shared(trouble)), _)
+            | (None, Some(Poison::Halting(_, trouble))) => Some(trouble),
+            (None, Some(Poison::InSnapshot(_)) | None) => None,
+        }
+    }
+
+    pub(super) fn progress(&mut self, now: Instant) -> Progress {
+        let remaining_ms = self.catch_up.estimate(now);
+        let Self { catch_up, delivery, halts, log, checks, end, findings } = &*self;
+        let (next, start_head, reached) = (catch_up.next, catch_up.start_head(), catch_up.reached());
+        let unknown = halts.unknown.as_ref().map(|(trouble, _)| trouble);
+        let contradiction = findings.contradiction.as_ref().filter(|_| reached);
+        let rebuild =
+            catch_up.rebuild.filter(|_| unknown.is_none()).map(|replay| replay.at(next, start_head, now));
+        // The most fundamental problem comes first.
+        let trouble = self.halt().or(unknown).or(contradiction).or(halts.waiting.as_ref());
+        let digest_generation = log.settings.as_ref().map_or(0, |settings| settings.class.digest_generation);
+        let digests = catch_up.digests.as_ref().filter(|digests| digests.generation == digest_generation);
+        let age = || catch_up.log_time.map(|time| now_ms().saturating_sub(time).max(0).unsigned_abs());
+        Progress {
+            state: match start_head {
+                _ if self.halt().or(contradiction).is_some() => State::Halted,
+                _ if unknown.is_some() || rebuild.is_some() => State::Rebuilding,
+                None => State::Waiting,
+                Some(_) if reached => State::Running,
+                Some(_) => State::CatchingUp,
+            },
+            incarnation: catch_up.incarnation.clone(),
+            position: catch_up.position,
+            next,
+            version: log.settings.as_ref().and_then(|settings| settings.log.version),
+            end: end.current,
+            went_to: end.last_known,
+            start_head,
+            reached,
+            remaining_ms,
+            lag: end.current.map(|end| end.0.saturating_sub(next.0)),
+            lag_ms: end.current.and_then(|end| if next >= end { Some(0) } else { age() }),
+            digest: digests.map(|digests| digests.current.clone()),
+            compared: digests.and_then(|digests| digests.compared.clone()),
+            digest_generation,
+            state_hash: findings.state_hash.clone(),
+            has_rules: log.settings.as_ref().is_some_and(|settings| !settings.class.rules.is_empty()),
+            shared: matches!(halts.halted, Some(Halted::Shared(_))) && findings.contradiction.is_none(),
+            trouble: trouble.cloned().or_else(|| rebuild.as_ref().map(diagnosis::rebuilding)),
+            suspicion: findings.suspicion.clone(),
+            warnings: findings.warnings.clone(),
+            unknown: unknown.cloned(),
+            calls_for: halts.unknown.as_ref().and_then(|(_, calls_for)| *calls_for),
+            in_doubt: unknown.and(delivery.recorded.begun.as_ref()).map(|pending| pending.position),
+            poisoned: delivery.poison.as_ref().map(|(Poison::InSnapshot(at) | Poison::Halting(at, _))| *at),
+            refused: match (&delivery.problem, &checks.health) {
+                // An unhealthy application would refuse any command.
+                (Some(Problem::Refusing(_, refused)), Some(Ok(())) | None) => *refused,
+                _ => None,
+            },
+            withheld: checks.withheld.clone(),
+            rebuild,
+            application: self.application(),
+            counts: Counts { retries: delivery.retries, ..catch_up.counts },
+            tally: delivery.tally,
+        }
+    }
+
+    fn application(&self) -> ApplicationHealth {
+        match (&self.delivery.problem, &self.checks.health) {
+            (Some(Problem::Overdue(overdue)), Some(Err(unhealthy))) => {
+                ApplicationHealth::Unwell(diagnosis::overdue_and_unhealthy(overdue, unhealthy))
+            }
+            (_, Some(Err(trouble))) | (Some(Problem::Unreachable(trouble)), _) => {
+                ApplicationHealth::Unwell(trouble.clone())
+            }
+            (Some(Problem::Refusing(trouble, _)), _) => ApplicationHealth::Refusing(trouble.clone()),
+            (Some(Problem::Overdue(trouble)), _) => ApplicationHealth::Overdue(trouble.clone()),
+            (None, Some(Ok(()))) => ApplicationHealth::Healthy,
+            (None, None) => ApplicationHealth::Unknown,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use decree_wire::position::Position;
+
+    use super::*;
+
+    #[test]
+    fn the_last_known_end_is_kept_while_the_log_is_unavailable() {
+        let mut status = Status::default();
+        status.end.set(Position(300));
+        status.end.clear();
+        status.end.raise(Position(5)); // this agent's own position
+        status.end.clear();
+        let progress = status.progress(Instant::now());
+        assert_eq!((progress.end, progress.went_to), (None, Some(Position(300))));
+        status.end.set(Position(250));
+        assert_eq!(status.progress(Instant::now()).went_to, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_catch_up_is_estimated_from_its_first_entry_and_is_not_a_rebuild() {
+        let mut status = Status::default();
+        status.catch_up.set_start_head(Position(300));
+        let mut at = |next, seconds| {
+            status.catch_up.next = Position(next);
+            let progress = status.progress(Instant::now() + Duration::from_secs(seconds));
+            (progress.state, progress.remaining_ms, progress.rebuild)
+        };
+        assert_eq!(at(0, 60), (State::CatchingUp, None, None));
+        assert_eq!(at(100, 70), (State::CatchingUp, Some(20_000), None));
+        assert_eq!(at(300, 70), (State::Running, None, None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lag_and_replay_rate_count_from_the_first_position_of_the_log() {
+        let (mut status, at) = (Status::default(), |index: u64| Position((1 << 40) + index));
+        status.catch_up.start_rebuild(None);
+        status.catch_up.set_first_position(at(0));
+        status.end.raise(at(300));
+        status.catch_up.set_start_head(at(300));
+        assert_eq!(status.progress(Instant::now()).lag, Some(300));
+        status.catch_up.next = at(100);
+        let progress = status.progress(Instant::now() + Duration::from_secs(10));
+        let rebuild = progress.rebuild.and_then(|rebuild| rebuild.remaining_ms);
+        assert_eq!((progress.remaining_ms, rebuild), (Some(20_000), Some(20_000)));
+    }
+}

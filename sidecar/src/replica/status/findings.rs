@@ -1,0 +1,38 @@
+//! What checks have found out about the application.
+
+use decree_wire::comparison::StateHash;
+use decree_wire::heartbeat::Trouble;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Findings {
+    /// How the application contradicts the history. The replica counts as halted once it has reached its head.
+    pub(crate) contradiction: Option<Trouble>,
+    pub(crate) suspicion: Option<Trouble>,
+    pub(crate) state_hash: Option<StateHash>,
+    pub(super) warnings: Vec<Trouble>,
+}
+
+impl Findings {
+    /// Reports a problem that needs an administrator's judgment but does not halt the replica. The first one stays,
+    /// because later ones tend to follow from it.
+    pub(crate) fn suspect(&mut self, found: Trouble) {
+        tracing::error!(reason = found.reason, message = found.message, "the application needs attention");
+        self.suspicion.get_or_insert(found);
+    }
+
+    /// Adds a warning, unless there is one with the same reason.
+    pub(crate) fn warn(&mut self, warning: Trouble) {
+        if !self.has_warning(&warning.reason) {
+            tracing::warn!(reason = warning.reason, "{}", warning.message);
+            self.warnings.push(warning);
+        }
+    }
+
+    pub(crate) fn has_warning(&self, reason: &str) -> bool {
+        self.warnings.iter().any(|warning| warning.reason == reason)
+    }
+
+    pub(crate) fn clear_warning(&mut self, reason: &str) {
+        self.warnings.retain(|warning| warning.reason != reason);
+    }
+}

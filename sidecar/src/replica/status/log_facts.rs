@@ -1,0 +1,27 @@
+//! What the log says at the replica's position.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::replica::core::decision::ActiveSettings;
+use crate::replica::core::schedules::ActiveSchedules;
+use crate::replica::core::totals::AppliedTotals;
+
+#[derive(Debug, Default)]
+pub(crate) struct LogFacts {
+    pub(crate) settings: Option<Arc<ActiveSettings>>,
+    /// The highest protocol level seen. A replay does not lower it.
+    pub(crate) level: u32,
+    pub(crate) totals: Arc<AppliedTotals>,
+    pub(crate) schedules: watch::Sender<Arc<ActiveSchedules>>,
+    /// When the replica last passed the note of a lagging agent of its class.
+    pub(crate) lag_note_passed: Option<Instant>,
+}
+
+impl LogFacts {
+    pub(crate) fn set_settings(&mut self, settings: &Arc<ActiveSettings>) {
+        (self.level, self.settings) = (self.level.max(settings.log.level()), Some(Arc::clone(settings)));
+    }
+}
