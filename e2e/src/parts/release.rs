@@ -14,8 +14,12 @@ pub(super) const FIRST: &str = "768797b";
 pub(super) const WITH_SNAPSHOTS: &str = "b4f0fd5";
 const PROGRAMS: [&str; 2] = ["decree-operator", "decree-sidecar"];
 
-/// Gives the release's crates other artifact names than this checkout's, and compiles them quickly.
-const PROFILE: [&str; 2] = ["profile.dev.debug=false", "profile.dev.package.decree-sidecar.opt-level=0"];
+/// Compiles the release's crates quickly, and most of their dependencies with this checkout's settings.
+const PROFILE: [&str; 3] = [
+    "profile.dev.debug=false",
+    "profile.dev.package.decree-sidecar.opt-level=0",
+    r#"profile.dev.package."*".codegen-units=1"#,
+];
 /// Cargo's arguments for a sidecar with the profile of released images.
 const SIDECAR_BUILD: [&str; 4] = ["build", "--locked", "--profile=dist", "--package=decree-sidecar"];
 
@@ -68,6 +72,8 @@ pub(super) fn build(context: &BuildContext<'_>, commit: &str, compiled: &Path) -
     cargo
         .env("CARGO_TARGET_DIR", &target)
         .env("CARGO_BUILD_BUILD_DIR", compiled)
+        // Each of these gives the release's crates other artifact names than this checkout's.
+        .env_remove("RUSTC_WORKSPACE_WRAPPER")
         .env("CARGO_INCREMENTAL", "0");
     context.run(&mut cargo)?;
 

@@ -10,6 +10,8 @@ mod copy;
 
 /// Name of the checkout's copy in the target directory.
 const COPY: &str = "checkout";
+/// The script that Cargo runs in place of `rustc` for the workspace's crates, relative to the checkout.
+const RUSTC_WRAPPER: &str = "e2e/start/rustc-wrapper.sh";
 
 /// The root directory of the build cache.
 ///
@@ -54,6 +56,8 @@ pub fn prepare(cargo: &mut Command, checkout: &Path, target: &Path) -> Result<Op
         return Ok(None);
     }
     cargo.env("CARGO_TARGET_DIR", target);
+    // The wrapper's path is part of the artifacts' names, so use the copy's. Clippy sets its own wrapper.
+    cargo.env("RUSTC_WORKSPACE_WRAPPER", std::path::absolute(copy.join(RUSTC_WRAPPER))?);
     // Remove variables inherited from the parent Cargo. They describe another package, and build scripts read
     // them.
     for (name, _) in env::vars_os() {
@@ -63,4 +67,27 @@ pub fn prepare(cargo: &mut Command, checkout: &Path, target: &Path) -> Result<Op
         }
     }
     Ok(Some(copy))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn wrapped(arguments: &[&str]) -> String {
+        let wrapper = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(RUSTC_WRAPPER);
+        let output = Command::new(wrapper).args(arguments).env("CARGO_BIN_EXE_a-b", "path").output().unwrap();
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    #[test]
+    fn the_wrapper_turns_off_optimization_only_for_tests_of_the_dev_profile() {
+        assert_eq!(wrapped(&["printf", "%s,", "opt-level=1", "a b", "--test"]), "opt-level=0,a b,--test,");
+        assert_eq!(wrapped(&["printf", "%s,", "opt-level=1", "a b"]), "opt-level=1,a b,");
+        assert_eq!(wrapped(&["printf", "%s,", "opt-level=3", "--test"]), "opt-level=3,--test,");
+    }
+
+    #[test]
+    fn the_wrapper_keeps_variables_with_hyphens_in_their_names() {
+        assert_eq!(wrapped(&["printenv", "CARGO_BIN_EXE_a-b"]), "path\n");
+    }
 }
