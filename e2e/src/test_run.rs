@@ -25,11 +25,12 @@ pub enum OutputMode {
     Buffered,
 }
 
-/// Numbers of passed and failed tests, summed over test binaries.
+/// Numbers of passed, failed and skipped tests, summed over test binaries.
 #[derive(Debug, Default)]
 pub struct Tally {
     passed: AtomicUsize,
     failed: AtomicUsize,
+    skipped: AtomicUsize,
 }
 
 impl Tally {
@@ -39,6 +40,15 @@ impl Tally {
 
     pub fn failed(&self) -> usize {
         self.failed.load(Ordering::Relaxed)
+    }
+
+    pub fn skipped(&self) -> usize {
+        self.skipped.load(Ordering::Relaxed)
+    }
+
+    /// Counts a selected test that cannot run on this machine or cluster.
+    pub fn count_skipped(&self) {
+        self.skipped.fetch_add(1, Ordering::Relaxed);
     }
 }
 

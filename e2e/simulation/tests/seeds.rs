@@ -3,8 +3,18 @@
 use decree_simulation::{run, run_all};
 
 #[test]
+fn two_hundred_seeds_keep_every_invariant_and_exercise_every_fault() {
+    check_first_seeds(200);
+}
+
+#[test]
 fn a_thousand_seeds_keep_every_invariant_and_exercise_every_fault() {
-    let (report, failures) = run_all(0..1000, None);
+    check_first_seeds(1000);
+}
+
+/// Every seed must pass, and every fault must occur at least once per hundred seeds.
+fn check_first_seeds(seeds: u64) {
+    let (report, failures) = run_all(0..seeds, None);
     let failures: Vec<_> = failures.iter().map(ToString::to_string).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     for what in [
@@ -33,7 +43,7 @@ fn a_thousand_seeds_keep_every_invariant_and_exercise_every_fault() {
         "aborted responses",
         "accidental aborts",
     ] {
-        assert!(report.counts.get(what) >= Some(&10), "too few {what}: {report:?}");
+        assert!(report.counts.get(what) >= Some(&(seeds / 100)), "too few {what}: {report:?}");
     }
 }
 

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use decree_e2e::{TestCluster, install};
 use serde_json::Value;
 
-use crate::selection::{Stage, Test};
+use crate::selection::Test;
 
 /// A compiled test binary.
 #[derive(Debug)]
@@ -51,12 +51,12 @@ impl Binary {
         let (target, executable) = (field("/target/name")?, Path::new(field("/executable")?));
         let source = Path::new(field("/target/src_path")?);
         let ignored = list(executable, &["--ignored"])?;
-        let test = |name: String| Test { stage: Stage::of(target, &name, ignored.contains(&name)), name };
+        let test = |name: String| Test::new(target, &name, ignored.contains(&name));
         Ok(Self {
             source: source.strip_prefix(workspace).unwrap_or(source).display().to_string(),
             executable: executable.to_owned(),
             package: Path::new(field("/manifest_path")?).with_file_name(""),
-            tests: list(executable, &[])?.into_iter().map(test).collect(),
+            tests: list(executable, &[])?.into_iter().filter_map(test).collect(),
         })
     }
 }

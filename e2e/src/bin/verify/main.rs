@@ -7,9 +7,10 @@ mod runner;
 mod selection;
 
 use std::io::Write;
+use std::net::{Ipv6Addr, TcpListener};
 use std::process::ExitCode;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, ensure};
 use clap::Parser;
 use decree_e2e::cluster::external;
 use decree_e2e::fixtures::tunnel::Tunnel;
@@ -19,10 +20,10 @@ use decree_e2e::test_run::{OutputMode, Tally};
 use decree_e2e::{TestCluster, client, install};
 
 use binaries::Binary;
-use runner::{Runner, all};
+use runner::{Runner, all, concurrently};
 use selection::{E2E_BINARY, Selection, Stage, Test};
 
-/// Checks formatting, lints and documentation, then runs the local tests and one end-to-end test per major feature.
+/// Checks formatting and lints, then runs the local tests and one end-to-end test per major feature.
 #[derive(Debug, Parser)]
 #[command(name = "cargo verify")]
 struct Arguments {
@@ -55,7 +56,7 @@ fn main() -> ExitCode {
         eprintln!("\n{}", progress.summary());
         // A failed check or set-up step counts as one failure, so a failed run never ends with "0 failed".
         let failed = tally.failed().max(result.is_err().into());
-        println!("{} passed, {failed} failed", tally.passed());
+        println!("{} passed, {failed} failed, {} skipped", tally.passed(), tally.skipped());
     }
     if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -70,17 +71,33 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) ->
     Parts::ensure_build_tools(progress)?;
     let checks = !(selection.only_cluster || *list);
     if checks {
-        static_checks(&cluster, progress)?;
+        cargo(&cluster, progress, "formatting", &["fmt", "--all", "--check"])?;
     }
-    // One build for programs and tests: separate ones would resolve different features and compile dependencies twice.
-    let targets = ["--workspace", "--bins", "--tests", "--examples"];
-    let mut binaries = progress.step("compiling", None, || binaries::compile(&cluster, &targets))?;
+    let prefetch = || {
+        if *list || !selection.includes_default_tier() {
+            return Ok(());
+        }
+        fetch_parts(&cluster, progress, selection::default_tier_covers, true)
+    };
+    let (prefetched, binaries) = concurrently(prefetch, || {
+        if checks {
+            lint(&cluster, progress, selection.full)?;
+        }
+        // One build for programs and tests: separate ones could resolve different features.
+        let targets = ["--workspace", "--bins", "--tests", "--examples"];
+        progress.step("compiling", None, || binaries::compile(&cluster, &targets))
+    });
+    let mut binaries = binaries?;
+    prefetched?;
     selection::ensure_lists_match(&tests(&binaries))?;
     select(&mut binaries, selection)?;
+    if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
+        skip(&mut binaries, Test::needs_ipv6, progress, tally);
+    }
     if *list {
         return print(&binaries);
     }
-    if checks {
+    if checks && selection.full {
         cargo(&cluster, progress, "doctests", &["test", "--locked", "--quiet", "--workspace", "--doc"])?;
     }
 
@@ -89,7 +106,8 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) ->
         return runner.run(Stage::Local, OutputMode::Streamed);
     }
     TestCluster::ensure_possible()?;
-    fetch_parts(&runner)?;
+    let selected = |module: &str| tests(&binaries).iter().any(|test| test.name.starts_with(module));
+    fetch_parts(&cluster, progress, selected, runner.has(Stage::needs_kubernetes))?;
     if arguments.bed.is_some() {
         return on_test_cluster(&runner);
     }
@@ -99,14 +117,22 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) ->
     all([result, progress.step("removing the test cluster", None, || cluster.down())])
 }
 
-/// The quickest check comes first. Generated files are checked by local tests.
-fn static_checks(cluster: &TestCluster, progress: &Progress) -> Result<()> {
-    cargo(cluster, progress, "formatting", &["fmt", "--all", "--check"])?;
+/// Runs Clippy. With `full`, also checks the reduced builds and the documentation, which a change rarely breaks.
+fn lint(cluster: &TestCluster, progress: &Progress, full: bool) -> Result<()> {
     let clippy = ["clippy", "--locked", "--quiet", "--workspace", "--all-targets", "--", "-D", "warnings"];
     cargo(cluster, progress, "clippy", &clippy)?;
+    if !full {
+        return Ok(());
+    }
     // Alone, the command's crate gets the sidecar and the operator without Kafka.
     let without_kafka = ["clippy", "--locked", "--quiet", "--package", "decree-cli", "--", "-D", "warnings"];
     cargo(cluster, progress, "clippy without Kafka", &without_kafka)?;
+    progress.step("clippy for the quickstart", None, || {
+        let mut clippy = install::cargo(cluster, &["clippy", "--locked", "--quiet", "--profile=quickstart"])?;
+        clippy.args(["--package=decree-cli", "--bins", "--example=quickstart", "--example=credit"]);
+        clippy.args(["--", "-D", "warnings"]).env("CARGO_ENCODED_RUSTFLAGS", "--cfg=decree_quickstart");
+        install::check(&mut clippy, "cargo clippy")
+    })?;
     progress.step("documentation", None, || {
         let mut doc = install::cargo(cluster, &["doc", "--locked", "--quiet", "--workspace", "--no-deps"])?;
         install::check(doc.env("RUSTDOCFLAGS", "-D warnings"), "cargo doc")
@@ -114,9 +140,14 @@ fn static_checks(cluster: &TestCluster, progress: &Progress) -> Result<()> {
 }
 
 /// Installs and builds the cluster's programs before any test starts, because builds would starve timed tests of CPU.
-fn fetch_parts(runner: &Runner<'_>) -> Result<()> {
-    let Runner { cluster, progress, .. } = *runner;
-    let selected = |module: &str| tests(runner.binaries).iter().any(|test| test.name.starts_with(module));
+///
+/// `selected` says whether a module has a selected test.
+fn fetch_parts(
+    cluster: &TestCluster,
+    progress: &Progress,
+    selected: impl Fn(&str) -> bool + Copy,
+    needs_kubernetes: bool,
+) -> Result<()> {
     if [
         "pulsar_log::",
         "serial::backup::",
@@ -138,13 +169,16 @@ fn fetch_parts(runner: &Runner<'_>) -> Result<()> {
     if ["applications::payments::", "guarantees::payments::"].into_iter().any(selected) {
         cluster.parts().ensure_payments(progress)?;
     }
+    if ["applications::model_server::", "applications::payments::"].into_iter().any(selected) {
+        cluster.parts().ensure_python_tools(progress)?;
+    }
     if selected("applications::django::") {
         cluster.parts().ensure_django(progress)?;
     }
     if ["applications::pouchdb::", "guarantees::deterministic::"].into_iter().any(selected) {
         cluster.parts().ensure_pouchdb(progress)?;
     }
-    if !runner.has(Stage::needs_kubernetes) {
+    if !needs_kubernetes {
         return cluster.parts().ensure_brokers(progress);
     }
     install::prepare(cluster, progress)?;
@@ -175,12 +209,10 @@ fn fetch_parts(runner: &Runner<'_>) -> Result<()> {
 
 /// Runs every stage. The local tests overlap with the cluster's start and the installation tests, which mostly wait.
 fn on_test_cluster(runner: &Runner<'_>) -> Result<()> {
-    let (local, installed) = std::thread::scope(|scope| {
-        let local = scope.spawn(|| runner.run(Stage::Local, OutputMode::Buffered));
-        let installed =
-            start_cluster(runner).and_then(|()| runner.run(Stage::Installation, OutputMode::Streamed));
-        (local.join().unwrap_or_else(|_| Err(anyhow!("the local tests' thread panicked"))), installed)
-    });
+    let (local, installed) = concurrently(
+        || runner.run(Stage::Local, OutputMode::Buffered),
+        || start_cluster(runner).and_then(|()| runner.run(Stage::Installation, OutputMode::Streamed)),
+    );
     // The remaining stages rely on a working installation.
     if installed.is_err() {
         return all([local, installed]);
@@ -212,16 +244,9 @@ fn on_external_cluster(
     let cluster = TestCluster::external(external)?;
     let targets = ["--package", "decree-e2e", "--test", E2E_BINARY];
     let mut binaries = progress.step("compiling", None, || binaries::compile(&cluster, &targets))?;
-    for binary in &mut binaries {
-        binary.tests.retain(|test| {
-            let reason = test.needs_a_test_cluster();
-            if let Some(reason) = reason.filter(|_| arguments.selection.includes(test)) {
-                progress.print_line(&format!("skipping {}: it {reason}", test.name));
-            }
-            reason.is_none()
-        });
-    }
     select(&mut binaries, &arguments.selection)?;
+    skip(&mut binaries, Test::needs_a_test_cluster, progress, tally);
+    arguments.selection.ensure_any(&tests(&binaries))?;
     if arguments.list {
         return print(&binaries);
     }
@@ -244,6 +269,23 @@ fn select(binaries: &mut [Binary], selection: &Selection) -> Result<()> {
     Ok(())
 }
 
+/// Drops the tests for which `reason` returns one, and reports them as skipped.
+fn skip(
+    binaries: &mut [Binary],
+    reason: fn(&Test) -> Option<&'static str>,
+    progress: &Progress,
+    tally: &Tally,
+) {
+    for binary in binaries {
+        binary.tests.retain(|test| {
+            let Some(reason) = reason(test) else { return true };
+            progress.print_line(&format!("skipping {}: it {reason}", test.name));
+            tally.count_skipped();
+            false
+        });
+    }
+}
+
 /// Prints one line per test: its stage, its binary and its name.
 fn print(binaries: &[Binary]) -> Result<()> {
     let mut output = std::io::stdout().lock();
@@ -258,4 +300,25 @@ fn print(binaries: &[Binary]) -> Result<()> {
 fn cargo(cluster: &TestCluster, progress: &Progress, step: &str, arguments: &[&str]) -> Result<()> {
     let run = || install::check(&mut install::cargo(cluster, arguments)?, &format!("cargo {}", arguments[0]));
     progress.step(step, None, run)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_test_that_needs_ipv6_is_counted_as_skipped_and_not_run() {
+        let names = ["http::an_application_that_listens_only_on_ipv6_is_reached", "http::other"];
+        let mut binaries = [Binary {
+            source: "main.rs".into(),
+            executable: "integration".into(),
+            package: "sidecar".into(),
+            tests: names.iter().filter_map(|name| Test::new("integration", name, true)).collect(),
+        }];
+        let tally = Tally::default();
+        skip(&mut binaries, Test::needs_ipv6, &Progress::new(), &tally);
+        let remaining: Vec<&str> = binaries[0].tests.iter().map(|test| test.name.as_str()).collect();
+        assert_eq!(remaining, ["http::other"]);
+        assert_eq!((tally.passed(), tally.skipped()), (0, 1));
+    }
 }

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use decree_e2e::parts::progress::Progress;
 use decree_e2e::test_run::{self, OutputMode, Tally};
 use decree_e2e::{TestCluster, install};
@@ -18,6 +18,10 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(3 * 60 * 60);
 /// Tests that run at once, even on fewer cores: most of their time is spent waiting.
 const THREADS: usize = 4;
 const EXTERNAL_CLUSTER_THREADS: usize = 3;
+/// The local tests in this directory wait for timeouts and use little CPU, so they run beside the others.
+const MOSTLY_IDLE: &str = "sidecar/kafka/";
+/// The binaries that need the most CPU. They run last, when the cluster has started.
+const BUSIEST: [&str; 2] = ["e2e/tests/e2e/main.rs", "sidecar/tests/integration/main.rs"];
 
 /// The selected tests and what they run on.
 #[derive(Debug)]
@@ -42,8 +46,17 @@ impl Runner<'_> {
         if !self.has(|other| other == stage) {
             return Ok(());
         }
+        let (idle, mut others): (Vec<&Binary>, Vec<&Binary>) = self
+            .binaries
+            .iter()
+            .partition(|binary| stage == Stage::Local && binary.source.starts_with(MOSTLY_IDLE));
+        others.sort_by_key(|binary| BUSIEST.contains(&binary.source.as_str()));
+        let run = |binaries: &[&Binary], mode: OutputMode| {
+            all(binaries.iter().map(|binary| self.run_binary(binary, stage, mode)))
+        };
         self.progress.step(stage.title(), None, || {
-            all(self.binaries.iter().map(|binary| self.run_binary(binary, stage, mode)))
+            let (first, second) = concurrently(|| run(&idle, OutputMode::Buffered), || run(&others, mode));
+            all([first, second])
         })
     }
 
@@ -78,6 +91,18 @@ impl Runner<'_> {
         let what = format!("{} of {}", stage.title(), binary.source);
         test_run::check(&what, &mut command, timeout, mode, self.tally)
     }
+}
+
+/// Runs `background` on another thread and `foreground` on this one, and waits for both.
+pub(crate) fn concurrently<T>(
+    background: impl FnOnce() -> Result<()> + Send,
+    foreground: impl FnOnce() -> T,
+) -> (Result<()>, T) {
+    std::thread::scope(|scope| {
+        let thread = scope.spawn(background);
+        let result = foreground();
+        (thread.join().unwrap_or_else(|_| Err(anyhow!("a background thread panicked"))), result)
+    })
 }
 
 /// Consumes all results and combines their errors into one.

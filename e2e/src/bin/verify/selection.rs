@@ -6,7 +6,10 @@ use anyhow::{Result, ensure};
 ///
 /// An entry selects every test whose name contains it. Keep the list short; `--full` runs everything else.
 const DEFAULT_TIER: &[&str] = &[
-    "installation::",
+    // The charts, and installing, upgrading and uninstalling with Helm
+    "installation::the_charts_pass_lint",
+    "installation::applying_an_engine_twice",
+    "installation::running_agents_survive",
     // Admission webhook
     "guarantees::admission::",
     // Kafka backend: the log's conformance suite, the apply endpoint, HTTP replication
@@ -37,8 +40,20 @@ const DEFAULT_TIER: &[&str] = &[
     "guarantees::cli::a_group_is_inspected",
 ];
 
-/// Local tests that are not in the default tier, because they install packages in every run.
-const SLOW_LOCAL: &[&str] = &["applications::payments::the_script_installs", "applications::recipes::"];
+/// Local tests that are not in the default tier.
+const SLOW_LOCAL: &[&str] = &[
+    // These install packages in every run.
+    "applications::payments::the_script_installs",
+    "applications::recipes::",
+    // The default tier runs the same application in `guarantees::deterministic`.
+    "applications::pouchdb::the_copies_stay_identical",
+    // The default tier runs the first 200.
+    "a_thousand_seeds_keep_every_invariant",
+];
+
+/// Local tests that listen on `::1`. They are marked `#[ignore]`, because a test cannot report itself as skipped.
+const NEED_IPV6: &[&str] =
+    &["ipv4_and_ipv6_listeners_are_listed", "an_application_that_listens_only_on_ipv6"];
 
 /// Guarantees that cannot be tested on a user's cluster (`--kubeconfig`), with the reason.
 ///
@@ -87,13 +102,11 @@ pub(crate) enum Stage {
 
 impl Stage {
     /// The stage of a test, from its binary, its name and whether it is marked `#[ignore]`.
-    pub(crate) fn of(binary: &str, name: &str, ignored: bool) -> Self {
-        // The body of a child process is ignored too. Run on its own, it returns at once.
-        let is_child = name.rsplit("::").next().is_some_and(|function| function.starts_with("child_"));
+    fn of(binary: &str, name: &str, ignored: bool) -> Self {
         // These are ignored only because `cargo test` must not need Helm, promtool, Lua, OPA or gunicorn.
         let needs_only_tools = binary == E2E_BINARY
             && ["applications::", "shipping::"].iter().any(|module| name.starts_with(module));
-        if !ignored || is_child || needs_only_tools {
+        if !ignored || needs_only_tools || is_in(NEED_IPV6, name) {
             Self::Local
         } else if binary != E2E_BINARY || name.starts_with("cluster::kafka::") {
             Self::Kafka
@@ -129,6 +142,18 @@ pub(crate) struct Test {
 }
 
 impl Test {
+    /// Returns `None` for the body of a child process, which checks nothing unless its parent test starts it.
+    pub(crate) fn new(binary: &str, name: &str, ignored: bool) -> Option<Self> {
+        let function = name.rsplit("::").next().unwrap_or(name);
+        let is_child = ignored && function.starts_with("child_");
+        (!is_child).then(|| Self { name: name.to_owned(), stage: Stage::of(binary, name, ignored) })
+    }
+
+    /// Why this test cannot run on a machine without IPv6, if it cannot.
+    pub(crate) fn needs_ipv6(&self) -> Option<&'static str> {
+        is_in(NEED_IPV6, &self.name).then_some("needs the IPv6 loopback address")
+    }
+
     /// Why this test cannot run on a user's cluster, if it cannot.
     pub(crate) fn needs_a_test_cluster(&self) -> Option<&'static str> {
         if !self.name.starts_with("guarantees::") {
@@ -141,9 +166,9 @@ impl Test {
 /// The command-line options that select tests.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct Selection {
-    /// Run every test, not only the default tier
+    /// Run every check and test, not only the default tier
     #[arg(long)]
-    full: bool,
+    pub(crate) full: bool,
     /// Run only the tests whose names contain this, from any tier
     #[arg(long)]
     pub(crate) filter: Option<String>,
@@ -159,12 +184,18 @@ impl Selection {
     pub(crate) fn includes(&self, test: &Test) -> bool {
         let is_local = test.stage == Stage::Local;
         let excluded = if is_local { self.only_cluster } else { self.only_local };
-        let is_in = |list: &[&str]| list.iter().any(|entry| test.name.contains(entry));
         let chosen = match &self.filter {
             Some(filter) => test.name.contains(filter),
-            None => self.full || (is_local && !is_in(SLOW_LOCAL)) || is_in(DEFAULT_TIER),
+            None => {
+                self.full || (is_local && !is_in(SLOW_LOCAL, &test.name)) || is_in(DEFAULT_TIER, &test.name)
+            }
         };
         chosen && !excluded
+    }
+
+    /// Whether every test of the default tier is selected.
+    pub(crate) fn includes_default_tier(&self) -> bool {
+        self.filter.is_none() && !self.only_local && !self.only_cluster
     }
 
     /// Fails if none of `tests` is selected, so that a mistyped filter does not pass.
@@ -178,12 +209,24 @@ impl Selection {
     }
 }
 
+fn is_in(list: &[&str], name: &str) -> bool {
+    list.iter().any(|entry| name.contains(entry))
+}
+
+/// Whether the default tier has a test in `module`, as far as that is known before the tests are compiled.
+pub(crate) fn default_tier_covers(module: &str) -> bool {
+    (module.starts_with("applications::") && !is_in(SLOW_LOCAL, module))
+        || DEFAULT_TIER.iter().any(|entry| entry.starts_with(module))
+}
+
 /// Fails if an entry of this file's lists matches none of the workspace's tests, as happens after a rename.
 pub(crate) fn ensure_lists_match(tests: &[&Test]) -> Result<()> {
     let entries = DEFAULT_TIER.iter().chain(NEED_A_TEST_CLUSTER.iter().map(|(entry, _)| entry));
-    let stale: Vec<_> = entries
-        .filter(|entry| !tests.iter().any(|test| test.stage != Stage::Local && test.name.contains(*entry)))
-        .collect();
+    let is_stale = |entry: &str, local: bool| {
+        !tests.iter().any(|test| (test.stage == Stage::Local) == local && test.name.contains(entry))
+    };
+    let stale_local = SLOW_LOCAL.iter().chain(NEED_IPV6).filter(|entry| is_stale(entry, true));
+    let stale: Vec<_> = entries.filter(|entry| is_stale(entry, false)).chain(stale_local).collect();
     ensure!(stale.is_empty(), "no test matches {stale:?}; update the lists in {}", file!());
     Ok(())
 }
@@ -204,7 +247,7 @@ mod tests {
     fn the_stage_follows_from_the_binary_and_the_name() {
         for (binary, name, ignored, stage) in [
             ("integration", "raft::log::appends", false, Stage::Local),
-            ("integration", "sigkill::child_sidecar", true, Stage::Local),
+            ("integration", NEED_IPV6[0], true, Stage::Local),
             ("e2e", "shipping::alerts::fire", true, Stage::Local),
             ("integration", "kafka_log::the_kafka_log_passes_the_conformance_suite", true, Stage::Kafka),
             ("e2e", "cluster::kafka::replicates", true, Stage::Kafka),
@@ -250,10 +293,25 @@ mod tests {
     #[test]
     fn a_list_entry_without_a_test_is_an_error() {
         let entries = DEFAULT_TIER.iter().chain(NEED_A_TEST_CLUSTER.iter().map(|(entry, _)| entry));
-        let tests: Vec<Test> = entries.map(|entry| cluster_test(entry)).collect();
+        let local = SLOW_LOCAL.iter().chain(NEED_IPV6).filter_map(|entry| Test::new("any", entry, false));
+        let tests: Vec<Test> = entries.map(|entry| cluster_test(entry)).chain(local).collect();
         let tests: Vec<&Test> = tests.iter().collect();
         ensure_lists_match(&tests).unwrap();
         let error = ensure_lists_match(&tests[1..]).unwrap_err().to_string();
         assert!(error.contains(DEFAULT_TIER[0]), "{error}");
+        ensure_lists_match(&tests[..tests.len() - 1]).unwrap_err();
+    }
+
+    #[test]
+    fn the_body_of_a_child_process_is_not_a_test() {
+        assert!(Test::new("integration", "sigkill::child_sidecar", true).is_none());
+        assert!(Test::new("integration", "traces::child_spans_nest", false).is_some());
+    }
+
+    #[test]
+    fn the_modules_of_the_default_tier_are_known_without_compiling() {
+        let modules =
+            ["pulsar_log::", "applications::hooks::", "applications::recipes::", "serial::upgrade::"];
+        assert_eq!(modules.map(default_tier_covers), [true, true, false, false]);
     }
 }
