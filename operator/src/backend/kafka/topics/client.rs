@@ -99,13 +99,7 @@ impl KafkaTopics {
     /// A topic therefore counts as absent only if the controller confirms it.
     async fn describe(&self, name: &str) -> Result<Option<(Topic, bool)>, Error> {
         let Some(found) = self.request(self.admin.topic(name)).await? else {
-            return match self.request(self.admin.is_topic_taken(name)).await {
-                Ok(true) => Err(Error::Missing(name.to_owned())),
-                // This check needs the Create ACL. Without it, the caller checks again before trusting the
-                // result.
-                Ok(false) | Err(Error::Unauthorized(_)) => Ok(None),
-                Err(error) => Err(error),
-            };
+            return self.confirm_absent(name).await.map(|()| None);
         };
         // A different broker may serve this request. `Missing` then means that metadata is still propagating.
         let config = self.request(self.admin.topic_config(name)).await?;
@@ -114,6 +108,20 @@ impl KafkaTopics {
         let config = config.into();
         let decree_kafka::Topic { id, partitions, replication, has_leader } = found;
         Ok(Some((Topic { id, partitions, replication, config }, has_leader)))
+    }
+
+    async fn confirm_absent(&self, name: &str) -> Result<(), Error> {
+        match self.request(self.admin.is_topic_taken(name)).await {
+            Ok(true) => Err(Error::Missing(name.to_owned())),
+            // This check needs the Create ACL. Without it, the caller checks again before trusting the result.
+            Ok(false) | Err(Error::Unauthorized(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn verify_id(&self, name: &str, id: &str) -> Result<(), Error> {
+        let topic = self.request(self.admin.topic(name)).await?.ok_or_else(|| Error::Missing(name.into()))?;
+        if topic.id == id { Ok(()) } else { Err(Error::Replaced(name.to_owned())) }
     }
 
     async fn wait_until_visible(&self, name: &str) -> Result<Topic, Error> {
@@ -202,21 +210,14 @@ impl Topics for KafkaTopics {
         let before =
             i64::try_from(before).map_err(|_| Error::Invalid(format!("{before} is not a Kafka offset")))?;
         // The request carries no topic ID, so verify it first.
-        match self.request(self.admin.topic(name)).await? {
-            Some(topic) if topic.id == id => self.request(self.admin.trim(name, before)).await.map(drop),
-            Some(_) => Err(Error::Replaced(name.to_owned())),
-            None => Err(Error::Missing(name.to_owned())),
-        }
+        self.verify_id(name, id).await?;
+        self.request(self.admin.trim(name, before)).await.map(drop)
     }
 
     async fn delete(&self, name: &str, id: Option<&str>) -> Result<(), Error> {
         match self.request(self.admin.topic(name)).await? {
             // One broker's metadata may be stale. Confirm with the controller.
-            None => match self.request(self.admin.is_topic_taken(name)).await {
-                Ok(true) => Err(Error::Missing(name.to_owned())),
-                Ok(false) | Err(Error::Unauthorized(_)) => Ok(()),
-                Err(error) => Err(error),
-            },
+            None => self.confirm_absent(name).await,
             Some(topic) if id.is_some_and(|id| topic.id != id) => Err(Error::Replaced(name.to_owned())),
             Some(_) => match self.request(self.admin.delete_topic(name)).await {
                 Err(Error::Missing(_)) => Ok(()),
@@ -232,11 +233,8 @@ impl Topics for KafkaTopics {
         let from = from.unwrap_or(low).max(low);
         // Watermarks carry no topic ID, so verify it before reporting that there is nothing to read.
         if from >= high {
-            return match self.request(self.admin.topic(name)).await? {
-                Some(topic) if topic.id == id => Ok(Scan::None { next: high }),
-                Some(_) => Err(Error::Replaced(name.to_owned())),
-                None => Err(Error::Missing(name.to_owned())),
-            };
+            self.verify_id(name, id).await?;
+            return Ok(Scan::None { next: high });
         }
         self.read(name, id, from, high).await
     }
