@@ -131,6 +131,11 @@ impl Admin {
         }
     }
 
+    /// An attempt that needs the ACL for `operation` on the topic.
+    pub(crate) fn topic_attempt(&self, action: String, topic: &str, operation: &str) -> Attempt {
+        self.attempt(action, topic).needs(operation, &format!("topic {topic}"))
+    }
+
     /// Builds the error for a failed request. A timeout is replaced by the underlying connection error, if
     /// known.
     pub(crate) fn failed(&self, attempt: &Attempt, code: Code, detail: &str) -> Error {

@@ -28,9 +28,7 @@ pub struct Watermarks {
 
 impl Admin {
     pub async fn watermarks(&self, topic: &str) -> Result<Watermarks> {
-        let attempt = self
-            .attempt(format!("list the offsets of topic {topic}"), topic)
-            .needs("DESCRIBE", &format!("topic {topic}"));
+        let attempt = self.topic_attempt(format!("list the offsets of topic {topic}"), topic, "DESCRIBE");
         let (topic, timeout) = (topic.to_owned(), self.timeout());
         let response =
             self.blocking(attempt, move |client| client.fetch_watermarks(&topic, PARTITION, timeout)).await;
@@ -61,9 +59,7 @@ impl Admin {
 
     /// Deletes the records before `position` and returns the new low watermark.
     pub async fn trim(&self, topic: &str, position: i64) -> Result<i64> {
-        let attempt = self
-            .attempt(format!("trim topic {topic} before {position}"), topic)
-            .needs("DELETE", &format!("topic {topic}"));
+        let attempt = self.topic_attempt(format!("trim topic {topic} before {position}"), topic, "DELETE");
         let mut before = TopicPartitionList::new();
         before
             .add_partition_offset(topic, PARTITION, Offset::Offset(position))
