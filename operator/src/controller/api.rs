@@ -110,13 +110,9 @@ pub(crate) async fn put<K: Object + Serialize>(
 ) -> Result<(), String> {
     let api = Api::<K>::namespaced(context.client.clone(), &engine.namespace);
     let name = object.name_any();
-    let request = async {
-        api.patch(&name, &PatchParams::apply(labels::FIELD_MANAGER).force(), &Patch::Apply(object)).await
-    };
-    with_timeout(request)
-        .await
-        .map(drop)
-        .map_err(|error| format!("Failed to write {} {name}: {error}", K::kind(&())))
+    let parameters = PatchParams::apply(labels::FIELD_MANAGER).force();
+    let written = with_timeout(api.patch(&name, &parameters, &Patch::Apply(object))).await;
+    written.map(drop).map_err(|error| format!("Failed to write {} {name}: {error}", K::kind(&())))
 }
 
 /// Deletes an object, with its UID as a precondition. Succeeds if it is already gone.
@@ -132,8 +128,6 @@ pub(crate) async fn delete<K: Object>(
     let api = Api::<K>::namespaced(context.client.clone(), &engine.namespace);
     let preconditions = Preconditions { uid: Some(uid.to_owned()), resource_version: None };
     let parameters = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
-    match with_timeout(api.delete(name, &parameters)).await {
-        Err(error) if !error.is_gone() => Err(format!("Failed to delete {} {name}: {error}", K::kind(&()))),
-        Ok(_) | Err(_) => Ok(()),
-    }
+    let deleted = unless_gone(api.delete(name, &parameters)).await;
+    deleted.map(drop).map_err(|error| format!("Failed to delete {} {name}: {error}", K::kind(&())))
 }

@@ -1,10 +1,9 @@
 //! Encodes certificates in the Secret that operator replicas share.
 
-use std::collections::BTreeMap;
-
 use decree_crds::labels;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
+use kube::ResourceExt;
 
 use super::ca::{Authority, Material};
 
@@ -35,11 +34,7 @@ pub fn read(secret: &Secret) -> Option<Material> {
 /// Whether the Secret's annotation requests a CA rotation.
 #[must_use]
 pub fn rotation_requested(secret: &Secret) -> bool {
-    secret
-        .metadata
-        .annotations
-        .as_ref()
-        .is_some_and(|annotations| annotations.contains_key(labels::ROTATE_CA))
+    secret.annotations().contains_key(labels::ROTATE_CA)
 }
 
 /// Returns `secret` with `material` as its data. Clears the rotation request once a new CA is announced.
@@ -56,9 +51,7 @@ pub fn with_material(mut secret: Secret, material: &Material) -> Secret {
         entries.push((PREVIOUS, previous));
     }
     let bytes = |text: &String| ByteString(text.clone().into_bytes());
-    secret.data = Some(
-        entries.into_iter().map(|(name, text)| (name.to_owned(), bytes(text))).collect::<BTreeMap<_, _>>(),
-    );
+    secret.data = Some(entries.into_iter().map(|(name, text)| (name.to_owned(), bytes(text))).collect());
     if next.is_some() {
         secret.metadata.annotations.get_or_insert_default().remove(labels::ROTATE_CA);
     }

@@ -133,11 +133,8 @@ pub async fn fetch(name: &GroupName, context: &Context) -> Result<Option<Fetched
     let decisions = engine.as_ref().filter(|_| kafka).and_then(|engine| {
         let engine = EngineName { namespace: name.namespace.clone(), name: engine.name.clone() };
         let (topic, _) = topics::decisions(&engine, &object.spec, None)?;
-        Some(context.group_cache().decisions(
-            name,
-            (&object.uid().unwrap_or_default(), topic),
-            Instant::now(),
-        ))
+        let uid = object.uid().unwrap_or_default();
+        Some(context.group_cache().decisions(name, (&uid, topic), Instant::now()))
     });
     let has_bucket =
         |engine: &Arc<DecisionEngine>| engine.spec.snapshots.iter().any(|snapshots| snapshots.s3.is_some());
@@ -355,17 +352,11 @@ async fn get_pods(
     context: &Context,
 ) -> Result<Vec<Arc<Pod>>, Error> {
     let api = Api::<Pod>::namespaced(context.client.clone(), &name.namespace);
-    let requests = pods.into_iter().map(|pod| {
-        let api = api.clone();
-        async move { read(name, api.get_opt(&pod)).await }
-    });
+    let api = &api;
+    let requests = pods.into_iter().map(|pod| async move { read(name, api.get_opt(&pod)).await });
     let responses: Vec<_> =
         futures::stream::iter(requests).buffer_unordered(MAX_CONCURRENT_QUERIES).collect().await;
-    let mut existing = Vec::new();
-    for found in responses {
-        existing.extend(found?.map(Arc::new));
-    }
-    Ok(existing)
+    responses.into_iter().filter_map(Result::transpose).map(|pod| pod.map(Arc::new)).collect()
 }
 
 async fn query_pods(pods: Vec<Arc<Pod>>, engine: &EngineStatus, context: &Context) -> Vec<QueriedPod> {
