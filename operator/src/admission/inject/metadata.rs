@@ -64,6 +64,7 @@ impl Status {
             sidecar,
             snapshot_volume: _,
         } = injection;
+        let volumes = volumes::of_pod(engine, *member, sidecar.volume.as_deref());
         Self {
             operator: env!("CARGO_PKG_VERSION").to_owned(),
             engine: engine.clone(),
@@ -71,10 +72,7 @@ impl Status {
             application: application.clone(),
             container: CONTAINER.to_owned(),
             image: sidecar.image.clone(),
-            volumes: volumes::of_pod(engine, *member, sidecar.volume.as_deref())
-                .into_iter()
-                .map(|volume| volume.name)
-                .collect(),
+            volumes: volumes.into_iter().map(|volume| volume.name).collect(),
             restart: liveness.restart(),
             because: match liveness {
                 LivenessMode::Sidecar { .. } => None,

@@ -39,11 +39,8 @@ pub fn patch(pod: &Pod, injection: &Injection) -> Patch {
 
     let has_volumes = spec.is_some_and(|spec| spec.volumes.is_some());
     let state_volume = injection.sidecar.volume.as_deref();
-    edit.append(
-        &["spec", "volumes"],
-        has_volumes,
-        volumes::of_pod(&injection.engine, injection.member, state_volume),
-    );
+    let volumes = volumes::of_pod(&injection.engine, injection.member, state_volume);
+    edit.append(&["spec", "volumes"], has_volumes, volumes);
     if state_volume.is_some() {
         edit.set_fs_group(pod);
     }

@@ -58,12 +58,8 @@ fn schedule_acl_check(Round { name, plan, fetched, context }: Round<'_>) -> Opti
     if plan.rights.is_none() && fetched.credentials.agents.is_none() {
         context.rights.forget(name);
     }
-    context.rights.schedule(
-        name,
-        plan.rights.as_ref()?,
-        acls::has_unhealthy_agents(&fetched.view),
-        Instant::now(),
-    )
+    let is_unhealthy = acls::has_unhealthy_agents(&fetched.view);
+    context.rights.schedule(name, plan.rights.as_ref()?, is_unhealthy, Instant::now())
 }
 
 /// Handles the steps of a trim that are not actions of their own.

@@ -31,10 +31,8 @@ pub(super) async fn hold(
     let requests = requests.map(|(pod, agent, incarnation)| async move {
         let body = Hold { incarnation: incarnation.clone() };
         peers.post::<_, IgnoredAny>(agent, path::HOLD, &body).await?;
-        Ok(Some((
-            "MemberHeld",
-            format!("The member in pod {pod} stopped participating in incarnation {incarnation}."),
-        )))
+        let message = format!("The member in pod {pod} stopped participating in incarnation {incarnation}.");
+        Ok(Some(("MemberHeld", message)))
     });
     join_all(requests).await
 }
