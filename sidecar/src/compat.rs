@@ -1,5 +1,25 @@
 //! Hidden re-exports that keep the paths of release 0.1.0 compiling. Do not use them in new code.
 
+/// Defines each released method as a hidden one that calls the method named after the `=`.
+macro_rules! renamed {
+    () => {};
+    ($(#[$attr:meta])* fn $old:ident(&self $(, $arg:ident: $ty:ty)*) $(-> $ret:ty)? = $new:ident; $($rest:tt)*) => {
+        #[doc(hidden)]
+        $(#[$attr])*
+        pub fn $old(&self $(, $arg: $ty)*) $(-> $ret)? {
+            self.$new($($arg),*)
+        }
+        renamed! { $($rest)* }
+    };
+    (async fn $old:ident(&self $(, $arg:ident: $ty:ty)*) $(-> $ret:ty)? = $new:ident; $($rest:tt)*) => {
+        #[doc(hidden)]
+        pub async fn $old(&self $(, $arg: $ty)*) $(-> $ret)? {
+            self.$new($($arg),*).await
+        }
+        renamed! { $($rest)* }
+    };
+}
+
 pub(crate) mod backend_names;
 pub(crate) mod replica_names;
 pub(crate) mod service_names;

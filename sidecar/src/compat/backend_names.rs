@@ -59,190 +59,62 @@ pub(crate) mod in_recovery {
 }
 
 impl RaftLog {
-    #[doc(hidden)]
-    pub fn begun(&self) -> bool {
-        self.has_state()
-    }
-
-    #[doc(hidden)]
-    pub async fn answer(&self, envelope: RpcEnvelope) -> Result<RpcResponse, rpc::Error> {
-        self.handle_rpc(envelope).await
-    }
-
-    #[doc(hidden)]
-    pub fn room(&self) -> Result<(), String> {
-        self.check_disk_space()
-    }
-
-    #[doc(hidden)]
-    pub fn fills_up(&self) -> Option<Trouble> {
-        self.disk_warning()
-    }
-
-    #[doc(hidden)]
-    pub async fn lead(&self) -> Leadership {
-        self.wait_for_leadership().await
-    }
-
-    #[doc(hidden)]
-    pub fn places(&self) -> &AddressBook {
-        self.addresses()
-    }
-
-    #[doc(hidden)]
-    pub async fn hold(&self) -> Result<(), Error> {
-        self.freeze().await
-    }
-
-    #[doc(hidden)]
-    pub async fn hand_over_to(&self, to: MemberId) -> Result<(), membership::Error> {
-        self.transfer_leadership_to(to).await
-    }
-
-    #[doc(hidden)]
-    pub async fn hand_over(&self, limit: Duration) -> bool {
-        self.transfer_leadership(limit).await
-    }
-
-    #[doc(hidden)]
-    pub fn votes(&self) -> bool {
-        self.is_voter()
-    }
-
-    #[doc(hidden)]
-    pub async fn let_go(&self) {
-        self.wait_until_removed().await;
-    }
-
-    #[doc(hidden)]
-    pub fn speaks_for(&self, pod: &str, member: MemberId) -> bool {
-        self.may_act_as(pod, member)
+    renamed! {
+        fn begun(&self) -> bool = has_state;
+        async fn answer(&self, envelope: RpcEnvelope) -> Result<RpcResponse, rpc::Error> = handle_rpc;
+        fn room(&self) -> Result<(), String> = check_disk_space;
+        fn fills_up(&self) -> Option<Trouble> = disk_warning;
+        async fn lead(&self) -> Leadership = wait_for_leadership;
+        fn places(&self) -> &AddressBook = addresses;
+        async fn hold(&self) -> Result<(), Error> = freeze;
+        async fn hand_over_to(&self, to: MemberId) -> Result<(), membership::Error> = transfer_leadership_to;
+        async fn hand_over(&self, limit: Duration) -> bool = transfer_leadership;
+        fn votes(&self) -> bool = is_voter;
+        async fn let_go(&self) = wait_until_removed;
+        fn speaks_for(&self, pod: &str, member: MemberId) -> bool = may_act_as;
     }
 }
 
 impl HeartbeatStore {
-    #[doc(hidden)]
-    pub fn take(&self, heartbeat: Heartbeat) {
-        self.insert(heartbeat);
+    renamed! {
+        fn take(&self, heartbeat: Heartbeat) = insert;
     }
 }
 
 impl Leadership {
+    renamed! {
+        fn holds(&self) -> bool = is_current;
+        async fn certainly(&self) -> bool = confirm;
+        async fn order(&self, payloads: Vec<Bytes>) -> Vec<ProposeResult> = append;
+        async fn say(&self, payload: Bytes) -> Option<ProposeResult> = append_internal;
+        fn waits(&self) -> bool = requires_publishing;
+        fn mirrored(&self) -> &MirrorStatus = mirror_status;
+        fn behind(&self, position: Position) -> u64 = index_after;
+        fn certain(&self) -> watch::Receiver<u64> = committed;
+    }
+
     #[doc(hidden)]
     pub async fn of(node: &Arc<RaftNode>, sequencer: &Arc<Sequencer>) -> Self {
         Self::acquire(node, sequencer).await
     }
-
-    #[doc(hidden)]
-    pub fn holds(&self) -> bool {
-        self.is_current()
-    }
-
-    #[doc(hidden)]
-    pub async fn certainly(&self) -> bool {
-        self.confirm().await
-    }
-
-    #[doc(hidden)]
-    pub async fn order(&self, payloads: Vec<Bytes>) -> Vec<ProposeResult> {
-        self.append(payloads).await
-    }
-
-    #[doc(hidden)]
-    pub async fn say(&self, payload: Bytes) -> Option<ProposeResult> {
-        self.append_internal(payload).await
-    }
-
-    #[doc(hidden)]
-    pub fn waits(&self) -> bool {
-        self.requires_publishing()
-    }
-
-    #[doc(hidden)]
-    pub fn mirrored(&self) -> &MirrorStatus {
-        self.mirror_status()
-    }
-
-    #[doc(hidden)]
-    pub fn behind(&self, position: Position) -> u64 {
-        self.index_after(position)
-    }
-
-    #[doc(hidden)]
-    pub fn certain(&self) -> watch::Receiver<u64> {
-        self.committed()
-    }
 }
 
 impl LocalMember {
-    #[doc(hidden)]
-    pub async fn decide(&self, genesis: Genesis) -> Result<(), Error> {
-        self.assign(genesis).await
-    }
-
-    #[doc(hidden)]
-    pub fn decided(&self) -> watch::Receiver<bool> {
-        self.assigned()
-    }
-
-    #[doc(hidden)]
-    pub fn take(&self, log: RaftLog) {
-        self.set_log(log);
-    }
-
-    #[doc(hidden)]
-    pub async fn taken(&self, limit: Duration) -> Option<&RaftLog> {
-        self.wait_for_log(limit).await
-    }
-
-    #[doc(hidden)]
-    pub async fn hold(&self, incarnation: &Incarnation) -> Result<(), Error> {
-        self.freeze(incarnation).await
-    }
-
-    #[doc(hidden)]
-    pub fn salvage(&self) -> &RestoreRequests {
-        self.restore_requests()
-    }
-
-    #[doc(hidden)]
-    pub async fn restored(&self) -> Result<(), Error> {
-        self.finish_restore().await
-    }
-
-    #[doc(hidden)]
-    pub async fn ends(&self) {
-        self.restart_requested().await;
-    }
-
-    #[doc(hidden)]
-    pub fn votes(&self) -> bool {
-        self.needs_replacement()
-    }
-
-    #[doc(hidden)]
-    pub fn let_go(&self) {
-        self.release();
-    }
-
-    #[doc(hidden)]
-    pub fn is_let_go(&self) -> bool {
-        self.is_released()
-    }
-
-    #[doc(hidden)]
-    pub async fn goes(&self) {
-        self.released().await;
-    }
-
-    #[doc(hidden)]
-    pub fn wait(&self, trouble: Option<Trouble>) {
-        self.set_wait_reason(trouble);
-    }
-
-    #[doc(hidden)]
-    pub fn waits(&self) -> Option<Trouble> {
-        self.wait_reason()
+    renamed! {
+        async fn decide(&self, genesis: Genesis) -> Result<(), Error> = assign;
+        fn decided(&self) -> watch::Receiver<bool> = assigned;
+        fn take(&self, log: RaftLog) = set_log;
+        async fn taken(&self, limit: Duration) -> Option<&RaftLog> = wait_for_log;
+        async fn hold(&self, incarnation: &Incarnation) -> Result<(), Error> = freeze;
+        fn salvage(&self) -> &RestoreRequests = restore_requests;
+        async fn restored(&self) -> Result<(), Error> = finish_restore;
+        async fn ends(&self) = restart_requested;
+        fn votes(&self) -> bool = needs_replacement;
+        fn let_go(&self) = release;
+        fn is_let_go(&self) -> bool = is_released;
+        async fn goes(&self) = released;
+        fn wait(&self, trouble: Option<Trouble>) = set_wait_reason;
+        fn waits(&self) -> Option<Trouble> = wait_reason;
     }
 }
 
@@ -262,48 +134,29 @@ impl KafkaDecisions {
 }
 
 impl MemoryDecisions {
+    renamed! {
+        fn away(&self, is_unavailable: bool) = set_unavailable;
+    }
+
     #[doc(hidden)]
     pub fn shaky(every: u64) -> Self {
         Self::flaky(every)
     }
-
-    #[doc(hidden)]
-    pub fn away(&self, is_unavailable: bool) {
-        self.set_unavailable(is_unavailable);
-    }
 }
 
 impl MirrorStatus {
-    #[doc(hidden)]
-    pub fn now(&self) -> State {
-        self.get()
-    }
-
-    #[doc(hidden)]
-    pub fn published(&self, index: Option<u64>) {
-        self.set_published(index);
-    }
-
-    #[doc(hidden)]
-    pub fn taken(&self, count: Option<u64>) {
-        self.set_ingested(count);
-    }
-
-    #[doc(hidden)]
-    pub fn stalled(&self, why: String) {
-        self.set_stalled(why);
+    renamed! {
+        fn now(&self) -> State = get;
+        fn published(&self, index: Option<u64>) = set_published;
+        fn taken(&self, count: Option<u64>) = set_ingested;
+        fn stalled(&self, why: String) = set_stalled;
     }
 }
 
 impl RaftNode {
-    #[doc(hidden)]
-    pub async fn succeeded(&self, leader: MemberId) {
-        self.leader_changed(leader).await;
-    }
-
-    #[doc(hidden)]
-    pub async fn glance(&self) {
-        self.poll_delay().await;
+    renamed! {
+        async fn succeeded(&self, leader: MemberId) = leader_changed;
+        async fn glance(&self) = poll_delay;
     }
 
     #[doc(hidden)]
@@ -318,141 +171,76 @@ impl RaftNode {
 }
 
 impl Identity {
-    #[doc(hidden)]
-    #[must_use]
-    pub fn own(&self) -> &Peer {
-        self.subject()
-    }
-
-    #[doc(hidden)]
-    pub fn vouched(&self, now: SystemTime) -> Result<(), Refusal> {
-        self.verify(now)
+    renamed! {
+        #[must_use]
+        fn own(&self) -> &Peer = subject;
+        fn vouched(&self, now: SystemTime) -> Result<(), Refusal> = verify;
     }
 }
 
 impl Refusals {
-    #[doc(hidden)]
-    pub fn note(&self, remote: SocketAddr, refusal: &Refusal) {
-        self.record(remote, refusal);
+    renamed! {
+        fn note(&self, remote: SocketAddr, refusal: &Refusal) = record;
     }
 }
 
 impl Freeze {
-    #[doc(hidden)]
-    pub async fn pass(&self) -> Option<FreezeGuard<'_>> {
-        self.guard().await
-    }
-
-    #[doc(hidden)]
-    pub fn is_held(&self) -> bool {
-        self.is_frozen()
-    }
-
-    #[doc(hidden)]
-    pub async fn hold(&self) {
-        self.freeze().await;
+    renamed! {
+        async fn pass(&self) -> Option<FreezeGuard<'_>> = guard;
+        fn is_held(&self) -> bool = is_frozen;
+        async fn hold(&self) = freeze;
     }
 }
 
 impl IsolationTimer {
-    #[doc(hidden)]
-    pub fn is(&self, node: &RaftNode) -> bool {
-        self.is_isolated(node)
+    renamed! {
+        fn is(&self, node: &RaftNode) -> bool = is_isolated;
     }
 }
 
 impl RestoreRequests {
-    #[doc(hidden)]
-    pub fn found(&self, topic: String, outcome: Result<Found, String>) {
-        self.finish_find(topic, outcome);
-    }
-
-    #[doc(hidden)]
-    pub fn restores(&self) -> Option<Incarnation> {
-        self.restoring()
-    }
-
-    #[doc(hidden)]
-    pub fn wishes(&self) -> watch::Receiver<Option<RestoreRequest>> {
-        self.subscribe()
-    }
-
-    #[doc(hidden)]
-    pub fn surveyed(&self, genesis: Genesis, outcome: Result<Surveyed, String>) {
-        self.finish_survey(genesis, outcome);
+    renamed! {
+        fn found(&self, topic: String, outcome: Result<Found, String>) = finish_find;
+        fn restores(&self) -> Option<Incarnation> = restoring;
+        fn wishes(&self) -> watch::Receiver<Option<RestoreRequest>> = subscribe;
+        fn surveyed(&self, genesis: Genesis, outcome: Result<Surveyed, String>) = finish_survey;
     }
 }
 
 impl Sequencer {
-    #[doc(hidden)]
-    pub async fn all(&self, records: Vec<Bytes>) -> Vec<ProposeResult> {
-        self.append(records).await
-    }
-
-    #[doc(hidden)]
-    pub async fn own(&self, records: Vec<Bytes>) -> Vec<ProposeResult> {
-        self.append_unchecked(records).await
+    renamed! {
+        async fn all(&self, records: Vec<Bytes>) -> Vec<ProposeResult> = append;
+        async fn own(&self, records: Vec<Bytes>) -> Vec<ProposeResult> = append_unchecked;
     }
 }
 
 impl Disk {
+    renamed! {
+        fn begun(&self) -> bool = has_state;
+        fn hold(&self) -> &Freeze = freeze_state;
+        async fn note_held(&self, incarnation: &Incarnation) -> Result<(), Error> = record_frozen;
+        async fn note_next(&self, genesis: Genesis, member: Member) -> Result<bool, Error> = schedule_epoch;
+        fn aside(&self) -> PathBuf = staging_dir;
+        async fn note_restored(&self) -> Result<(), Error> = schedule_restored;
+    }
+
     #[doc(hidden)]
     pub fn within(self, limit: Option<VolumeLimit>) -> Self {
         self.with_limit(limit)
     }
-
-    #[doc(hidden)]
-    pub fn begun(&self) -> bool {
-        self.has_state()
-    }
-
-    #[doc(hidden)]
-    pub fn hold(&self) -> &Freeze {
-        self.freeze_state()
-    }
-
-    #[doc(hidden)]
-    pub async fn note_held(&self, incarnation: &Incarnation) -> Result<(), Error> {
-        self.record_frozen(incarnation).await
-    }
-
-    #[doc(hidden)]
-    pub async fn note_next(&self, genesis: Genesis, member: Member) -> Result<bool, Error> {
-        self.schedule_epoch(genesis, member).await
-    }
-
-    #[doc(hidden)]
-    pub fn aside(&self) -> PathBuf {
-        self.staging_dir()
-    }
-
-    #[doc(hidden)]
-    pub async fn note_restored(&self) -> Result<(), Error> {
-        self.schedule_restored().await
-    }
 }
 
 impl Genesis {
-    #[doc(hidden)]
-    pub fn decided(&self) -> Option<group::Genesis> {
-        self.to_wire()
+    renamed! {
+        fn decided(&self) -> Option<group::Genesis> = to_wire;
     }
 }
 
 impl Store {
-    #[doc(hidden)]
-    pub fn certain(&self) -> watch::Receiver<u64> {
-        self.committed()
-    }
-
-    #[doc(hidden)]
-    pub fn begun(&self) -> bool {
-        self.has_state()
-    }
-
-    #[doc(hidden)]
-    pub fn waits(&self) -> bool {
-        self.requires_publishing()
+    renamed! {
+        fn certain(&self) -> watch::Receiver<u64> = committed;
+        fn begun(&self) -> bool = has_state;
+        fn waits(&self) -> bool = requires_publishing;
     }
 }
 
@@ -464,32 +252,21 @@ impl OfflineStore {
 }
 
 impl DiskMonitor {
-    #[doc(hidden)]
-    pub fn look(&self) {
-        self.measure();
+    renamed! {
+        fn look(&self) = measure;
     }
 }
 
 impl AddressBook {
-    #[doc(hidden)]
-    pub fn follow(&self, lookup: impl Fn(MemberId) -> Option<Member> + Send + Sync + 'static) {
-        self.set_lookup(lookup)
-    }
-
-    #[doc(hidden)]
-    pub fn tell(&self, address: BTreeMap<MemberId, Member>) {
-        self.set_overrides(address);
-    }
-
-    #[doc(hidden)]
-    pub fn now(&self, id: MemberId, fallback: &Member) -> Member {
-        self.resolve(id, fallback)
+    renamed! {
+        fn follow(&self, lookup: impl Fn(MemberId) -> Option<Member> + Send + Sync + 'static) = set_lookup;
+        fn tell(&self, address: BTreeMap<MemberId, Member>) = set_overrides;
+        fn now(&self, id: MemberId, fallback: &Member) -> Member = resolve;
     }
 }
 
 impl RpcHandler {
-    #[doc(hidden)]
-    pub async fn answer(&self, envelope: RpcEnvelope) -> Result<RpcResponse, rpc::Error> {
-        self.handle(envelope).await
+    renamed! {
+        async fn answer(&self, envelope: RpcEnvelope) -> Result<RpcResponse, rpc::Error> = handle;
     }
 }

@@ -36,81 +36,42 @@ pub(crate) mod in_server_api {
 }
 
 impl Agent {
-    #[doc(hidden)]
-    pub fn set_seat(&self, member: LocalMember) {
-        self.set_member(member);
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn seat(&self) -> Option<&LocalMember> {
-        self.member()
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn documents(&self) -> ConfigUpdates {
-        self.config_updates()
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn given_up(&self) -> &CancellationToken {
-        self.cancel_waits()
-    }
-
-    #[doc(hidden)]
-    pub fn give_up_if_gone(&self) {
-        self.cancel_waits_if_application_gone();
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_alone(&self) -> bool {
-        self.application_exited()
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn refusals(&self) -> &BlockedOperations {
-        self.blocked_operations()
-    }
-
-    #[doc(hidden)]
-    pub fn heartbeat_ended(&self, sequence: u64, result: Result<(), String>) {
-        self.record_heartbeat(sequence, result);
-    }
-
-    #[doc(hidden)]
-    pub fn engine_now(&self) -> Result<Arc<Engine>, Problem> {
-        self.require_engine()
+    renamed! {
+        fn set_seat(&self, member: LocalMember) = set_member;
+        #[must_use]
+        fn seat(&self) -> Option<&LocalMember> = member;
+        #[must_use]
+        fn documents(&self) -> ConfigUpdates = config_updates;
+        #[must_use]
+        fn given_up(&self) -> &CancellationToken = cancel_waits;
+        fn give_up_if_gone(&self) = cancel_waits_if_application_gone;
+        #[must_use]
+        fn is_alone(&self) -> bool = application_exited;
+        #[must_use]
+        fn refusals(&self) -> &BlockedOperations = blocked_operations;
+        fn heartbeat_ended(&self, sequence: u64, result: Result<(), String>) = record_heartbeat;
+        fn engine_now(&self) -> Result<Arc<Engine>, Problem> = require_engine;
     }
 }
 
 impl shutdown::Handle {
-    #[doc(hidden)]
-    #[must_use]
-    pub fn now(&self) -> Shutdown {
-        self.current()
-    }
-
-    #[doc(hidden)]
-    pub async fn reached(&self, phase: Phase) {
-        self.wait_for(phase).await;
+    renamed! {
+        #[must_use]
+        fn now(&self) -> Shutdown = current;
+        async fn reached(&self, phase: Phase) = wait_for;
     }
 }
 
 impl InstanceId {
-    #[doc(hidden)]
-    #[must_use]
-    pub fn unseen() -> Self {
-        Self::unidentified()
+    renamed! {
+        #[must_use]
+        fn is_unseen(&self) -> bool = is_unidentified;
     }
 
     #[doc(hidden)]
     #[must_use]
-    pub fn is_unseen(&self) -> bool {
-        self.is_unidentified()
+    pub fn unseen() -> Self {
+        Self::unidentified()
     }
 }
 
@@ -123,86 +84,48 @@ impl Observation {
 }
 
 impl Probe {
-    #[doc(hidden)]
-    pub fn ask(&self, now: Instant) -> Result<(), String> {
-        self.poll(now)
+    renamed! {
+        fn ask(&self, now: Instant) -> Result<(), String> = poll;
     }
 }
 
 impl ScriptedApp {
-    #[doc(hidden)]
-    pub fn set_unwell(&self, error: Option<HealthError>) {
-        self.set_health_error(error);
-    }
-
-    #[doc(hidden)]
-    pub fn give_credentials(&self) {
-        self.enable_credentials();
-    }
-
-    #[doc(hidden)]
-    pub fn change_credentials(&self) {
-        self.rotate_credentials();
-    }
-
-    #[doc(hidden)]
-    pub fn hang_up(&self) {
-        self.close_connection();
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn alive(&self) -> Vec<u64> {
-        self.current_positions()
+    renamed! {
+        fn set_unwell(&self, error: Option<HealthError>) = set_health_error;
+        fn give_credentials(&self) = enable_credentials;
+        fn change_credentials(&self) = rotate_credentials;
+        fn hang_up(&self) = close_connection;
+        #[must_use]
+        fn alive(&self) -> Vec<u64> = current_positions;
     }
 }
 
 impl Pod {
-    #[doc(hidden)]
-    #[must_use]
-    pub fn keeps(&self, class: Class) -> Class {
-        self.override_class(class)
+    renamed! {
+        #[must_use]
+        fn keeps(&self, class: Class) -> Class = override_class;
     }
 }
 
 impl BlockedOperations {
-    #[doc(hidden)]
-    pub fn note(&self, operation: Operation, why: Option<String>) {
-        self.record(operation, why);
+    renamed! {
+        fn note(&self, operation: Operation, why: Option<String>) = record;
     }
 }
 
 impl MemoryLog {
-    #[doc(hidden)]
-    pub fn lose_end(&self, from: Position) -> Vec<(i64, Record)> {
-        self.truncate(from)
-    }
-
-    #[doc(hidden)]
-    pub fn set_away(&self, unavailable: bool) {
-        self.set_unavailable(unavailable);
-    }
-
-    #[doc(hidden)]
-    pub fn set_alone(&self, end: Option<Position>) {
-        self.set_isolated(end);
-    }
-
-    #[doc(hidden)]
-    pub fn lose_answers(&self, count: usize) {
-        self.drop_acks(count);
-    }
-
-    #[doc(hidden)]
-    pub fn order_twice(&self) {
-        self.duplicate_appends();
+    renamed! {
+        fn lose_end(&self, from: Position) -> Vec<(i64, Record)> = truncate;
+        fn set_away(&self, unavailable: bool) = set_unavailable;
+        fn set_alone(&self, end: Option<Position>) = set_isolated;
+        fn lose_answers(&self, count: usize) = drop_acks;
+        fn order_twice(&self) = duplicate_appends;
     }
 }
 
 impl SwitchableLog {
-    #[doc(hidden)]
-    pub fn to(&self, log: Arc<dyn Log>) {
-        self.switch_to(log);
+    renamed! {
+        fn to(&self, log: Arc<dyn Log>) = switch_to;
     }
 }
 
@@ -218,16 +141,14 @@ impl Proposer {
 }
 
 impl barrier::Handle {
-    #[doc(hidden)]
-    pub async fn pass(&self, limit: Duration) -> Result<Position, barrier::Error> {
-        self.wait(limit).await
+    renamed! {
+        async fn pass(&self, limit: Duration) -> Result<Position, barrier::Error> = wait;
     }
 }
 
 impl BodyBudget {
-    #[doc(hidden)]
-    pub async fn hold(&self, response: Response) -> Result<Response, Problem> {
-        self.reserve_response(response).await
+    renamed! {
+        async fn hold(&self, response: Response) -> Result<Response, Problem> = reserve_response;
     }
 }
 
@@ -254,14 +175,9 @@ impl Problem {
 }
 
 impl Metrics {
-    #[doc(hidden)]
-    pub fn proposed(&self, result: ProposalResult, elapsed: Duration) {
-        self.record_proposal(result, elapsed);
-    }
-
-    #[doc(hidden)]
-    pub fn applied(&self, elapsed: Duration, since_ordered: Duration) {
-        self.record_delivery(elapsed, since_ordered);
+    renamed! {
+        fn proposed(&self, result: ProposalResult, elapsed: Duration) = record_proposal;
+        fn applied(&self, elapsed: Duration, since_ordered: Duration) = record_delivery;
     }
 }
 
