@@ -51,10 +51,7 @@ impl Leadership {
         loop {
             let term = node.metrics().current_term;
             let leadership = Self { node: node.clone(), sequencer: sequencer.clone(), term };
-            if leadership.is_current()
-                && read_index::committed_head(node, read_index::READ_INDEX_TIMEOUT).await.is_some()
-                && leadership.is_current()
-            {
+            if leadership.is_current() && leadership.confirm().await && leadership.is_current() {
                 return leadership;
             }
             if leadership.is_current() {

@@ -51,20 +51,16 @@ impl LocalMember {
     /// Creates the local member for a pod.
     #[must_use]
     pub fn new(pod: String, disk: Disk) -> Self {
-        let assigned = watch::Sender::new(disk.genesis().is_some());
-        let (log, opened) = (OnceLock::new(), watch::Sender::new(false));
-        let (wait_reason, restore_requests) = (Mutex::default(), RestoreRequests::default());
-        let (restart, released) = (CancellationToken::new(), CancellationToken::new());
         Self(Arc::new(Inner {
             pod,
+            assigned: watch::Sender::new(disk.genesis().is_some()),
             disk,
-            assigned,
-            log,
-            opened,
-            wait_reason,
-            restore_requests,
-            restart,
-            released,
+            log: OnceLock::new(),
+            opened: watch::Sender::new(false),
+            wait_reason: Mutex::default(),
+            restore_requests: RestoreRequests::default(),
+            restart: CancellationToken::new(),
+            released: CancellationToken::new(),
         }))
     }
 

@@ -83,13 +83,8 @@ impl RaftNode {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         match metrics.current_leader {
-            Some(id) if id == self.id() => {
-                if metrics.state == ServerState::Leader {
-                    Leader::Me
-                } else {
-                    Leader::Unknown
-                }
-            }
+            Some(id) if id == self.id() && metrics.state == ServerState::Leader => Leader::Me,
+            Some(id) if id == self.id() => Leader::Unknown,
             Some(id) => match metrics.membership_config.get_node(&id) {
                 Some(member) => Leader::Other(id, member.clone()),
                 None => Leader::Unknown,

@@ -38,11 +38,7 @@ pub(super) fn line(entry: &Entry, engine: &EngineName, incarnation: &Incarnation
                 Control::Settings(settings) => Control::Settings(settings.clone().without_key()).encode(),
                 control => control.encode(),
             };
-            let value = value.unwrap_or_default();
-            if value.is_empty() {
-                return Value::Object(out).to_string();
-            }
-            with_data(out, Some("application/json"), &value)
+            with_data(out, Some("application/json"), &value.unwrap_or_default())
         }
         Body::Void(why) => {
             out.insert("void".into(), json!(why));
@@ -84,25 +80,19 @@ fn with_data(mut out: Map<String, Value>, content_type: Option<&str>, payload: &
         out.insert("omittedBytes".into(), json!(payload.len()));
         return Value::Object(out).to_string();
     }
-    let text = std::str::from_utf8(payload).ok();
-    match text {
+    match std::str::from_utf8(payload).ok() {
         Some(text)
             if is_json(content_type) && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok() =>
         {
             let head = Value::Object(out).to_string();
             // In valid JSON, line breaks are only whitespace. Left in, they would end the line.
             let data = text.replace(['\n', '\r'], " ");
-            format!("{},\"data\":{data}}}", head.strip_suffix('}').unwrap_or(&head))
+            return format!("{},\"data\":{data}}}", head.strip_suffix('}').unwrap_or(&head));
         }
-        Some(text) => {
-            out.insert("data".into(), json!(text));
-            Value::Object(out).to_string()
-        }
-        None => {
-            out.insert("data_base64".into(), json!(STANDARD.encode(payload)));
-            Value::Object(out).to_string()
-        }
-    }
+        Some(text) => out.insert("data".into(), json!(text)),
+        None => out.insert("data_base64".into(), json!(STANDARD.encode(payload))),
+    };
+    Value::Object(out).to_string()
 }
 
 fn is_json(content_type: Option<&str>) -> bool {

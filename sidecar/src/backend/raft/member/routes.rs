@@ -83,22 +83,18 @@ async fn initialize(State(MemberApi { member, .. }): State<MemberApi>, body: Byt
         let why = "this incarnation continues an earlier log, which this member does not have";
         return Err(Refused::conflict(why));
     }
-    member.assign(genesis.into()).await?;
-    let log = member
-        .wait_for_log(OPEN_TIMEOUT)
-        .await
-        .ok_or_else(|| Refused::unavailable("the log is still opening"))?;
+    let log = assign_and_open(&member, genesis.into()).await?;
     Ok(log.initialize(raft_member(place)).await?)
 }
 
 async fn join(State(MemberApi { member, .. }): State<MemberApi>, body: Bytes) -> ApiResult<()> {
     let Join { genesis } = read(&body)?;
-    member.assign(genesis.into()).await?;
-    member
-        .wait_for_log(OPEN_TIMEOUT)
-        .await
-        .map(drop)
-        .ok_or_else(|| Refused::unavailable("the log is still opening"))
+    assign_and_open(&member, genesis.into()).await.map(drop)
+}
+
+async fn assign_and_open(member: &LocalMember, genesis: Genesis) -> ApiResult<&RaftLog> {
+    member.assign(genesis).await?;
+    member.wait_for_log(OPEN_TIMEOUT).await.ok_or_else(|| Refused::unavailable("the log is still opening"))
 }
 
 async fn places(State(api): State<MemberApi>, body: Bytes) -> ApiResult<()> {

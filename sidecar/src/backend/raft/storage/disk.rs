@@ -163,17 +163,8 @@ impl Disk {
             true => RecoveryStep::Begin(Box::new(genesis), member),
             false => RecoveryStep::Renew(Box::new(genesis)),
         };
-        let expected = step.clone();
-        let recorded = self.update_step(move |existing| match existing {
-            None | Some(RecoveryStep::Held(_)) => Some(step),
-            Some(RecoveryStep::Begin(..) | RecoveryStep::Renew(_) | RecoveryStep::Restored) => None,
-        });
-        match recorded.await? == Some(expected) {
-            true => Ok(true),
-            false => {
-                Err(Error::Replaced("this disk is already scheduled to start another incarnation".into()))
-            }
-        }
+        self.schedule(step).await?;
+        Ok(true)
     }
 
     /// Returns the staging directory in which a restored log is assembled for the next incarnation.
@@ -188,11 +179,17 @@ impl Disk {
     /// # Errors
     /// Fails if another incarnation is already scheduled or the disk cannot be written.
     pub async fn schedule_restored(&self) -> Result<(), Error> {
-        let recorded = self.update_step(|current| match current {
-            None | Some(RecoveryStep::Held(_)) => Some(RecoveryStep::Restored),
+        self.schedule(RecoveryStep::Restored).await
+    }
+
+    /// Records `step` for the next start. Fails if a different step is already scheduled.
+    async fn schedule(&self, step: RecoveryStep) -> Result<(), Error> {
+        let expected = step.clone();
+        let recorded = self.update_step(move |current| match current {
+            None | Some(RecoveryStep::Held(_)) => Some(step),
             Some(RecoveryStep::Begin(..) | RecoveryStep::Renew(_) | RecoveryStep::Restored) => None,
         });
-        match recorded.await? == Some(RecoveryStep::Restored) {
+        match recorded.await? == Some(expected) {
             true => Ok(()),
             false => {
                 Err(Error::Replaced("this disk is already scheduled to start another incarnation".into()))

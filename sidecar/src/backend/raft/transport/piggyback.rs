@@ -76,17 +76,15 @@ where
     F: Future<Output = Result<AppendResponse, E>> + Send + 's,
     E: Send + 's,
 {
-    let in_flight = FuturesOrdered::new();
-    let (delayed, delay) = (None, Box::pin(sleep(PIGGYBACK_DELAY)));
     let state = Piggyback {
         requests,
         ended: false,
         call,
-        in_flight,
+        in_flight: FuturesOrdered::new(),
         sent_entries: false,
-        delayed,
+        delayed: None,
         entries_followed: false,
-        delay,
+        delay: Box::pin(sleep(PIGGYBACK_DELAY)),
         superseded: false,
     };
     stream::unfold(Some(state), |state| async move {
