@@ -1,5 +1,5 @@
 //! A poison command, which crashes the application every time, halts every agent at its position and is
-//! reported promptly. Later commands are applied once the application is fixed or the command is skipped. A
+//! reported. Later commands are applied once the application is fixed or the command is skipped. A
 //! 500 response halts no agent.
 
 use std::time::{Duration, Instant};
@@ -10,15 +10,12 @@ use decree_e2e::client::{Client, Reply, Request};
 use decree_e2e::fixtures::agents::{Agent, status_of};
 use decree_e2e::fixtures::manifests;
 use decree_e2e::{Namespace, TestCluster};
-use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
 const ENGINE: &str = "tally";
 const AGENTS: usize = 3;
 const ATTEMPTS: u64 = 3;
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// The guaranteed time from the last attempt until the engine reports the halt.
-const REPORT_DEADLINE: SignedDuration = SignedDuration::from_secs(10);
 /// The number of commands before and after the poison command.
 const BEFORE: usize = 20;
 const AFTER: usize = 5;
@@ -35,7 +32,7 @@ fn a_poison_command_halts_all_agents_until_it_is_skipped() -> Result<()> {
         let poison = Request::post_token("/die", "poison");
         let address = namespace.service_address(ENGINE)?;
         let slow_client = Client::with_timeout(format!("http://{address}"), TIMEOUT);
-        let (reported_at, condition) = std::thread::scope(|scope| {
+        let condition = std::thread::scope(|scope| {
             let halted = scope.spawn(|| wait_all_halted(namespace));
             // The proposer learns that the outcome is unknown and that a retry is safe.
             let proposer = scope.spawn(|| slow_client.send(&poison));
@@ -47,8 +44,7 @@ fn a_poison_command_halts_all_agents_until_it_is_skipped() -> Result<()> {
             ensure!(reply.as_ref().is_ok_and(is_retryable), "the poison command returned {reply:?}");
             halted.join().map_err(|_| anyhow!("the thread that polls the engine panicked"))?
         })?;
-        let (pods, last) = wait_all_crashed(namespace, ATTEMPTS)?;
-        ensure_reported_promptly(&condition, reported_at, last)?;
+        let pods = wait_all_crashed(namespace, ATTEMPTS)?;
 
         let fold = Fold::of_topic(namespace.cluster(), &topic)?;
         let position = position_of(&fold, "poison")?;
@@ -148,15 +144,14 @@ fn a_poison_command_that_causes_evictions_halts_all_agents_until_the_application
         let topic = namespace.log_topic(ENGINE);
         let address = namespace.service_address(ENGINE)?;
         let slow_client = Client::with_timeout(format!("http://{address}"), TIMEOUT);
-        let (reported_at, condition) = std::thread::scope(|scope| {
+        let condition = std::thread::scope(|scope| {
             let halted = scope.spawn(|| wait_all_halted(namespace));
             // The connection breaks if the agent that handles the request is evicted.
             let reply = slow_client.send(&Request::post_token("/die", "poison"));
             ensure!(reply.as_ref().map_or(true, is_retryable), "the poison command returned {reply:?}");
             halted.join().map_err(|_| anyhow!("the thread that polls the engine panicked"))?
         })?;
-        let (_, crashed) = wait_all_crashed(namespace, 1)?;
-        ensure_reported_promptly(&condition, reported_at, crashed)?;
+        wait_all_crashed(namespace, 1)?;
         let position = position_of(&Fold::of_topic(namespace.cluster(), &topic)?, "poison")?;
         ensure!(condition.contains(&format!("position {position} ")), "the position {position} is not named");
 
@@ -255,17 +250,16 @@ fn produce_later_commands(namespace: &Namespace, topic: &str) -> Result<()> {
     namespace.cluster().kafka_tool("kafka-console-producer", &arguments, Some(&lines)).map(drop)
 }
 
-/// Waits until the engine reports all agents as halted. Returns the time and the condition's message.
-fn wait_all_halted(namespace: &Namespace) -> Result<(Timestamp, String)> {
+/// Waits until the engine reports all agents as halted. Returns the condition's message.
+fn wait_all_halted(namespace: &Namespace) -> Result<String> {
     let start = Instant::now();
     let report = namespace.wait("all agents halted, in the engine's status", TIMEOUT, || {
         let status = namespace.get_json("decisionengine", ENGINE)?["status"].clone();
-        let reported_at = Timestamp::now();
         let mut conditions = status["conditions"].as_array().into_iter().flatten();
         let halted = conditions.find(|condition| condition["type"] == "AgentHalted");
         match halted {
             Some(condition) if status["agents"]["halted"] == AGENTS && condition["status"] == "True" => {
-                Ok(Some((reported_at, condition["message"].as_str().unwrap_or_default().to_owned())))
+                Ok(Some(condition["message"].as_str().unwrap_or_default().to_owned()))
             }
             _ => bail!("{status}"),
         }
@@ -281,36 +275,14 @@ fn running_pods(namespace: &Namespace) -> Result<Vec<Value>> {
     Ok(pods)
 }
 
-fn ensure_reported_promptly(condition: &str, reported_at: Timestamp, last: Option<Timestamp>) -> Result<()> {
-    let Some(last) = last else {
-        println!("{condition}\nthe time of the last attempt is unknown");
-        return Ok(());
-    };
-    let delay = reported_at.duration_since(last);
-    println!("{condition}\nreported {:.1} s after the last attempt", delay.as_secs_f64());
-    ensure!(delay <= REPORT_DEADLINE, "reporting the halt took longer than {REPORT_DEADLINE}");
-    Ok(())
-}
-
-/// Waits until the kubelet reports at least `times` application crashes for each pod. Returns the pods and
-/// the time of the last crash, if known.
-fn wait_all_crashed(namespace: &Namespace, times: u64) -> Result<(Vec<Value>, Option<Timestamp>)> {
-    let pods = namespace.wait("each pod to show its application's last crash", TIMEOUT, || {
+/// Waits until the kubelet reports at least `times` application crashes for each pod. Returns the pods.
+fn wait_all_crashed(namespace: &Namespace, times: u64) -> Result<Vec<Value>> {
+    namespace.wait("each pod to show its application's last crash", TIMEOUT, || {
         let pods = running_pods(namespace)?;
         let counts: Vec<u64> = pods.iter().map(crashes).collect();
         ensure!(counts.iter().all(|counts| *counts >= times), "restart counts: {counts:?}");
         Ok(Some(pods))
-    })?;
-    // The kubelet reports no finish time for a container that it removed before inspecting it, and that crash
-    // may have been the last.
-    let finished: Option<Vec<_>> = pods
-        .iter()
-        .map(|pod| pod["status"]["containerStatuses"][0]["lastState"]["terminated"]["finishedAt"].as_str())
-        .collect();
-    let finished = finished.unwrap_or_default().into_iter();
-    let finished = finished.map(|text| text.parse::<Timestamp>().with_context(|| format!("read {text:?}")));
-    let last = finished.collect::<Result<Vec<_>>>()?.into_iter().max();
-    Ok((pods, last))
+    })
 }
 
 fn crashes(pod: &Value) -> u64 {

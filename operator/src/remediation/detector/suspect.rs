@@ -723,6 +723,16 @@ mod tests {
     }
 
     #[test]
+    fn the_first_heartbeat_of_a_halted_agent_triggers_a_reconcile() {
+        let start = Instant::now();
+        let mut detector = detector(&["a"], start);
+        detector.record_heartbeat(heartbeat("a"), start);
+        let before = detector.view(start).summary();
+        detector.record_heartbeat(Heartbeat { state: State::Halted, ..heartbeat("a") }, start + SECOND);
+        assert_ne!(detector.view(start + SECOND).summary(), before);
+    }
+
+    #[test]
     fn a_newly_reported_protocol_level_triggers_a_reconcile() {
         let start = Instant::now();
         let mut detector = detector(&["a"], start);

@@ -35,6 +35,19 @@ async fn an_application_that_fails_for_a_minute_does_not_halt_the_agent() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_backoff_separates_the_last_refusal_from_the_halt() {
+    let world = World::new().await;
+    world.app.then(refusals(3));
+    let agent = world.start();
+    world.command("a", "1").await;
+    agent.until(|p| p.counts.retries == 3).await;
+    let refused_at = Instant::now();
+    assert_eq!(agent.halted().await.reason, "Poisoned");
+    // Paused time advances only if the agent waits for a timer.
+    assert_eq!(Instant::now(), refused_at);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_halted_agent_resumes_once_the_command_is_no_longer_refused() {
     let world = World::new().await;
     world.app.then(refusals(4));
