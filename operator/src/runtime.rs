@@ -23,6 +23,7 @@ use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
+use self::watches::affected_engines;
 use crate::admission::webhook;
 use crate::backend::kafka::topics::Clusters;
 use crate::backend::kafka::topics::client::KafkaClusters;
@@ -45,6 +46,7 @@ use crate::kubernetes::pods;
 use crate::pki;
 use crate::pki::ca::Material;
 use crate::pki::peers;
+use crate::pki::peers::ca_manager::PeerCaManager;
 use crate::pki::peers::route::Issuer;
 use crate::pki::peers::token_review::ApiTokenReviewer;
 use crate::pki::webhook::WebhookCertManager;
@@ -110,28 +112,16 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
 
     let operator_namespace = &webhook_config.certs.operator_namespace;
     let (elector, leadership) = Elector::new(client.clone(), operator_namespace, lease, pod.as_deref());
-    tasks.spawn({
-        let release = tokens.release.clone();
-        async move { ("lease", elector.run(release).await.map_err(Into::into)) }
-    });
+    let release = tokens.release.clone();
+    tasks.spawn(async move { ("lease", elector.run(release).await.map_err(Into::into)) });
 
     let stopped = stop.clone().cancelled_owned();
-    tasks.spawn(async move {
-        ("memory", {
-            decree_kafka::trim_heap_periodically(stopped).await;
-            Ok(())
-        })
-    });
+    tasks.spawn(infallible("memory", decree_kafka::trim_heap_periodically(stopped)));
 
     let (heartbeats, changed) = Heartbeats::new();
     tasks.spawn({
         let (heartbeats, stop) = (heartbeats.clone(), stop.clone());
-        async move {
-            ("heartbeats", {
-                heartbeats.run(stop).await;
-                Ok(())
-            })
-        }
+        infallible("heartbeats", async move { heartbeats.run(stop).await })
     });
 
     let (ca_sender, authority) = watch::channel(None);
@@ -142,29 +132,11 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
     tasks.spawn({
         let (acl_checker, clusters) = (acl_checker.clone(), clusters.clone());
         let (changed, stop) = (engines_due.clone(), stop.clone());
-        async move {
-            ("rights", {
-                acl_checker.run(acl_checks, clusters, changed, stop).await;
-                Ok(())
-            })
-        }
+        infallible("rights", async move { acl_checker.run(acl_checks, clusters, changed, stop).await })
     });
-    tasks.spawn({
-        let (heartbeats, peer_client, stop) = (heartbeats.clone(), peer_client.clone(), stop.clone());
-        async move {
-            ("leaders", {
-                leader_poll::run(heartbeats, peer_client, stop).await;
-                Ok(())
-            })
-        }
-    });
-    tasks.spawn({
-        let reading = pulsar::run(heartbeats.clone(), stop.clone());
-        async move {
-            reading.await;
-            ("pulsar heartbeats", Ok(()))
-        }
-    });
+    let leader_polls = leader_poll::run(heartbeats.clone(), peer_client.clone(), stop.clone());
+    tasks.spawn(infallible("leaders", leader_polls));
+    tasks.spawn(infallible("pulsar heartbeats", pulsar::run(heartbeats.clone(), stop.clone())));
     let watches = watches::create(&client, namespace.as_deref());
     let limited_client = client::limited_client().await?;
     let engines = watches.engines.0.clone();
@@ -201,31 +173,18 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
     let (group_trigger, group_triggers) = mpsc::channel(TRIGGER_QUEUE_LEN);
     let (groups, watches) = watches.split(&engines, &group_trigger);
     let group_controller = run_group_controller(groups, group_triggers, context.clone(), stop.clone());
-    tasks.spawn(async move {
-        ("groups", {
-            group_controller.await;
-            Ok(())
-        })
-    });
+    tasks.spawn(infallible("groups", group_controller));
     let triggers = futures::stream::select(ReceiverStream::new(changed), ReceiverStream::new(due));
     let engine_controller = run_engine_controller(watches, triggers, context, stop.clone());
-    tasks.spawn(async move {
-        ("controller", {
-            engine_controller.await;
-            Ok(())
-        })
-    });
+    tasks.spawn(infallible("controller", engine_controller));
     tasks.spawn(ready_when_synced(stores, watches_gate, stop.clone()));
 
     let certs = webhook_config.certs.clone();
     tasks.spawn(manage_peer_ca(client.clone(), certs.clone(), leadership.clone(), ca_sender, stop.clone()));
     let issuer = Issuer::new(Arc::new(ApiTokenReviewer::new(client.clone())), authority, metrics.clone());
     let (served, serving) = oneshot::channel();
-    tasks.spawn(manage_webhook_certs(
-        WebhookCertManager::new(client.clone(), certs, leadership, gate),
-        served,
-        stop.clone(),
-    ));
+    let manager = WebhookCertManager::new(client.clone(), certs, leadership, gate);
+    tasks.spawn(manage_webhook_certs(manager, served, stop.clone()));
     let sidecar = webhook_config.sidecar(sidecar_image);
     let routes = webhook::admission_routes(sidecar, client, engines, metrics).merge(issuer.routes());
     let requests = tokens.requests.clone();
@@ -235,15 +194,17 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
             std::future::ready(request)
         },
     ));
-    let webhook = webhook::run(
-        port::wildcard_address(webhook_config.webhook_port),
-        routes,
-        serving,
-        tokens.close.clone(),
-    );
+    let webhook_address = port::wildcard_address(webhook_config.webhook_port);
+    let webhook = webhook::run(webhook_address, routes, serving, tokens.close.clone());
     listeners.spawn(async move { ("webhook", webhook.await.map_err(Into::into)) });
 
     supervise(tasks, listeners, tokens).await
+}
+
+/// Runs a task that cannot fail, and names it for the supervisor.
+async fn infallible(name: &'static str, task: impl Future<Output = ()>) -> TaskExit {
+    task.await;
+    (name, Ok(()))
 }
 
 /// Runs the engine controller.
@@ -258,28 +219,19 @@ async fn run_engine_controller(
     // A standby replica only fills its caches. It reconciles everything when it becomes the leader.
     let (leadership, stores) = (context.leads.clone(), context.stores.clone());
     let became_leader = futures::stream::once(async move { leadership.acquired().await });
+    let of_service = affected_engines(stores.clone(), "Bypassed", crate::remediation::bypass::selects);
+    let of_budget =
+        affected_engines(stores.clone(), "OtherDisruptionBudget", |budget: &PodDisruptionBudget, pod| {
+            pods::selects(budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()), pod)
+        });
+    let of_policy = affected_engines(stores, "IsolationMissing", |policy: &NetworkPolicy, pod| {
+        pods::selects(policy.spec.as_ref().and_then(|spec| spec.pod_selector.as_ref()), pod)
+    });
     let controller = Controller::for_stream(stream, engines.clone())
         .with_config(controller::Config::default().concurrency(CONCURRENCY).debounce(DEBOUNCE))
-        .watches_stream(
-            watches.services.1,
-            watches::affected_engines(stores.clone(), "Bypassed", crate::remediation::bypass::selects),
-        )
-        .watches_stream(
-            watches.budgets.1,
-            watches::affected_engines(
-                stores.clone(),
-                "OtherDisruptionBudget",
-                |budget: &PodDisruptionBudget, pod| {
-                    pods::selects(budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()), pod)
-                },
-            ),
-        )
-        .watches_stream(
-            watches.policies.1,
-            watches::affected_engines(stores, "IsolationMissing", |policy: &NetworkPolicy, pod| {
-                pods::selects(policy.spec.as_ref().and_then(|spec| spec.pod_selector.as_ref()), pod)
-            }),
-        )
+        .watches_stream(watches.services.1, of_service)
+        .watches_stream(watches.budgets.1, of_budget)
+        .watches_stream(watches.policies.1, of_policy)
         .watches_stream(watches.pods.1, watches::engine_of)
         .reconcile_on(triggers)
         .reconcile_all_on(became_leader)
@@ -345,15 +297,8 @@ async fn manage_peer_ca(
     stop: CancellationToken,
 ) -> TaskExit {
     let pki::webhook::Config { operator_namespace, peers_secret, .. } = certs;
-    let manager = peers::ca_manager::PeerCaManager::new(
-        client,
-        operator_namespace,
-        peers_secret,
-        leadership,
-        ca_sender,
-        &stop,
-    )
-    .await;
+    let manager =
+        PeerCaManager::new(client, operator_namespace, peers_secret, leadership, ca_sender, &stop).await;
     if let Some(manager) = manager {
         manager.run(stop).await;
     }

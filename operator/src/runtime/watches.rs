@@ -99,28 +99,22 @@ pub(super) fn create(client: &Client, namespace: Option<&str>) -> Watches {
         engines: (engines, stream),
         groups: (groups, group_stream),
         pods: watch(client, namespace, config().labels(labels::ENGINE), slim),
-        services: watch(
-            client,
-            namespace,
-            config(),
-            trim_unmanaged(|service: &mut Service| {
-                let Some(spec) = service.spec.take() else { return };
-                let kept = service.spec.insert(Default::default());
-                (kept.selector, kept.ports) = (spec.selector, spec.ports);
-                service.status = None;
-            }),
-        ),
+        services: watch(client, namespace, config(), trim_unmanaged(slim_service)),
         budgets: watch(client, namespace, config(), trim_budget),
-        policies: watch(
-            client,
-            namespace,
-            config(),
-            trim_unmanaged(|policy: &mut NetworkPolicy| {
-                let Some(spec) = &mut policy.spec else { return };
-                (spec.ingress, spec.egress) = (None, None);
-            }),
-        ),
+        policies: watch(client, namespace, config(), trim_unmanaged(slim_policy)),
     }
+}
+
+fn slim_service(service: &mut Service) {
+    let Some(spec) = service.spec.take() else { return };
+    let kept = service.spec.insert(Default::default());
+    (kept.selector, kept.ports) = (spec.selector, spec.ports);
+    service.status = None;
+}
+
+fn slim_policy(policy: &mut NetworkPolicy) {
+    let Some(spec) = &mut policy.spec else { return };
+    (spec.ingress, spec.egress) = (None, None);
 }
 
 fn watch<K>(
