@@ -244,9 +244,7 @@ impl EngineCache {
 
     /// Records a successful reconcile.
     pub fn record_success(&self, name: &EngineName) {
-        if let Some(engine) = self.engines.lock().get_mut(name) {
-            engine.failed = false;
-        }
+        self.update(name, |engine| engine.failed = false);
     }
 
     /// Records the engine's Kafka connection settings. A change makes the next query due immediately.
@@ -299,9 +297,7 @@ impl EngineCache {
 
     /// Records the resource version that a write to the engine produced.
     pub fn record_write(&self, name: &EngineName, version: &str) {
-        if let Some(engine) = self.engines.lock().get_mut(name) {
-            engine.writes.record(version);
-        }
+        self.update(name, |engine| engine.writes.record(version));
     }
 
     /// The scan so far for the first settings entry of a group's log in epoch `id`.
@@ -313,9 +309,7 @@ impl EngineCache {
 
     /// Records a scan for the first settings entry of a group's log.
     pub fn record_first_settings_scan(&self, name: &EngineName, id: &str, first: Scan) {
-        if let Some(engine) = self.engines.lock().get_mut(name) {
-            engine.first = Some((id.to_owned(), first));
-        }
+        self.update(name, |engine| engine.first = Some((id.to_owned(), first)));
     }
 
     /// Schedules the next periodic check for a Raft engine that does not query Kafka.
@@ -336,12 +330,7 @@ impl EngineCache {
     pub fn advance_settings_scan(&self, name: &EngineName, id: &str, scan: Scan) {
         if let Some(engine) = self.engines.lock().get_mut(name) {
             engine.unread_since = engine.unread_since.filter(|_| !matches!(scan, Scan::Settings { .. }));
-            let mut progress = engine
-                .scan
-                .take()
-                .filter(|(epoch, _)| epoch == id)
-                .map(|(_, progress)| progress)
-                .unwrap_or_default();
+            let (_, mut progress) = engine.scan.take().filter(|(epoch, _)| epoch == id).unwrap_or_default();
             progress.advance(scan);
             engine.scan = Some((id.to_owned(), progress));
         }
@@ -356,9 +345,7 @@ impl EngineCache {
 
     /// Records that the brokers acknowledged a settings entry.
     pub fn record_append_acknowledged(&self, name: &EngineName, now: Instant) {
-        if let Some(engine) = self.engines.lock().get_mut(name) {
-            engine.unread_since = Some(now);
-        }
+        self.update(name, |engine| engine.unread_since = Some(now));
     }
 
     /// Records that a settings entry may have been appended, so the scan has not reached the end of the log.
@@ -386,9 +373,7 @@ impl EngineCache {
 
     /// Records an attempt to append the effective settings again.
     pub(crate) fn record_renewal(&self, name: &EngineName, now: Instant) {
-        if let Some(engine) = self.engines.lock().get_mut(name) {
-            engine.renewed_at = Some(now);
-        }
+        self.update(name, |engine| engine.renewed_at = Some(now));
     }
 
     /// Records an attempt to delete records. A success holds the topic's new start, which is cached so that
@@ -403,9 +388,7 @@ impl EngineCache {
     }
 
     pub(crate) fn record_unsupported(&self, name: &EngineName, topic: &str, key: String) {
-        if let Some(engine) = self.engines.lock().get_mut(name) {
-            engine.unsupported.push((topic.to_owned(), key));
-        }
+        self.update(name, |engine| engine.unsupported.push((topic.to_owned(), key)));
     }
 
     pub(crate) fn is_unsupported(&self, name: &EngineName, topic: &str, key: &str) -> bool {
@@ -415,24 +398,18 @@ impl EngineCache {
 
     /// Records that the log topic is about to be created.
     pub fn record_create_request(&self, name: &EngineName, create_request: CreateRequest) {
-        if let Some(engine) = self.engines.lock().get_mut(name) {
-            engine.create_request = Some(create_request);
-        }
+        self.update(name, |engine| engine.create_request = Some(create_request));
     }
 
     /// Clears the create request after it definitely failed.
     pub fn clear_create_request(&self, name: &EngineName) {
-        if let Some(engine) = self.engines.lock().get_mut(name) {
-            engine.create_request = None;
-        }
+        self.update(name, |engine| engine.create_request = None);
     }
 
     /// Whether this create request was sent and may have succeeded.
     pub fn has_create_request(&self, name: &EngineName, create_request: &CreateRequest) -> bool {
-        self.engines
-            .lock()
-            .get(name)
-            .is_some_and(|engine| engine.create_request.as_ref() == Some(create_request))
+        let engines = self.engines.lock();
+        engines.get(name).is_some_and(|engine| engine.create_request.as_ref() == Some(create_request))
     }
 
     /// Caches a Kafka response and schedules the next query.
@@ -462,10 +439,7 @@ impl EngineCache {
     pub fn invalidate_topics(&self, name: &EngineName) {
         if let Some(engine) = self.engines.lock().get_mut(name) {
             engine.next = None;
-            engine.response = engine
-                .response
-                .take()
-                .filter(|response| !response.as_ref().is_ok_and(ObservedTopics::lacks_topic));
+            engine.response.take_if(|response| response.as_ref().is_ok_and(ObservedTopics::lacks_topic));
         }
     }
 
@@ -499,9 +473,7 @@ impl EngineCache {
 
     /// Records that the fast-changing numbers were written.
     pub fn record_progress_write(&self, name: &EngineName, now: Instant) {
-        if let Some(engine) = self.engines.lock().get_mut(name) {
-            engine.writes.progress = Some(now);
-        }
+        self.update(name, |engine| engine.writes.progress = Some(now));
     }
 
     /// Whether to suppress a transient status. Returns `false` once it has lasted too long.
@@ -533,6 +505,13 @@ impl EngineCache {
     pub fn forget(&self, name: &EngineName) {
         self.engines.lock().remove(name);
         self.evictions.lock().remove(name);
+    }
+
+    /// Changes the engine's entry, if it has one.
+    fn update(&self, name: &EngineName, change: impl FnOnce(&mut CacheEntry)) {
+        if let Some(engine) = self.engines.lock().get_mut(name) {
+            change(engine);
+        }
     }
 }
 

@@ -99,11 +99,8 @@ impl GroupCache {
             Some((_, _, Err(error), _)) => (None, Some(error.clone()), true),
             Some((_, _, Ok(found), at)) => {
                 let is_conflict = matches!(found, Found::Other { .. });
-                (
-                    Some(found.clone()),
-                    None,
-                    is_conflict && now.saturating_duration_since(*at) >= CONFLICT_RECHECK_INTERVAL,
-                )
+                let is_stale = now.saturating_duration_since(*at) >= CONFLICT_RECHECK_INTERVAL;
+                (Some(found.clone()), None, is_conflict && is_stale)
             }
         };
         DecisionsTopic { topic, found, due, why: error }

@@ -289,14 +289,10 @@ async fn evict(
         Some(lag) => ("RestartedForLag", format!(". It was {:.1}s behind the log.", lag.as_secs_f64())),
         None => ("Evicted", String::new()),
     };
-    Ok(Some(Warning.about(
-        pod.as_ref(),
-        reason,
-        format!(
-            "Pod evicted by Decree{first}, so that its controller recreates it. Cause: {}{detail}",
-            next.cause.why
-        ),
-    )))
+    let cause = &next.cause.why;
+    let message =
+        format!("Pod evicted by Decree{first}, so that its controller recreates it. Cause: {cause}{detail}");
+    Ok(Some(Warning.about(pod.as_ref(), reason, message)))
 }
 
 fn describe_eviction(pending: &PendingEviction) -> String {
@@ -390,11 +386,8 @@ async fn groups_of_gone_pods(
     let mut groups: Vec<String> =
         gone.iter().map(|pod| labels::consumer_group(&name.namespace, &name.name, pod)).collect();
     if let Some(existing) = existing {
-        groups.extend(consumer_groups::orphaned(
-            name,
-            &cluster.groups(&consumer_groups::prefix(name)).await?,
-            &existing,
-        ));
+        let listed = cluster.groups(&consumer_groups::prefix(name)).await?;
+        groups.extend(consumer_groups::orphaned(name, &listed, &existing));
     }
     // Keep only groups with offsets on this log, because an engine with the same name on another cluster has
     // its own. Kafka expires groups that never committed.
