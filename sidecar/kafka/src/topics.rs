@@ -48,11 +48,8 @@ impl Admin {
     /// Returns the topic's full configuration, including defaults. A different broker may respond than for
     /// [`Admin::topic`], so `TopicMissing` can mean that this broker is lagging.
     pub async fn topic_config(&self, name: &str) -> Result<BTreeMap<String, ConfigEntry>> {
-        let attempt = self.topic_attempt(
-            format!("describe the configuration of topic {name}"),
-            name,
-            "DESCRIBE_CONFIGS",
-        );
+        let action = format!("describe the configuration of topic {name}");
+        let attempt = self.topic_attempt(action, name, "DESCRIBE_CONFIGS");
         self.request(&attempt, native::topic_config(self.client(), name, None, self.timeout())).await
     }
 

@@ -81,10 +81,8 @@ fn offset(response: &ResultEvent) -> Result<Option<i64>, NativeError> {
         let mut count = 0;
         let groups = c::rd_kafka_ListConsumerGroupOffsets_result_groups(result, &mut count);
         if groups.is_null() || count != 1 {
-            return Err(NativeError::new(
-                Code::Fail,
-                format!("expected one group in the response, got {count}"),
-            ));
+            let detail = format!("expected one group in the response, got {count}");
+            return Err(NativeError::new(Code::Fail, detail));
         }
         let error = c::rd_kafka_group_result_error(*groups);
         if !error.is_null() {

@@ -82,10 +82,8 @@ fn description(response: &ResultEvent) -> Result<*const c::rd_kafka_TopicDescrip
         let mut count = 0;
         let topics = c::rd_kafka_DescribeTopics_result_topics(result, &mut count);
         if topics.is_null() || count != 1 {
-            return Err(NativeError::new(
-                Code::Fail,
-                format!("expected one topic in the response, got {count}"),
-            ));
+            let detail = format!("expected one topic in the response, got {count}");
+            return Err(NativeError::new(Code::Fail, detail));
         }
         let topic = *topics;
         let error = c::rd_kafka_TopicDescription_error(topic);
