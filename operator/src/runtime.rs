@@ -45,7 +45,6 @@ use crate::kubernetes::lease::{self, Elector, Leadership};
 use crate::kubernetes::pods;
 use crate::pki;
 use crate::pki::ca::Material;
-use crate::pki::peers;
 use crate::pki::peers::ca_manager::PeerCaManager;
 use crate::pki::peers::route::Issuer;
 use crate::pki::peers::token_review::ApiTokenReviewer;
