@@ -188,6 +188,9 @@ fn helm_of(cluster: &TestCluster, profile: &str, progress: &Progress) -> Result<
             // The tag is reused across builds, so annotate the pods with the digest to trigger a rollout.
             let image = operator_image(cluster, profile)?.digest();
             values.push(format!("podAnnotations.image=sha256-{image}"));
+            // Tests saturate the nodes, which then share CPU time by requests. The default request equals one
+            // sidecar's, which is too little to reconcile every test's engine and renew the Lease in time.
+            values.push("resources.requests.cpu=250m".to_owned());
         }
         install_charts(cluster, &workspace().join("charts"), &values)
     })

@@ -18,7 +18,7 @@ use record::Observed;
 
 /// The renew deadline. A leader that cannot renew for this long steps down, well before the Lease expires.
 pub const RENEW_DEADLINE: Duration = Duration::from_secs(10);
-/// Interval between attempts to acquire or renew the Lease, plus up to 20% jitter.
+/// Interval between the starts of attempts to acquire or renew the Lease, plus up to 20% jitter.
 const RETRY_PERIOD: Duration = Duration::from_secs(2);
 /// Timeout for one attempt. The client's own retries would take much longer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -74,6 +74,15 @@ pub enum Error {
     Lost(String),
 }
 
+/// What earlier attempts found out about the Lease.
+#[derive(Default)]
+struct Known {
+    observed: Option<Observed>,
+    /// The result of the last attempt, if it succeeded. A renewal updates it without reading it first. That is safe
+    /// because the update conflicts with any other change.
+    written: Option<Lease>,
+}
+
 /// Acquires and renews the Lease.
 pub struct Elector {
     api: Api<Lease>,
@@ -107,14 +116,16 @@ impl Elector {
     /// # Errors
     /// Fails if the Lease was held and then lost.
     pub async fn run(self, stop: CancellationToken) -> Result<(), Error> {
-        let mut observed = None;
+        let mut known = Known::default();
         loop {
-            self.attempt(&mut observed).await?;
+            // A slow attempt has already used up part of the renew deadline, so its duration counts as waiting.
+            let next_attempt = Instant::now() + jittered(RETRY_PERIOD);
+            self.attempt(&mut known).await?;
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
                 () = self.expired() => return Err(self.lost()),
-                () = sleep(jittered(RETRY_PERIOD)) => {}
+                () = sleep_until(next_attempt) => {}
             }
         }
         self.release().await;
@@ -123,12 +134,12 @@ impl Elector {
 
     /// Makes one attempt to acquire or renew. A leader fails at its renew deadline even if the request is
     /// still pending.
-    async fn attempt(&self, observed: &mut Option<Observed>) -> Result<(), Error> {
+    async fn attempt(&self, known: &mut Known) -> Result<(), Error> {
         let started = Instant::now();
         let result = tokio::select! {
             biased;
             () = self.expired() => return Err(self.lost()),
-            result = timeout(REQUEST_TIMEOUT, self.try_acquire(observed)) => result,
+            result = timeout(REQUEST_TIMEOUT, self.try_acquire(known)) => result,
         };
         let was_leader = self.until.borrow().is_some();
         match result {
@@ -149,8 +160,20 @@ impl Elector {
     }
 
     /// Tries to acquire or renew the Lease, and returns whether this process holds it.
-    async fn try_acquire(&self, observed: &mut Option<Observed>) -> Result<bool, kube::Error> {
+    async fn try_acquire(&self, known: &mut Known) -> Result<bool, kube::Error> {
+        if let Some(written) = known.written.take() {
+            match self.claim(Some(written), known).await {
+                Err(kube::Error::Api(status)) if status.is_conflict() || status.is_not_found() => {}
+                result => return result,
+            }
+        }
         let found = self.api.get_opt(&self.name).await?;
+        self.claim(found, known).await
+    }
+
+    /// Writes this process as the holder, unless the Lease as it was `found` belongs to another.
+    async fn claim(&self, found: Option<Lease>, known: &mut Known) -> Result<bool, kube::Error> {
+        let observed = &mut known.observed;
         let now = std::time::Instant::now();
         let found_spec = found.as_ref().map(|lease| lease.spec.clone().unwrap_or_default());
         *observed = found_spec.map(|spec| Observed::next(observed.take(), spec, now));
@@ -161,11 +184,14 @@ impl Elector {
             Some(lease) => self.replace(lease, spec).await,
             None => {
                 let metadata = ObjectMeta { name: Some(self.name.clone()), ..ObjectMeta::default() };
-                self.api.create(&PostParams::default(), &Lease { metadata, spec: Some(spec) }).await.map(drop)
+                self.api.create(&PostParams::default(), &Lease { metadata, spec: Some(spec) }).await
             }
         };
         match written {
-            Ok(()) => Ok(true),
+            Ok(lease) => {
+                known.written = Some(lease);
+                Ok(true)
+            }
             // Another candidate won the race. A leader instead treats a conflict as a failed request, and
             // retries.
             Err(kube::Error::Api(status))
@@ -178,9 +204,9 @@ impl Elector {
     }
 
     /// Updates with the resource version, so that one of two concurrent writers gets a conflict.
-    async fn replace(&self, mut lease: Lease, spec: LeaseSpec) -> Result<(), kube::Error> {
+    async fn replace(&self, mut lease: Lease, spec: LeaseSpec) -> Result<Lease, kube::Error> {
         lease.spec = Some(spec);
-        self.api.replace(&self.name, &PostParams::default(), &lease).await.map(drop)
+        self.api.replace(&self.name, &PostParams::default(), &lease).await
     }
 
     async fn expired(&self) {
@@ -204,7 +230,7 @@ impl Elector {
             let Some(lease) = self.api.get_opt(&self.name).await? else { return Ok(()) };
             let spec = lease.spec.clone().unwrap_or_default();
             match record::release(&spec, &self.identity, Timestamp::now()) {
-                Some(released_spec) => self.replace(lease, released_spec).await,
+                Some(released_spec) => self.replace(lease, released_spec).await.map(drop),
                 None => Ok(()),
             }
         };
@@ -248,7 +274,91 @@ fn jittered(period: Duration) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+
+    use http::{Method, Request, Response};
+    use http_body_util::BodyExt;
+    use kube::client::Body;
+    use parking_lot::Mutex;
+    use serde_json::{Value, json};
+
     use super::*;
+
+    /// An API server with one Lease. A request takes effect at once, even if its response is late.
+    #[derive(Default)]
+    struct Server {
+        spec: Value,
+        version: u64,
+        latency: Duration,
+        /// Replaces `latency` for the next request.
+        stall: Option<Duration>,
+    }
+
+    impl Server {
+        fn respond(&mut self, method: &Method, body: &[u8]) -> (Duration, u16, Value) {
+            let delay = self.stall.take().unwrap_or(self.latency);
+            if *method == Method::PUT {
+                let (mut lease, version) =
+                    (serde_json::from_slice::<Value>(body).unwrap(), self.version.to_string());
+                if lease["metadata"]["resourceVersion"] != version {
+                    return (delay, 409, json!({"status": "Failure", "reason": "Conflict", "code": 409}));
+                }
+                (self.spec, self.version) = (lease["spec"].take(), self.version + 1);
+            }
+            let metadata = json!({"name": "decree", "resourceVersion": self.version.to_string()});
+            (delay, 200, json!({"metadata": metadata, "spec": self.spec}))
+        }
+    }
+
+    /// Elects a leader, changes the server, and returns whether the leader still leads after `duration`.
+    async fn leads_after(duration: Duration, change: impl FnOnce(&mut Server)) -> bool {
+        let server = Arc::new(Mutex::new(Server::default()));
+        let shared = Arc::clone(&server);
+        let service = tower::service_fn(move |request: Request<Body>| {
+            let server = Arc::clone(&shared);
+            async move {
+                let (head, body) = request.into_parts();
+                let body = body.collect().await.unwrap().to_bytes();
+                let (delay, status, reply) = server.lock().respond(&head.method, &body);
+                sleep(delay).await;
+                let reply = Body::from(reply.to_string().into_bytes());
+                Ok::<_, Infallible>(Response::builder().status(status).body(reply).unwrap())
+            }
+        });
+        let (client, config) = (Client::new(service, "default"), Config { lease: "decree".into() });
+        let (elector, leadership) = Elector::new(client, "default", config, Some("a"));
+        tokio::spawn(elector.run(CancellationToken::new()));
+        timeout(RENEW_DEADLINE, leadership.acquired()).await.unwrap();
+        change(&mut server.lock());
+        sleep(duration).await;
+        leadership.is_leader()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_keeps_the_lease_while_requests_are_slow_but_not_once_they_time_out() {
+        for (seconds, expected) in [(2, true), (4, true), (6, false)] {
+            let slow_down = |server: &mut Server| server.latency = Duration::from_secs(seconds);
+            assert_eq!(leads_after(RENEW_DEADLINE * 6, slow_down).await, expected, "{seconds} s");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_keeps_the_lease_after_a_renewal_that_was_written_but_timed_out() {
+        let stall = |server: &mut Server| {
+            (server.stall, server.latency) = (Some(RENEW_DEADLINE), Duration::from_secs(1));
+        };
+        assert!(leads_after(RENEW_DEADLINE * 6, stall).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_steps_down_at_its_next_renewal_after_a_takeover() {
+        let take_over = |server: &mut Server| {
+            server.spec["holderIdentity"] = json!("b");
+            server.version += 1;
+        };
+        assert!(!leads_after(RETRY_PERIOD * 3 / 2, take_over).await);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn leadership_ends_at_the_renew_deadline() {
