@@ -22,6 +22,9 @@ const VOTE_TIMEOUT: Duration = Duration::from_secs(15);
 const BEHIND_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long to wait for digests if no other agent is known.
 const DISCOVERY_TIME: Duration = Duration::from_secs(2);
+/// Bounds of the pause between requests that keep losing although no round begins.
+const MIN_COLLISION_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_COLLISION_BACKOFF: Duration = Duration::from_secs(120);
 /// The number of rounds whose digests are kept.
 const KEPT_ROUNDS: usize = 3;
 
@@ -54,6 +57,8 @@ pub(super) struct Rounds {
     /// The token of this process's last request.
     pub(super) token: Option<String>,
     last_start: Option<Position>,
+    /// When this agent's last request lost, and how long it pauses from then. `None` once a round begins.
+    backoff: Option<(Instant, Duration)>,
     open: Option<Open>,
     /// Votes by round and agent.
     votes: BTreeMap<Position, BTreeMap<String, Vote>>,
@@ -100,8 +105,9 @@ impl Rounds {
             Step::Start { after, token } => {
                 let is_own = self.token.take_if(|own| own == token).is_some();
                 if self.last_start.replace(position) > Some(*after) {
-                    return if is_own { Duty::Abandon } else { Duty::Nothing };
+                    return if is_own { self.abandon(now) } else { Duty::Nothing };
                 }
+                self.backoff = None;
                 self.open = Some(Open { round: position, renewed: now, unsaved: self.unsaved });
                 return if is_own { Duty::Capture } else { Duty::Vote };
             }
@@ -127,8 +133,22 @@ impl Rounds {
         Duty::Nothing
     }
 
+    /// A request loses to any that its agent had not read, even to one that lost itself. Agents that lag behind the log
+    /// would therefore defeat each other forever, unless they pause for longer than their lag.
+    fn abandon(&mut self, now: Instant) -> Duty {
+        let pause =
+            self.backoff.map(|(_, pause)| (pause * 2).clamp(MIN_COLLISION_BACKOFF, MAX_COLLISION_BACKOFF));
+        self.backoff = Some((now, pause.unwrap_or_default()));
+        Duty::Abandon
+    }
+
+    /// Whether this agent may ask to take a snapshot.
+    pub(super) fn may_request(&self, now: Instant) -> bool {
+        !self.is_open(now) && self.backoff.is_none_or(|(since, pause)| now >= since + pause)
+    }
+
     /// Whether an agent is working on a snapshot.
-    pub(super) fn is_open(&self, now: Instant) -> bool {
+    fn is_open(&self, now: Instant) -> bool {
         self.open.as_ref().is_some_and(|open| now < open.renewed + LEASE)
     }
 
@@ -213,6 +233,39 @@ mod tests {
             Duty::Vote,
             "a token works once"
         );
+    }
+
+    /// The log grows by one entry per tick, and three agents read each entry `lag` ticks late. Two requests are on
+    /// their way at first, and both have lost to one from an earlier round.
+    fn lagging_agents_elect_one(lag: u64) -> bool {
+        const TICK: Duration = Duration::from_millis(100);
+        let mut log = BTreeMap::from([(2, start(0, "0")), (2 + lag / 2, start(0, "1"))]);
+        let mut agents = [Some("0"), Some("1"), None].map(|token| Rounds {
+            token: token.map(str::to_owned),
+            last_start: Some(Position(1)),
+            ..Rounds::default()
+        });
+        let mut now = Instant::now();
+        for read in 2..3000 {
+            now += TICK;
+            for (number, rounds) in (0_u64..).zip(&mut agents) {
+                let duty = log.get(&read).map(|step| rounds.observe(Position(read), "any", step, now));
+                if duty == Some(Duty::Capture) {
+                    return true;
+                }
+                if read % 3 == number && rounds.token.is_none() && rounds.may_request(now) {
+                    let token = number.to_string();
+                    log.insert(read + lag, start(read, &token));
+                    rounds.token = Some(token);
+                }
+            }
+        }
+        false
+    }
+
+    #[test]
+    fn agents_that_lag_behind_the_log_do_not_defeat_each_others_requests_forever() {
+        assert_eq!([10, 30, 100].map(lagging_agents_elect_one), [true; 3]);
     }
 
     #[test]

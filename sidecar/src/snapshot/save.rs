@@ -157,7 +157,7 @@ impl Snapshots {
         let newest = catalog.trusted_of(&active.settings.class).next_back();
         let stored = newest.map(|newest| newest.id.position);
         let rounds = self.0.rounds.lock();
-        if rounds.is_open(Instant::now()) {
+        if !rounds.may_request(Instant::now()) {
             return false;
         }
         if *self.0.wanted.lock() > stored.max(rounds.anchor) {
