@@ -14,11 +14,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use decree_e2e::checkers::fold::Fold;
 use decree_e2e::client::history::ClientResult;
+use decree_e2e::fixtures::agents::{Agent, is_serving};
+use decree_e2e::fixtures::manifests::ENGINE_LABEL;
 use decree_e2e::test_run::short_or_long;
 use decree_e2e::util::random::{SeededRng, seed};
 use decree_e2e::{Namespace, TestCluster};
+use serde_json::Value;
 
-use application::{AGENTS, Application, Backend};
+use application::{AGENTS, Application, Backend, COMMANDS_PER_SNAPSHOT};
 use clients::{Load, Posted};
 use faults::{Fault, FaultCounts, Injector};
 use watch::{InDoubtDelivery, Resolution, Watch};
@@ -98,7 +101,8 @@ fn run_with_faults(application: Application, snapshots: bool) -> Result<Vec<InDo
         let (run, verified) = std::thread::scope(|scope| {
             scope.spawn(|| watch.run());
             let clients = load.start(scope);
-            let faults = injector.run(fault_counts, &load, POSTS);
+            let first = if snapshots { post_until_snapshot(namespace, &load) } else { Ok(0) };
+            let faults = first.and_then(|first| injector.run(fault_counts, &load, first..POSTS));
             load.stop();
             let posted =
                 clients.into_iter().map(|client| client.join().map_err(|_| anyhow!("a client panicked")));
@@ -120,10 +124,39 @@ fn run_with_faults(application: Application, snapshots: bool) -> Result<Vec<InDo
     })
 }
 
+/// Waits for a snapshot that the agents can restore after a fault, and returns the number of posts that it took.
+///
+/// Killing the agent that takes a snapshot delays the next attempt by 15 s, so the faults can prevent every later one.
+fn post_until_snapshot(namespace: &Namespace, load: &Load<'_>) -> Result<usize> {
+    load.release(COMMANDS_PER_SNAPSHOT);
+    namespace.wait("the first snapshot", RECOVERY_TIMEOUT, || {
+        let status = namespace.get_json("decisionengine", ENGINE)?["status"].take();
+        ensure!(status["snapshots"].is_array(), "{status}");
+        Ok(Some(COMMANDS_PER_SNAPSHOT))
+    })
+}
+
+/// Waits until all agents are ready and have the same digest, and returns them with it.
+///
+/// A pod's `Ready` condition lags behind a fault, so a pod that has it may yet be restarted or replaced.
+fn wait_recovered(namespace: &Namespace) -> Result<(Vec<Agent>, Value)> {
+    namespace.wait("all agents to recover", RECOVERY_TIMEOUT, || {
+        let pods = namespace.list_json("pods", &format!("{ENGINE_LABEL}={ENGINE}"))?;
+        let serving = pods.iter().filter(|pod| is_serving(pod)).count();
+        ensure!(serving == AGENTS && pods.len() == AGENTS, "{serving} of {} pods serve", pods.len());
+        let agents = pods.iter().map(Agent::of_pod).collect::<Result<Vec<_>>>()?;
+        let statuses = agents.iter().map(Agent::status).collect::<Result<Vec<_>>>()?;
+        let digest = &statuses[0]["replica"]["digest"];
+        let has_recovered =
+            |status: &Value| status["ready"] == true && status["replica"]["digest"] == *digest;
+        ensure!(digest.is_object() && statuses.iter().all(has_recovered), "{statuses:?}");
+        Ok(Some((agents, digest.clone())))
+    })
+}
+
 /// Checks that every agent's state equals a fold over the log, which contains each acknowledged post once.
 fn verify(namespace: &Namespace, application: Application, posted: &[Posted]) -> Result<()> {
-    let agents = namespace.wait_agents(ENGINE, AGENTS, RECOVERY_TIMEOUT)?;
-    let digest = namespace.wait_equal_digests(&agents, Duration::from_secs(60))?;
+    let (agents, digest) = wait_recovered(namespace)?;
     let expected: Vec<String> = if application.uses_raft() {
         // No independent tool reads that log, so one agent's order is the reference.
         application.tokens(&agents[0])?

@@ -12,6 +12,7 @@ use decree_e2e::fixtures::{manifests, s3};
 use serde_json::{Value, json};
 
 pub(crate) const AGENTS: usize = 3;
+pub(crate) const COMMANDS_PER_SNAPSHOT: usize = 100;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The application that runs in the pods.
@@ -55,7 +56,7 @@ impl Application {
         }
         if snapshots {
             namespace.start_s3()?;
-            manifest["spec"]["snapshots"] = s3::snapshots(100);
+            manifest["spec"]["snapshots"] = s3::snapshots(COMMANDS_PER_SNAPSHOT as u64);
             manifest["spec"]["agents"][0]["snapshot"] = match self {
                 Self::CounterInMemory | Self::BatchingCounter(_) => manifests::counter_endpoints(),
                 Self::CounterOnDisk => json!({"volume": {"name": "state"}}),

@@ -95,7 +95,8 @@ impl<'a> Load<'a> {
                 return posted;
             }
             while number >= self.released.load(Ordering::SeqCst) {
-                if self.stop.load(Ordering::SeqCst) {
+                // The last release comes just before the stop, so it may have happened since the check above.
+                if self.stop.load(Ordering::SeqCst) && number >= self.released.load(Ordering::SeqCst) {
                     return posted;
                 }
                 std::thread::sleep(PACE);

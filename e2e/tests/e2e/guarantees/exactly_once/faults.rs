@@ -1,6 +1,7 @@
 //! Seeded random faults: killed application containers, killed sidecars and deleted pods.
 
 use std::fmt;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -98,26 +99,26 @@ impl fmt::Display for Fault {
 }
 
 impl Injector<'_> {
-    /// Spreads the faults over the workload. Each is injected once a random part of its share of posts is
+    /// Spreads the faults over `posts`. Each is injected once a random part of its share of posts is
     /// acknowledged.
     pub(crate) fn run(
         &mut self,
         fault_counts: FaultCounts,
         load: &Load<'_>,
-        total: usize,
+        posts: Range<usize>,
     ) -> Result<Vec<Fault>> {
         let (kinds, mut faults) = (fault_counts.shuffled(&mut self.rng), Vec::new());
-        let share = total / (kinds.len() + 1);
+        let share = posts.len() / (kinds.len() + 1);
         for (number, kind) in kinds.into_iter().enumerate() {
-            load.release(share * (number + 1));
+            load.release(posts.start + share * (number + 1));
             let part = usize::try_from(self.rng.below(share as u64 / 2 + 1)).unwrap_or(0);
-            load.wait_acknowledged(share * number + part)?;
+            load.wait_acknowledged(posts.start + share * number + part)?;
             std::thread::sleep(Duration::from_millis(self.rng.below(GAP_MS)));
             let fault = self.inject(kind).with_context(|| format!("fault {number}"))?;
             println!("fault {number} of {}: {fault}", fault_counts.faults());
             faults.push(fault);
         }
-        load.release(total);
+        load.release(posts.end);
         Ok(faults)
     }
 

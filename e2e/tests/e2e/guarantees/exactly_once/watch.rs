@@ -16,7 +16,7 @@ use serde_json::Value;
 use super::faults::Fault;
 
 const LIST_INTERVAL: Duration = Duration::from_secs(1);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A sample of a sidecar's status. Only changes are recorded.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,7 +106,10 @@ impl<'a> Watch<'a> {
 
     fn poll_agent(&self, agent: &Agent) {
         let is_gone = || self.gone.lock().contains_key(&agent.pod);
-        while !self.stop.load(Ordering::SeqCst) && !is_gone() {
+        let mut is_last = false;
+        while !is_last && !is_gone() {
+            // One sample follows the stop, so that the history ends with the recovered agent.
+            is_last = self.stop.load(Ordering::SeqCst);
             // The sidecar has no replica status until it has opened its journal.
             if let Some(status) = agent.status().ok().filter(|status| status["replica"].is_object()) {
                 let sample = Sample::of(&status);
