@@ -1,7 +1,8 @@
 //! A standalone Pulsar on the switch, with plain and TLS listeners. It runs only on request.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -11,6 +12,7 @@ use crate::client::Client;
 use crate::cluster::pki::{CertificateAuthority, Subject};
 use crate::cluster::process::{self, Program};
 use crate::cluster::{SWITCH, TestCluster};
+use crate::util::command::finish;
 
 /// The broker's listeners.
 pub const SERVICE_URL: &str = "pulsar://10.77.0.1:6650";
@@ -40,6 +42,9 @@ impl TestCluster {
         self.ensure_local("start Pulsar")?;
         let (part, data) = (&self.parts.pulsar, self.dir().join(NAME));
         if !process::is_alive(self, NAME) {
+            if data.join("metadata").exists() {
+                unregister_bookie(part, &data.join("metadata"))?;
+            }
             Program::new(NAME, "switch", "java")
                 .arg(format!("-Djdk.net.hosts.file={}", write_hosts(self)?.display()))
                 .args((tuning == Tuning::Tests).then_some("-XX:TieredStopAtLevel=1"))
@@ -68,6 +73,16 @@ impl TestCluster {
     pub fn pulsar_ca(&self) -> PathBuf {
         self.dir().join("pulsar/pki/ca.crt")
     }
+}
+
+/// Prepares the metadata of a killed broker for a restart. The Java source explains why.
+fn unregister_bookie(part: &Path, metadata: &Path) -> Result<()> {
+    let mut command = Command::new("java");
+    command.arg(format!("-Djdk.net.hosts.file={}", metadata.with_file_name("hosts").display()));
+    command.arg("-cp").arg(part.join("*")).arg(part.join("UnregisterBookie.java")).arg(metadata);
+    let output = finish("UnregisterBookie.java", &mut command, "", START_TIMEOUT)?;
+    ensure!(output.status.success(), "unregister Pulsar's bookie: {output:?}");
+    Ok(())
 }
 
 /// No name server knows the machine's own name here, and each lookup would wait for a timeout.

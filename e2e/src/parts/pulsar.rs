@@ -12,6 +12,8 @@ pub(super) fn recipe() -> Recipe {
         ("settings.xml", include_str!("../../parts/pulsar/settings.xml")),
         ("standalone.conf", include_str!("../../parts/pulsar/standalone.conf")),
         ("java.options", include_str!("../../parts/pulsar/java.options")),
+        ("UnregisterBookie.java", include_str!("../../parts/pulsar/UnregisterBookie.java")),
+        ("log4j2.properties", include_str!("../../parts/pulsar/log4j2.properties")),
         ("token", include_str!("../../parts/pulsar/token")),
     ];
     Recipe { name: "pulsar", version: "4.0.7", files, flags: Vec::new() }
@@ -24,7 +26,7 @@ pub(super) fn build(context: &BuildContext<'_>) -> Result<()> {
             .arg(format!("-DoutputDirectory={}", context.output.display()))
             .current_dir(context.source),
     )?;
-    for file in ["standalone.conf", "java.options", "token"] {
+    for file in ["standalone.conf", "java.options", "UnregisterBookie.java", "log4j2.properties", "token"] {
         std::fs::copy(context.source.join(file), context.output.join(file))
             .with_context(|| format!("copy {file}"))?;
     }

@@ -49,11 +49,10 @@ impl Topics {
     }
 
     async fn start_log(&self) -> Arc<dyn Log> {
-        // A broker that has just started fails requests until it has loaded the topic policies, and may report no
-        // bookie for a new topic. The operator creates both topics, and retries too.
+        // A broker that has just started fails requests until it has loaded the topic policies. The operator
+        // retries too.
         let start = || async {
             self.admin.provision(&self.topic(), Retention::Unlimited).await?;
-            self.admin.provision(&index_topic(&self.topic()), Retention::Unlimited).await?;
             LogTopic::start(&self.connection, &self.topic()).await
         };
         let deadline = Instant::now() + TIMEOUT;
@@ -61,6 +60,7 @@ impl Topics {
             assert!(Instant::now() < deadline, "{error}");
             sleep(Duration::from_millis(500)).await;
         }
+        self.admin.provision(&index_topic(&self.topic()), Retention::Unlimited).await.unwrap();
         self.log()
     }
 
@@ -101,19 +101,6 @@ fn command(payload: &str) -> NewEntry {
 fn payload(stored: &StoredEntry) -> String {
     let Body::Command(command) = &stored.entry.body else { panic!("{stored:?}") };
     String::from_utf8(command.payload.to_vec()).unwrap()
-}
-
-/// A restarted broker can serve the log topic while it still reports no bookie for the index topic.
-async fn head_after_restart(log: &Arc<dyn Log>) -> u64 {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        match log.head().await {
-            Err(Error::Unreachable(_)) if Instant::now() < deadline => {
-                sleep(Duration::from_millis(500)).await
-            }
-            head => return head.unwrap().0,
-        }
-    }
 }
 
 /// Reads the positions `from..to`, through one reader and across outages.
@@ -180,7 +167,7 @@ async fn the_pulsar_log_conforms_and_keeps_acknowledged_entries_across_a_broker_
     refused.push("refused".into());
 
     let reopened = topics.log();
-    let end = head_after_restart(&reopened).await;
+    let end = reopened.head().await.unwrap().0;
     assert_eq!(reopened.incarnation().await.unwrap(), id);
     let all = read(&reopened, 0, end).await;
     assert_eq!(all[..followed.len()], followed);

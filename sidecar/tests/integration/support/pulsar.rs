@@ -39,20 +39,35 @@ impl Broker {
         let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
         fs::write(folder.path().join("hosts"), format!("127.0.0.1 localhost {host}")).unwrap();
         let mut broker = Self { jars, folder, ports, child: None };
-        broker.restart();
+        broker.spawn();
         broker
     }
 
     /// Starts the process on the existing data, and waits until it is ready.
     pub(crate) fn restart(&mut self) {
-        let log = File::create(self.folder.path().join("log")).unwrap();
+        let unregistered =
+            self.java().arg(self.jars.join("UnregisterBookie.java")).arg("metadata").output().unwrap();
+        assert!(unregistered.status.success(), "{unregistered:?}");
+        self.spawn();
+    }
+
+    fn java(&self) -> Command {
         let mut command = Command::new("java");
         command
+            .arg(format!("-Dlog4j2.configurationFile={}/log4j2.properties", self.jars.display()))
             .args(["-Djdk.net.hosts.file=hosts", "-XX:TieredStopAtLevel=1", "-cp"])
-            .args([format!("{}/*", self.jars.display()), format!("@{}/java.options", self.jars.display())])
+            .arg(self.jars.join("*"))
+            .current_dir(self.folder.path());
+        command
+    }
+
+    fn spawn(&mut self) {
+        let log = File::create(self.folder.path().join("log")).unwrap();
+        let mut command = self.java();
+        command
+            .arg(format!("@{}/java.options", self.jars.display()))
             .args(["--config=standalone.conf", "--metadata-dir=metadata", "--bookkeeper-dir=bookkeeper"])
             .arg(format!("--bookkeeper-port={}", self.ports[2]))
-            .current_dir(self.folder.path())
             .stdout(log.try_clone().unwrap())
             .stderr(log);
         self.child = Some(command.spawn().unwrap());
