@@ -32,21 +32,13 @@ enum Source {
 }
 
 impl Source {
-    /// Kubernetes, Helm, OPA and SeaweedFS: prebuilt if micromamba is available, otherwise built with Go.
+    /// The prebuilt part if micromamba is available, otherwise the one built with Go.
     ///
     /// A prebuilt part that is already cached is used either way, so a shell with another `PATH` finds the programs
     /// that a running test cluster was started with.
-    fn choose(cache: &Path, micromamba: bool) -> [Self; 4] {
-        [
-            (&conda::KUBERNETES, &go::KUBERNETES),
-            (&conda::HELM, &go::HELM),
-            (&conda::OPA, &go::OPA),
-            (&conda::SEAWEEDFS, &go::SEAWEEDFS),
-        ]
-        .map(|(prebuilt, source)| {
-            let cached = directory(cache, &prebuilt.recipe()).exists();
-            if micromamba || cached { Self::Prebuilt(prebuilt) } else { Self::Go(source) }
-        })
+    fn choose(cache: &Path, micromamba: bool, prebuilt: &'static CondaPart, source: &'static GoPart) -> Self {
+        let cached = directory(cache, &prebuilt.recipe()).exists();
+        if micromamba || cached { Self::Prebuilt(prebuilt) } else { Self::Go(source) }
     }
 
     fn recipe(self) -> Recipe {
@@ -73,9 +65,13 @@ fn directory(cache: &Path, recipe: &Recipe) -> PathBuf {
 pub struct Parts {
     cache: PathBuf,
     sources: [Source; 3],
+    etcd_and_coredns: [Source; 2],
     s3_server: Source,
     pub kubernetes: PathBuf,
+    /// The baseline of the Raft benchmark, which is always built with Go.
     pub etcd: PathBuf,
+    /// The etcd behind the API server.
+    pub(crate) cluster_etcd: PathBuf,
     pub helm: PathBuf,
     pub coredns: PathBuf,
     pub opa: PathBuf,
@@ -102,13 +98,25 @@ impl Parts {
 
     fn in_cache(cache: PathBuf, micromamba: bool) -> Self {
         let at = |recipe: &Recipe| directory(&cache, recipe);
-        let [sources @ .., s3_server] = Source::choose(&cache, micromamba);
+        let [sources @ .., s3_server] = [
+            (&conda::KUBERNETES, &go::KUBERNETES),
+            (&conda::HELM, &go::HELM),
+            (&conda::OPA, &go::OPA),
+            (&conda::SEAWEEDFS, &go::SEAWEEDFS),
+        ]
+        .map(|(prebuilt, source)| Source::choose(&cache, micromamba, prebuilt, source));
+        // These two packages are old, and tested only on x86-64.
+        let installable = micromamba && cfg!(target_arch = "x86_64");
+        let etcd_and_coredns = [(&conda::ETCD, &go::ETCD), (&conda::COREDNS, &go::COREDNS)]
+            .map(|(prebuilt, source)| Source::choose(&cache, installable, prebuilt, source));
+        let [cluster_etcd, coredns] = etcd_and_coredns.map(|source| at(&source.recipe()));
         let [kubernetes, helm, opa] = sources.map(|source| at(&source.recipe()));
         Self {
             kubernetes,
             etcd: at(&go::ETCD.recipe()),
+            cluster_etcd,
             helm,
-            coredns: at(&go::COREDNS.recipe()),
+            coredns,
             opa,
             kafka: at(&maven::kafka_recipe()),
             pulsar: at(&pulsar::recipe()),
@@ -120,6 +128,7 @@ impl Parts {
             snapshots_release: at(&release::recipe(release::WITH_SNAPSHOTS)),
             seaweedfs: at(&s3_server.recipe()),
             sources,
+            etcd_and_coredns,
             s3_server,
             cache,
         }
@@ -309,9 +318,10 @@ impl Parts {
 
     fn ensure_built(&self, progress: &Progress) -> Result<()> {
         cache::ensure(&self.cache, &pause::recipe(), progress, pause::build)?;
-        // conda-forge's etcd and CoreDNS are too old, so those two are always built.
-        let built = [Source::Go(&go::ETCD), Source::Go(&go::COREDNS)];
-        built.into_iter().chain(self.sources).try_for_each(|source| source.ensure(&self.cache, progress))
+        self.etcd_and_coredns
+            .into_iter()
+            .chain(self.sources)
+            .try_for_each(|source| source.ensure(&self.cache, progress))
     }
 }
 
@@ -326,6 +336,8 @@ mod tests {
         assert!(matches!(parts(false).sources, [Source::Go(_), Source::Go(_), Source::Go(_)]));
         assert!(parts(true).sources.iter().all(|source| matches!(source, Source::Prebuilt(_))));
         assert_eq!(parts(false).kubernetes, directory(cache.path(), &go::KUBERNETES.recipe()));
+        assert!(matches!(parts(false).etcd_and_coredns, [Source::Go(_), Source::Go(_)]));
+        assert_eq!(parts(true).etcd, parts(false).cluster_etcd, "the benchmark's etcd is never prebuilt");
 
         std::fs::create_dir_all(parts(true).kubernetes).unwrap();
         assert_eq!(parts(false).kubernetes, parts(true).kubernetes);

@@ -65,7 +65,7 @@ fn pki(cluster: &TestCluster, file: &str) -> String {
 }
 
 fn etcd(cluster: &TestCluster) -> Program {
-    Program::new("etcd", "switch", cluster.parts.etcd.join("etcd"))
+    Program::new("etcd", "switch", cluster.parts.cluster_etcd.join("etcd"))
         .arg(format!("--data-dir={}", cluster.dir().join("etcd").display()))
         .args(["--listen-client-urls=http://127.0.0.1:2379", "--advertise-client-urls=http://127.0.0.1:2379"])
         .args(["--listen-peer-urls=http://127.0.0.1:2380", "--log-level=warn"])
@@ -102,6 +102,8 @@ fn api_server(cluster: &TestCluster) -> Program {
         .arg("--service-account-issuer=https://kubernetes.default.svc")
         .arg(format!("--service-account-key-file={}", pki(cluster, "service-accounts.pub")))
         .arg(format!("--service-account-signing-key-file={}", pki(cluster, "service-accounts.key")))
+        // Streamed lists need a newer etcd than the prebuilt one.
+        .arg("--feature-gates=WatchList=false")
         .arg("--authorization-mode=Node,RBAC")
         // The second plugin matches OpenShift: changing an object's owners requires permission to delete it.
         .arg("--enable-admission-plugins=NodeRestriction,OwnerReferencesPermissionEnforcement")

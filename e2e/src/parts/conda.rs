@@ -35,6 +35,13 @@ pub(super) const KUBERNETES: CondaPart = CondaPart {
     ],
 };
 
+/// The newest on conda-forge. With it, the API server reads consistent lists from etcd, and does not stream lists.
+pub(super) const ETCD: CondaPart =
+    CondaPart { name: "etcd-conda", version: "3.4.16", packages: &["etcd"], programs: &["etcd"] };
+
+pub(super) const COREDNS: CondaPart =
+    CondaPart { name: "coredns-conda", version: "1.8.4", packages: &["coredns"], programs: &["coredns"] };
+
 pub(super) const HELM: CondaPart =
     CondaPart { name: "helm-conda", version: "3.19.0", packages: &["kubernetes-helm"], programs: &["helm"] };
 
