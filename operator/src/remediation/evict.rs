@@ -92,11 +92,8 @@ pub fn on_replaced_log(view: &View, log: Option<&str>) -> BTreeMap<String, Cause
         let reasons = ["LogReplaced", reason::VERSION_BEHIND];
         let replaced = heartbeat.troubles.iter().any(|trouble| reasons.contains(&trouble.reason.as_str()));
         let current_log = heartbeat.incarnation.as_ref().map(|incarnation| incarnation.0.as_str());
-        heartbeat.state == State::Halted
-            && replaced
-            && current_log.is_some()
-            && log.is_some()
-            && current_log != log
+        let differs = current_log.zip(log).is_some_and(|(current, log)| current != log);
+        heartbeat.state == State::Halted && replaced && differs
     };
     let halted = halted.filter(|(_, heartbeat)| is_on_replaced_log(heartbeat));
     let why = "the agent's log was replaced, so it must be rebuilt from the new log";

@@ -293,7 +293,7 @@ async fn read_cluster(heartbeats: Heartbeats, connection: Connection, stop: Canc
         Ok(reader) => reader,
         Err(error) => {
             tracing::warn!(%error, "cannot create the Kafka client for heartbeats");
-            pause(RETRY_DELAY, &stop).await;
+            stop.run_until_cancelled(tokio::time::sleep(RETRY_DELAY)).await;
             return connection;
         }
     };
@@ -340,7 +340,7 @@ async fn read_cluster(heartbeats: Heartbeats, connection: Connection, stop: Canc
             }
             Err(error) => {
                 tracing::debug!(%error, "cannot read heartbeats");
-                pause(TICK, &stop).await;
+                stop.run_until_cancelled(tokio::time::sleep(TICK)).await;
             }
         }
     }
@@ -388,14 +388,6 @@ fn handle_event(
         }
     }
     None
-}
-
-async fn pause(time: Duration, stop: &CancellationToken) {
-    tokio::select! {
-        biased;
-        () = stop.cancelled() => {}
-        () = tokio::time::sleep(time) => {}
-    }
 }
 
 #[cfg(test)]

@@ -152,12 +152,7 @@ fn overdue(views: &[&AgentView]) -> Option<Alert> {
 /// Warns about agents whose next entry was trimmed from the log: halted ones, or new ones that need its
 /// start.
 fn trimmed(views: &[&AgentView], on_kafka: bool) -> Option<Alert> {
-    let trimmed = |agent: &&AgentView| {
-        let mut troubles = agent.heartbeat.iter().flat_map(|heartbeat| &heartbeat.troubles);
-        let trouble = troubles.find(|trouble| trouble.reason == "LogTrimmed")?;
-        Some(format!("{} ({})", agent.pod, trouble.message))
-    };
-    let trimmed: Vec<String> = views.iter().filter_map(trimmed).collect();
+    let trimmed = reporting(views, "LogTrimmed");
     let kafka_advice = " To prevent unintended trimming, keep retention.ms and retention.bytes at -1 and \
                         do not run kafka-delete-records.";
     (!trimmed.is_empty()).then(|| Alert {
@@ -171,14 +166,18 @@ fn trimmed(views: &[&AgentView], on_kafka: bool) -> Option<Alert> {
     })
 }
 
-/// Warns about applications whose outcomes during replay differ from their original ones.
-fn not_deterministic(views: &[&AgentView]) -> Option<Alert> {
+/// Lists the agents whose last heartbeat has a trouble with this reason, each with its message.
+fn reporting(views: &[&AgentView], reason: &str) -> Vec<String> {
     let describe = |agent: &&AgentView| {
-        let mut troubles = agent.heartbeat.iter().flat_map(|heartbeat| &heartbeat.troubles);
-        let trouble = troubles.find(|trouble| trouble.reason == "NotDeterministic")?;
+        let trouble = agent.heartbeat.as_ref()?.troubles.iter().find(|trouble| trouble.reason == reason)?;
         Some(format!("{} ({})", agent.pod, trouble.message))
     };
-    let matching: Vec<String> = views.iter().filter_map(describe).collect();
+    views.iter().filter_map(describe).collect()
+}
+
+/// Warns about applications whose outcomes during replay differ from their original ones.
+fn not_deterministic(views: &[&AgentView]) -> Option<Alert> {
+    let matching = reporting(views, "NotDeterministic");
     (!matching.is_empty()).then(|| Alert {
         reason: "Diverged",
         message: format!(
@@ -227,11 +226,8 @@ fn feature_warning(views: &[&AgentView], reason: &'static str) -> Option<Alert> 
 fn diverged(class: &str, agreement: &Agreement) -> Option<Alert> {
     let Agreement::Diverged { position, groups, difference } = agreement else { return None };
     let group = |(hash, pods): &(String, Vec<String>)| {
-        format!(
-            "{} has {}",
-            pods::format_names(pods.iter().map(String::as_str)),
-            hash.get(..8).unwrap_or(hash)
-        )
+        let pods = pods::format_names(pods.iter().map(String::as_str));
+        format!("{pods} has {}", hash.get(..8).unwrap_or(hash))
     };
     let groups: Vec<String> = groups.iter().map(group).collect();
     let command = |request: &Option<String>| {
