@@ -157,11 +157,8 @@ pub(crate) fn enqueue(
         }),
         Err((error, _)) => {
             let code = error.rdkafka_error_code().unwrap_or(Code::InvalidArgument);
-            let failure = DeliveryFailure {
-                code,
-                persisted: false,
-                cause: client.client().context().context.last_failure(),
-            };
+            let cause = client.client().context().context.last_failure();
+            let failure = DeliveryFailure { code, persisted: false, cause };
             Err(delivery_error(&attempt, record.size(), &failure))
         }
     }
@@ -281,18 +278,14 @@ pub struct Delivery {
 
 impl Delivery {
     fn report(&mut self, context: &mut TaskContext<'_>) -> Poll<Result<Sent, DeliveryFailure>> {
-        let unknown = DeliveryFailure { code: Code::MessageTimedOut, persisted: true, cause: None };
-        let report = match Pin::new(&mut self.receiver).poll(context) {
-            Poll::Ready(Ok(report)) => report,
-            Poll::Ready(Err(_)) => {
-                Err(DeliveryFailure { code: Code::PurgeInflight, persisted: true, cause: None })
+        let unknown = |code| DeliveryFailure { code, persisted: true, cause: None };
+        match Pin::new(&mut self.receiver).poll(context) {
+            Poll::Ready(Ok(report)) => Poll::Ready(report),
+            Poll::Ready(Err(_)) => Poll::Ready(Err(unknown(Code::PurgeInflight))),
+            Poll::Pending => {
+                self.overdue.as_mut().poll(context).map(|()| Err(unknown(Code::MessageTimedOut)))
             }
-            Poll::Pending => match self.overdue.as_mut().poll(context) {
-                Poll::Ready(()) => Err(unknown),
-                Poll::Pending => return Poll::Pending,
-            },
-        };
-        Poll::Ready(report)
+        }
     }
 }
 
@@ -352,15 +345,11 @@ fn delivery_error(attempt: &Attempt, bytes: usize, failure: &DeliveryFailure) ->
         Code::MessageSizeTooLarge | Code::MessageBatchTooLarge | Code::InvalidMessageSize => {
             Error::TooLarge { topic, bytes }
         }
-        Code::MessageTimedOut
-            if failure.cause.as_ref().is_some_and(|cause| cause.kind != Kind::Unreachable) =>
-        {
-            failure
-                .cause
-                .as_ref()
-                .map_or_else(|| attempt.error(failure.code, detail), |cause| attempt.caused_by(cause))
-        }
-        Code::MessageTimedOut | Code::Fatal | Code::PurgeQueue => Error::NotDelivered { topic, detail },
+        Code::MessageTimedOut => match &failure.cause {
+            Some(cause) if cause.kind != Kind::Unreachable => attempt.caused_by(cause),
+            _ => Error::NotDelivered { topic, detail },
+        },
+        Code::Fatal | Code::PurgeQueue => Error::NotDelivered { topic, detail },
         code => attempt.error(code, detail),
     }
 }
