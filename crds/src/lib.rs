@@ -6,10 +6,22 @@
 #![warn(missing_docs)]
 #![allow(unreachable_pub)] // KubeSchema copies each type into a function, where `pub` is unreachable
 
+#[cfg(decree_quickstart)]
+extern crate self as k8s_openapi;
+#[cfg(decree_quickstart)]
+extern crate self as kube;
+#[cfg(decree_quickstart)]
+extern crate self as schemars;
+
 mod compat;
 pub mod engine;
 pub mod group;
 pub mod labels;
+#[cfg(any(test, decree_quickstart))]
+#[doc(hidden)]
+pub mod without_kube;
 
 pub use engine::{DecisionEngine, DecisionEngineSpec};
 pub use group::{ConsensusGroup, ConsensusGroupSpec};
+#[cfg(decree_quickstart)]
+pub use without_kube::*;

@@ -25,6 +25,12 @@
 //!
 //! Without the default feature `controller`, the crate has only [`model`] and does not need librdkafka.
 
+// See `decree_crds::without_kube`.
+#[cfg(decree_quickstart)]
+extern crate decree_crds as k8s_openapi;
+#[cfg(decree_quickstart)]
+extern crate decree_crds as kube;
+
 #[cfg(feature = "controller")]
 pub mod admission;
 #[cfg(feature = "controller")]

@@ -25,13 +25,17 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 mod aggregator;
+#[cfg(not(decree_quickstart))]
 mod connect;
 mod error;
+#[cfg(not(decree_quickstart))]
 mod redis_store;
 mod settings;
 mod shard_file;
 mod shared;
 mod view;
+#[cfg(decree_quickstart)]
+mod without_redis;
 mod worker;
 
 pub(crate) use aggregator::LogAccess;
@@ -40,6 +44,8 @@ pub(crate) use settings::Settings;
 pub(crate) use shared::{CrdtStatus, Reply, Value};
 use shared::{Operation, Shared};
 pub(crate) use view::Update;
+#[cfg(decree_quickstart)]
+use without_redis as redis_store;
 
 /// Timeout for an operation. Only a stalled disk can use it up.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(10);

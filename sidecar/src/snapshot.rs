@@ -38,6 +38,7 @@ mod relocate;
 mod restorable;
 pub(crate) mod retention;
 mod rounds;
+#[cfg(not(decree_quickstart))]
 pub(crate) mod s3;
 mod save;
 pub(crate) mod settings;
@@ -47,6 +48,8 @@ pub(crate) mod store;
 mod transfer;
 pub(crate) mod volume;
 pub(crate) mod vote;
+#[cfg(decree_quickstart)]
+pub(crate) mod without_s3;
 
 use capture::Capture;
 use catalog::Catalog;
@@ -59,6 +62,8 @@ use settings::{Bucket, Settings};
 use staging::StagingArea;
 use store::Store;
 use vote::Vote;
+#[cfg(decree_quickstart)]
+pub(crate) use without_s3 as s3;
 
 /// The agent's snapshot state. Cheap to clone. It is off until it is configured.
 #[derive(Clone, Debug, Default)]

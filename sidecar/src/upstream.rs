@@ -21,12 +21,17 @@ mod breaker;
 mod client;
 mod error;
 mod guard;
+#[cfg(not(decree_quickstart))]
 mod sigv4;
+#[cfg(decree_quickstart)]
+mod without_sigv4;
 
 use breaker::State;
 use client::{Config, Upstream};
 pub(crate) use error::Error;
 pub(crate) use guard::UpstreamStatus;
+#[cfg(decree_quickstart)]
+use without_sigv4 as sigv4;
 
 /// The configured upstreams by name, each with the headers to add to its calls.
 #[derive(Debug, Default)]

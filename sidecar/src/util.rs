@@ -13,3 +13,12 @@ pub(crate) use ambient::now_ms;
 /// Headers with which some servers let a request override its method.
 pub(crate) const METHOD_OVERRIDES: [&str; 3] =
     ["x-http-method-override", "x-http-method", "x-method-override"];
+
+/// The error message for something that `cargo quickstart` does not compile.
+#[cfg(decree_quickstart)]
+pub fn left_out(what: &str) -> String {
+    format!(
+        "the quickstart's build does not support {what}. Install the full command with \
+         `cargo install --locked --path operator/cli`"
+    )
+}

@@ -54,14 +54,23 @@ fn start() -> Result<std::convert::Infallible> {
     }
     // Keep the working directory, because the program's arguments may be relative paths.
     cargo.arg("--manifest-path").arg(copy.join("Cargo.toml"));
-    let package = if program == "simulate" { "decree-simulation" } else { "decree-e2e" };
-    cargo.args(["--package", package, "--bin"]).arg(program).arg("--").args(arguments);
+    // Without `--package`, Cargo resolves the whole workspace's features, so later builds reuse these dependencies.
+    cargo.arg("--bin").arg(program).arg("--").args(arguments);
     Err(cargo.exec())
 }
 
-/// Builds the `decree` command alone, without Kafka, and runs the example that demonstrates it.
+/// Adds the `cfg` that selects the reduced build to `user`, in the format of `CARGO_ENCODED_RUSTFLAGS`.
+///
+/// Default features could select it too, but dependents with `default-features = false` would lose what they have.
+fn quickstart_flags(user: &str) -> String {
+    let separator = if user.is_empty() { "" } else { "\x1f" };
+    format!("{user}{separator}--cfg=decree_quickstart")
+}
+
+/// Builds a reduced `decree` command, and runs the example that demonstrates it.
 fn quickstart(mut cargo: Command, copy: &Path, target: &Path) -> Result<std::convert::Infallible> {
     let example = target.join(QUICKSTART).join("examples").join(QUICKSTART);
+    cargo.env("CARGO_ENCODED_RUSTFLAGS", quickstart_flags(env!("USER_RUSTFLAGS")));
     cargo.args([
         "build",
         "--locked",
@@ -76,10 +85,45 @@ fn quickstart(mut cargo: Command, copy: &Path, target: &Path) -> Result<std::con
     if example.exists() {
         cargo.arg("--quiet");
     } else {
-        eprintln!("compiling Decree; the first run takes several minutes");
+        eprintln!(
+            "Compiling `decree dev` and a small credit service. The first run takes a few minutes.\n\
+             You will then see three copies of the service decide payments while their leader is killed,\n\
+             and end with equal state. Open docs/quickstart.svg in a browser for a recording.\n"
+        );
     }
     if !cargo.arg("--manifest-path").arg(copy.join("Cargo.toml")).status()?.success() {
         return Err(Error::other("the build failed"));
     }
     Err(Command::new(example).exec())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LEFT_OUT: &str =
+        "cel k8s-openapi kube object_store opentelemetry-otlp prost redis schemars tonic x509-parser";
+
+    /// Those of [`LEFT_OUT`] that the command and its examples depend on.
+    fn compiled_with(flags: &str) -> String {
+        let output = Command::new(env!("CARGO"))
+            .args(["tree", "--locked", "--package=decree-cli", "--prefix=none"])
+            .env("CARGO_ENCODED_RUSTFLAGS", flags)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let tree = String::from_utf8(output.stdout).unwrap();
+        LEFT_OUT.split(' ').filter(|name| tree.contains(&format!("\n{name} v"))).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn only_the_quickstart_leaves_out_the_costly_dependencies() {
+        assert_eq!(compiled_with(""), LEFT_OUT);
+        assert_eq!(compiled_with(&quickstart_flags("")), "");
+    }
+
+    #[test]
+    fn the_quickstart_keeps_the_flags_of_the_user() {
+        assert_eq!(quickstart_flags("-C\x1flinker=clang"), "-C\x1flinker=clang\x1f--cfg=decree_quickstart");
+    }
 }

@@ -9,16 +9,31 @@
 //! | `requests`, `method` | Reads requests in JSON Lines, and finds misspelled methods |
 //! | `validate`, `dev`, `cluster`, `export`, `inspect`, `completion` | The subcommands |
 
+// The quickstart leaves out the subcommands that need kube, and with them some callers of the shared modules.
+#![cfg_attr(decree_quickstart, allow(dead_code))]
+
+// See `decree_crds::without_kube`.
+#[cfg(decree_quickstart)]
+extern crate decree_crds as k8s_openapi;
+#[cfg(decree_quickstart)]
+extern crate decree_crds as kube;
+
 use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use clap::{CommandFactory, Parser, Subcommand};
 
+#[cfg(not(decree_quickstart))]
 mod cluster;
 mod completion;
 mod dev;
+#[cfg(not(decree_quickstart))]
 mod export;
+#[cfg(decree_quickstart)]
+mod export {
+    pub(crate) mod spec;
+}
 mod input;
 mod inspect;
 mod manifest;
@@ -28,6 +43,7 @@ mod progress;
 mod requests;
 mod sidecar;
 mod signals;
+#[cfg(not(decree_quickstart))]
 mod validate;
 
 /// Runs an application replicated on this machine, and inspects Decree engines on Kubernetes.
@@ -37,6 +53,7 @@ mod validate;
 struct Arguments {
     #[command(subcommand)]
     command: Command,
+    #[cfg(not(decree_quickstart))]
     #[command(flatten, next_help_heading = "Cluster options")]
     target: cluster::Target,
 }
@@ -48,20 +65,27 @@ enum Command {
     /// Deliver an export's history to a program, and report which outcomes differ
     Replay(Box<dev::replay::Options>),
     /// Check manifests without a cluster
+    #[cfg(not(decree_quickstart))]
     Validate(validate::Options),
+    #[cfg(not(decree_quickstart))]
     #[command(flatten)]
     Cluster(cluster::Command),
     /// Write an engine's history, or an application's existing data, to a file
+    #[cfg(not(decree_quickstart))]
     Export(Box<export::Options>),
     /// Verify an export and show what it holds
     Inspect(inspect::Options),
     /// Start a new engine from an export
+    #[cfg(not(decree_quickstart))]
     Import(cluster::import::Options),
     /// Print a shell completion script
     Completion { shell: clap_complete::Shell },
     /// Started by `decree dev`
     #[command(subcommand, hide = true, name = dev::child::SUBCOMMAND)]
     Child(dev::child::Command),
+    #[cfg(decree_quickstart)]
+    #[command(external_subcommand)]
+    Other(Vec<String>),
 }
 
 fn main() -> ExitCode {
@@ -76,22 +100,32 @@ fn main() -> ExitCode {
     })
 }
 
-fn run(Arguments { command, target }: Arguments) -> Result<ExitCode> {
-    match command {
+fn run(arguments: Arguments) -> Result<ExitCode> {
+    match arguments.command {
         Command::Dev(options) => block_on(dev::run(*options)).map(|()| ExitCode::SUCCESS),
         Command::Replay(options) => block_on(async { Ok(dev::replay::run(*options).await) }),
+        #[cfg(not(decree_quickstart))]
         Command::Validate(options) => validate::run(&options),
-        Command::Cluster(command) => block_on(cluster::run(&target, command)),
-        Command::Export(options) => block_on(export::run(&target, &options)).map(|()| ExitCode::SUCCESS),
+        #[cfg(not(decree_quickstart))]
+        Command::Cluster(command) => block_on(cluster::run(&arguments.target, command)),
+        #[cfg(not(decree_quickstart))]
+        Command::Export(options) => {
+            block_on(export::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS)
+        }
         Command::Inspect(options) => inspect::run(&options).map(|()| ExitCode::SUCCESS),
+        #[cfg(not(decree_quickstart))]
         Command::Import(options) => {
-            block_on(cluster::import::run(&target, &options)).map(|()| ExitCode::SUCCESS)
+            block_on(cluster::import::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS)
         }
         Command::Completion { shell } => {
             completion::print_script(shell, Arguments::command());
             Ok(ExitCode::SUCCESS)
         }
         Command::Child(command) => dev::child::run(command),
+        #[cfg(decree_quickstart)]
+        Command::Other(words) => {
+            anyhow::bail!(decree_sidecar::left_out(&format!("`decree {}`", words.join(" "))))
+        }
     }
 }
 

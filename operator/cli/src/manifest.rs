@@ -11,9 +11,16 @@ use serde_json::Value;
 
 use crate::method;
 
+#[cfg(not(decree_quickstart))]
+mod cel;
 mod pasted;
 mod read;
 mod schema;
+#[cfg(any(test, decree_quickstart))]
+mod without_cel;
+
+#[cfg(decree_quickstart)]
+use without_cel as cel;
 
 const API_VERSION: &str = "decree.dev/v1alpha1";
 pub(crate) const ENGINE: &str = "DecisionEngine";
@@ -30,6 +37,8 @@ pub(crate) struct Object {
 
 /// Reads files, directories and `-` for standard input. Unrelated documents are left out.
 pub(crate) fn load(paths: &[PathBuf]) -> Result<Vec<Object>> {
+    #[cfg(decree_quickstart)]
+    anyhow::ensure!(paths.is_empty(), decree_sidecar::left_out("manifests (-f)"));
     let is_relevant = |api_version: &str, kind: &str| {
         api_version.starts_with("decree.dev/")
             || [ENGINE, GROUP].contains(&kind)
@@ -107,13 +116,7 @@ impl Object {
         if !errors.is_empty() {
             return Err(errors);
         }
-        kube_cel::Validator::new().validate_with_defaults(&schema, &value, None).map_err(|errors| {
-            let describe = |error: kube_cel::ValidationError| match error.field_path.as_str() {
-                "" => error.message,
-                path => format!("{path}: {}", error.message),
-            };
-            errors.into_vec().into_iter().map(describe).collect::<Vec<_>>()
-        })?;
+        cel::check(&schema, &value)?;
         serde_json::from_value(value).map_err(|error| vec![error.to_string()])
     }
 }

@@ -13,7 +13,6 @@ use decree_wire::document::proxy_extensions::ProxyExtensions;
 use decree_wire::document::snapshots::{S3, Snapshots};
 use decree_wire::document::{ClientCertificate, FILE, Tls};
 use decree_wire::position::Position;
-use kube::ResourceExt;
 use serde::Deserialize;
 
 use crate::model::credentials::Data;
@@ -94,7 +93,7 @@ pub(crate) fn stream_limits(app: &App) -> StreamLimits {
 
 /// The position in the annotation [`labels::ACCEPT_REPLAY`], or its invalid value.
 pub(crate) fn accepted_replay(object: &DecisionEngine) -> Option<Result<Position, &str>> {
-    let value = object.annotations().get(labels::ACCEPT_REPLAY)?;
+    let value = object.metadata.annotations.as_ref()?.get(labels::ACCEPT_REPLAY)?;
     Some(value.trim().parse().map(Position).map_err(|_| value.as_str()))
 }
 

@@ -14,12 +14,23 @@ use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider};
 use parking_lot::RwLock;
 use serde::Serialize;
 
+#[cfg(not(decree_quickstart))]
 mod exporter;
+mod health;
 mod ids;
 mod settings;
 mod span;
 
-use exporter::ExportHealth;
+#[cfg(decree_quickstart)]
+mod exporter {
+    use super::{ExportHealth, SdkTracerProvider, Settings};
+
+    pub(super) fn provider(_: &Settings, _: &ExportHealth) -> Result<SdkTracerProvider, String> {
+        Err(crate::util::left_out("OTLP"))
+    }
+}
+
+use health::ExportHealth;
 pub(crate) use settings::{Environment, Settings};
 pub(crate) use span::Span;
 

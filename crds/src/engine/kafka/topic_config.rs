@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+#[cfg(not(decree_quickstart))]
 use schemars::{Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 /// A map whose values are strings or integers.
+#[cfg(not(decree_quickstart))]
 pub(super) fn schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "object",

@@ -96,11 +96,13 @@ fn sum(accounts: &Value, field: &str) -> u64 {
 }
 
 fn print_next_steps(decree: &Path) {
-    let directory = decree.parent().unwrap_or(decree).display();
+    // Not through `PATH`, where this reduced build would hide an installed one.
+    let decree = decree.display();
     println!(
         "\nTo try your own application, name the requests that change its state and give it {{port}} or $PORT:\n\n  \
-         export PATH=\"{directory}:$PATH\"\n  \
-         decree dev --replicate 'POST,PUT,DELETE /' -- ./your-app --port '{{port}}'\n\n\
-         Then send requests to http://127.0.0.1:8080. See docs/how-to/run-locally.md."
+         \"{decree}\" dev --replicate 'POST,PUT,DELETE /' -- ./your-app --port '{{port}}'\n\n\
+         Then send requests to http://127.0.0.1:8080. See docs/how-to/run-locally.md.\n\
+         For manifests, exports and clusters, install the full command:\n\n  \
+         cargo install --locked --path operator/cli"
     );
 }

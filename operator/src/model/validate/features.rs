@@ -11,7 +11,6 @@ use decree_wire::document::features::{
 };
 use decree_wire::document::snapshots::{CompactRule, S3, Snapshots, Source};
 use decree_wire::settings::{Deliver, TotalsSettings};
-use kube::ResourceExt;
 
 use super::class;
 use crate::model::conditions::ValidationErrors;
@@ -44,7 +43,9 @@ pub(super) fn features(object: &DecisionEngine, errors: &mut ValidationErrors) -
 
 /// The events topic, if the spec has one.
 pub(crate) fn events(object: &DecisionEngine) -> Option<Events> {
-    let default = || labels::events_topic(&object.namespace().unwrap_or_default(), &object.name_any());
+    let [namespace, name] =
+        [&object.metadata.namespace, &object.metadata.name].map(|part| part.as_deref().unwrap_or_default());
+    let default = || labels::events_topic(namespace, name);
     Some(Events { topic: object.spec.events.as_ref()?.topic.clone().unwrap_or_else(default) })
 }
 

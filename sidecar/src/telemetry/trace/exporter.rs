@@ -1,7 +1,6 @@
 //! Builds the OTLP exporter. The SDK batches spans on its own thread and drops them when its queue is full, so
 //! a slow or missing collector never delays a request.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -17,9 +16,9 @@ use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::resource::{EnvResourceDetector, TelemetryResourceDetector};
 use opentelemetry_sdk::trace::{Sampler, SdkTracerProvider, SpanData, SpanExporter};
-use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
+use super::health::ExportHealth;
 use super::ids::Ids;
 use super::settings::Settings;
 use crate::util::https::{self, HttpsClient};
@@ -28,25 +27,6 @@ use crate::util::https::{self, HttpsClient};
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 const SCHEME_ADVICE: &str =
     ". The endpoint has no scheme, so TLS is used. For a collector without TLS, start it with http://";
-
-/// The result of the latest export. Cheap to clone.
-#[derive(Clone, Debug, Default)]
-pub(super) struct ExportHealth(Arc<Mutex<Option<String>>>);
-
-impl ExportHealth {
-    /// Stores the result, and logs only the start of an outage.
-    pub(super) fn record(&self, error: Option<String>) {
-        let mut last = self.0.lock();
-        if let (None, Some(error)) = (&*last, &error) {
-            tracing::warn!(error, "cannot export spans; dropping them until the collector accepts them");
-        }
-        *last = error;
-    }
-
-    pub(super) fn last_error(&self) -> Option<String> {
-        self.0.lock().clone()
-    }
-}
 
 /// Builds the provider. Must be called inside the Tokio runtime that is to perform the exports.
 pub(super) fn provider(settings: &Settings, health: &ExportHealth) -> Result<SdkTracerProvider, String> {
