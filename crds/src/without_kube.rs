@@ -18,7 +18,9 @@ pub use crate::without_kube::{
 };
 
 pub type Condition = Value;
-pub type Time = Value;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Time(pub jiff::Timestamp);
 
 #[derive(Clone, Debug, Deserialize)]
 pub struct Object<Spec, Status> {
@@ -28,10 +30,12 @@ pub struct Object<Spec, Status> {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct ObjectMeta {
     pub name: Option<String>,
     pub namespace: Option<String>,
     pub uid: Option<String>,
+    pub creation_timestamp: Option<Time>,
     pub annotations: Option<BTreeMap<String, String>>,
 }
 

@@ -39,7 +39,7 @@ pub fn render(object: &DecisionEngine) -> Extensions {
     extensions.accept_replay = accepted_replay(object).and_then(Result::ok);
     extensions.import = import(&object.spec);
     if let Some(import) = &mut extensions.import {
-        import.created_ms = object.creation_timestamp().map(|time| time.0.as_millisecond());
+        import.created_ms = object.metadata.creation_timestamp.as_ref().map(|time| time.0.as_millisecond());
     }
     extensions.read_only = object.spec.read_only;
     if let Some(snapshots) = &object.spec.snapshots {
