@@ -27,9 +27,10 @@ impl Broker {
     pub(crate) fn start() -> Self {
         let jars = PathBuf::from(std::env::var("DECREE_PULSAR").expect("DECREE_PULSAR names Pulsar's jars"));
         let (folder, ports) = (tempfile::tempdir().unwrap(), std::array::from_fn(|_| free_port()));
+        // Without `allowEphemeralPorts`, the bookie ignores its port and picks one that may be taken at the restart.
         let settings = format!(
             "{}\nbindAddress=127.0.0.1\nadvertisedAddress=127.0.0.1\nlisteningInterface=lo\n\
-             brokerServicePort={}\nwebServicePort={}\n\
+             brokerServicePort={}\nwebServicePort={}\nallowEphemeralPorts=true\n\
              managedLedgerMaxEntriesPerLedger={ENTRIES_PER_LEDGER}\nmanagedLedgerMinLedgerRolloverTimeMinutes=0\n",
             fs::read_to_string(jars.join("standalone.conf")).unwrap(),
             ports[0],
