@@ -103,7 +103,7 @@ impl Status {
                 (Some(Problem::Refusing(_, refused)), Some(Ok(())) | None) => *refused,
                 _ => None,
             },
-            withheld: checks.withheld.clone(),
+            withheld: checks.withheld,
             rebuild,
             application: self.application(),
             counts: Counts { retries: delivery.retries, ..catch_up.counts },

@@ -11,12 +11,12 @@ use fjall::{Database, KeyspaceCreateOptions};
 use super::record::Update;
 use super::window::SEGMENT_POSITIONS;
 use super::*;
-use crate::app::instance::verdict::RecordedState;
 use crate::replica::core::applied::Applied;
 use crate::replica::core::tests::{command, decider, outcome};
 use crate::replica::handle::Handle;
 use crate::replica::schema::Retained;
 use crate::replica::state::ReplicaState;
+use crate::replica::waiters::Watermarks;
 
 const BOUNDS: Dedup = Dedup { window: 10, outcomes: 5, outcome_bytes: 1 << 20 };
 
@@ -45,7 +45,14 @@ fn identity_key(n: u64) -> IdentityKey {
 fn applied(n: u64, result: ApplyResult, bounds: Dedup, floor: Position) -> Applied {
     let mut decider = decider(bounds, floor);
     let entry = Arc::new(decider.decide(decider.identify(command(n, n)), None));
-    Applied { entry, result: Some(result), chain: Default::default(), response: None, is_redelivery: false }
+    Applied {
+        entry,
+        note: None,
+        result: Some(result),
+        chain: Default::default(),
+        response: None,
+        is_redelivery: false,
+    }
 }
 
 fn record(journal: &Journal, checkpoint: &mut Checkpoint, n: u64, result: ApplyResult, bounds: Dedup) {
@@ -341,8 +348,8 @@ async fn a_lookup_on_a_slow_disk_does_not_block_other_tasks() {
     journal.identities.lock().insert(&IdentityKey::of(&identity), Position(1)); // force a disk lookup
     let instance = Arc::new(crate::app::instance::scripted::ScriptedDetector::new(1));
     let skips = tokio::sync::watch::channel(Default::default()).1;
-    let state = Arc::new(ReplicaState::new(journal, instance, RecordedState::default(), skips));
-    state.publish_position(&new_checkpoint(), Position(2), false);
+    let (state, _) = ReplicaState::new(journal, instance, skips);
+    state.status.waiters.advance(Watermarks { next: Position(2), ..Watermarks::default() }, Vec::new());
     let (slow, is_slow) = (Arc::clone(&state), Arc::new(std::sync::Barrier::new(2)));
     let locked = Arc::clone(&is_slow);
     let (release, released) = std::sync::mpsc::channel();
