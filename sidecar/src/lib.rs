@@ -15,7 +15,9 @@
 //! | [`mask`] | Hides credentials in what is shown |
 //! | `calls` | Recorded calls to upstreams |
 //! | [`app`] | The application's HTTP client, instance detection and probes |
+//! | `revisions` | Which revision of the application is active, according to the log |
 //! | `snapshot` | The snapshot format and stores, and when snapshots are taken |
+//! | `handover` | This agent's part in a change of the revision |
 //! | `events` | Downstream events: the outbox and the emitter |
 //! | [`backend`] | The Kafka and Raft implementations of the log |
 //! | [`replica`] | The apply loop, delivery, journal and deduplication |
@@ -46,11 +48,13 @@ mod calls;
 pub mod config;
 mod crdt;
 mod events;
+mod handover;
 pub mod hook;
 pub mod log;
 pub mod mask;
 pub mod proposal;
 pub mod replica;
+mod revisions;
 pub mod runtime;
 mod scheduler;
 pub mod server;

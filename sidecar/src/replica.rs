@@ -24,6 +24,7 @@ use crate::app::instance::verdict::{Observation, RecordedState, Verdict, verdict
 use crate::app::instance::{InstanceDetector, InstanceId};
 use crate::calls::{CallBudget, Calls};
 use crate::events::Events;
+use crate::handover::Handover;
 use crate::log::Log;
 
 mod apply_loop;
@@ -53,6 +54,7 @@ mod replay_rate;
 mod resolution;
 mod restore;
 mod resume;
+mod rollout;
 mod schema;
 mod server_header;
 mod snapshot;
@@ -161,8 +163,19 @@ impl Replica {
         observers.replay_check.resume(recovered.contradictions, recovered.mismatch);
         let (handle, monitor) =
             (Handle::new(state.clone()), Monitor { state: state.clone(), app, checks: monitor });
-        let context =
-            Context { config, log, state, dispatcher, checkpointer, observers, halts, end, volume: None };
+        let context = Context {
+            config,
+            log,
+            state,
+            dispatcher,
+            checkpointer,
+            observers,
+            halts,
+            end,
+            revisions: recovered.revisions,
+            replay_origin: None,
+            volume: None,
+        };
         Ok((Self { context, monitor }, handle))
     }
 
@@ -182,6 +195,12 @@ impl Replica {
     /// Lets commands make recorded calls, wherever the log's settings name an upstream.
     pub(crate) fn with_calls(mut self, calls: Arc<Calls>) -> Self {
         self.context.dispatcher.calls = Some(calls);
+        self
+    }
+
+    /// Lets only the active revision apply commands, wherever the log's settings ask for that.
+    pub(crate) fn with_handover(mut self, handover: Arc<Handover>) -> Self {
+        rollout::attach(&mut self.context, handover);
         self
     }
 

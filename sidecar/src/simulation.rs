@@ -247,6 +247,7 @@ impl Sidecar {
             refused: progress.refused,
             comparison: Comparison::default(),
             needs_rules: false,
+            rollout: None,
         }
     }
 

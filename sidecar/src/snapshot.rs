@@ -29,6 +29,7 @@ pub(crate) mod command;
 mod compaction;
 pub(crate) mod error;
 pub(crate) mod fuzz;
+mod handover;
 pub(crate) mod local;
 pub(crate) mod manifest;
 pub(crate) mod observe;
@@ -87,6 +88,8 @@ struct Inner {
     saved: watch::Sender<Option<Position>>,
     /// Whether the local store has the group's newest snapshot of this class, as far as the peers can tell.
     synced: AtomicBool,
+    /// The newest snapshot of this class that every reachable member has.
+    shared: Mutex<Option<Position>>,
     rounds: Mutex<Rounds>,
     /// The round and vote to append next.
     vote: watch::Sender<Option<(Position, Vote)>>,
@@ -231,7 +234,7 @@ impl Snapshots {
         self.0.catalog.borrow().clone()
     }
 
-    async fn lineage(&self) -> Result<Lineage, Error> {
+    pub(crate) async fn lineage(&self) -> Result<Lineage, Error> {
         let log = self.log()?;
         let incarnation = log.incarnation().await.map_err(Error::failed)?;
         Ok(Lineage { incarnation, ancestors: log.ancestors().await.map_err(Error::failed)? })

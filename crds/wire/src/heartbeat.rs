@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::comparison::Comparison;
 use crate::position::{Incarnation, Position};
+use crate::rollout::RolloutReport;
 use crate::snapshot::SnapshotReport;
 
 #[doc(hidden)]
@@ -12,7 +13,7 @@ pub use crate::compat::in_heartbeat::*;
 /// An agent's status report. On the heartbeats topic, it is the JSON value of a record.
 ///
 /// Unknown fields are ignored, because heartbeats do not affect replica state.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Heartbeat {
     /// The sidecar's [`crate::PROTOCOL_LEVEL`].
@@ -87,6 +88,9 @@ pub struct Heartbeat {
     /// Whether the agent orders forms as a precaution, and so needs [`crate::settings::RULES_LEVEL`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_rules: bool,
+    /// Set if the class uses handovers, or has had one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<Box<RolloutReport>>,
 }
 
 /// A command to which a healthy application keeps responding with a status that is retried.
@@ -204,9 +208,10 @@ pub struct Digest {
 }
 
 /// Lifecycle state of a replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum State {
     /// Waiting for the configuration, the topic, the settings or the application.
+    #[default]
     Waiting,
     /// Applying entries up to the head that was known at startup.
     CatchingUp,
@@ -234,6 +239,12 @@ pub mod reason {
     pub const VERSION_BEHIND: &str = "VersionBehind";
     /// A command failed on every delivery attempt.
     pub const POISONED: &str = "Poisoned";
+    /// The agent's revision is not the active one yet.
+    pub const AWAITING_HANDOVER: &str = "AwaitingHandover";
+    /// The handover to the agent's revision was aborted.
+    pub const HANDOVER_FAILED: &str = "HandoverFailed";
+    /// The agent applies nothing more, because another revision is active or it has saved its state to stop.
+    pub const RETIRED: &str = "Retired";
     /// A command is held until a skip is decided.
     pub const WITHHELD: &str = "Withheld";
     /// The application responded differently during a rebuild.
@@ -353,6 +364,7 @@ mod tests {
             refused: None,
             comparison: Default::default(),
             needs_rules: false,
+            rollout: None,
         }
     }
 

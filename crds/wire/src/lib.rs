@@ -38,6 +38,7 @@ pub mod position;
 pub mod probe;
 pub mod proposal;
 pub mod record;
+pub mod rollout;
 pub mod schedule;
 pub mod settings;
 pub mod shown;
@@ -48,4 +49,4 @@ pub mod validity;
 /// The newest format of configurations, records and heartbeats that this build reads and writes.
 ///
 /// Sidecars report their level in heartbeats. Nothing is written above the lowest level of any live agent.
-pub const PROTOCOL_LEVEL: u32 = 11;
+pub const PROTOCOL_LEVEL: u32 = 12;

@@ -45,6 +45,8 @@ pub const IMPORT_MARK_LEVEL: u32 = 11;
 pub const STATE_IGNORE_LEVEL: u32 = 11;
 /// The protocol level from which a recorded call follows redirects, and its identity ignores a multipart boundary.
 pub const NORMALIZED_CALLS_LEVEL: u32 = 11;
+/// The protocol level that adds [`ClassExtensions::handover`].
+pub const HANDOVER_LEVEL: u32 = 12;
 
 /// The value of a `settings` control entry.
 ///
@@ -327,6 +329,9 @@ pub struct ClassExtensions {
     /// The JSON pointers that state hashes leave out. Needs [`STATE_IGNORE_LEVEL`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub state_ignore: Vec<String>,
+    /// Only the [active revision](crate::rollout) applies commands. Needs [`HANDOVER_LEVEL`].
+    #[serde(skip_serializing_if = "is_false")]
+    pub handover: bool,
     /// See [`EngineSettings`]. Needs [`IMPORT_MARK_LEVEL`].
     #[serde(skip_serializing_if = "is_false")]
     pub imports: bool,
@@ -369,6 +374,7 @@ impl ClassSettings {
         self.extensions.omit_invalid_attributes &= level >= ATTRIBUTES_LEVEL;
         self.extensions.ignore_field_order &= level >= FIELD_ORDER_LEVEL;
         self.extensions.imports &= level >= IMPORT_MARK_LEVEL;
+        self.extensions.handover &= level >= HANDOVER_LEVEL;
         if level < STATE_IGNORE_LEVEL {
             self.extensions.state_ignore.clear();
         }

@@ -39,6 +39,7 @@ pub(crate) enum Content {
         why: String,
     },
     Call(CallNote),
+    Handover(HandoverNote),
     /// An application aborted its response to the command at `position`, and kept listening.
     Aborted {
         position: Position,
@@ -46,6 +47,71 @@ pub(crate) enum Content {
         /// A random ID of the delivery.
         attempt: String,
     },
+}
+
+/// A step of the protocol in [`crate::revisions`]. `begin` is the position of the [`Self::Begin`] that it belongs to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum HandoverNote {
+    /// Makes the agent's revision the active one, if there is none.
+    Claim {
+        revision: String,
+    },
+    /// Asks the active agents to reply with [`Self::Present`].
+    RollCall {},
+    Present(Presence),
+    /// Makes the active agents stop after this entry. It is void unless `after` is the last change of the revisions.
+    Begin {
+        after: Position,
+        request: Request,
+    },
+    /// The agent has stopped after `position`.
+    Stopped {
+        begin: Position,
+        position: Position,
+        vote: String,
+    },
+    /// The agent still takes part.
+    Alive {
+        begin: Position,
+    },
+    /// The elected agent has stored the snapshot.
+    Saved {
+        begin: Position,
+    },
+    /// The incoming agent holds the state, which it got from the snapshot at `origin`.
+    Activate {
+        begin: Position,
+        origin: Option<Position>,
+        address: Option<String>,
+    },
+    Abort {
+        begin: Position,
+        why: String,
+    },
+}
+
+/// What an active agent says about itself.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Presence {
+    pub(crate) activation: u32,
+    /// It has caught up, or is blocked at a command.
+    pub(crate) can_vote: bool,
+    pub(crate) is_leaving: bool,
+    /// Where it accepts forwarded requests.
+    pub(crate) address: Option<String>,
+}
+
+/// What a handover is for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Request {
+    /// `None` if the last active agents only save their state before they stop.
+    pub(crate) revision: Option<String>,
+    /// See [`decree_wire::rollout::Rollout::generation`].
+    pub(crate) generation: u64,
+    /// The number of agents that answered the roll call.
+    pub(crate) voters: usize,
 }
 
 /// A claim to make a recorded call or, with a part, its response.
@@ -145,6 +211,15 @@ impl Note {
         let (agent, json) = barrier.agent.split_at(barrier.agent.find(" {")?);
         let note: Self = serde_json::from_str(json).ok()?;
         Some(Self { agent: agent.to_owned(), ..note })
+    }
+
+    /// The agent and the step, if the entry is a handover note for `class`. It parses no other note.
+    pub(crate) fn handover(body: &Body, class: &str) -> Option<(String, HandoverNote)> {
+        let Body::Control(Control::Barrier(barrier)) = body else { return None };
+        match barrier.agent.contains("\"handover\":").then(|| Self::read(body, class))?? {
+            Self { agent, content: Content::Handover(step), .. } => Some((agent, step)),
+            _ => None,
+        }
     }
 
     /// Whether an entry is a note, for any class, and not a reader's barrier.

@@ -18,7 +18,7 @@ use super::restore::{self, Restorer};
 use super::resume::{self, VerifiedLog};
 use super::state::ReplicaState;
 use super::status::{Halted, LogEnd};
-use super::{diagnosis, recovery};
+use super::{diagnosis, recovery, rollout};
 use crate::log::{Batch, Reader};
 
 /// Interval between checks of a log that has become shorter.
@@ -42,7 +42,13 @@ impl ApplyLoop {
         let mut backoff = Backoff::default();
         loop {
             let before = self.context.checkpointer.position();
-            let Err(halt) = self.apply_until_halt(&stop).await;
+            let Err(mut halt) = self.apply_until_halt(&stop).await;
+            if let Halt::Handover = halt {
+                let Err(failed) = Box::pin(rollout::take_part(&mut self.context, &stop)).await else {
+                    continue;
+                };
+                halt = failed;
+            }
             let recovered = match self.recover(halt, &stop).await {
                 Ok(()) if self.context.checkpointer.position() != before => {
                     backoff = Backoff::default();
@@ -88,9 +94,11 @@ impl ApplyLoop {
     async fn prepare(&mut self, stop: &CancellationToken) -> Result<VerifiedLog, Halt> {
         let Self { context, restorer } = self;
         restore::claim_volume(context)?;
+        Box::pin(rollout::admit(context, stop)).await?;
         context.check_instance()?;
         if context.checkpointer.current().is_none() {
-            Box::pin(restorer.restore(context, stop)).await?;
+            let restored = Box::pin(restorer.restore(context, stop)).await;
+            Box::pin(rollout::after_restore(context, restored, stop)).await?;
         }
         let mut log = open(context, stop).await?;
         restorer.end_trimmed_halt(context);
@@ -105,7 +113,7 @@ impl ApplyLoop {
             context.checkpointer.set_first_position(first.entry.position);
         }
         if context.checkpointer.start_head().is_none() {
-            let head = start_head(context).await?;
+            let head = resume::start_head(&*context.log).await?;
             context.end.lock().raise(head);
             context.end.lock().reported_at = Some(Instant::now());
             context.checkpointer.set_start_head(head);
@@ -160,6 +168,7 @@ impl ApplyLoop {
                 }
                 is_known
             }
+            Halt::Handover => true,
             Halt::StateUnknown => false,
         };
         if can_continue { Ok(()) } else { recovery::wait_until_known(context, stop).await }
@@ -203,19 +212,6 @@ async fn find_settings(
     observers.reset(Reset::Resumed(current));
     checkpointer.publish_checkpoint();
     Ok(())
-}
-
-/// The head that this agent must reach after starting.
-///
-/// If the other Raft members stay unavailable, this is the committed end of the local log, because a StatefulSet may
-/// create their pods only once this one is ready. That is safe: only committed entries are applied, and nothing new can
-/// commit without the others. Local reads may be stale until they return, as on any partitioned agent.
-async fn start_head(context: &Context) -> Result<Position, Halt> {
-    context.log.head().await.or_else(|error| {
-        let own = context.log.own_end().ok_or_else(|| Halt::Wait(diagnosis::unreachable(&error)))?;
-        tracing::warn!(%error, %own, "cannot get the log's head; using the end of the local log");
-        Ok(own)
-    })
 }
 
 /// Publishes how far the replica is behind, before it processes `batch`.

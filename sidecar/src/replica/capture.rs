@@ -22,23 +22,42 @@ use crate::snapshot::vote::Vote;
 
 /// Does what the round at the replica's position requires, if anything.
 pub(super) async fn take_part(context: &mut Context, stop: &CancellationToken) {
-    let rounds = &mut context.observers.snapshots;
-    let (Some(task), Some(access)) = (rounds.task.take(), rounds.access.clone()) else { return };
-    let Some(last) = context.checkpointer.checkpoint().and_then(|checkpoint| checkpoint.last) else { return };
+    let Some(task) = context.observers.snapshots.task.take() else { return };
+    let Some(round) = Round::at_checkpoint(context) else { return };
     // To the other agents, this is like a slow delivery.
-    context.dispatcher.set_delivering(Some(Instant::now()));
-    stop.run_until_cancelled(Round { context, access, last }.run(task)).await;
+    round.context.dispatcher.set_delivering(Some(Instant::now()));
+    stop.run_until_cancelled(round.run(task)).await;
     context.dispatcher.set_delivering(None);
 }
 
-/// A round that started at the entry `last`.
-struct Round<'a> {
+/// A round or a handover at the entry `last`.
+pub(super) struct Round<'a> {
     context: &'a mut Context,
     access: SnapshotAccess,
-    last: LastEntry,
+    pub(super) last: LastEntry,
 }
 
-impl Round<'_> {
+impl<'a> Round<'a> {
+    pub(super) fn at_checkpoint(context: &'a mut Context) -> Option<Self> {
+        let (access, last) =
+            (context.observers.snapshots.access.clone()?, context.checkpointer.checkpoint()?.last?);
+        Some(Self { context, access, last })
+    }
+
+    /// Stores a snapshot of the state for which a majority has cast `vote`, unless an earlier handover did.
+    pub(super) async fn save(&mut self, vote: &Vote) -> Result<(), Error> {
+        if self.access.snapshots.has(self.last.position) {
+            return Ok(());
+        }
+        self.context.dispatcher.set_working(true);
+        let capture = self.capture().await?;
+        self.context.dispatcher.set_working(false);
+        if capture.vote != *vote {
+            return Err(Error::failed("the application's state changed after the vote"));
+        }
+        self.access.snapshots.store_confirmed(capture).await
+    }
+
     async fn run(mut self, task: Task) {
         let Task::Capture(sender) = task else {
             let (vote, _) = self.vote().await;
@@ -55,7 +74,7 @@ impl Round<'_> {
     }
 
     /// This replica's vote, and the state check that went into it.
-    async fn vote(&mut self) -> (Vote, Result<Option<StateHash>, String>) {
+    pub(super) async fn vote(&mut self) -> (Vote, Result<Option<StateHash>, String>) {
         let state = self.context.hash_state(self.last.position).await;
         let (Context { checkpointer, observers, .. }, position) = (&*self.context, self.last.position);
         let digest = checkpointer
@@ -123,7 +142,8 @@ impl Round<'_> {
             log: context.log.clone(),
             events: context.observers.events.clone(),
         });
-        Ok(Capture { id, vote, skips, staging, state, export })
+        let revisions = context.current_revisions().map(Box::new);
+        Ok(Capture { id, vote, skips, revisions, staging, state, export })
     }
 
     async fn copy_state(

@@ -23,7 +23,9 @@ use super::state::ReplicaState;
 use super::status::{Halted, Halts, LogEnd};
 use crate::app::instance::InstanceId;
 use crate::app::instance::verdict::{Observation, Recovery, plan_recovery, verdict};
+use crate::handover::View;
 use crate::log::Log;
+use crate::revisions::StoredRevisions;
 use crate::snapshot::manifest::Lineage;
 use crate::snapshot::volume::Volume;
 
@@ -39,6 +41,10 @@ pub(super) struct Context {
     pub(super) observers: Observers,
     pub(super) halts: Writer<Halts>,
     pub(super) end: Writer<LogEnd>,
+    /// The revisions as the journal has them.
+    pub(super) revisions: Option<StoredRevisions>,
+    /// The handover for which this agent replays another revision's commands, and the snapshot that it started from.
+    pub(super) replay_origin: Option<(Position, Option<Position>)>,
     /// The application's snapshot volume, once it is claimed.
     pub(super) volume: Option<Arc<Volume>>,
 }
@@ -50,6 +56,26 @@ impl Context {
 
     pub(super) fn set_waiting(&self, trouble: Option<Trouble>) {
         self.halts.update(|halts| halts.waiting = trouble);
+    }
+
+    /// Reads what this agent knows about handovers, if it takes part in them.
+    pub(super) fn with_handover<T>(&self, read: impl FnOnce(&View) -> T) -> Option<T> {
+        self.dispatcher.handover.as_ref().map(|handover| read(&handover.view()))
+    }
+
+    pub(super) fn current_revisions(&self) -> Option<StoredRevisions> {
+        self.with_handover(|view| view.stored(self.dispatcher.lineage.as_ref()?))?
+    }
+
+    /// Writes changed revisions to the journal. The checkpoint must not pass a change before that.
+    pub(super) fn save_revisions(&mut self) -> Result<(), Halt> {
+        if let Some(current) =
+            self.current_revisions().filter(|current| Some(current) != self.revisions.as_ref())
+        {
+            self.state.journal.save_revisions(&current)?;
+            self.revisions = Some(current);
+        }
+        Ok(())
     }
 
     /// Continues on a verified log.
@@ -148,7 +174,9 @@ impl Context {
     /// Hashes and publishes the state of a healthy application.
     pub(super) async fn check_state(&mut self, stop: &CancellationToken) {
         let is_healthy = self.state.status.progress().application == ApplicationHealth::Healthy;
-        if let Some(position) = self.checkpointer.position().filter(|_| is_healthy) {
+        // Two revisions have a state at a handover's position, and may export it differently.
+        let origin = self.with_handover(View::origin).flatten();
+        if let Some(position) = self.checkpointer.position().filter(|at| is_healthy && Some(*at) != origin) {
             // A failure has been reported as a warning.
             let _ = stop.run_until_cancelled(self.hash_state(position)).await;
         }

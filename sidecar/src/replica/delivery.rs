@@ -22,6 +22,7 @@ use crate::app::classify::DeliveryMode;
 use crate::app::instance::InstanceId;
 use crate::app::{App, DeliveryError, Outcome};
 use crate::calls::Calls;
+use crate::handover::Handover;
 use crate::snapshot::manifest::Lineage;
 
 mod batch;
@@ -47,6 +48,7 @@ pub(super) struct Dispatcher {
     /// Set if the application takes batches. A single command is then a batch of one.
     pub(super) batch_size: Option<BatchSize>,
     pub(super) calls: Option<Arc<Calls>>,
+    pub(super) handover: Option<Arc<Handover>>,
     /// Allows one more attempt at the poison command, beyond the attempt limit.
     extra_attempt: bool,
     /// The log's epochs, once it has been verified.
@@ -72,6 +74,7 @@ impl Dispatcher {
             has_cleared_attempts: false,
             batch_size: None,
             calls: None,
+            handover: None,
             extra_attempt: false,
             lineage: None,
         }
@@ -96,6 +99,12 @@ impl Dispatcher {
     /// Drops the connection and forgets the instance behind it.
     pub(super) async fn disconnect(&mut self) {
         self.connection.close().await;
+    }
+
+    /// Fails if a handover keeps this agent from processing the entry at `position`.
+    pub(super) fn check_handover(&self, position: Position) -> Result<(), Halt> {
+        let limit = self.handover.as_ref().and_then(|handover| handover.view().limit());
+        if limit.is_some_and(|limit| position >= limit) { Err(Halt::Handover) } else { Ok(()) }
     }
 
     /// The limits of the next batch, if the application takes batches.

@@ -64,7 +64,8 @@ pub(super) fn not_deterministic(position: Position, compacted: Option<Position>)
              than the commands."
         ),
         None => "It is another version, or its responses depend on more than the commands. Compare them with what \
-                 clients were told, and go back to the earlier version unless the change is intended."
+                 clients were told, and go back to the earlier version. To change how commands are decided, use \
+                 rollout.strategy: Handover."
             .into(),
     };
     let message = format!(
@@ -116,7 +117,8 @@ pub(super) fn history_mismatch(
     };
     let message = format!(
         "The application does not hold the acknowledged state: {what}. {cause} application is not deterministic, or \
-         this version is incompatible with the log. To accept the difference, run: kubectl -n {namespace} annotate \
+         this version is incompatible with the log and needs rollout.strategy: Handover. \
+         To accept the difference, run: kubectl -n {namespace} annotate \
          decisionengine {name} --overwrite decree.dev/accept-replay={accept}"
     );
     trouble(reason::HISTORY_MISMATCH, message)
@@ -144,7 +146,8 @@ pub(super) fn call_not_recorded(position: Position, command: &Command, upstream:
     let message = format!(
         "For the command at position {position} ({}), the request to upstream {upstream} has changed since it was \
          recorded, or is new, so the call got status 502. Go back to the version and configuration that sent the \
-         original request, such as the same prompt and model. If those are unchanged, find what varies in the request.",
+         original request, such as the same prompt and model. If those are unchanged, find what varies in the request. \
+         To change them, use rollout.strategy: Handover.",
         describe(command)
     );
     trouble(reason::NOT_DETERMINISTIC, message)

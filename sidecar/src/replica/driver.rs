@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use decree_wire::command::Command;
+use decree_wire::position::Position;
 use decree_wire::settings::NORMALIZED_CALLS_LEVEL;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -33,14 +34,26 @@ impl<'a> Driver<'a> {
 
     /// Processes entries in order. After an error, the checkpoint is at the last one that was recorded.
     pub(super) async fn apply(&mut self, entries: Vec<StoredEntry>) -> Result<(), Halt> {
-        let mut entries = entries.into_iter();
+        self.context.dispatcher.handover.iter().for_each(|handover| handover.observe(&entries));
+        self.context.save_revisions()?;
+        let mut entries = entries.into_iter().peekable();
         loop {
             while self.core.has_capacity()
-                && let Some(stored) = entries.next()
+                && let Some(stored) =
+                    entries.next_if(|own| self.context.dispatcher.check_handover(own.entry.position).is_ok())
             {
                 self.append(stored)?;
             }
-            let Some(next) = self.core.peek() else { return Ok(()) };
+            let Some(next) = self.core.peek() else {
+                let following = self.context.checkpointer.position().map_or(Position(0), Position::next);
+                let waiting = entries.peek().map(|stored| stored.entry.position);
+                self.context.dispatcher.check_handover(waiting.unwrap_or(following))?;
+                if waiting.is_none() {
+                    return Ok(());
+                }
+                continue;
+            };
+            self.context.dispatcher.check_handover(next.position())?;
             if self.stop.is_cancelled() {
                 return Err(Halt::Stopped);
             }

@@ -29,6 +29,8 @@ pub(super) enum Halt {
     Poisoned(Trouble),
     /// The next command is held pending a skip decision.
     Held(Trouble),
+    /// A handover keeps this agent from applying the next entry.
+    Handover,
     /// The application lacks a write that succeeded originally. An administrator can accept that.
     Contradicted(Trouble),
     /// The log entered a new epoch and lost entries that this replica had applied.

@@ -25,6 +25,7 @@ use super::traffic::PassThroughGuard;
 use super::waiters::{Wait, Watermarks};
 use crate::app::instance::verdict::{Observation, RecordedState, Verdict, verdict};
 use crate::app::instance::{InstanceDetector, InstanceId};
+use crate::handover::ReplicaFacts;
 use crate::util::ambient::spawn_blocking;
 
 /// The time within which an outcome is usually recorded.
@@ -190,6 +191,19 @@ impl Handle {
                 progress.start_head.is_some() && progress.unknown.is_none()
             }
             State::Waiting | State::Halted | State::Draining => false,
+        })
+    }
+
+    /// What a handover needs to know about the replica.
+    pub(crate) fn handover_facts(&self) -> ReplicaFacts {
+        let (is_behind, is_wrong) = (self.is_behind(), self.has_wrong_outcomes());
+        let has_hold = self.state.skips.borrow().withheld.is_some();
+        self.with_progress(|progress| ReplicaFacts {
+            is_running: progress.state == State::Running,
+            is_behind,
+            is_suspect: is_wrong || progress.suspicion.is_some(),
+            blocked_at: progress.poisoned.or(progress.refused.map(|refused| refused.position)),
+            has_hold,
         })
     }
 

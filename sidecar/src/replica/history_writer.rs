@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use decree_wire::heartbeat::State;
+use decree_wire::heartbeat::{State, reason};
 use tokio::time::sleep;
 
 use super::handle::Handle;
@@ -40,7 +40,12 @@ impl HistoryWriter<'_> {
             // A replica that halted for its log may be connected to another one by now.
             let (is_following, is_behind) = self.replica.with_progress(|progress| {
                 let is_stuck = progress.poisoned.is_some() || progress.withheld.is_some();
-                (progress.state == State::Running || is_stuck, progress.lag_ms > Some(MAX_LAG_MS))
+                let is_retired =
+                    progress.trouble.as_ref().is_some_and(|trouble| trouble.reason == reason::RETIRED);
+                (
+                    progress.state == State::Running || is_stuck || is_retired,
+                    progress.lag_ms > Some(MAX_LAG_MS),
+                )
             });
             let is_last_resort = is_behind || is_outvoted();
             let schedule = Schedule { jitter, is_last_resort, is_draining: is_draining() };

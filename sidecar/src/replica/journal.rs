@@ -57,6 +57,8 @@ const SURVIVOR: &str = "survivor";
 const TOTALS: &str = "totals";
 /// Empty until the log is at protocol level 9, at which older sidecars halt.
 const SCHEDULES: &str = "schedules";
+/// Written only once the log is at protocol level 12, at which older sidecars halt.
+const REVISIONS: &str = "revisions";
 /// The instance that is receiving a snapshot.
 const RESTORING: &str = "restoring";
 
@@ -139,6 +141,10 @@ impl Journal {
             put_checkpoint(batch, checkpoint)?;
             put(batch, SETTINGS, settings)
         })
+    }
+
+    pub(super) fn save_revisions(&self, revisions: &crate::revisions::StoredRevisions) -> Result<(), Error> {
+        self.write(|batch| put(batch, REVISIONS, revisions))
     }
 
     pub(super) fn save_checkpoint(&self, checkpoint: &Checkpoint) -> Result<(), Error> {

@@ -84,10 +84,14 @@ impl<T> Writer<T> {
     pub(super) fn update(&self, change: impl FnOnce(&mut T)) {
         let Self(publisher, part) = self;
         let mut status = publisher.status.lock();
-        let halt_before = status.halt().cloned();
+        let halt_before = status.refusal().cloned();
         change(part(&mut status));
-        match status.halt() {
+        match status.refusal() {
             halt if halt == halt_before.as_ref() => {}
+            Some(trouble) if status.halt().is_none() => {
+                tracing::info!(reason = trouble.reason, "{}", trouble.message);
+                publisher.waiters.halt(trouble);
+            }
             Some(trouble) => {
                 tracing::error!(reason = trouble.reason, message = trouble.message, "the replica halted");
                 publisher.waiters.halt(trouble);

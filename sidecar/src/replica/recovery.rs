@@ -11,6 +11,7 @@ use super::diagnosis;
 use super::halt::{Halt, LostEntries, POLL_INTERVAL, sleep_or_stop};
 use super::status::Halted;
 use crate::app::instance::verdict::{Recovery, plan_recovery, verdict};
+use crate::handover::View;
 
 /// Interval between instance checks while the application's state is unknown.
 const INSTANCE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -19,7 +20,10 @@ const POISON_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Whether anything has happened that may end a halt before a command.
 fn has_changed(context: &Context) -> bool {
-    !context.is_instance_known() || context.have_skips_changed() || context.is_log_replaced()
+    !context.is_instance_known()
+        || context.have_skips_changed()
+        || context.is_log_replaced()
+        || context.with_handover(View::is_interrupted) == Some(true)
 }
 
 /// Halts before a poison or held command until something changes. Returns whether the replica can continue with the

@@ -14,7 +14,8 @@ use super::context::Context;
 use super::halt::{Halt, sleep_or_stop};
 use super::snapshot::SnapshotAccess;
 use super::status::Halted;
-use super::{diagnosis, resume};
+use super::{diagnosis, resume, rollout};
+use crate::handover::View;
 use crate::log::Log;
 use crate::snapshot::candidate::Candidate;
 use crate::snapshot::error::Error;
@@ -83,6 +84,10 @@ impl Restorer {
                 Ok(false) => None,
                 Err(error) => Some(error),
             };
+            if let Some(origin) = origin(context) {
+                let blocked = failure.as_ref().map(diagnosis::restore_blocked);
+                return Err(Halt::Wait(blocked.unwrap_or_else(|| rollout::origin_missing(origin))));
+            }
             match (resume::check_readable(&*context.log, Position(0)).await, failure) {
                 (Err(Halt::Trimmed(_)), Some(error)) => {
                     return Err(Halt::Wait(diagnosis::restore_blocked(&error)));
@@ -118,6 +123,15 @@ impl Restorer {
                 Ok(candidates) => candidates,
                 Err(error) => return Ok(Err(error)),
             };
+        let is_unread = |view: &View| {
+            candidates
+                .iter()
+                .any(|own| view.stored_in(&own.manifest).is_some() && own.manifest.id.position >= view.next)
+        };
+        if context.with_handover(is_unread) == Some(true) {
+            context.dispatcher.handover.iter().for_each(|own| own.change(|view| view.has_history = true));
+            return Err(Halt::Wait(diagnosis::restoring(None)));
+        }
         candidates.retain(|Candidate { manifest, .. }| {
             let position = &manifest.id.position;
             can_restore(context, access, manifest, lineage)
@@ -128,7 +142,10 @@ impl Restorer {
         for (index, snapshot) in candidates.iter().enumerate() {
             let position = snapshot.manifest.id.position;
             // A snapshot that has failed its check is the last resort. It may suit another version of the application.
-            if snapshot.is_rejected && log_continues(&*context.log, Position(0)).await? {
+            if snapshot.is_rejected
+                && origin(context).is_none()
+                && log_continues(&*context.log, Position(0)).await?
+            {
                 break;
             }
             if !log_continues(&*context.log, position.next()).await? {
@@ -206,8 +223,10 @@ impl Restorer {
         // A new pod knows only the marks in the store, and would otherwise repeat this forever.
         let keeps_pod = context.config.restart != Restart::Pod && context.volume.is_none();
         let others = others.iter().filter(|other| keeps_pod || !other.is_rejected);
-        let starts: Vec<_> =
-            others.map(|other| other.manifest.id.position.next()).chain([Position(0)]).collect();
+        let starts: Vec<_> = others
+            .map(|other| other.manifest.id.position.next())
+            .chain(origin(context).is_none().then_some(Position(0)))
+            .collect();
         for start in starts.into_iter().filter(|_| keeps_pod || is_marked) {
             if log_continues(&*context.log, start).await? {
                 self.failed_checks.push(snapshot.manifest.id.position);
@@ -270,6 +289,11 @@ async fn log_continues(log: &dyn Log, position: Position) -> Result<bool, Halt> 
     }
 }
 
+/// The snapshot of the last handover. Another revision applied the commands before it.
+fn origin(context: &Context) -> Option<Position> {
+    context.with_handover(View::origin)?
+}
+
 fn can_restore(context: &Context, access: &SnapshotAccess, manifest: &Manifest, lineage: &Lineage) -> bool {
     let source = access.snapshots.settings().map(|settings| settings.source());
     let fits = match manifest.state {
@@ -277,5 +301,7 @@ fn can_restore(context: &Context, access: &SnapshotAccess, manifest: &Manifest, 
         AppState::Http { .. } => matches!(source, Some(Source::Http { .. })),
         AppState::Volume { .. } => context.volume.is_some() && !context.is_volume_released(),
     };
-    fits && lineage.includes(&manifest.id) && manifest.respects(&context.config.skips.borrow(), lineage)
+    fits && context.with_handover(|view| view.may_restore(manifest)) != Some(false)
+        && lineage.includes(&manifest.id)
+        && manifest.respects(&context.config.skips.borrow(), lineage)
 }

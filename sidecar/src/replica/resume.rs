@@ -79,6 +79,19 @@ pub(super) async fn verify(
     Ok(Lineage { incarnation: found, ancestors })
 }
 
+/// The head that this agent must reach after starting.
+///
+/// If the other Raft members stay unavailable, this is the committed end of the local log, because a StatefulSet may
+/// create their pods only once this one is ready. That is safe: only committed entries are applied, and nothing new can
+/// commit without the others. Local reads may be stale until they return, as on any partitioned agent.
+pub(super) async fn start_head(log: &dyn Log) -> Result<Position, Halt> {
+    log.head().await.or_else(|error| {
+        let own = log.own_end().ok_or_else(|| Halt::Wait(diagnosis::unreachable(&error)))?;
+        tracing::warn!(%error, %own, "cannot get the log's head; using the end of the local log");
+        Ok(own)
+    })
+}
+
 /// Checks that the log can be read from `from`.
 pub(super) async fn check_readable(log: &dyn Log, from: Position) -> Result<(), Halt> {
     read(log, from).await.map(drop)

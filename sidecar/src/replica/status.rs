@@ -45,8 +45,17 @@ impl Default for Progress {
 
 impl Status {
     /// Why clients need not wait for an outcome.
+    pub(super) fn refusal(&self) -> Option<&Trouble> {
+        self.halt().or(self.halts.inactive.as_ref())
+    }
+
+    /// A command that an inactive agent failed before is another revision's now.
+    fn poison(&self) -> Option<&Poison> {
+        self.delivery.poison.as_ref().filter(|_| self.halts.inactive.is_none() || self.halts.halted.is_some())
+    }
+
     pub(super) fn halt(&self) -> Option<&Trouble> {
-        match (&self.halts.halted, &self.delivery.poison) {
+        match (&self.halts.halted, self.poison()) {
             (Some(Halted::Local(trouble) | Halted::Shared(trouble)), _)
             | (None, Some(Poison::Halting(_, trouble))) => Some(trouble),
             (None, Some(Poison::InSnapshot(_)) | None) => None,
@@ -56,20 +65,27 @@ impl Status {
     pub(super) fn progress(&mut self, now: Instant) -> Progress {
         let remaining_ms = self.catch_up.estimate(now);
         let Self { catch_up, delivery, halts, log, checks, end, findings } = &*self;
-        let (next, start_head, reached) = (catch_up.next, catch_up.start_head(), catch_up.reached());
+        let is_active = halts.inactive.is_none();
+        let (next, start_head, reached) =
+            (catch_up.next, catch_up.start_head(), catch_up.reached() && is_active);
         let unknown = halts.unknown.as_ref().map(|(trouble, _)| trouble);
         let contradiction = findings.contradiction.as_ref().filter(|_| reached);
-        let rebuild =
-            catch_up.rebuild.filter(|_| unknown.is_none()).map(|replay| replay.at(next, start_head, now));
+        let rebuild = catch_up
+            .rebuild
+            .filter(|_| unknown.is_none() && is_active)
+            .map(|replay| replay.at(next, start_head, now));
         // The most fundamental problem comes first.
-        let trouble = self.halt().or(unknown).or(contradiction).or(halts.waiting.as_ref());
+        let trouble =
+            self.halt().or(unknown).or(contradiction).or(halts.inactive.as_ref()).or(halts.waiting.as_ref());
         let digest_generation = log.settings.as_ref().map_or(0, |settings| settings.class.digest_generation);
-        let digests = catch_up.digests.as_ref().filter(|digests| digests.generation == digest_generation);
+        let digests =
+            catch_up.digests.as_ref().filter(|digests| is_active && digests.generation == digest_generation);
         let age = || catch_up.log_time.map(|time| now_ms().saturating_sub(time).max(0).unsigned_abs());
         Progress {
             state: match start_head {
                 _ if self.halt().or(contradiction).is_some() => State::Halted,
                 _ if unknown.is_some() || rebuild.is_some() => State::Rebuilding,
+                _ if !is_active => State::Waiting,
                 None => State::Waiting,
                 Some(_) if reached => State::Running,
                 Some(_) => State::CatchingUp,
@@ -83,12 +99,15 @@ impl Status {
             start_head,
             reached,
             remaining_ms,
-            lag: end.current.map(|end| end.0.saturating_sub(next.0)),
-            lag_ms: end.current.and_then(|end| if next >= end { Some(0) } else { age() }),
+            lag: end.current.filter(|_| is_active).map(|end| end.0.saturating_sub(next.0)),
+            lag_ms: end
+                .current
+                .filter(|_| is_active)
+                .and_then(|end| if next >= end { Some(0) } else { age() }),
             digest: digests.map(|digests| digests.current.clone()),
             compared: digests.and_then(|digests| digests.compared.clone()),
             digest_generation,
-            state_hash: findings.state_hash.clone(),
+            state_hash: findings.state_hash.clone().filter(|_| is_active),
             has_rules: log.settings.as_ref().is_some_and(|settings| !settings.class.rules.is_empty()),
             shared: matches!(halts.halted, Some(Halted::Shared(_))) && findings.contradiction.is_none(),
             trouble: trouble.cloned().or_else(|| rebuild.as_ref().map(diagnosis::rebuilding)),
@@ -97,7 +116,7 @@ impl Status {
             unknown: unknown.cloned(),
             calls_for: halts.unknown.as_ref().and_then(|(_, calls_for)| *calls_for),
             in_doubt: unknown.and(delivery.recorded.begun.as_ref()).map(|pending| pending.position),
-            poisoned: delivery.poison.as_ref().map(|(Poison::InSnapshot(at) | Poison::Halting(at, _))| *at),
+            poisoned: self.poison().map(|(Poison::InSnapshot(at) | Poison::Halting(at, _))| *at),
             refused: match (&delivery.problem, &checks.health) {
                 // An unhealthy application would refuse any command.
                 (Some(Problem::Refusing(_, refused)), Some(Ok(())) | None) => *refused,

@@ -105,6 +105,7 @@ pub(super) async fn build(
             time,
             agent,
             skips: capture.skips.clone(),
+            revisions: capture.revisions.clone(),
             values,
             outcomes,
             window,

@@ -12,6 +12,7 @@ use super::manifest::{AppState, SnapshotId};
 use super::part::PartWriter;
 use super::staging::Staging;
 use super::vote::Vote;
+use crate::revisions::StoredRevisions;
 
 /// A replica's state at one position. The replica has already moved on.
 #[derive(Debug)]
@@ -19,6 +20,7 @@ pub(crate) struct Capture {
     pub(crate) id: SnapshotId,
     pub(crate) vote: Vote,
     pub(crate) skips: Skips,
+    pub(crate) revisions: Option<Box<StoredRevisions>>,
     /// Holds the application's state, if it was copied.
     pub(crate) staging: Staging,
     pub(crate) state: CapturedState,

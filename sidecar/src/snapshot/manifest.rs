@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::part::Part;
+use crate::revisions::StoredRevisions;
 use crate::util::ambient::random_id;
 
 pub(super) const MANIFEST_SUFFIX: &str = ".manifest";
@@ -43,6 +44,9 @@ pub(crate) struct Manifest {
     /// The deduplication window, oldest first.
     pub(crate) window: Vec<Segment>,
     pub(crate) state: AppState,
+    /// Set if the class has used handovers. Sidecars that predate it halt at the log's protocol level.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) revisions: Option<Box<StoredRevisions>>,
 }
 
 /// Identifies a snapshot.
@@ -209,6 +213,7 @@ pub(super) mod tests {
             SnapshotId { class: class.into(), log: Incarnation("log".into()), position: Position(position) };
         let part = |kind| Part { name: id.part_name(kind), bytes: 1, sha256: String::new() };
         Manifest {
+            revisions: None,
             time: 0,
             agent: "a".into(),
             skips: Skips::default(),

@@ -46,8 +46,7 @@ impl Snapshots {
     ) -> Option<Task> {
         let is_own_class = self.active()?.settings.class == *class;
         if let Step::End { round, saved: true } = step {
-            self.0.saved.send_replace(Some(*round));
-            self.0.stale.notify_one();
+            self.announce(*round);
             if is_own_class && is_live {
                 self.report(reason::SNAPSHOT_FAILED, None);
             }

@@ -39,7 +39,7 @@ const REPLICA_TIMEOUT: Duration = Duration::from_secs(120);
 const EVENTS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A replica that starts from the snapshot cannot produce earlier events, and the log before it may be deleted.
-async fn wait_for_events(capture: &Capture) -> Result<(), Error> {
+pub(super) async fn wait_for_events(capture: &Capture) -> Result<(), Error> {
     let emitted = async {
         while capture.export.has_unemitted_events() {
             sleep(POLL_INTERVAL / 4).await;

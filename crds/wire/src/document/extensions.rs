@@ -15,6 +15,7 @@ use super::proxy_extensions::ProxyExtensions;
 use super::snapshots::S3;
 use super::{Document, Error, enrich};
 use crate::position::Position;
+use crate::rollout::Rollout;
 use crate::settings::IMPORT_LEVEL;
 
 /// The additional keys.
@@ -28,6 +29,9 @@ pub struct Extensions {
     /// Further settings for turning HTTP requests into commands, by class name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub proxies: BTreeMap<String, ProxyExtensions>,
+    /// The classes whose rollout strategy is `Handover`, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub rollouts: BTreeMap<String, Rollout>,
     /// A replay or a restored snapshot may differ from the recorded history up to this position.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accept_replay: Option<Position>,

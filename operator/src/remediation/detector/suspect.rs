@@ -469,6 +469,7 @@ pub(crate) fn example(uid: &str) -> Heartbeat {
         refused: None,
         comparison: Default::default(),
         needs_rules: false,
+        rollout: None,
         level: 1,
         pod: format!("pod-{uid}"),
         uid: uid.into(),

@@ -117,6 +117,9 @@ impl Compaction {
             !is_local
                 || view.voters.iter().all(|voters| voters.iter().filter(holds).count() * 2 > voters.len())
         };
+        let is_shared =
+            |own: &&Manifest| inventories.values().all(|(_, other)| other.snapshots.contains(own));
+        self.snapshots.set_shared(catalog.of(&settings.class).rfind(is_shared).map(|own| own.id.position));
         let durable = catalog.snapshots.iter().filter(is_durable);
         settled &= durable.clone().count() == catalog.snapshots.len();
         // With S3, the catalog is refreshed in the background after each announcement.

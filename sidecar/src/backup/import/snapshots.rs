@@ -108,6 +108,7 @@ fn adapt_all(
     for class in adapter.own.classes.keys() {
         let state = state.take_if(|_| seeded.as_ref().is_none_or(|seeded| seeded == class));
         let manifest = Manifest {
+            revisions: None,
             id: id(class.clone(), Position(0)),
             time: header.created,
             agent: String::new(),

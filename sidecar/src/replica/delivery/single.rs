@@ -58,6 +58,9 @@ impl Dispatcher {
         };
         let (mut backoff, mut upstream_failures) = (Backoff::default(), 0);
         loop {
+            if recording.stored.is_none() {
+                self.check_handover(position)?;
+            }
             let poison = self.attempts.poison(position, policy.max_attempts);
             if poison && !(self.extra_attempt && self.attempts.only_rejected(position)) {
                 return Err(Halt::Poisoned(self.report_poison(position, recording.stored.is_some())));
@@ -229,7 +232,9 @@ impl Dispatcher {
     /// Backs off after a rejection.
     pub(super) async fn back_off(&self, pause: Duration, stop: &CancellationToken) -> Result<(), Halt> {
         let refused = Instant::now();
-        while refused.elapsed() < pause {
+        let is_handing_over =
+            || self.handover.as_ref().is_some_and(|handover| handover.view().is_interrupted());
+        while refused.elapsed() < pause && !is_handing_over() {
             halt::sleep_or_stop(stop, RESTART_CHECK_INTERVAL.min(pause.saturating_sub(refused.elapsed())))
                 .await?;
             // Start the rebuild without delay if the application restarts.

@@ -12,7 +12,7 @@ use super::store::{Batch, Store};
 use super::window::Window;
 use super::{
     ATTEMPTS, CHECKPOINT, CONTRADICTIONS, ENDED, Error, Journal, LEGACY_INTENT, MISMATCH, REBOOTED,
-    REPLAY_TARGET, RESTORING, SCHEDULES, SETTINGS, SURVIVOR, TOTALS, format, put,
+    REPLAY_TARGET, RESTORING, REVISIONS, SCHEDULES, SETTINGS, SURVIVOR, TOTALS, format, put,
 };
 use crate::app::instance::InstanceId;
 use crate::replica::core::schedules::ActiveSchedules;
@@ -20,6 +20,7 @@ use crate::replica::core::totals::AppliedTotals;
 use crate::replica::schema::{
     Attempts, Checkpoint, Contradiction, DeliveryIntent, DigestMismatch, ReplayTarget,
 };
+use crate::revisions::StoredRevisions;
 use crate::util::file_lock::FileLock;
 
 /// The state recovered from the previous sidecar process.
@@ -41,6 +42,7 @@ pub(crate) struct Recovered {
     pub(crate) survivor: Option<InstanceId>,
     pub(crate) totals: AppliedTotals,
     pub(crate) schedules: ActiveSchedules,
+    pub(crate) revisions: Option<StoredRevisions>,
     /// The instance that received part of a snapshot, if a restore was interrupted.
     pub(crate) restoring: Option<InstanceId>,
 }
@@ -129,6 +131,7 @@ impl Journal {
             survivor: journal.row(SURVIVOR)?,
             totals: journal.row(TOTALS)?.unwrap_or_default(),
             schedules: journal.row(SCHEDULES)?.unwrap_or_default(),
+            revisions: journal.row(REVISIONS)?,
             restoring: journal.row(RESTORING)?,
         };
         Ok((journal, recovered))

@@ -200,6 +200,17 @@ impl ReplayCheck {
         Some(diagnosis::history_mismatch(&first.what, self.compacted_position(), (&self.engine, accept)))
     }
 
+    /// A clause that describes how the replay up to `last` differed from the history, unless that is accepted.
+    pub(crate) fn difference_up_to(&self, last: Position) -> Option<String> {
+        let failed = self.contradictions.iter().find(|found| !self.is_accepted(found.position));
+        let mismatches = [self.restore_mismatch, self.history.read().mismatch()];
+        let differs = mismatches.into_iter().flatten().find(|position| !self.is_accepted(*position));
+        let is_suspect = self.findings.lock().suspicion.is_some() && !self.is_accepted(last);
+        (failed.map(|found| found.what.clone()))
+            .or(differs.map(|position| format!("a response differs at or before position {position}")))
+            .or(is_suspect.then(|| "a recorded call or a streamed response differs".into()))
+    }
+
     fn compacted_position(&self) -> Option<Position> {
         self.compacted_snapshot.as_ref().map(|snapshot| snapshot.manifest.id.position)
     }

@@ -7,6 +7,8 @@ pub(crate) struct Halts {
     pub(crate) halted: Option<Halted>,
     /// Why the application's state is unknown, and the remediation requested. `None` while it is being rebuilt.
     pub(crate) unknown: Option<(Trouble, Option<CallsFor>)>,
+    /// Why this agent's revision applies no commands for clients.
+    pub(crate) inactive: Option<Trouble>,
     /// Why the log cannot be read.
     pub(crate) waiting: Option<Trouble>,
 }

@@ -81,6 +81,7 @@ impl Agent {
     async fn publish(&self, replica: Replica, log_start: u64) -> Result<Published, Error> {
         let log = self.log.incarnation().await.unwrap();
         let capture = Capture {
+            revisions: None,
             id: SnapshotId { class: "a".into(), log, position: Position(replica.last) },
             vote: Vote(String::new()),
             skips: Default::default(),

@@ -1,0 +1,110 @@
+//! Handovers between the revisions of an application: what a sidecar is told, and what it reports.
+
+use serde::{Deserialize, Serialize};
+
+use crate::position::Position;
+
+/// The environment variable that gives a sidecar its pod's revision.
+pub const REVISION_VARIABLE: &str = "DECREE_REVISION";
+
+/// The configuration of a class whose rollout strategy is `Handover`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct Rollout {
+    /// The revision that should become the active one, if that is known.
+    pub wanted: Option<String>,
+    /// Positive, and higher after every change of `wanted`. An agent with an outdated configuration therefore never
+    /// takes the class back.
+    pub generation: u64,
+    /// The time after which a handover is aborted, in milliseconds.
+    pub timeout_ms: u64,
+}
+
+impl Default for Rollout {
+    fn default() -> Self {
+        Self { wanted: None, generation: 0, timeout_ms: 120_000 }
+    }
+}
+
+/// The part of the log that one revision applies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct Activation {
+    /// The number of handovers up to this one.
+    pub number: u32,
+    /// `None` while any revision may apply commands.
+    pub revision: Option<String>,
+    /// The first position that the revision applied.
+    pub first: Position,
+    /// The snapshot from which it started. Nothing up to there can be replayed or skipped.
+    pub origin: Option<Position>,
+    /// The log time from the start of the handover to its end, in milliseconds.
+    pub pause_ms: u64,
+}
+
+/// What an agent does for its class.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Role {
+    /// It applies commands.
+    #[default]
+    Active,
+    /// It waits for its revision to become active.
+    Standby,
+    /// The class is being handed over to it.
+    Incoming,
+    /// It was active, and applies nothing more.
+    Retired,
+}
+
+/// How far a handover has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Step {
+    /// The active agents finish the earlier commands, and vote.
+    Stopping,
+    /// One of them takes the snapshot.
+    Saving,
+    /// The incoming agent loads it.
+    Loading,
+    /// No active agent is left, so the incoming one replays the commands after the newest snapshot.
+    Replaying,
+}
+
+/// The last aborted handover since the activation.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct Failure {
+    /// The revision that was to become active.
+    pub revision: String,
+    /// A clause with the reason.
+    pub why: String,
+    /// How many handovers to that revision were aborted in a row.
+    pub count: u32,
+    /// The log time of the abort.
+    pub time: i64,
+}
+
+/// What an agent knows about the revisions of its class.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct RolloutReport {
+    /// The agent's own revision.
+    pub revision: String,
+    /// The agent's role.
+    pub role: Role,
+    /// The last entry that changed any of the following. The report with the highest one is the most recent.
+    pub changed: Position,
+    /// The latest activation.
+    pub active: Activation,
+    /// The step of the handover in progress.
+    pub step: Option<Step>,
+    /// Its revision. `None` if the last active agents only save their state before they stop.
+    pub incoming: Option<String>,
+    /// The last aborted handover.
+    pub failure: Option<Failure>,
+}

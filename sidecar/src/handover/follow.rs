@@ -1,0 +1,93 @@
+//! Reads the log ahead of a replica that is stopped or slow. A replica that keeps up passes on its own entries.
+
+use std::time::Duration;
+
+use decree_wire::position::Position;
+use decree_wire::rollout::Role;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Handover, RETRY_DELAY, ReplicaFacts, View};
+use crate::log;
+use crate::revisions::Phase;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long the reader stays open after it was last needed, so that a handover does not wait for a new one.
+const LINGER: Duration = Duration::from_secs(10);
+
+impl Handover {
+    pub(super) async fn follow(&self, replica: &impl Fn() -> ReplicaFacts) {
+        let mut roll_call = None;
+        let mut is_needed = || {
+            let (ReplicaFacts { is_running, is_behind, .. }, view) = (replica(), self.view());
+            std::mem::replace(&mut roll_call, view.roll_call) != view.roll_call
+                || view.limit().is_some()
+                || !is_running
+                || is_behind
+        };
+        loop {
+            if !is_needed() {
+                let _ = timeout(POLL_INTERVAL, self.wait(|view| view.role() != Role::Active)).await;
+                continue;
+            }
+            let is_at_start = Some(self.view()).is_some_and(|view| view.next == view.own.first_position);
+            if is_at_start {
+                self.skip_to_newest_snapshot().await;
+            }
+            let Err(error) = self.read_while(&mut is_needed).await else { continue };
+            tracing::debug!(%error, "cannot read ahead for handovers");
+            sleep(RETRY_DELAY).await;
+            if matches!(error, log::Error::Trimmed { .. }) {
+                self.skip_to_newest_snapshot().await;
+            }
+        }
+    }
+
+    async fn read_while(&self, is_needed: &mut impl FnMut() -> bool) -> Result<(), log::Error> {
+        let mut from = self.view().next;
+        let (mut reader, mut needed, mut announced) = (self.log.read(from).await?, Instant::now(), None);
+        while needed.elapsed() < LINGER {
+            let (batch, mut is_rewound) = (reader.next(POLL_INTERVAL).await?, false);
+            self.change(|view| {
+                is_rewound = view.next < from;
+                if !is_rewound {
+                    batch.entries.iter().for_each(|stored| _ = view.observe(&stored.entry));
+                    view.next = view.next.max(batch.next);
+                }
+            });
+            if is_rewound {
+                break;
+            }
+            from = from.max(batch.next);
+            let saved = newest_snapshot(&self.view());
+            if let Some(position) = saved.filter(|_| std::mem::replace(&mut announced, saved) != saved) {
+                self.snapshots.announce(position);
+            }
+            if is_needed() {
+                needed = Instant::now();
+            }
+        }
+        Ok(())
+    }
+
+    /// Does nothing if the store is unavailable, which is reported elsewhere.
+    async fn skip_to_newest_snapshot(&self) {
+        let Ok(lineage) = self.snapshots.lineage().await else { return };
+        let Ok(snapshots) = self.snapshots.candidates().await else { return };
+        self.change(|view| {
+            for manifest in snapshots.iter().map(|snapshot| &snapshot.manifest) {
+                let stored = view.stored_in(manifest);
+                if stored.is_none_or(|own| *lineage.epoch_of(own.revisions.changed) == own.log) {
+                    view.adopt(stored, manifest.id.position.next());
+                }
+            }
+        });
+    }
+}
+
+/// The last snapshot that a handover has stored, which a member without S3 must copy.
+fn newest_snapshot(View { revisions, .. }: &View) -> Option<Position> {
+    match revisions.open.as_ref().map(|open| &open.phase) {
+        Some(Phase::Loading(position)) => Some(*position),
+        _ => revisions.final_snapshot.or(revisions.active.origin),
+    }
+}

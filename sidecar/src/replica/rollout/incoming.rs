@@ -1,0 +1,151 @@
+//! The new revision's part in a handover: it asks for the class, gets its state, and becomes active.
+
+use std::time::Duration;
+
+use decree_wire::position::Position;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::messages;
+use crate::handover::{Handover, Holding, View};
+use crate::log::note::HandoverNote;
+use crate::replica::context::Context;
+use crate::replica::halt::{Halt, POLL_INTERVAL};
+use crate::replica::status::Halted;
+use crate::revisions::Phase;
+
+/// How long to wait for the application before the revisions are checked again.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for the last active agents' snapshot before an older one is used.
+const FINAL_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Begins a handover to this agent, and waits for its snapshot. Returns whether the replica should restore it now.
+pub(super) async fn begin(
+    context: &mut Context,
+    handover: &Handover,
+    stop: &CancellationToken,
+) -> Result<bool, Halt> {
+    // An application with a volume can start only once that is restored.
+    if context.volume.is_none() {
+        let Ok(started) = timeout(START_TIMEOUT, context.dispatcher.wait_for_instance(stop)).await else {
+            return Ok(false);
+        };
+        started?;
+    }
+    let Some(snapshots) = context.observers.snapshots.access.as_ref().map(|own| own.snapshots.clone()) else {
+        return Ok(false);
+    };
+    let after = handover.view().revisions.changed;
+    // Do not pause the class for a snapshot that cannot be fetched.
+    let (Ok(_), Some(voters)) = (snapshots.candidates().await, handover.roll_call().await) else {
+        return Ok(false);
+    };
+    let wanted = Some(handover.view())
+        .filter(|view| !view.revisions.admits(&view.own.revision))
+        .and_then(|view| Some((view.own.revision.clone(), view.wanted()?)));
+    let Some(wanted) = wanted else { return Ok(false) };
+    let Some(begin) = handover.begin(after, Some(wanted), &voters).await else { return Ok(false) };
+    tracing::info!(%begin, voters = voters.len(), "a handover to this agent began");
+    handover.change(|view| view.holding = Holding::StateOf(Some(begin)));
+    let snapshot = async {
+        if voters.is_empty() {
+            let Some(position) = handover.view().revisions.final_snapshot else { return };
+            _ = timeout(FINAL_SNAPSHOT_TIMEOUT, snapshots.wait_until_stored(position)).await;
+        } else {
+            handover
+                .wait(|view| view.open(begin).is_some_and(|open| matches!(open.phase, Phase::Loading(_))))
+                .await;
+            let position = handover.view().origin().unwrap_or_default();
+            snapshots.wait_until_stored(position).await;
+        }
+    };
+    Ok(while_open(handover, begin, snapshot).await.is_some())
+}
+
+async fn while_open<T>(handover: &Handover, begin: Position, work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        () = handover.wait(|view| view.open(begin).is_none()) => None,
+        done = work => Some(done),
+    }
+}
+
+/// Aborts a handover whose snapshot could not be `restored`, and otherwise goes on with it.
+pub(in crate::replica) async fn after_restore(
+    context: &mut Context,
+    restored: Result<(), Halt>,
+    stop: &CancellationToken,
+) -> Result<(), Halt> {
+    let Some(handover) = context.dispatcher.handover.clone() else { return restored };
+    let next = context.checkpointer.position().map_or(Position(0), Position::next);
+    // Only a class without handovers has not read this far.
+    handover.change(|view| view.next = if view.is_used() { view.next } else { view.next.max(next) });
+    let Some(open) = handover.view().incoming().cloned() else { return restored };
+    let why = match &restored {
+        Ok(()) if open.phase == Phase::Replaying => {
+            context.checkpointer.set_start_head(open.begin.next());
+            context.replay_origin = Some((open.begin, context.checkpointer.position()));
+            return Ok(());
+        }
+        Ok(()) => return Err(Halt::Handover),
+        Err(Halt::Wait(trouble) | Halt::Local(trouble) | Halt::Held(trouble) | Halt::Trimmed(trouble)) => {
+            &trouble.message
+        }
+        Err(_) => "the new pod was interrupted while it loaded the snapshot",
+    };
+    stop.run_until_cancelled(handover.abort(open.begin, why)).await;
+    context.halts.update(|halts| halts.inactive = messages::inactive(&handover.view()));
+    restored
+}
+
+/// Makes this agent's revision the active one, once its application is healthy with the state that it got.
+pub(super) async fn activate(
+    context: &mut Context,
+    handover: &Handover,
+    begin: Position,
+    stop: &CancellationToken,
+) -> Result<(), Halt> {
+    let is_replay = handover.view().open(begin).is_some_and(|open| open.phase == Phase::Replaying);
+    let origin = match context.replay_origin {
+        Some((of, origin)) if of == begin => origin,
+        _ if is_replay => {
+            handover.abort(begin, "the new pod's sidecar restarted").await;
+            return Ok(());
+        }
+        _ => context.checkpointer.position(),
+    };
+    let Some(healthy) = while_open(handover, begin, context.dispatcher.wait_for_instance(stop)).await else {
+        return Ok(());
+    };
+    if let Err(halt) = healthy {
+        handover.abort(begin, "the new pod's application restarted after it got the state").await;
+        return Err(halt);
+    }
+    // No agent has applied the commands that waited, so they are not a replay.
+    context.checkpointer.set_start_head(context.checkpointer.position().map_or(Position(0), Position::next));
+    let address = handover.view().own.address.clone();
+    handover.announce(begin, HandoverNote::Activate { begin, origin, address }).await;
+    Ok(())
+}
+
+/// Activates a revision that has replayed another's commands, once the differences are accepted if there are any.
+pub(super) async fn finish_replay(
+    context: &mut Context,
+    handover: &Handover,
+    begin: Position,
+    stop: &CancellationToken,
+) -> Result<(), Halt> {
+    let has_ended = |view: &View| view.open(begin).is_none();
+    while let Some(what) = context.observers.replay_check.difference_up_to(begin) {
+        let trouble = messages::replay_differs(&handover.view(), &what, &context.config.engine, begin);
+        context.set_halted(Some(Halted::Local(trouble)));
+        if timeout(POLL_INTERVAL, handover.wait(has_ended)).await.is_ok() {
+            break;
+        }
+    }
+    context.set_halted(None);
+    activate(context, handover, begin, stop).await?;
+    // Later agents then need not repeat this replay.
+    context.observers.snapshots.access.iter().for_each(|access| access.snapshots.want(begin));
+    Ok(())
+}
