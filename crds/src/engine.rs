@@ -12,6 +12,7 @@ pub mod import;
 pub mod kafka;
 pub mod pulsar;
 pub mod quota;
+pub mod rollout;
 pub mod schedules;
 pub mod sidecar;
 pub mod snapshots;

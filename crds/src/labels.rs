@@ -11,6 +11,8 @@ pub const ENGINE: &str = "decree.dev/engine";
 pub const CLASS: &str = "decree.dev/class";
 /// Pod annotation with the highest command version that the application supports.
 pub const VERSION: &str = "decree.dev/version";
+/// Pod annotation that names the application's revision, in place of the hash of the pod's template.
+pub const REVISION: &str = "decree.dev/revision";
 /// Finalizer on an engine whose topics must be deleted with it.
 pub const FINALIZER: &str = "decree.dev/topics";
 /// Pod annotation, set by Decree, that records the injection result.
@@ -64,6 +66,10 @@ pub const MESH_INBOUND: [&str; 3] = [
 ];
 /// Standard annotation that marks the mirror pod of a static pod.
 pub const MIRROR: &str = "kubernetes.io/config.mirror";
+/// Standard label with the hash of a Deployment's pod template.
+pub const POD_TEMPLATE_HASH: &str = "pod-template-hash";
+/// Standard label with the revision of a StatefulSet's or DaemonSet's pod template.
+pub const CONTROLLER_REVISION_HASH: &str = "controller-revision-hash";
 /// Standard label for a node's operating system.
 pub const OS: &str = "kubernetes.io/os";
 /// Standard label for the tool that manages an object.

@@ -12,15 +12,18 @@ use super::authorize::Authorize;
 use super::deterministic::Deterministic;
 use super::enrich::Enrichment;
 use super::kafka::SecretName;
+use super::rollout::{Rollout, Strategy};
 use super::snapshots::SnapshotSource;
 
 /// A class of agents that run the same application.
-#[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("has(self.replicate) != has(self.apply)")
     .message("exactly one of replicate and apply must be set. Use replicate for an unmodified application, or apply for one with a dedicated command endpoint."),
     validation = Rule::new("!has(self.snapshot) || !has(self.replicate) || self.replicate.rules.all(r, !has(r.compact) || !r.compact)")
-    .message("compact cannot be combined with snapshot, because such a class stores its state instead of its commands. Remove one of them."))]
+    .message("compact cannot be combined with snapshot, because such a class stores its state instead of its commands. Remove one of them."),
+    validation = Rule::new("has(self.snapshot) || !has(self.rollout) || !has(self.rollout.strategy) || self.rollout.strategy != 'Handover'")
+    .message("rollout.strategy Handover requires spec.snapshots and snapshot.http or snapshot.volume, because a new revision must load the state instead of replaying commands. Set them, or use Replay."))]
 pub struct Agent {
     /// Name of the class: a DNS label of at most 40 characters. Pods select it with the label
     /// `decree.dev/class`, which is optional if the engine has only one class.
@@ -45,6 +48,17 @@ pub struct Agent {
     /// stored and replayed; see `replicate.rules[].compact`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotSource>,
+    /// How a new revision of the application takes over. Default: it replays earlier commands.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<Rollout>,
+}
+
+impl Agent {
+    /// The rollout settings, if the strategy is `Handover`.
+    #[must_use]
+    pub fn handover(&self) -> Option<&Rollout> {
+        self.rollout.as_ref().filter(|rollout| rollout.strategy == Strategy::Handover)
+    }
 }
 
 /// The application in an agent's pod.

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::comparison::Comparison;
 use crate::position::{Incarnation, Position};
-use crate::rollout::RolloutReport;
+use crate::rollout::{MAX_REVISION, Role, RolloutReport};
 use crate::snapshot::SnapshotReport;
 
 #[doc(hidden)]
@@ -144,7 +144,30 @@ impl Heartbeat {
         heartbeat.troubles.truncate(MAX_TROUBLES);
         heartbeat.troubles.iter_mut().for_each(Trouble::truncate_to_limits);
         heartbeat.comparison.truncate_to_limits();
+        if let Some(RolloutReport { revision, active, incoming, failure, .. }) =
+            heartbeat.rollout.as_deref_mut()
+        {
+            for name in [Some(revision), active.revision.as_mut(), incoming.as_mut()].into_iter().flatten() {
+                truncate(name, MAX_REVISION);
+            }
+            if let Some(failure) = failure {
+                truncate(&mut failure.revision, MAX_REVISION);
+                truncate(&mut failure.why, MAX_MESSAGE);
+            }
+        }
         Ok(heartbeat)
+    }
+
+    /// Whether the agent applies commands for its class. Without handovers, every agent does.
+    #[must_use]
+    pub fn is_active(&self) -> bool {
+        self.rollout.as_ref().is_none_or(|report| report.role == Role::Active)
+    }
+}
+
+fn truncate(text: &mut String, max_chars: usize) {
+    if let Some((end, _)) = text.char_indices().nth(max_chars) {
+        text.truncate(end);
     }
 }
 
@@ -156,9 +179,7 @@ impl Trouble {
         if !is_valid {
             self.reason = "Unknown".into();
         }
-        if let Some((end, _)) = self.message.char_indices().nth(MAX_MESSAGE) {
-            self.message.truncate(end);
-        }
+        truncate(&mut self.message, MAX_MESSAGE);
     }
 }
 
@@ -391,5 +412,18 @@ mod tests {
         let long = Heartbeat { build: "x".repeat(254), ..heartbeat(vec![]) };
         assert!(Heartbeat::read(&serde_json::to_vec(&long).unwrap()).is_err());
         assert!(Heartbeat::read(b"null").is_err() && Heartbeat::read(b"\xff").is_err());
+    }
+
+    #[test]
+    fn the_texts_of_a_rollout_report_are_truncated() {
+        let with = |name: usize, why: usize| {
+            let (name, why) = ("é".repeat(name), "é".repeat(why));
+            let report = serde_json::json!({
+                "revision": name, "active": {"revision": name}, "incoming": name,
+                "failure": {"revision": name, "why": why},
+            });
+            Heartbeat { rollout: serde_json::from_value(report).unwrap(), ..heartbeat(vec![]) }
+        };
+        assert_eq!(Heartbeat::read(&serde_json::to_vec(&with(300, 2000)).unwrap()).unwrap(), with(253, 1000));
     }
 }

@@ -7,6 +7,15 @@ use crate::position::Position;
 /// The environment variable that gives a sidecar its pod's revision.
 pub const REVISION_VARIABLE: &str = "DECREE_REVISION";
 
+/// The maximum length of a revision.
+pub(crate) const MAX_REVISION: usize = 253;
+
+/// Whether a user may give a revision this name.
+#[must_use]
+pub fn is_revision(name: &str) -> bool {
+    (1..=MAX_REVISION).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
 /// The configuration of a class whose rollout strategy is `Handover`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

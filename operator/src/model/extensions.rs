@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use decree_crds::engine::DecisionEngineSpec;
-use decree_crds::engine::agents::App;
+use decree_crds::engine::agents::{Agent, App};
 use decree_crds::engine::upstreams::Upstream;
 use decree_crds::{DecisionEngine, labels};
 use decree_wire::document::egress::Egress;
@@ -13,6 +13,7 @@ use decree_wire::document::proxy_extensions::ProxyExtensions;
 use decree_wire::document::snapshots::{S3, Snapshots};
 use decree_wire::document::{ClientCertificate, FILE, Tls};
 use decree_wire::position::Position;
+use decree_wire::rollout::Rollout;
 use serde::Deserialize;
 
 use crate::model::credentials::Data;
@@ -22,7 +23,8 @@ use crate::model::rules;
 /// A longer list means that most of these buckets never worked. The oldest one is kept, because it did.
 const MAX_PREVIOUS_BUCKETS: usize = 4;
 
-/// The extensions that follow from an engine's spec and annotations.
+/// The extensions that follow from an engine's spec and annotations. The caller adds each rollout's wanted revision and
+/// its generation.
 #[must_use]
 pub fn render(object: &DecisionEngine) -> Extensions {
     let mut extensions = Extensions::default();
@@ -36,6 +38,7 @@ pub fn render(object: &DecisionEngine) -> Extensions {
     }
     let upstreams = object.spec.upstreams.iter().map(|upstream| (upstream.name.clone(), egress(upstream)));
     extensions.upstream_egress = upstreams.filter(|(_, egress)| *egress != Egress::default()).collect();
+    extensions.rollouts = object.spec.agents.iter().filter_map(rollout).collect();
     extensions.accept_replay = accepted_replay(object).and_then(Result::ok);
     extensions.import = import(&object.spec);
     if let Some(import) = &mut extensions.import {
@@ -47,6 +50,12 @@ pub fn render(object: &DecisionEngine) -> Extensions {
         extensions.max_replay_ms = snapshots.max_replay.map(milliseconds);
     }
     extensions
+}
+
+fn rollout(agent: &Agent) -> Option<(String, Rollout)> {
+    let mut rollout = Rollout::default();
+    rollout.timeout_ms = agent.handover()?.timeout.map_or(rollout.timeout_ms, milliseconds);
+    Some((agent.class.clone(), rollout))
 }
 
 pub(crate) fn egress(upstream: &Upstream) -> Egress {

@@ -2,6 +2,7 @@
 
 use decree_wire::document::skips::MAX_SKIPPED;
 use decree_wire::position::Position;
+use decree_wire::rollout::{RolloutReport, Step};
 use decree_wire::snapshot::SnapshotReport;
 
 use super::conditions::format_names;
@@ -16,6 +17,8 @@ pub enum Refusal<'a> {
     Limit,
     /// These classes could not be rebuilt without it.
     InSnapshots(&'a [&'a str]),
+    /// An earlier revision of these classes applied it, and the active one started from the result.
+    HandedOver(&'a [&'a str]),
     /// These agents have applied it, so a client may have its outcome.
     Applied(&'a [String]),
 }
@@ -47,6 +50,10 @@ impl<'a> Refusal<'a> {
                 "the snapshots of class {} include it, and no agent reports an earlier one to rebuild from",
                 classes.join(" and class ")
             ),
+            Self::HandedOver(classes) => format!(
+                "the active revision of class {} started from a snapshot that includes it",
+                classes.join(" and class ")
+            ),
             Self::Applied(agents) => format!(
                 "{} already applied it, and other agents may now apply it too",
                 format_names(agents.iter().map(String::as_str))
@@ -54,6 +61,12 @@ impl<'a> Refusal<'a> {
         };
         format!("The command at position {position} was not skipped because {cause}.")
     }
+}
+
+/// Whether a skip must wait for the end of a handover, whose snapshot may include the command.
+#[must_use]
+pub fn awaits_handover(report: &RolloutReport) -> bool {
+    report.step.is_some_and(|step| step != Step::Replaying)
 }
 
 /// Whether a class whose log may lack its start has no snapshot from before `position`. `newest` is the position of its

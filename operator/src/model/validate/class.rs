@@ -174,6 +174,7 @@ fn settings(agent: &Agent, digest_generation: u64) -> ClassSettings {
     };
     let mut extensions = ClassExtensions::default();
     extensions.deterministic = agent.app.deterministic.as_ref().map(|_| HookSettings::default());
+    extensions.handover = agent.handover().is_some();
     extensions.state_ignore.clone_from(&agent.app.state_check_ignore);
     if rules.iter().any(|rule| !rule.digest_ignore.is_empty()) {
         extensions.digest_ignore = rules.iter().map(|rule| rule.digest_ignore.clone()).collect();

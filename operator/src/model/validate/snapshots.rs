@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use decree_crds::engine::DecisionEngineSpec;
 use decree_crds::engine::agents::Agent;
+use decree_wire::rollout::is_revision;
 
 use crate::model::conditions::ValidationErrors;
 use crate::model::extensions::milliseconds;
@@ -31,6 +32,7 @@ pub(super) fn check(spec: &DecisionEngineSpec, errors: &mut ValidationErrors) {
     }
     for agent in &spec.agents {
         check_class(agent, spec.snapshots.is_some(), errors);
+        check_rollout(agent, errors);
     }
 }
 
@@ -54,6 +56,26 @@ fn check_class(agent: &Agent, enabled: bool, errors: &mut ValidationErrors) {
             "{field}.replicate.rules[].compact must not be set with snapshot, which stores the state instead \
              of the commands"
         ),
+    );
+}
+
+fn check_rollout(agent: &Agent, errors: &mut ValidationErrors) {
+    let Some(rollout) = agent.handover() else { return };
+    let field = format!("spec.agents[{}].rollout", agent.class);
+    errors.require(
+        agent.snapshot.is_some(),
+        format!(
+            "{field}.strategy Handover requires spec.snapshots and snapshot.http or snapshot.volume, because a new \
+             revision must load the state instead of replaying commands"
+        ),
+    );
+    errors.require(
+        rollout.revision.as_deref().is_none_or(is_revision),
+        format!("{field}.revision must have 1 to 253 printable ASCII characters, without spaces"),
+    );
+    errors.require(
+        rollout.timeout.is_none_or(|timeout| (1000..=86_400_000).contains(&milliseconds(timeout))),
+        format!("{field}.timeout must be from 1s to 24h"),
     );
 }
 
@@ -120,5 +142,23 @@ mod tests {
         assert_eq!(resolved("failureDetection: {maxLag: 1m}"), Ok(Some(60)));
         assert_eq!(resolved("snapshots: {}\nfailureDetection: {maxLag: 0s}"), Ok(None));
         assert!(resolved("failureDetection: {maxLag: 10ms}").is_err());
+    }
+
+    #[test]
+    fn a_handover_needs_a_snapshot_of_the_state() {
+        let errors = |rest: &str, source: &str, more: &str| {
+            errors_of(RAFT, rest, &format!("{APPLY}, {source} rollout: {{strategy: Handover, {more}}}"))
+        };
+        let (on, volume) = ("snapshots: {}", "snapshot: {volume: {name: data}},");
+        assert_eq!(errors(on, volume, "revision: v1.2, timeout: 1s"), "");
+        assert_eq!(errors_of(RAFT, "", &format!("{APPLY}, rollout: {{}}")), "");
+        for (errors, expected) in [
+            (errors(on, "", ""), "must load the state"),
+            (errors("", volume, ""), "requires spec.snapshots"),
+            (errors(on, volume, "revision: 'a b'"), "rollout.revision must"),
+            (errors(on, volume, "timeout: 10ms"), "rollout.timeout must"),
+        ] {
+            assert!(errors.contains(expected) && !errors.contains(';'), "{expected} in {errors}");
+        }
     }
 }

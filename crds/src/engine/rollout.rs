@@ -1,0 +1,72 @@
+//! `spec.agents[].rollout` and `status.rollouts`: how a new revision of the application gets its state.
+
+use kube::KubeSchema;
+use kube::core::Duration;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// How a new revision of the application takes over.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Rollout {
+    /// Replay: a new pod replays earlier commands with its own code. Handover: the active pods stop and take a
+    /// snapshot, from which the new revision continues. Handover requires `snapshot`. Default: Replay.
+    #[serde(default)]
+    pub strategy: Strategy,
+    /// With Handover, the revision that should be active: the value of its pods' annotation `decree.dev/revision`.
+    /// Default: the revision that the class's Deployment or StatefulSet is rolling out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), pattern(r"^[!-~]+$"))]
+    pub revision: Option<String>,
+    /// How long commands may wait for a handover before it is aborted. Range: 1s to 24h. Default: 2m.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')")
+        .message("rollout.timeout must use the units ms, s, m or h, and be from 1s to 24h, for example 2m"))]
+    pub timeout: Option<Duration>,
+}
+
+/// Where a new revision's state comes from.
+#[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Strategy {
+    /// It replays earlier commands.
+    #[default]
+    Replay,
+    /// It loads a snapshot that the previous revision takes when it stops.
+    Handover,
+}
+
+/// The revisions of a class that uses handovers, or has had one.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct RolloutStatus {
+    /// Name of the class.
+    pub class: String,
+    /// The revision that should be active, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wanted: Option<String>,
+    /// A number that increases whenever `wanted` changes.
+    pub generation: i64,
+    /// The revision that applies commands, as last reported by the agents.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub active: Option<String>,
+    /// Number of completed handovers.
+    pub activation: i64,
+    /// First position that the active revision applied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_position: Option<i64>,
+    /// Position of the snapshot from which the active revision started. No command up to there can be skipped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin: Option<i64>,
+    /// Step of the handover in progress: Stopping, Saving, Loading or Replaying.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub step: Option<String>,
+    /// Incarnation (epoch ID) of the log for which the agents reported this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub log: Option<String>,
+    /// Position of the last entry about revisions that this status reflects.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub observed_position: Option<i64>,
+}
