@@ -25,6 +25,7 @@ mod tests;
 pub use error::Error;
 pub use export::request::{Point, Request};
 pub use format::packaging::Packaging;
+pub use format::revisions::{ClassRevisions, RevisionRange};
 pub use format::summary::{SnapshotSummary, Summary};
 pub use format::verify::{inspect, verify};
 pub use offline::agents::{AgentDirs, export_from_agents};

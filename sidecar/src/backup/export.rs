@@ -40,6 +40,8 @@ const ROUNDING: u64 = 100_000;
 pub(crate) struct Export {
     header: Header,
     selection: Selection,
+    /// Set if the request asks for earlier commands, as for a backtest.
+    may_cross_handovers: bool,
     /// Copies the snapshots at once, because they may be pruned before the entries are written.
     staged: Option<AbortOnDropHandle<Result<Staging, Error>>>,
 }
@@ -77,7 +79,7 @@ impl Export {
             Some(_) | None => None,
         };
         let selection = Selection::open(source, &header, (start, &settings), (request.until, head)).await?;
-        Ok(Self { header, selection, staged })
+        Ok(Self { header, selection, may_cross_handovers: request.since.is_some(), staged })
     }
 
     /// Writes the file. After an error, it ends in that error's message. Call this on a blocking thread.
@@ -90,6 +92,9 @@ impl Export {
     fn write_content(&mut self, writer: &mut Writer<impl Write>) -> Result<Trailer, Error> {
         let runtime = Handle::current();
         writer.entries(|| runtime.block_on(self.selection.next()))?;
+        if !self.may_cross_handovers {
+            self.selection.check_restorable()?;
+        }
         if let Some(staged) = self.staged.take() {
             let staging =
                 runtime.block_on(staged).map_err(|error| Error::Unavailable(error.to_string()))??;

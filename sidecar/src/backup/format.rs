@@ -15,6 +15,7 @@ pub(super) mod entry;
 pub(super) mod frame;
 pub(super) mod header;
 pub(super) mod packaging;
+pub(super) mod revisions;
 pub(super) mod summary;
 pub(super) mod verify;
 pub(super) mod writer;

@@ -44,7 +44,7 @@ pub(crate) async fn plan(
         snapshots,
         events: Events::default(),
     });
-    import.configure(import::Settings { first_position: Some(first), object: None });
+    import.configure(import::Settings { first_position: Some(first), ..import::Settings::default() });
     let store: Arc<dyn Store> = Arc::new(Overlay { stores, _folder: Some(folder) });
     let source = Source { log: import.log(), snapshots: Some((store, area.clone())), ..source };
     match Box::pin(Export::plan(source.clone(), request.clone())).await {

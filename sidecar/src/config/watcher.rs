@@ -157,7 +157,11 @@ fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials, L
     let proxy = Arc::new(proxy.cloned().unwrap_or_default());
     let configured = extensions.import.clone().unwrap_or_default();
     let object = configured.s3.as_ref().map(|s3| credentials::load_bucket(s3, &text)).transpose()?;
-    let import = import::Settings { first_position: configured.first_position, object };
+    let import = import::Settings {
+        first_position: configured.first_position,
+        object,
+        accepted_replay: extensions.accept_replay,
+    };
     Ok((
         document,
         credentials,

@@ -79,9 +79,10 @@ impl Base {
         for manifest in candidates {
             let (class, position) = (&manifest.id.class, manifest.id.position);
             let fits = |time| limits.into_iter().all(|limit| is_within(limit, position, time));
-            // The manifest's time is from the agent's clock, which may be behind the log's.
+            // The manifest's time is from the agent's clock, which may be behind the log's. A handover's snapshot
+            // is stored after the commands that wait for it are logged, so only its log time counts.
             if !chosen.contains_key(class)
-                && fits(manifest.time)
+                && fits(if manifest.revisions.is_some() { i64::MIN } else { manifest.time })
                 && let Some(values) =
                     read_values(source, manifest).await?.filter(|values| fits(values.log_time))
                 && is_readable(&*source.log, position.next()).await?

@@ -1,5 +1,6 @@
 //! Selects the entries of an export: all up to the chosen point, and then the notes about those commands.
 //!
+//! Those include the steps of later handovers, because a command that waited for one belongs to the new revision.
 //! The export ends earlier, before a command whose recorded calls stay open.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -18,6 +19,7 @@ use super::request::{Point, is_within};
 use super::source::Source;
 use crate::backup::error::Error;
 use crate::backup::format::header::{Header, Trailer};
+use crate::backup::format::revisions::RevisionTracker;
 use crate::log::note::{CallNote, Content, Note};
 use crate::log::{NewEntry, StoredEntry};
 
@@ -31,6 +33,9 @@ pub(super) struct Selection {
     reader: ExportReader,
     ready: VecDeque<StoredEntry>,
     open_calls: OpenCalls,
+    revisions: RevisionTracker,
+    /// The classes in the last selected settings.
+    classes: Vec<String>,
     /// The position of the export's newest snapshot, before which it cannot end.
     newest_snapshot: Option<Position>,
     until: Option<Point>,
@@ -62,6 +67,8 @@ impl Selection {
             ready: VecDeque::new(),
             is_live: source.is_live(),
             open_calls: OpenCalls::new(source, header),
+            revisions: RevisionTracker::at_start(header),
+            classes: Vec::new(),
             newest_snapshot: header.snapshots().iter().map(|manifest| manifest.id.position).max(),
             until,
             margin: head..header.first_position,
@@ -78,6 +85,19 @@ impl Selection {
 
     pub(super) fn trailer(&self) -> Trailer {
         self.trailer
+    }
+
+    /// Fails if a class starts before the snapshot of its last handover. Call this after the last entry.
+    pub(super) fn check_restorable(&self) -> Result<(), Error> {
+        let mut classes = self.revisions.up_to(self.trailer.last, &self.classes).into_iter();
+        match classes.find_map(|(class, own)| Some((class, own.crossed_handover?))) {
+            None => Ok(()),
+            Some((class, handover)) => Err(Error::Refused(format!(
+                "class {class} changed its revision after position {handover}, and a restore needs its snapshot from \
+                 there and one of every other class; run decree snapshot and export the log's end, or pass --until \
+                 {handover}, or pass --since earliest for a backtest"
+            ))),
+        }
     }
 
     /// The next entry of the export. After the last one, it keeps returning `None`.
@@ -130,12 +150,14 @@ impl Selection {
     fn adopt(&mut self, settings: &Settings) {
         self.trailer.read_only = settings.is_read_only();
         self.open_calls.adopt(settings);
+        self.classes = settings.classes.keys().cloned().collect();
         for class in settings.classes.keys() {
             self.recorded.entry(class.clone()).or_default();
         }
     }
 
     fn select(&mut self, mut stored: StoredEntry) -> Option<StoredEntry> {
+        let changes_revisions = self.revisions.observe(&stored.entry);
         let Entry { position, log_time, body } = &mut stored.entry;
         let note = Note::of_any_class(body);
         if let Some(Note { class, content: Content::History(record), .. }) = &note
@@ -144,6 +166,9 @@ impl Selection {
             *recorded = Some(record.last).max(*recorded);
         }
         if self.is_past_end {
+            if changes_revisions && note.is_some() {
+                return Some(stored);
+            }
             let NewEntry::Control(control) = limit_to(note?, self.trailer.last)?.entry() else { return None };
             *body = Body::Control(control);
             return Some(stored);
@@ -193,7 +218,10 @@ fn limit_to(mut note: Note, last: Position) -> Option<Note> {
             }
             record.digest.is_some() || !record.statuses.is_empty() || !record.corrections.is_empty()
         }
-        Content::Behind {} | Content::KeepsUp(_) | Content::SnapshotRejected { .. } => false,
+        Content::Behind {}
+        | Content::KeepsUp(_)
+        | Content::SnapshotRejected { .. }
+        | Content::Handover(_) => false,
     };
     is_relevant.then_some(note)
 }

@@ -73,7 +73,7 @@ pub(crate) enum Section {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Trailer {
-    /// The position of the chosen point. Later entries are only notes about earlier commands.
+    /// The position of the chosen point. Later entries are only notes about earlier commands and handovers.
     pub(crate) last: Position,
     /// The log time there.
     pub(crate) time: i64,

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::classes::Classes;
 use super::header::{Content, Header, Trailer};
+use super::revisions::{ClassRevisions, RevisionTracker};
 use crate::backup::error::Error;
 use crate::snapshot::manifest::AppState;
 
@@ -28,6 +29,9 @@ pub struct Summary {
     pub removed_classes: BTreeSet<String>,
     /// The snapshots that the entries follow. Without any, the entries begin at the log's start.
     pub snapshots: Vec<SnapshotSummary>,
+    /// The revisions of each class that has used handovers.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub revisions: BTreeMap<String, ClassRevisions>,
     /// The number of commands among the entries, including duplicates.
     pub commands: u64,
     /// The position up to which the history was exported.
@@ -72,6 +76,26 @@ impl Summary {
         self.final_classes().check(classes)
     }
 
+    /// Checks that an engine with these classes would not replay one revision's commands through another.
+    ///
+    /// # Errors
+    /// Fails if the export crosses a handover of one of them, unless a replay up to there is `accepted`.
+    pub fn check_revisions(&self, classes: &[String], accepted: Option<Position>) -> Result<(), Error> {
+        let is_renamed = self.final_classes().renamed(classes).is_some();
+        for (class, revisions) in self.revisions.iter().filter(|(own, _)| is_renamed || classes.contains(own))
+        {
+            if let Some(handover) = revisions.crossed_handover.filter(|own| Some(*own) > accepted) {
+                let last = self.last;
+                return Err(Error::Refused(format!(
+                    "the export crosses a handover of class {class} at position {handover}, so one revision would \
+                     replay another's commands; export again without --since, or accept the replay with the \
+                     annotation decree.dev/accept-replay={last} (locally: --accept-replay {last})"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) fn final_classes(&self) -> Classes {
         Classes { current: self.classes.clone(), removed: self.removed_classes.clone() }
     }
@@ -80,6 +104,7 @@ impl Summary {
         header: &Header,
         Trailer { last, time, commands, read_only, unfinished }: Trailer,
         classes: Classes,
+        revisions: &RevisionTracker,
         bytes: u64,
     ) -> Self {
         let describe = |class: Option<&String>, position, state: &AppState| {
@@ -105,6 +130,7 @@ impl Summary {
             id: header.id.clone(),
             engine: history.map(|history| history.engine.clone()),
             created: header.created,
+            revisions: revisions.up_to(last, &classes.current),
             classes: classes.current,
             removed_classes: classes.removed,
             snapshots,

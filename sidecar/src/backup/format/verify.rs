@@ -12,6 +12,7 @@ use super::classes::Classes;
 use super::entry;
 use super::frame::{Frame, FrameReader, Kind};
 use super::header::{Header, PartKind, Section, Trailer};
+use super::revisions::RevisionTracker;
 use super::summary::Summary;
 use crate::backup::error::Error;
 use crate::replica::Values;
@@ -66,6 +67,7 @@ pub(crate) fn verify_rest(
         has_settings: false,
         last_effect: None,
         classes: Classes::at_start(header),
+        revisions: RevisionTracker::at_start(header),
     };
     let mut parts = header.parts().into_iter();
     loop {
@@ -81,7 +83,11 @@ pub(crate) fn verify_rest(
             Kind::End if parts.next().is_none() => {
                 let trailer = frame.json()?;
                 entries.finish(trailer).map_err(Error::malformed)?;
-                return Ok((Summary::new(header, trailer, entries.classes, sections.frames.offset), frame));
+                let EntryCheck { classes, revisions, .. } = entries;
+                return Ok((
+                    Summary::new(header, trailer, classes, &revisions, sections.frames.offset),
+                    frame,
+                ));
             }
             Kind::End => Err(io::Error::other("a snapshot's file is missing")),
             Kind::Header | Kind::Data | Kind::Abort => Err(io::Error::other("its frames are out of order")),
@@ -220,6 +226,7 @@ struct EntryCheck<'a> {
     /// The last entry that is not a note or a barrier.
     last_effect: Option<Position>,
     classes: Classes,
+    revisions: RevisionTracker,
 }
 
 impl EntryCheck<'_> {
@@ -240,6 +247,7 @@ impl EntryCheck<'_> {
                 self.last_effect = Some(entry.position);
             }
             self.classes.observe(&entry);
+            self.revisions.observe(&entry);
             visit(entry);
         }
         first.map_or(Ok(()), |_| Err(io::Error::other("a section has no entries")))

@@ -21,6 +21,8 @@ pub(crate) struct Settings {
     pub(crate) first_position: Option<Position>,
     /// The export in S3.
     pub(crate) object: Option<Bucket>,
+    /// The export may cross handovers up to this position.
+    pub(crate) accepted_replay: Option<Position>,
 }
 
 /// The engine that imports.
@@ -80,7 +82,7 @@ pub(super) struct Shared {
     pub(super) state: watch::Sender<State>,
     /// The engine's own log and its first position, once that is configured.
     own: OnceLock<(Arc<dyn Log>, Position)>,
-    object: Mutex<Option<Bucket>>,
+    settings: Mutex<Settings>,
     failure: Mutex<Option<String>>,
 }
 
@@ -90,13 +92,14 @@ impl Shared {
             target,
             state: watch::Sender::default(),
             own: OnceLock::new(),
-            object: Mutex::default(),
+            settings: Mutex::default(),
             failure: Mutex::default(),
         }
     }
 
-    pub(super) fn configure(&self, Settings { first_position, object }: Settings) {
-        *self.object.lock() = object;
+    pub(super) fn configure(&self, settings: Settings) {
+        let first_position = settings.first_position;
+        *self.settings.lock() = settings;
         if let Some(first) = first_position {
             let Target { backend, starts_at_zero, .. } = &self.target;
             let backend = Arc::clone(backend);
@@ -111,7 +114,11 @@ impl Shared {
     }
 
     pub(super) fn object(&self) -> Option<Bucket> {
-        self.object.lock().clone()
+        self.settings.lock().object.clone()
+    }
+
+    pub(super) fn accepted_replay(&self) -> Option<Position> {
+        self.settings.lock().accepted_replay
     }
 
     /// Starts the scan if it has not started. Returns the state.

@@ -77,7 +77,10 @@ async fn import(file: &[u8], entries: &[NewEntry]) -> Result<String, Error> {
         snapshots: Snapshots::temporary(engine(), &folder.path().join("store"), &area),
         events: Default::default(),
     });
-    import.configure(super::Settings { first_position: Some(verify(file)?.first_position), object: None });
+    import.configure(super::Settings {
+        first_position: Some(verify(file)?.first_position),
+        ..Default::default()
+    });
     let work = async {
         import.upload(stream::iter([Ok(file.to_vec().into())]).boxed()).await?;
         import.0.state.subscribe().wait_for(|state| matches!(state, State::Complete(_))).await.unwrap();

@@ -60,6 +60,7 @@ pub(super) async fn run(
             verify_rest(frames, &header, |frame| runtime.block_on(upload.append(frame)), |_| {})?;
         let exported = summary.final_classes();
         check(&exported)?;
+        own.iter().try_for_each(|own| summary.check_revisions(own, shared.accepted_replay()))?;
         if is_old && own.iter().any(|own| initial.renamed(own) != exported.renamed(own)) {
             let why = "the classes change within the export; export again with this version of Decree";
             return Err(Error::Refused(why.into()));
