@@ -34,12 +34,17 @@ impl Retention {
         snapshots.iter().rposition(|manifest| manifest.time <= cutoff)
     }
 
-    /// Selects the anchor, or else the oldest, and the first of each later slot. `trusted` are one class's snapshots,
-    /// oldest first.
+    /// Selects the anchor, or else the oldest, the first of each later slot, and each later one from which a revision
+    /// started. `trusted` are one class's snapshots, oldest first.
     pub(crate) fn select(self, trusted: &[&Manifest]) -> Vec<Position> {
         let (width, mut slots) = ((self.period_ms / SLOTS).max(1), BTreeSet::new());
+        // Each origin names the one before it, so pruning the snapshots between them loses none.
+        let origins: BTreeSet<Position> =
+            trusted.iter().filter_map(|own| own.revisions.as_ref()?.revisions.active.origin).collect();
         let candidates = trusted.iter().skip(self.anchor(trusted).unwrap_or(0));
-        let selected = candidates.filter(|manifest| slots.insert(manifest.time.div_euclid(width)));
+        let selected = candidates.filter(|manifest| {
+            slots.insert(manifest.time.div_euclid(width)) || origins.contains(&manifest.id.position)
+        });
         selected.map(|manifest| manifest.id.position).collect()
     }
 
@@ -57,6 +62,7 @@ impl Retention {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::revisions::{Format, Revisions, StoredRevisions};
     use crate::snapshot::manifest::tests::manifest;
 
     const HOUR: i64 = 3_600_000;
@@ -79,6 +85,34 @@ mod tests {
             assert_eq!(retention.select(&kept.iter().collect::<Vec<_>>()), selected, "another agent agrees");
             time += if position % 1000 == 500 { HOUR / 2 } else { 10_000 };
         }
+    }
+
+    #[test]
+    fn the_origin_of_every_revision_is_kept_until_it_is_older_than_the_anchor() {
+        let (retention, mut kept) = (Retention::from_millis(HOUR.unsigned_abs()), Vec::new());
+        let mut revisions = Revisions::default();
+        let mut take = |position: u64, time: i64| {
+            let mut new = taken("a", position, time);
+            new.revisions = Some(Box::new(StoredRevisions {
+                format: Format::V1,
+                revisions: revisions.clone(),
+                log: new.id.log.clone(),
+                revision: String::new(),
+                began: None,
+            }));
+            if [3, 4, 7].contains(&position) {
+                revisions.active.origin = Some(new.id.position);
+            }
+            kept.push(new);
+            let selected = retention.select(&kept.iter().collect::<Vec<_>>());
+            kept.retain(|own| own.id.position.0 == position || selected.contains(&own.id.position));
+            kept.iter().map(|own| own.id.position.0).collect::<Vec<_>>()
+        };
+        for position in 1..10_u32 {
+            take(position.into(), position.into());
+        }
+        assert_eq!(take(10, 10), [1, 3, 4, 7, 10]);
+        assert_eq!(take(11, HOUR + 5), [4, 7, 11]);
     }
 
     #[test]
