@@ -64,6 +64,12 @@ impl Handover {
         self.change(|view| view.rollout = rollout);
     }
 
+    /// Sets where the engine's own log starts, which `decree import` may decide after this agent has started. Call it
+    /// before the imported entries become readable.
+    pub(crate) fn set_first_position(&self, first: Position) {
+        self.change(|view| (view.own.first_position, view.next) = (first, view.next.max(first)));
+    }
+
     /// Runs until dropped. It does nothing for a class that has never used handovers.
     pub(crate) async fn run(&self, replica: impl Fn() -> ReplicaFacts) {
         self.wait(View::is_used).await;

@@ -214,15 +214,16 @@ impl Installation<'_> {
     pub(super) async fn check_state(&mut self, values: &Values) -> Result<(), Halt> {
         let context = &mut *self.context;
         let is_contradicted = context.observers.replay_check.first_contradiction().is_some();
-        // Another revision may export the same state differently.
+        // Another revision may export the same state differently. An imported revision counts as another, whatever
+        // its name.
         let manifest = &self.snapshot.manifest;
         let is_foreign = context.with_handover(|view| {
             view.incoming().is_some()
                 || view.origin() == Some(manifest.id.position)
-                || manifest
-                    .revisions
-                    .as_ref()
-                    .is_some_and(|own| own.revisions.is_enabled && own.revision != view.own.revision)
+                || manifest.revisions.as_ref().is_some_and(|own| {
+                    own.revisions.is_enabled
+                        && (own.revision != view.own.revision || view.stored_in(manifest).is_none())
+                })
         });
         let is_comparable = !is_contradicted && is_foreign != Some(true);
         let Some(expected) = values.state_hash.as_ref().filter(|_| is_comparable) else { return Ok(()) };
