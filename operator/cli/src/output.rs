@@ -68,11 +68,13 @@ pub(crate) fn size(bytes: u64) -> String {
 }
 
 /// Aligns rows in columns.
-pub(crate) fn table<const N: usize>(rows: &[[String; N]]) -> String {
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: [usize; N] = std::array::from_fn(width);
-    let line = |row: &[String; N]| {
-        let cells: String = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}   ")).collect();
+pub(crate) fn table<R: AsRef<[String]>>(rows: &[R]) -> String {
+    let width =
+        |column: usize| rows.iter().filter_map(|row| Some(row.as_ref().get(column)?.chars().count())).max();
+    let widths: Vec<usize> = (0..).map_while(width).collect();
+    let line = |row: &R| {
+        let cells: String =
+            row.as_ref().iter().zip(&widths).map(|(cell, &width)| format!("{cell:width$}   ")).collect();
         format!("{}\n", cells.trim_end())
     };
     rows.iter().map(line).collect()

@@ -21,6 +21,7 @@ use tokio::time::timeout;
 
 pub(crate) mod backup;
 pub(crate) mod entry;
+mod note;
 pub(crate) mod status;
 mod stream;
 

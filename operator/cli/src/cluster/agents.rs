@@ -37,12 +37,12 @@ pub(super) async fn list(cluster: &Cluster, engine: &DecisionEngine) -> Result<V
     Ok(futures::stream::iter(pods).map(query).buffered(CONCURRENT_QUERIES).collect().await)
 }
 
-/// The agent that has processed the most, preferring ready ones.
+/// The agent that has processed the most, preferring active and then ready ones.
 pub(super) fn furthest<'a>(
     agents: impl Iterator<Item = &'a Agent> + Clone,
 ) -> Result<(&'a Agent, &'a Status)> {
     let responding = agents.clone().filter_map(|agent| Some((agent, agent.status.as_ref().ok()?)));
-    let best = responding.max_by_key(|(_, status)| (status.ready, status.position()));
+    let best = responding.max_by_key(|(_, status)| status.rank());
     best.ok_or_else(|| {
         match agents.filter_map(|agent| Some((&agent.name, agent.status.as_ref().err()?))).next() {
             Some((name, why)) => anyhow!("no agent responds. Pod {name}: {why}"),

@@ -87,7 +87,8 @@ impl Reader<'_> {
     async fn read(&mut self) -> Result<End> {
         let agents = agents::list(self.cluster, &self.engine).await?;
         let (agent, status) = agents::furthest(agents.iter())?;
-        let head = status.replica.as_ref().and_then(|replica| replica.head);
+        // The replica of an agent that is not active does not follow the log.
+        let head = status.replica.as_ref().and_then(|replica| replica.head).filter(|_| status.is_active());
         let mut entries = agents::connect(self.cluster, &agent.pod).await?.entries(self.next).await?;
         while self.options.follow || head.is_none() || self.next < head {
             let is_behind = status.position().is_some_and(|position| self.next <= Some(position));

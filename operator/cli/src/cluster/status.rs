@@ -1,5 +1,6 @@
 //! `decree status`: the engine's summary, and each agent's state as its sidecar reports it now.
 
+use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use anyhow::Result;
 use decree_crds::DecisionEngine;
 use decree_crds::engine::status::Digests;
 use decree_wire::heartbeat::{Trouble, reason};
+use decree_wire::rollout::RolloutReport;
 use jiff::Timestamp;
 use serde::Serialize;
 use tokio::time::sleep;
@@ -59,6 +61,8 @@ struct AgentReport {
     lag: Option<u64>,
     lag_ms: Option<u64>,
     digest: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rollout: Option<RolloutReport>,
     troubles: Vec<Trouble>,
 }
 
@@ -150,6 +154,7 @@ fn agent_report(agent: &Agent) -> AgentReport {
         lag: replica.and_then(|replica| replica.lag),
         lag_ms: replica.and_then(|replica| replica.lag_ms),
         digest: replica.and_then(|replica| Some(replica.digest.as_ref()?.hash.clone())),
+        rollout: status.rollout.clone(),
         troubles: agent.status.as_ref().map_or_else(no_status, |_| status.troubles.clone()),
     }
 }
@@ -178,8 +183,7 @@ fn describe(report: &Report) -> String {
         "Engine {namespace}/{engine} on {backend}: {ready}/{} agents ready, digests {digests}{mode}\n\n",
         agents.len()
     );
-    let heading = ["POD", "CLASS", "ROLE", "STATE", "READY", "POSITION", "LAG", "DIGEST"].map(String::from);
-    text += &table(&[heading].into_iter().chain(agents.iter().map(row)).collect::<Vec<_>>());
+    text += &agent_table(agents);
     text += if snapshots.is_empty() { "\nLast snapshot: none\n" } else { "\n" };
     for Snapshot { class, position, bytes, time } in snapshots {
         text += &format!("Last snapshot of {class}: position {position}, {bytes} bytes, taken at {time}\n");
@@ -189,6 +193,7 @@ fn describe(report: &Report) -> String {
     } else if agents.iter().any(|agent| agent.position.is_some()) {
         text += "Restorable from: the log's start\n";
     }
+    text += &describe_rollouts(agents);
     for Trouble { reason, message } in &report.conditions {
         text += &format!("{reason}: {message}\n");
     }
@@ -200,7 +205,45 @@ fn describe(report: &Report) -> String {
     text
 }
 
-fn row(agent: &AgentReport) -> [String; 8] {
+/// The last column appears only if a class uses handovers.
+fn agent_table(agents: &[AgentReport]) -> String {
+    let heading = ["POD", "CLASS", "ROLE", "STATE", "READY", "POSITION", "LAG", "DIGEST", "REVISION"];
+    let columns = heading.len() - usize::from(agents.iter().all(|agent| agent.rollout.is_none()));
+    let rows = [heading.map(String::from)].into_iter().chain(agents.iter().map(row));
+    table(&rows.map(|row| row[..columns].to_vec()).collect::<Vec<_>>())
+}
+
+/// Each class's active revision and handover, according to the agent that has read the most recent change.
+fn describe_rollouts(agents: &[AgentReport]) -> String {
+    let mut newest = BTreeMap::new();
+    for (class, report) in agents.iter().filter_map(|agent| agent.class.as_ref().zip(agent.rollout.as_ref()))
+    {
+        let known = newest.entry(class).or_insert(report);
+        if report.changed > known.changed {
+            *known = report;
+        }
+    }
+    let mut text = String::new();
+    for (class, RolloutReport { active, step, incoming, failure, .. }) in newest {
+        if let Some(revision) = &active.revision {
+            let (first, number) = (active.first, active.number);
+            text += &format!(
+                "Active revision of {class}: {revision} since position {first} (activation {number})\n"
+            );
+        }
+        text += &match (step, incoming, failure) {
+            (Some(step), Some(revision), _) => format!("Handover of {class} to {revision}: {step:?}\n"),
+            (Some(step), None, _) => format!("Final snapshot of {class}: {step:?}\n"),
+            (None, _, Some(last)) => {
+                format!("Last handover of {class} to {}: aborted: {}\n", last.revision, last.why)
+            }
+            (None, _, None) => String::new(),
+        };
+    }
+    text
+}
+
+fn row(agent: &AgentReport) -> [String; 9] {
     let lag = agent.lag.map(|entries| match agent.lag_ms.filter(|_| entries > 0) {
         Some(milliseconds) => format!("{entries} ({:.1}s)", milliseconds as f64 / 1000.0),
         None => entries.to_string(),
@@ -214,6 +257,40 @@ fn row(agent: &AgentReport) -> [String; 8] {
         agent.position.map(|position| position.to_string()),
         lag,
         agent.digest.as_ref().map(|digest| digest.chars().take(DIGEST_LENGTH).collect()),
+        agent.rollout.as_ref().map(|rollout| format!("{} ({:?})", rollout.revision, rollout.role)),
     ]
     .map(|cell| cell.unwrap_or_else(|| "-".into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn agent(rollout: Value) -> AgentReport {
+        let status = Ok(serde_json::from_value(json!({"class": "rules", "rollout": rollout})).unwrap());
+        agent_report(&Agent { pod: Default::default(), name: "pod".into(), status })
+    }
+
+    fn last_column(agents: &[AgentReport]) -> Vec<String> {
+        agent_table(agents).lines().map(|line| line.rsplit("   ").next().unwrap().to_owned()).collect()
+    }
+
+    #[test]
+    fn revisions_and_the_most_recent_step_are_shown_only_with_handovers() {
+        let incoming = json!({
+            "revision": "v2", "role": "Incoming", "changed": 12, "step": "Loading", "incoming": "v2",
+            "active": {"revision": "v1", "first": 3},
+        });
+        let behind = json!({"revision": "v1", "changed": 9, "step": "Stopping", "incoming": "v2"});
+        let agents = [behind, incoming, Value::Null].map(agent);
+        assert_eq!(last_column(&agents), ["REVISION", "v1 (Active)", "v2 (Incoming)", "-"]);
+        assert_eq!(
+            describe_rollouts(&agents),
+            "Active revision of rules: v1 since position 3 (activation 0)\nHandover of rules to v2: Loading\n"
+        );
+        assert_eq!(last_column(&agents[2..]), ["DIGEST", "-"]);
+        assert_eq!(describe_rollouts(&agents[2..]), "");
+    }
 }

@@ -37,7 +37,7 @@ pub(super) async fn export(root: &Path, mut request: Request, scratch: &Path, ou
     }
 }
 
-/// Connects to the agent that has processed the most, preferring ready ones.
+/// Connects to the agent that has processed the most, preferring active and then ready ones.
 async fn furthest(root: &Path) -> Result<Connection> {
     let agents: Vec<Agent> = read_json(&root.join("agents.json"))?.unwrap_or_default();
     let mut responding = Vec::new();
@@ -45,10 +45,10 @@ async fn furthest(root: &Path) -> Result<Connection> {
         if let Ok(mut connection) = Connection::to(api).await
             && let Ok(status) = connection.status().await
         {
-            responding.push((status.ready, status.position(), api));
+            responding.push((status.rank(), api));
         }
     }
-    let (_, _, api) = responding.into_iter().max().with_context(|| {
+    let (_, api) = responding.into_iter().max().with_context(|| {
         format!(
             "{} is in use, but no agent responds. Wait until decree dev is ready, or stop it.",
             root.display()

@@ -10,6 +10,7 @@ use hyper::body::Incoming;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::note;
 use crate::output::excerpt;
 
 /// More than the largest payload in a stream takes with JSON escapes.
@@ -80,6 +81,10 @@ impl Entry {
 
     /// The request or the type, followed by the start of the payload.
     pub(crate) fn describe(&self) -> String {
+        let control = self.data.as_ref().filter(|_| self.is_control());
+        if let Some(step) = control.and_then(|data| note::describe_handover(data.get())) {
+            return excerpt(&step, 2 * EXCERPT_LENGTH);
+        }
         let head = match (&self.void, &self.method) {
             (Some(why), _) => format!("(void: {why})"),
             (None, Some(method)) => format!("{method} {}", self.target),
@@ -128,6 +133,24 @@ impl Entries {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_handover_note_is_a_sentence_unless_its_step_is_unknown() {
+        for (step, expected) in [
+            (
+                r#""begin":{"request":{"revision":"v2"}}"#,
+                "(handover of a) a-0 begins a handover to revision v2",
+            ),
+            (r#""begin":{"request":{"revision":null}}"#, "(handover of a) a-0 asks for a final snapshot"),
+            (r#""abort":{"why":"no\nstate"}"#, "(handover of a) a-0 aborts: no\\nstate"),
+            (r#""later":{}"#, "dev.decree.control.barrier {"),
+        ] {
+            let agent = format!(r#"a-0 {{"class":"a","handover":{{{step}}}}}"#);
+            let json = serde_json::json!({"type": "dev.decree.control.barrier", "data": {"agent": agent}});
+            let line = Entry::parse(json.to_string()).unwrap().describe();
+            assert!(line.starts_with(expected), "{line}");
+        }
+    }
 
     #[test]
     fn every_kind_of_entry_is_one_readable_line() {

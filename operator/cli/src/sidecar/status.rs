@@ -4,8 +4,9 @@
 use decree_wire::comparison::StateHash;
 use decree_wire::heartbeat::{Digest, Refused, Trouble, reason};
 use decree_wire::position::Position;
+use decree_wire::rollout::{Role, RolloutReport};
 use decree_wire::snapshot::SnapshotReport;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
@@ -19,6 +20,8 @@ pub(crate) struct Status {
     pub(crate) proposals: Option<Proposals>,
     pub(crate) snapshots: Option<Snapshots>,
     pub(crate) events: Option<Events>,
+    #[serde(deserialize_with = "known_rollout")]
+    pub(crate) rollout: Option<RolloutReport>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -70,6 +73,16 @@ impl Status {
         self.group.as_ref().is_some_and(|group| group.role == "Leader")
     }
 
+    /// Whether the agent applies its class's commands. Without handovers, every agent does.
+    pub(crate) fn is_active(&self) -> bool {
+        self.rollout.as_ref().is_none_or(|rollout| rollout.role == Role::Active)
+    }
+
+    /// Orders agents by how well they can serve a command. A retired agent can be ready, because it forwards requests.
+    pub(crate) fn rank(&self) -> (bool, bool, Option<u64>) {
+        (self.is_active(), self.ready, self.position())
+    }
+
     /// The last position that the replica has processed.
     pub(crate) fn position(&self) -> Option<u64> {
         self.replica.as_ref()?.position
@@ -100,8 +113,37 @@ impl Status {
     }
 }
 
+/// Leaves out a report with an unknown role or step.
+fn known_rollout<'de, D: Deserializer<'de>>(from: D) -> Result<Option<RolloutReport>, D::Error> {
+    Ok(serde_json::from_value(serde_json::Value::deserialize(from)?).ok())
+}
+
 /// The position of the command that a message names. No status field has it: a halted replica may be at any earlier
 /// position, because it is rebuilt after each crash.
 pub(crate) fn named_command(message: &str) -> Option<u64> {
     message.split_once("command at position ")?.1.split(' ').next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn status(role: &str, ready: bool, position: u64) -> Status {
+        let status = json!({"ready": ready, "replica": {"position": position}, "rollout": {"role": role}});
+        serde_json::from_value(status).unwrap()
+    }
+
+    #[test]
+    fn an_active_agent_is_preferred_even_if_it_is_unready_and_behind() {
+        for role in ["Retired", "Standby", "Incoming"] {
+            assert!(status("Active", false, 1).rank() > status(role, true, 9).rank(), "{role}");
+        }
+    }
+
+    #[test]
+    fn an_unknown_role_does_not_hide_the_status() {
+        assert_eq!(status("Later", true, 9).position(), Some(9));
+    }
 }

@@ -14,7 +14,7 @@ use crate::cluster::client::{Cluster, engine_conditions, group_conditions, refus
 use crate::cluster::recover;
 
 /// Conditions under which the engine still works. Every other one is a failure, including those of a newer operator.
-const WARNINGS: [&str; 38] = [
+const WARNINGS: [&str; 39] = [
     "AcceptRefused",
     "AdminCredentialsShared",
     "BelowVoters",
@@ -26,6 +26,7 @@ const WARNINGS: [&str; 38] = [
     "Deleting",
     "DrainsBlocked",
     "DurabilityFixed",
+    "HandoverFailed",
     "ImportPending",
     "IsolationMissing",
     "LogEphemeral",
