@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use decree_sidecar::backup::{self, SnapshotSummary, Summary};
+use decree_sidecar::backup::{self, RevisionRange, SnapshotSummary, Summary};
 use decree_wire::delivery::format_time;
 
 use crate::input;
@@ -55,13 +55,41 @@ pub(crate) fn describe(summary: &Summary) -> String {
         let class = class.as_deref().unwrap_or("the only class");
         rows.push(("Snapshot", format!("{class} at position {position} ({source})")));
     }
+    for (class, revisions) in &summary.revisions {
+        for RevisionRange { revision, first, last, .. } in &revisions.applied {
+            rows.push(("Revision", format!("{revision} of {class} applied positions {first} to {last}")));
+        }
+        rows.extend(
+            revisions.active.iter().map(|revision| ("Active revision", format!("{revision} of {class}"))),
+        );
+    }
     for (class, cursor) in &summary.cursors {
         rows.push(("Events", format!("{class} continues at position {cursor}")));
     }
     rows.push(("spec.import.firstPosition", summary.first_position.to_string()));
     let rows: Vec<_> =
         rows.iter().map(|(name, value)| [format!("{name}:"), excerpt(value, VALUE_LENGTH)]).collect();
-    table(&rows) + &unfinished_warning(summary).unwrap_or_default()
+    table(&rows)
+        + &handover_warning(summary).unwrap_or_default()
+        + &unfinished_warning(summary).unwrap_or_default()
+}
+
+/// Names the code that each class needs. A new engine cannot check it, because its revisions have other names.
+pub(crate) fn restore_advice(summary: &Summary) -> impl Iterator<Item = String> {
+    summary.revisions.iter().filter_map(|(class, own)| {
+        let [class, revision] = [class, own.active.as_ref()?].map(|name| excerpt(name, VALUE_LENGTH));
+        Some(format!(
+            "Class {class} ran revision {revision} at the export's end. Restore it with the same code."
+        ))
+    })
+}
+
+fn handover_warning(summary: &Summary) -> Option<String> {
+    let position = summary.revisions.values().filter_map(|own| own.crossed_handover).max()?;
+    Some(format!(
+        "warning: the export crosses a handover at position {position}, so it suits only a backtest. For a restore, \
+         export without --since.\n"
+    ))
 }
 
 fn unfinished_warning(summary: &Summary) -> Option<String> {

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 use decree_crds::{DecisionEngine, labels};
 use decree_sidecar::backup::Summary;
 use decree_wire::heartbeat::reason;
+use decree_wire::position::Position;
 use kube::ResourceExt;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -50,6 +51,7 @@ impl Options {
 pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
     let (name, file) = (&options.engine, Input::new(&options.filename)?);
     let summary = inspect::verify(file.path(), &file.name)?;
+    inspect::restore_advice(&summary).for_each(|advice| output::note(&advice));
     let cluster = Cluster::connect(target).await?;
     let engine = Box::pin(prepare(&cluster, name, &summary)).await?;
     Box::pin(upload(&cluster, &engine, &file, options)).await.context("cannot import")?;
@@ -88,8 +90,11 @@ async fn prepare(cluster: &Cluster, name: &str, export: &Summary) -> Result<Deci
             return Ok(engine);
         }
         // The sidecar checks this too. Once an import is complete, classes may be added.
-        export
-            .check_classes(&engine.spec.agents.iter().map(|agent| agent.class.clone()).collect::<Vec<_>>())?;
+        let classes: Vec<_> = engine.spec.agents.iter().map(|agent| agent.class.clone()).collect();
+        export.check_classes(&classes)?;
+        let accepted =
+            engine.annotations().get(labels::ACCEPT_REPLAY).and_then(|own| own.trim().parse().ok());
+        export.check_revisions(&classes, accepted.map(Position))?;
         let patch = json!({
             "metadata": {"resourceVersion": engine.resource_version()},
             "spec": {"import": {"firstPosition": needed}},

@@ -29,6 +29,9 @@ pub(super) async fn compare(
     let reference = if subjects.len() > 1 { Reference::Baseline } else { Reference::Recorded };
     // The snapshot of an export that was built from data replaces no commands.
     let mut report = Report::new(reference, previous.filter(|_| export.summary.engine.is_some()));
+    if let Some(revisions) = export.summary.revisions.get(export.class(class)) {
+        report.set_revisions(&revisions.applied);
+    }
     let files = subjects.iter().map(|subject| read(subject, export.summary.last));
     let mut files = files.collect::<Result<Vec<_>>>()?;
     loop {

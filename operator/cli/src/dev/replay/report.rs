@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use decree_sidecar::backup::RevisionRange;
 use decree_wire::document::backtest::{ABORTED_BODY, CommandOutcome};
 use decree_wire::position::Position;
 use serde::Serialize;
@@ -59,6 +60,16 @@ pub(super) struct Report {
     /// The difference that ended the replay early.
     failure: Option<Finding>,
     counts: Vec<Count>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    revisions: Vec<RevisionCount>,
+}
+
+/// The differences among the commands that one revision had applied.
+#[derive(Debug, Serialize)]
+struct RevisionCount {
+    #[serde(flatten)]
+    range: RevisionRange,
+    differences: u64,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -102,6 +113,11 @@ impl Report {
         Self { against, snapshot, ..Self::default() }
     }
 
+    pub(super) fn set_revisions(&mut self, applied: &[RevisionRange]) {
+        self.revisions =
+            applied.iter().map(|range| RevisionCount { range: range.clone(), differences: 0 }).collect();
+    }
+
     pub(super) fn differs(&self) -> bool {
         self.differences > 0
     }
@@ -132,7 +148,7 @@ impl Report {
             _ if aborted == [true, false] => "aborted -> complete".into(),
             place => excerpt(&place.generalized().to_string(), VALUE_LENGTH),
         };
-        self.count(request, differences.iter().map(|found| kind(&found.place)).collect());
+        self.count(origin, request, differences.iter().map(|found| kind(&found.place)).collect());
         self.first.get_or_insert_with(|| {
             let mut bodies = excerpts(responses.iter().map(Response::body), BODY_LENGTH).into_iter();
             let [expected, actual] =
@@ -156,7 +172,7 @@ impl Report {
         name: &str,
         what: &str,
     ) {
-        self.count(request, [format!("the {name} failed")].into());
+        self.count(origin, request, [format!("the {name} failed")].into());
         let error = excerpt(&format!("the {name} {what}"), 2 * BODY_LENGTH);
         let finding = Finding::new(origin, request, Detail::Failure { error });
         self.first.get_or_insert_with(|| finding.clone());
@@ -164,8 +180,14 @@ impl Report {
     }
 
     /// Keeps the counts in descending order.
-    fn count(&mut self, request: &CommandOutcome, kinds: BTreeSet<String>) {
+    fn count(&mut self, origin: Origin, request: &CommandOutcome, kinds: BTreeSet<String>) {
         self.differences += 1;
+        if let Origin::Position(position) = origin
+            && let Some(revision) =
+                self.revisions.iter_mut().find(|own| (own.range.first..=own.range.last).contains(&position))
+        {
+            revision.differences += 1;
+        }
         let path = request.request.split('?').next().unwrap_or_default();
         let route = path.split('/').take(ROUTE_SEGMENTS + 1).collect::<Vec<_>>().join("/");
         let route = excerpt(&with_wildcards(&route), VALUE_LENGTH);
@@ -229,6 +251,13 @@ impl Report {
             text += &table(&std::iter::once(header).chain(rows).collect::<Vec<_>>());
             text +=
                 if self.counts.len() > MAX_SHOWN_COUNTS { "-o json lists the other rows.\n\n" } else { "\n" };
+        }
+        for RevisionCount { range: RevisionRange { revision, first, last, .. }, differences } in
+            &self.revisions
+        {
+            let revision = excerpt(revision, VALUE_LENGTH);
+            let differences = counted(*differences, ["difference", "differences"]);
+            text += &format!("Revision {revision} applied positions {first} to {last}: {differences}.\n");
         }
         let commands = counted(self.commands - self.unrecorded - self.excluded, ["command", "commands"]);
         let queries =
