@@ -13,6 +13,8 @@ use super::fuzz::{export_with_entries, export_with_files, with_state};
 use super::seed::{seed_from_files, seed_from_requests};
 use crate::snapshot::manifest::AppState;
 
+mod handovers;
+
 fn command(n: u64, size: usize) -> Command {
     let request =
         Request { method: "PUT".into(), target: format!("/{n}"), headers: vec![("a".into(), "b".into())] };
