@@ -108,6 +108,11 @@ impl StateDir {
             saved.ensure_same_export(export)?;
             saved.ensure_same_agents(spec)?;
             saved.update(options, is_new)?;
+            // A backtest has an export but no --from, and may cross handovers.
+            if let Some(export) = export.filter(|_| is_new && options.from.is_some()) {
+                let classes: Vec<_> = spec.classes.iter().map(|class| class.name.clone()).collect();
+                export.check_revisions(&classes, options.accept_replay.map(Position))?;
+            }
             write(&root, SAVED, &saved)?;
             fs::write(root.join(".gitignore"), "*\n")?;
             let progress = read_progress(&root, &saved).unwrap_or_default().into();
@@ -269,7 +274,10 @@ impl Saved {
 
     fn update(&mut self, options: &Options, is_new: bool) -> Result<()> {
         ensure!(!is_new || options.skip.is_empty(), "it has no log, so there is nothing to --skip");
-        ensure!(!is_new || options.accept_replay.is_none(), "it has no log, so there is no replay to accept");
+        ensure!(
+            !is_new || options.from.is_some() || options.accept_replay.is_none(),
+            "it has no log, so there is no replay to accept"
+        );
         self.accepted_replay = options.accept_replay.or(self.accepted_replay);
         Ok(())
     }

@@ -11,6 +11,7 @@ pub(crate) fn portable(spec: &DecisionEngineSpec) -> Value {
     let mut agents = spec.agents.clone();
     for agent in &mut agents {
         agent.app.deliver_headers = None;
+        agent.rollout.iter_mut().for_each(|rollout| rollout.revision = None);
         if let Some(replicate) = &mut agent.replicate {
             (replicate.authorize, replicate.service) = (None, None);
         }
@@ -46,6 +47,7 @@ mod tests {
             "upstreams": [{"name": "risk", "url": "https://private", "record": true, "headers": {"secret": secret}}],
             "agents": [{
                 "class": "opa",
+                "rollout": {"strategy": "Handover", "revision": "private"},
                 "app": {"port": 8181, "deliverHeaders": {"secret": secret}},
                 "replicate": {
                     "rules": [{"methods": ["PUT"], "pathPrefix": "/v1/"}],

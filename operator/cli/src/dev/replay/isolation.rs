@@ -28,7 +28,7 @@ pub(super) fn isolate(spec: &mut DecisionEngineSpec, options: &Options) {
         }
     }
     for class in &mut agents {
-        class.app.state_check = None;
+        (class.app.state_check, class.rollout) = (None, None);
         if let Some(replicate) = &mut class.replicate {
             replicate.authorize = None;
             replicate.rules.iter_mut().for_each(|rule| rule.enrich.clear());
