@@ -87,6 +87,7 @@ pub fn load_images(cluster: &TestCluster, progress: &Progress) -> Result<()> {
         for (image, binary) in [
             ("recorder", binaries.join("recorder")),
             ("counter", binaries.join("counter")),
+            ("approver", binaries.join("approver")),
             ("door", binaries.join("door")),
             ("opa", cluster.parts.opa_binary()),
         ] {

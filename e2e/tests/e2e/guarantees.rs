@@ -22,6 +22,7 @@ mod group_loss;
 mod group_odd_members;
 mod group_remediation;
 mod group_sizes;
+mod handover;
 mod healing;
 mod jobs;
 mod kafka_clients;

@@ -188,6 +188,7 @@ fn fetch_parts(
     let uses_s3 = [
         "guarantees::backup::",
         "guarantees::snapshots::",
+        "guarantees::handover::",
         "guarantees::exactly_once::",
         "serial::backup::",
         "serial::brokers::",

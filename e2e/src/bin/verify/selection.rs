@@ -30,6 +30,8 @@ const DEFAULT_TIER: &[&str] = &[
     "serial::failover::",
     // Snapshots in S3, and the log archive's upload, seal and restore
     "guarantees::snapshots::total_loss::scaling_to_zero",
+    // A new revision takes over under traffic, and is rolled back
+    "guarantees::handover::a_deployment_is_released",
     // Counters and sets. Circuit breakers, tracing and quotas have local tests with real processes.
     "guarantees::conflict_free::policies_decide_on_totals_with_raft",
     // Divergence is located, cleared and repaired
@@ -72,6 +74,7 @@ const NEED_A_TEST_CLUSTER: &[(&str, &str)] = &[
     ("guarantees::group_loss::", "stops container processes and opens volumes on the nodes"),
     ("guarantees::group_odd_members::", "fills a disk, reads keys and loads an image onto the nodes"),
     ("guarantees::group_remediation::a_leader", "kills container processes"),
+    ("guarantees::handover::", "loads images onto the nodes, and stops container processes"),
     ("guarantees::lost_logs::a_log_trimmed", "stops container processes"),
     ("guarantees::payments::", "loads an image onto the nodes"),
     ("guarantees::quota::", "changes Kafka quotas, users and ACLs"),

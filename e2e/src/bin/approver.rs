@@ -1,0 +1,128 @@
+//! Test application: approves payments up to a limit, so that its decisions depend on its pod template.
+//!
+//! - `POST /payments` takes an object with an `amount`, and stores and returns the decision.
+//! - `GET /snapshot` returns all decisions, and `POST /restore` appends such a list.
+//! - `GET /health` is the health check.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use clap::Parser;
+use decree_e2e::fixtures::manifests::APPROVER_PORT;
+use decree_e2e::util::wait;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tiny_http::{Method, Request, Response, Server};
+
+/// Several workers, so that a held restore does not block other requests.
+const WORKERS: usize = 4;
+const HOLD_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Approves or refuses payments.
+#[derive(Debug, Parser)]
+struct Arguments {
+    /// The largest amount to approve
+    #[arg(long)]
+    limit: u64,
+    /// Persist decisions in this directory and load them on startup
+    #[arg(long)]
+    state: Option<PathBuf>,
+    /// Refuse earlier decisions: fail `POST /restore`, and exit if the directory has any
+    #[arg(long)]
+    incompatible: bool,
+    /// Delay `POST /restore` until `GET /release`
+    #[arg(long)]
+    hold_restore: bool,
+}
+
+#[derive(Debug)]
+struct Approver {
+    arguments: Arguments,
+    decisions: Mutex<Vec<Value>>,
+    file: Option<File>,
+    is_held: AtomicBool,
+}
+
+fn main() -> Result<()> {
+    // PID 1 in a container has no default SIGTERM action, so it needs a handler to exit.
+    let always = Arc::new(AtomicBool::new(true));
+    signal_hook::flag::register_conditional_shutdown(signal_hook::consts::SIGTERM, 0, always)
+        .context("listen for SIGTERM")?;
+
+    let approver = Approver::open(Arguments::parse())?;
+    let server = Server::http(("0.0.0.0", APPROVER_PORT)).map_err(|error| anyhow!("listen: {error}"))?;
+    std::thread::scope(|scope| {
+        for _ in 0..WORKERS {
+            scope.spawn(|| server.incoming_requests().for_each(|request| approver.respond(request)));
+        }
+    });
+    Ok(())
+}
+
+impl Approver {
+    fn open(arguments: Arguments) -> Result<Self> {
+        let path = arguments.state.as_ref().map(|directory| directory.join("decisions"));
+        let file =
+            path.as_ref().map(|path| File::options().create(true).append(true).open(path)).transpose()?;
+        let stored = path.map(fs::read_to_string).transpose()?.unwrap_or_default();
+        ensure!(stored.is_empty() || !arguments.incompatible, "the stored decisions have an unknown format");
+        let decisions = stored.lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
+        let is_held = AtomicBool::new(arguments.hold_restore);
+        Ok(Self { arguments, decisions: Mutex::new(decisions), file, is_held })
+    }
+
+    fn respond(&self, mut request: Request) {
+        let response = match self.handle(&mut request) {
+            Ok(body) => Response::from_string(body.to_string()),
+            Err(error) => Response::from_string(format!("{error:#}")).with_status_code(400),
+        };
+        if let Err(error) = request.respond(response) {
+            eprintln!("respond: {error}");
+        }
+    }
+
+    fn handle(&self, request: &mut Request) -> Result<Value> {
+        let body = io::read_to_string(request.as_reader())?;
+        match (request.method(), request.url()) {
+            (Method::Post, "/payments") => return self.decide(request, &serde_json::from_str(&body)?),
+            (Method::Get, "/snapshot") => return Ok(self.decisions.lock().clone().into()),
+            (Method::Post, "/restore") => self.restore(serde_json::from_str(&body)?)?,
+            (Method::Get, "/release") => self.is_held.store(false, Ordering::SeqCst),
+            (Method::Get, "/health") => {}
+            (method, path) => bail!("no route for {method} {path}"),
+        }
+        Ok(json!({}))
+    }
+
+    fn decide(&self, request: &Request, payment: &Value) -> Result<Value> {
+        let header = request.headers().iter().find(|header| header.field.equiv("decree-position"));
+        let position: u64 = header.context("find the position")?.value.as_str().parse()?;
+        let limit = self.arguments.limit;
+        let approved = payment["amount"].as_u64().context("find the amount")? <= limit;
+        let decision =
+            json!({"payment": payment, "position": position, "limit": limit, "approved": approved});
+        self.store(decision.clone())?;
+        Ok(decision)
+    }
+
+    fn restore(&self, decisions: Vec<Value>) -> Result<()> {
+        ensure!(!self.arguments.incompatible, "the decisions have an unknown format");
+        wait::until("GET /release", HOLD_TIMEOUT, || {
+            Ok((!self.is_held.load(Ordering::SeqCst)).then_some(()))
+        })?;
+        decisions.into_iter().try_for_each(|decision| self.store(decision))
+    }
+
+    fn store(&self, decision: Value) -> Result<()> {
+        if let Some(mut file) = self.file.as_ref() {
+            file.write_all(format!("{decision}\n").as_bytes())?;
+        }
+        self.decisions.lock().push(decision);
+        Ok(())
+    }
+}

@@ -1,0 +1,144 @@
+//! With `Handover`, each command is decided by the revision that was active at its position, and stays decided.
+
+mod clients;
+mod fixture;
+mod timeline;
+
+use anyhow::{Context, Result, ensure};
+use decree_e2e::client::Client;
+use decree_e2e::fixtures::agents::{Agent, is_serving, status_of};
+use decree_e2e::fixtures::guides::Backend;
+use decree_e2e::fixtures::manifests::APPROVER_PORT;
+use decree_wire::pod::CONTAINER;
+use serde_json::json;
+
+use clients::Retries;
+use fixture::{ENGINE, NEW_LIMIT, OLD_LIMIT, Release, TIMEOUT, Workload, run};
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_deployment_is_released_and_rolled_back_without_a_failed_request() -> Result<()> {
+    run(Workload::Deployment, Backend::Raft, Retries::Forbidden, lower_and_roll_back)
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_stateful_set_is_released_and_rolled_back_without_a_failed_request() -> Result<()> {
+    run(Workload::StatefulSet, Backend::Kafka, Retries::Forbidden, lower_and_roll_back)
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn recreate_keeps_every_decision_with_kafka() -> Result<()> {
+    run(Workload::Recreate, Backend::Kafka, Retries::Allowed, lower)
+}
+
+/// The final snapshot must precede the seal of the log.
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn recreate_keeps_every_decision_with_raft() -> Result<()> {
+    run(Workload::Recreate, Backend::Raft, Retries::Allowed, lower)
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn an_undo_during_the_rollout_keeps_the_decisions_of_the_only_new_pod() -> Result<()> {
+    run(Workload::Deployment, Backend::Raft, Retries::Allowed, |release| {
+        // The rollout stops at its first pod, which never counts as available.
+        let mut stalling = release.workload.manifest(NEW_LIMIT, &[]);
+        stalling["spec"]["minReadySeconds"] = json!(3600);
+        stalling["spec"]["progressDeadlineSeconds"] = json!(7200);
+        release.apply(&stalling)?;
+        release.wait_activation(NEW_LIMIT)?;
+        release.wait_role("Retired", 3)?;
+        release.wait_role("Active", 1)?;
+
+        // Unlike `kubectl rollout undo`, this also resets `minReadySeconds`. The retired pods therefore stay
+        // available, and the Deployment deletes the active one at once.
+        release.deploy(OLD_LIMIT, &[])?;
+        release.wait_activation(OLD_LIMIT)
+    })
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_revision_that_refuses_the_export_decides_nothing() -> Result<()> {
+    run(Workload::Deployment, Backend::Raft, Retries::Allowed, |release| {
+        fail_and_undo(release)?;
+        lower(release)
+    })
+}
+
+/// An `OrderedReady` StatefulSet does not replace the unready pod by itself.
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_revision_that_cannot_open_the_volume_decides_nothing() -> Result<()> {
+    run(Workload::StatefulSet, Backend::Kafka, Retries::Allowed, |release| {
+        let patch =
+            json!([{"op": "add", "path": "/spec/agents/0/rollout/timeout", "value": "20s"}]).to_string();
+        release.namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=json", "-p", &patch])?;
+        fail_and_undo(release)
+    })
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn the_old_pods_continue_when_the_new_one_is_killed_and_its_replacement_takes_over() -> Result<()> {
+    run(Workload::Deployment, Backend::Raft, Retries::Allowed, |release| {
+        let namespace = release.namespace;
+        release.deploy(NEW_LIMIT, &["--hold-restore"])?;
+        let incoming = release.wait_role("Incoming", 1)?.remove(0);
+        namespace.wait("the step Loading", TIMEOUT, || {
+            Ok((incoming.status()?["rollout"]["step"] == "Loading").then_some(()))
+        })?;
+        // A suspended sidecar cannot abort the handover itself.
+        let stopped = namespace.stop_container(&incoming.pod, CONTAINER)?;
+        namespace.kill_pod(&incoming.pod)?;
+        namespace.wait("the sidecar to exit", TIMEOUT, || Ok((!stopped.exists()).then_some(())))?;
+        release.wait_decisions()?;
+
+        namespace.wait("the replacements to finish the rollout", TIMEOUT, || {
+            for pod in namespace.agent_pods(ENGINE)?.iter().filter(|pod| !is_serving(pod)) {
+                if pod["metadata"]["deletionTimestamp"].is_null() {
+                    let address = Agent::of_pod(pod)?.address;
+                    Client::new(format!("http://{address}:{APPROVER_PORT}")).get_json("/release")?;
+                }
+            }
+            release.ensure_rolled_out(1).map(Some)
+        })?;
+        release.wait_activation(NEW_LIMIT)?;
+        release.undo()?;
+        release.wait_activation(OLD_LIMIT)
+    })
+}
+
+fn lower(release: &mut Release<'_>) -> Result<()> {
+    release.deploy(NEW_LIMIT, &[])?;
+    release.wait_activation(NEW_LIMIT)
+}
+
+fn lower_and_roll_back(release: &mut Release<'_>) -> Result<()> {
+    lower(release)?;
+    release.wait_rolled_out()?;
+    release.wait_event("HandoverCompleted")?;
+    release.undo()?;
+    release.wait_activation(OLD_LIMIT)
+}
+
+fn fail_and_undo(release: &Release<'_>) -> Result<()> {
+    let namespace = release.namespace;
+    release.deploy(NEW_LIMIT, &["--incompatible"])?;
+    namespace.wait_engine(ENGINE, "HandoverFailed", "True", TIMEOUT)?;
+    release.wait_event("HandoverAborted")?;
+    release.wait_decisions()?;
+    for pod in namespace.agent_pods(ENGINE)?.iter().filter(|pod| is_serving(pod)) {
+        let arguments = pod["spec"]["containers"][0]["args"].as_array().context("find the arguments")?;
+        ensure!(!arguments.contains(&json!("--incompatible")), "{} is ready", pod["metadata"]["name"]);
+    }
+    release.undo()?;
+    release.wait_rolled_out()?;
+    namespace.wait("HandoverFailed to clear", TIMEOUT, || {
+        let engine = namespace.get_json("decisionengine", ENGINE)?;
+        Ok((status_of(&engine, "HandoverFailed") != Some("True")).then_some(()))
+    })
+}

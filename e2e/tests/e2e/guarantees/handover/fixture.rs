@@ -1,0 +1,229 @@
+//! The release guide's engine under steady writes, and the checks that follow every scenario.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use decree_e2e::fixtures::agents::{Agent, is_serving};
+use decree_e2e::fixtures::guides::{self, Backend};
+use decree_e2e::fixtures::{manifests, s3};
+use decree_e2e::{Namespace, TestCluster};
+use serde_json::{Value, json};
+
+use super::clients::{Clients, Retries};
+use super::timeline::Timeline;
+
+const GUIDE: &str = include_str!("../../../../../docs/how-to/release.md");
+pub(super) const ENGINE: &str = "payments";
+pub(super) const TIMEOUT: Duration = Duration::from_secs(240);
+pub(super) const OLD_LIMIT: u64 = 100;
+pub(super) const NEW_LIMIT: u64 = 50;
+const PODS: usize = 3;
+/// Low enough that ordinary snapshots are taken between the handovers.
+const SNAPSHOT_EVERY: u64 = 400;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Workload {
+    /// Has rolling updates, and the snapshot source `http`.
+    Deployment,
+    /// The same with the strategy `Recreate`.
+    Recreate,
+    /// Is `OrderedReady`, and has the snapshot source `volume`.
+    StatefulSet,
+}
+
+pub(super) struct Release<'a> {
+    pub(super) namespace: &'a Namespace,
+    pub(super) workload: Workload,
+    backend: Backend,
+    clients: &'a Clients,
+    timeline: &'a Timeline,
+    /// The first position and the limit after each handover.
+    handovers: Vec<(u64, u64)>,
+}
+
+/// Runs `scenario` under steady writes, starting with the old limit, and waits for its last rollout. Then checks the
+/// decisions, before and after replacing every pod.
+pub(super) fn run(
+    workload: Workload,
+    backend: Backend,
+    retries: Retries,
+    scenario: impl FnOnce(&mut Release<'_>) -> Result<()>,
+) -> Result<()> {
+    TestCluster::of_test()?.in_namespace("handover", |namespace| {
+        Timeline::during(namespace, ENGINE, |timeline| {
+            let clients = &Clients::default();
+            let mut release =
+                Release { namespace, workload, backend, clients, timeline, handovers: Vec::new() };
+            release.start()?;
+            clients.during(&format!("http://{}", namespace.service_address(ENGINE)?), timeline, || {
+                release.wait_decisions()?;
+                scenario(&mut release)?;
+                release.wait_rolled_out()?;
+                release.wait_decisions()
+            })?;
+            release.ensure_limits()?;
+            release.ensure_state()?;
+            for agent in release.wait_rolled_out()? {
+                namespace.delete_pod(&agent.pod)?;
+                release.wait_rolled_out()?;
+            }
+            release.ensure_state().context("after replacing all pods")?;
+            clients.ensure_retries(retries)
+        })
+    })
+}
+
+impl Workload {
+    pub(super) fn manifest(self, limit: u64, flags: &[&str]) -> Value {
+        let mut manifest = manifests::approvers(ENGINE, PODS, limit, flags);
+        match self {
+            Self::Deployment => {}
+            Self::Recreate => manifest["spec"]["strategy"] = json!({"type": "Recreate"}),
+            Self::StatefulSet => {
+                manifest = manifests::with_state_volume(manifest, &["--state", "/state"]);
+                manifest["kind"] = json!("StatefulSet");
+                manifest["spec"]["serviceName"] = json!(ENGINE);
+            }
+        }
+        manifest
+    }
+}
+
+impl Release<'_> {
+    fn start(&self) -> Result<()> {
+        let mut engine = guides::examples(GUIDE)?.pop().context("find the guide's engine")?;
+        engine["spec"]["snapshots"]["everyCommands"] = json!(SNAPSHOT_EVERY);
+        if self.backend == Backend::Kafka || self.workload == Workload::Recreate {
+            self.namespace.start_s3()?;
+            engine["spec"]["snapshots"] = s3::snapshots(SNAPSHOT_EVERY);
+        }
+        if self.workload == Workload::StatefulSet {
+            engine["spec"]["agents"][0]["snapshot"] = json!({"volume": {"name": "state"}});
+        }
+        self.namespace.apply_on(engine, self.backend)?;
+        self.deploy(OLD_LIMIT, &[])?;
+        self.wait_rolled_out()?;
+        let service = self.namespace.service_client(ENGINE)?;
+        self.namespace.wait("the Service", TIMEOUT, || service.get_json("/health").map(Some)).map(drop)
+    }
+
+    pub(super) fn deploy(&self, limit: u64, flags: &[&str]) -> Result<()> {
+        self.apply(&self.workload.manifest(limit, flags))
+    }
+
+    pub(super) fn apply(&self, workload: &Value) -> Result<()> {
+        let arguments = &workload["spec"]["template"]["spec"]["containers"][0]["args"];
+        self.timeline.record("test", &format!("deploy {arguments}"));
+        self.namespace.apply(&workload.to_string()).map(drop)
+    }
+
+    pub(super) fn undo(&self) -> Result<()> {
+        self.timeline.record("test", "undo");
+        let kind = if self.workload == Workload::StatefulSet { "statefulset" } else { "deployment" };
+        self.namespace.kubectl(&["rollout", "undo", kind, ENGINE]).map(drop)
+    }
+
+    /// Waits for more decisions than can have been in flight.
+    pub(super) fn wait_decisions(&self) -> Result<()> {
+        let goal = self.clients.acknowledged() + 10;
+        self.namespace
+            .wait("more decisions", TIMEOUT, || Ok((self.clients.acknowledged() >= goal).then_some(())))
+    }
+
+    /// Waits for the next handover, and for some decisions after it. They are expected to use `limit`.
+    pub(super) fn wait_activation(&mut self, limit: u64) -> Result<()> {
+        let number = self.handovers.len() + 1;
+        let status = self
+            .namespace
+            .wait(&format!("activation {number}"), TIMEOUT, || self.status_at(number).map(Some))?;
+        self.handovers.push((status["firstPosition"].as_u64().context("find the first position")?, limit));
+        self.wait_decisions()
+    }
+
+    /// The class's entry in `status.rollouts`, if the wanted revision is active under this number.
+    fn status_at(&self, activation: usize) -> Result<Value> {
+        let status = self.namespace.get_json("decisionengine", ENGINE)?["status"]["rollouts"][0].clone();
+        let is_wanted = status["active"].is_string() && status["active"] == status["wanted"];
+        ensure!(is_wanted && status["activation"] == activation, "the engine reports {status}");
+        Ok(status)
+    }
+
+    /// Waits until exactly `count` agents have this role, and returns them.
+    pub(super) fn wait_role(&self, role: &str, count: usize) -> Result<Vec<Agent>> {
+        self.namespace.wait(&format!("{count} agents that are {role}"), TIMEOUT, || {
+            let pods = self.namespace.agent_pods(ENGINE)?;
+            let mut agents = pods.iter().map(Agent::of_pod).collect::<Result<Vec<_>>>()?;
+            agents.retain(|agent| agent.status().is_ok_and(|status| status["rollout"]["role"] == role));
+            ensure!(agents.len() == count, "{agents:?}");
+            Ok(Some(agents))
+        })
+    }
+
+    pub(super) fn wait_event(&self, reason: &str) -> Result<()> {
+        self.namespace.wait(&format!("the Event {reason}"), TIMEOUT, || {
+            Ok(self
+                .namespace
+                .list_json("events", "")?
+                .iter()
+                .any(|event| event["reason"] == reason)
+                .then_some(()))
+        })
+    }
+
+    pub(super) fn wait_rolled_out(&self) -> Result<Vec<Agent>> {
+        self.namespace
+            .wait("the rollout's end", TIMEOUT, || self.ensure_rolled_out(self.handovers.len()).map(Some))
+    }
+
+    /// Fails unless all pods are ready and active under this activation number.
+    pub(super) fn ensure_rolled_out(&self, activation: usize) -> Result<Vec<Agent>> {
+        let pods = self.namespace.agent_pods(ENGINE)?;
+        let serving = pods.iter().filter(|pod| is_serving(pod)).count();
+        ensure!(pods.len() == PODS && serving == PODS, "{serving} of {} pods are ready", pods.len());
+        let status = self.status_at(activation)?;
+        let agents = pods.iter().map(Agent::of_pod).collect::<Result<Vec<_>>>()?;
+        for agent in &agents {
+            let report = agent.status()?["rollout"].clone();
+            ensure!(
+                report["role"] == "Active" && report["revision"] == status["active"],
+                "{}: {report}",
+                agent.pod
+            );
+        }
+        if self.backend == Backend::Raft {
+            self.namespace.ensure_group(ENGINE, PODS, PODS)?;
+        }
+        Ok(agents)
+    }
+
+    /// Fails unless the limit changed exactly at the positions that the engine reported.
+    fn ensure_limits(&self) -> Result<()> {
+        for decision in self.clients.decisions() {
+            let position = decision["position"].as_u64().context("find a decision's position")?;
+            let last = self.handovers.iter().rfind(|(first, _)| *first <= position);
+            let limit = last.map_or(OLD_LIMIT, |(_, limit)| *limit);
+            ensure!(decision["limit"] == limit, "{decision} contradicts the handovers {:?}", self.handovers);
+        }
+        Ok(())
+    }
+
+    /// Fails unless every pod holds exactly the decisions that the clients received.
+    fn ensure_state(&self) -> Result<()> {
+        let (agents, acknowledged) = (self.wait_rolled_out()?, self.clients.decisions());
+        for agent in &agents {
+            let held: Vec<Value> = serde_json::from_value(agent.read_after_barrier("/snapshot")?)?;
+            let equal = held.iter().zip(&acknowledged).take_while(|(one, other)| one == other).count();
+            ensure!(
+                held == acknowledged,
+                "{} holds {} of {} decisions, and first differs with {:?} for {:?}; handovers: {:?}",
+                agent.pod,
+                held.len(),
+                acknowledged.len(),
+                held.get(equal),
+                acknowledged.get(equal),
+                self.handovers
+            );
+        }
+        self.namespace.wait_equal_digests(&agents, TIMEOUT).map(drop)
+    }
+}
