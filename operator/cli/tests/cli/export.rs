@@ -11,6 +11,8 @@ use serde_json::{Value, json};
 use crate::session::{Session, client, until};
 use crate::support::{DECREE, assert_script, assert_spent, example, run, start};
 
+mod revisions;
+
 const REPLICATE: &str = "--replicate=PUT,POST /";
 const REQUEST: &str = r#"{"method": "PUT", "path": "/limits/ann", "body": 700, "id": "limit"}"#;
 
