@@ -37,6 +37,8 @@ const MAX_REASON_CHARS: usize = 500;
 pub(crate) struct ReplicaFacts {
     /// It has caught up once, and follows the log.
     pub(crate) is_running: bool,
+    /// Its application is known to be running and to pass its health check.
+    pub(crate) has_application: bool,
     /// It would read a new note late.
     pub(crate) is_behind: bool,
     /// Its responses differ from the history or from the other agents'.

@@ -58,7 +58,9 @@ fn due(view: &View, replica: ReplicaFacts, is_renewal_due: bool) -> Option<Hando
     }
     let (can_vote, is_leaving) = (replica.is_running || replica.blocked_at.is_some(), view.is_leaving());
     if revisions.active.revision.is_none() {
-        return (can_vote && !replica.is_suspect)
+        // On a log without commands, a replica catches up even if its application never starts.
+        let has_started = replica.has_application || replica.blocked_at.is_some();
+        return (can_vote && has_started && !replica.is_suspect)
             .then(|| HandoverNote::Claim { revision: view.own.revision.clone() });
     }
     let (activation, address) = (revisions.active.number, view.own.address.clone());

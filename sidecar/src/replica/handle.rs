@@ -200,6 +200,10 @@ impl Handle {
         let has_hold = self.state.skips.borrow().withheld.is_some();
         self.with_progress(|progress| ReplicaFacts {
             is_running: progress.state == State::Running,
+            has_application: !matches!(
+                progress.application,
+                ApplicationHealth::Unknown | ApplicationHealth::Unwell(_)
+            ),
             is_behind,
             is_suspect: is_wrong || progress.suspicion.is_some(),
             blocked_at: progress.poisoned.or(progress.refused.map(|refused| refused.position)),
