@@ -47,6 +47,8 @@ pub(crate) struct ReplayCheck {
     /// The first of a snapshot's commands to which this instance responded differently.
     restore_mismatch: Option<Position>,
     reported_mismatch: Option<ReportedMismatch>,
+    /// The last command that this process has delivered from the log.
+    last_delivered: Option<Position>,
 }
 
 impl Observer for ReplayCheck {
@@ -57,6 +59,7 @@ impl Observer for ReplayCheck {
             self.history.write().push((position, status, applied.chain.prefix()), is_live, request);
         };
         if let Some((delivery, outcome)) = applied.exchange() {
+            self.last_delivered = Some(position);
             let request = || diagnosis::describe(delivery.command);
             if let Some(response) = applied.response {
                 self.history.recent.lock().push(position, response, request());
@@ -112,6 +115,7 @@ impl ReplayCheck {
             contradictions: Vec::new(),
             restore_mismatch: None,
             reported_mismatch: None,
+            last_delivered: None,
         }
     }
 
@@ -205,6 +209,8 @@ impl ReplayCheck {
         let failed = self.contradictions.iter().find(|found| !self.is_accepted(found.position));
         let mismatches = [self.restore_mismatch, self.history.read().mismatch()];
         let differs = mismatches.into_iter().flatten().find(|position| !self.is_accepted(*position));
+        // An acceptance also holds for a later attempt that replays the same commands.
+        let last = self.last_delivered.map_or(last, |delivered| delivered.min(last));
         let is_suspect = self.findings.lock().suspicion.is_some() && !self.is_accepted(last);
         (failed.map(|found| found.what.clone()))
             .or(differs.map(|position| format!("a response differs at or before position {position}")))
