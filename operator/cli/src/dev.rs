@@ -7,8 +7,9 @@
 //! ```
 //!
 //! Each class has its own front and comparison. The sidecars of all classes form one Raft group. `replay` uses the same
-//! parts for `decree replay`.
+//! parts for `decree replay`. `handover` replaces the agents with a new revision.
 
+use std::future::pending;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -16,7 +17,7 @@ use futures::future::join_all;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::signals::signaled;
+use crate::signals::{Reloads, signaled_with};
 
 mod agent;
 mod certificates;
@@ -27,6 +28,7 @@ mod configuration;
 mod console;
 mod credentials;
 mod front;
+mod handover;
 mod hook;
 mod implied;
 mod import;
@@ -37,7 +39,9 @@ mod ports;
 mod process;
 mod program;
 mod progress;
+mod relay;
 pub(crate) mod replay;
+mod router;
 mod runtime;
 mod settings;
 mod spec;
@@ -49,6 +53,7 @@ mod upstream_flags;
 use agent::Agent;
 use class::Class;
 use configuration::Configuration;
+use handover::Rollouts;
 use import::Export;
 pub(crate) use options::Options;
 use ports::Ports;
@@ -84,17 +89,41 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     let upstreams = upstreams.collect::<Result<Vec<_>>>()?;
     let configuration = Configuration::render(&spec, &state.saved, &agents, &upstreams)?;
     configuration.install(&agents)?;
+    let hands_over = configuration.launches.iter().any(|launch| launch.rollout.is_some());
+    let revision = hands_over.then(|| state.next_revision()).transpose()?;
     let mut classes = Vec::new();
     for (launch, listener) in configuration.launches.iter().zip(&listeners) {
-        classes.push(Class::new(launch, &agents, listener.local_addr()?));
+        let class = Class::new(launch, &agents, listener.local_addr()?);
+        if let Some(revision) = revision.filter(|_| launch.rollout.is_some()) {
+            handover::prepare(&class, &configuration, revision)?;
+        }
+        classes.push(class);
     }
 
     console::align(agents.iter().map(|agent| &agent.name).chain(upstreams.iter().map(|own| &own.name)));
     spec.notices.iter().chain(&configuration.notice).for_each(|notice| console::announce(notice));
     let verb = if state.is_new { "keeping the log in" } else { "resuming from" };
     console::announce(&format!("starting {} agents, {verb} {}", agents.len(), options.state_dir.display()));
-    let (stop, signaled) = (CancellationToken::new(), signaled()?);
-    let fronts = classes.iter().zip(listeners).map(|(class, listener)| serve(class, listener, &options));
+    let (stop, signaled) = (CancellationToken::new(), signaled_with(!hands_over)?);
+    let reloads = hands_over.then(Reloads::listen).transpose()?;
+    if let Some(revision) = revision {
+        let pid = std::process::id();
+        console::announce(&format!(
+            "this is revision {revision}; to hand over to edited code, run: kill -HUP {pid}"
+        ));
+    }
+    let start_timeout = Duration::from_secs(options.start_timeout);
+    let rollouts =
+        Rollouts { classes: &classes, configuration: &configuration, state: &state, start_timeout };
+    let reload = async {
+        let Some((reloads, terminal_closed)) = reloads else { return pending::<()>().await };
+        tokio::select! {
+            () = terminal_closed => {}
+            () = Box::pin(rollouts.run(reloads)) => {}
+        }
+    };
+    let fronts =
+        classes.iter().zip(listeners).map(|(class, listener)| serve(class, listener, &options, hands_over));
     let start = async {
         if let Some((export, agent)) = export.as_ref().filter(|_| state.is_importing()).zip(agents.first()) {
             console::announce(&format!("importing {}", export.file.name));
@@ -108,10 +137,21 @@ pub(crate) async fn run(options: Options) -> Result<()> {
         tokio::select! {
             biased;
             () = signaled => console::announce("stopping"),
+            () = reload => {}
             _ = join_all(fronts) => {}
         }
         monitor::wait_for_history(&agents).await;
-        if options.check_replay { check_replay(&classes, &options).await } else { Ok(()) }
+        let checked = if options.check_replay {
+            check_replay(&classes, start_timeout, signaled_with(!hands_over)?).await
+        } else {
+            Ok(())
+        };
+        let canceled = signaled_with(!hands_over)?;
+        tokio::select! {
+            () = handover::save_final_snapshots(&classes) => {}
+            () = canceled => {}
+        }
+        checked
     };
     let observe = async {
         let _stop_all = stop.clone().drop_guard();
@@ -129,9 +169,12 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     supervised.and(observed)
 }
 
-/// Checks one class at a time, so that the group keeps its quorum. Another signal cancels it.
-async fn check_replay(classes: &[Class<'_>], options: &Options) -> Result<()> {
-    let (canceled, start_timeout) = (signaled()?, Duration::from_secs(options.start_timeout));
+/// Checks one class at a time, so that the group keeps its quorum.
+async fn check_replay(
+    classes: &[Class<'_>],
+    start_timeout: Duration,
+    canceled: impl Future<Output = ()>,
+) -> Result<()> {
     let check = async {
         for class in classes {
             compare::replayed::check(class, start_timeout).await?;
@@ -145,13 +188,13 @@ async fn check_replay(classes: &[Class<'_>], options: &Options) -> Result<()> {
 }
 
 /// Serves the clients of a class, and compares its copies. Runs until dropped.
-async fn serve(class: &Class<'_>, listener: TcpListener, options: &Options) {
+async fn serve(class: &Class<'_>, listener: TcpListener, options: &Options, hands_over: bool) {
     let Class { launch, agents, statuses, .. } = class;
     let ((reads, queue), replicates) = (compare::reads::queue(), launch.apply_path.is_none());
-    let reads = (options.compare_reads && replicates && agents.len() > 1).then_some(reads);
+    let reads = (options.compare_reads && replicates && launch.copies > 1).then_some(reads);
     tokio::join!(
         Box::pin(compare::run(agents, (&launch.settings, launch.hook), queue, statuses.subscribe())),
-        front::serve(listener, agents, replicates, reads, statuses.subscribe()),
+        front::serve(listener, class, reads, hands_over),
     );
 }
 

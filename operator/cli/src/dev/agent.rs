@@ -1,6 +1,6 @@
 //! The directories, addresses and current processes of one local agent.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -10,6 +10,20 @@ use tokio::sync::Notify;
 
 use super::ports::Ports;
 use super::state::StateDir;
+
+/// The revision of a spare. It is never wanted.
+const NO_REVISION: &str = "none";
+
+/// What an agent runs beside its sidecar.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Duty {
+    /// A copy of the application, which is restarted if it fails.
+    Copy,
+    /// The first copy of a revision that is not active yet. Its failure ends the handover.
+    Candidate,
+    /// Nothing. The sidecar only votes in the group.
+    Spare,
+}
 
 /// Serializes to its entry in `agents.json`.
 #[derive(Debug, Serialize)]
@@ -24,6 +38,13 @@ pub(super) struct Agent {
     pub(super) peers: SocketAddr,
     pub(super) application_pid: Cell<Option<u32>>,
     pub(super) sidecar_pid: Cell<Option<u32>>,
+    /// `None` in a class without handovers.
+    pub(super) revision: RefCell<Option<String>>,
+    #[serde(skip)]
+    pub(super) duty: Cell<Duty>,
+    /// What a candidate's application did, such as "exited with status 1".
+    #[serde(skip)]
+    pub(super) failure: RefCell<Option<String>>,
     /// The application is about to be started, or has not opened its port since.
     #[serde(skip)]
     pub(super) is_starting: Cell<bool>,
@@ -56,6 +77,9 @@ impl Agent {
                 peers,
                 application_pid: Cell::default(),
                 sidecar_pid: Cell::default(),
+                revision: RefCell::default(),
+                duty: Cell::new(Duty::Copy),
+                failure: RefCell::default(),
                 is_starting: Cell::new(true),
                 replace: Notify::new(),
                 socket_dir: sockets.join(&name),
@@ -69,6 +93,22 @@ impl Agent {
             agents.push(agent);
         }
         Ok(agents)
+    }
+
+    /// Takes effect when the agent starts, or is replaced.
+    pub(super) fn assign(&self, duty: Duty, revision: u64) {
+        self.duty.set(duty);
+        self.failure.take();
+        self.revision.replace(Some(if self.is_spare() { NO_REVISION.into() } else { revision.to_string() }));
+    }
+
+    pub(super) fn is_spare(&self) -> bool {
+        self.duty.get() == Duty::Spare
+    }
+
+    /// The sidecar's Unix socket.
+    pub(super) fn socket(&self) -> PathBuf {
+        self.socket_dir.join(Path::new(decree_wire::pod::path::SOCKET).file_name().unwrap_or_default())
     }
 
     pub(super) fn config_dir(&self) -> PathBuf {

@@ -20,11 +20,10 @@ mod commands;
 pub(super) mod difference;
 mod json;
 pub(super) mod reads;
-pub(super) mod relay;
 pub(super) mod replayed;
 mod report;
 pub(super) mod response;
-mod sample;
+pub(super) mod sample;
 mod state;
 
 use report::Reports;

@@ -23,17 +23,20 @@ use decree_wire::group::Durability;
 use decree_wire::hook::Runtime;
 use decree_wire::identity::Peer;
 use decree_wire::position::{Incarnation, Position};
+use decree_wire::rollout::Rollout;
 use decree_wire::settings::{ClassSettings, Settings};
 
 use super::agent::Agent;
 use super::certificates::Authority;
 use super::program::Program;
 use super::spec::LocalSpec;
-use super::state::{Saved, remove_dir};
+use super::state::{Saved, remove_dir, write};
 use super::upstream::LocalUpstream;
 
 /// The CA certificate, the agent's certificate and its key.
 const IDENTITY_FILES: [&str; 3] = ["peers-ca.crt", "peer.crt", "peer.key"];
+/// What a drain takes besides the final snapshot.
+const DRAIN_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct Configuration {
@@ -60,6 +63,21 @@ pub(super) struct Launch {
     pub(super) version: u32,
     pub(super) hook: Option<Runtime>,
     pub(super) environment: Vec<(String, String)>,
+    /// The number of agents that run the program. Any other is a spare.
+    pub(super) copies: usize,
+    /// Set if the rollout strategy is `Handover`.
+    pub(super) rollout: Option<Rollout>,
+}
+
+impl Launch {
+    pub(super) fn handover_timeout(&self) -> Duration {
+        Duration::from_millis(self.rollout.as_ref().map_or(0, |rollout| rollout.timeout_ms))
+    }
+
+    /// How long the sidecars of a class with handovers may take to drain.
+    pub(super) fn termination_grace(&self) -> Duration {
+        self.handover_timeout() + DRAIN_TIME
+    }
 }
 
 impl Configuration {
@@ -105,6 +123,8 @@ impl Configuration {
                 version: engine.version.unwrap_or(1),
                 hook: class.app.deterministic.as_ref().map(|hook| hook.runtime.into()),
                 environment: variables.clone().map(|own| (own.name.clone(), own.value.clone())).collect(),
+                copies: local.copies.into(),
+                rollout: extensions.rollouts.get(&local.name).cloned(),
             });
         }
         Ok(Self { document, extensions, notice, files, launches })
@@ -128,6 +148,19 @@ impl Configuration {
     /// The settings that the leader appends to the log, unless it has them.
     pub(super) fn settings(&self) -> Option<&Settings> {
         Some(&self.document.group.as_ref()?.fixed.as_ref()?.settings)
+    }
+
+    /// Tells the `agents` of a class which revision should be active. Its number is also the generation.
+    pub(super) fn set_wanted(&self, launch: &Launch, agents: &[Agent], revision: Option<u64>) -> Result<()> {
+        let mut extensions = self.extensions.clone();
+        if let Some((rollout, revision)) = extensions.rollouts.get_mut(&launch.class).zip(revision) {
+            (rollout.wanted, rollout.generation) = (Some(revision.to_string()), revision);
+        }
+        let whole: serde_json::Value = serde_json::from_slice(&extensions.encode_with(&self.document)?)?;
+        agents.iter().try_for_each(|agent| {
+            write(&agent.config_dir(), document::FILE, &whole)
+                .with_context(|| format!("cannot write the configuration of {}", agent.name))
+        })
     }
 
     /// Replaces each agent's configuration directory.

@@ -1,23 +1,20 @@
 //! The address for clients. Like a Service, it spreads connections over the ready agents.
 
 use std::io::ErrorKind;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use super::agent::Agent;
-use super::class::Statuses;
-use super::compare::{reads, relay};
+use super::class::Class;
+use super::compare::reads;
+use super::relay;
+use super::router::Router;
 
 /// Each connection takes two file descriptors, of usually 1,024. Further clients wait to be accepted.
 const MAX_CONNECTIONS: usize = 400;
-/// How long a connection waits for a ready agent. It then goes to any sidecar, whose 503 explains the problem.
-const READY_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Binds `HOST:PORT`, or `PORT` or `:PORT` on localhost.
@@ -30,26 +27,23 @@ pub(super) async fn listen(address: &str) -> Result<TcpListener> {
     })
 }
 
-/// Runs until dropped. Clients of a class with `apply` call the application itself, which proposes the commands.
-/// With `reads`, requests are relayed one by one, so that they can be compared.
+/// Runs until dropped. Requests are relayed one by one if they are compared, or if a connection may have to move to
+/// another agent or be held back.
 pub(super) async fn serve(
     listener: TcpListener,
-    agents: &[Agent],
-    replicates: bool,
+    class: &Class<'_>,
     reads: Option<reads::Handle>,
-    statuses: watch::Receiver<Statuses>,
+    hands_over: bool,
 ) {
-    let target =
-        |(index, agent): (usize, &Agent)| (index, if replicates { agent.proxy } else { agent.application });
-    let mut targets: Vec<_> = agents.iter().enumerate().map(target).collect();
-    let mut connections = JoinSet::new();
+    let relays = hands_over || reads.is_some();
+    let (mut connections, mut next) = (JoinSet::new(), 0);
     loop {
         tokio::select! {
             Some(_) = connections.join_next() => {}
             accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
                 Ok((client, _)) => {
-                    connections.spawn(forward(client, targets.clone(), reads.clone(), statuses.clone()));
-                    targets.rotate_left(1);
+                    connections.spawn(forward(client, class.router.clone(), next, relays, reads.clone()));
+                    next = (next + 1) % class.agents.len();
                 }
                 Err(_) => sleep(ACCEPT_RETRY_DELAY).await,
             },
@@ -59,21 +53,17 @@ pub(super) async fn serve(
 
 async fn forward(
     mut client: TcpStream,
-    mut targets: Vec<(usize, SocketAddr)>,
+    router: Router,
+    preferred: usize,
+    relays: bool,
     reads: Option<reads::Handle>,
-    mut statuses: watch::Receiver<Statuses>,
 ) -> Result<()> {
-    let any_ready = |statuses: &Statuses| statuses.iter().flatten().any(|status| status.ready);
-    drop(timeout(READY_TIMEOUT, statuses.wait_for(any_ready)).await);
-    targets.sort_by_key(|(index, _)| !statuses.borrow()[*index].as_ref().is_some_and(|status| status.ready));
-    let addresses: Vec<_> = targets.into_iter().map(|(_, address)| address).collect();
-    let mut agent = timeout(READY_TIMEOUT, TcpStream::connect(&addresses[..])).await??;
-    client.set_nodelay(true).and(agent.set_nodelay(true))?;
-    if let Some(reads) = reads
-        && !relay::is_http2(&client).await?
-    {
-        return relay::run(client, agent, reads).await;
+    client.set_nodelay(true)?;
+    if relays && !relay::is_http2(&client).await? {
+        return relay::run(client, router, preferred, reads).await;
     }
+    let mut lease = router.lease(preferred).await;
+    let mut agent = lease.connect().await?;
     tokio::io::copy_bidirectional(&mut client, &mut agent).await?;
     Ok(())
 }

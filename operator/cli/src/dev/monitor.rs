@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use decree_wire::heartbeat::reason;
+use decree_wire::rollout::Step;
 use decree_wire::settings::Settings;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::agent::Agent;
+use super::agent::{Agent, Duty};
 use super::class::{Class, Statuses};
 use super::console::announce;
 use super::progress::Progress;
@@ -24,7 +25,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 const PROBLEM_DELAY: Duration = Duration::from_secs(5);
 
 /// Problems that do not go away by themselves, and are reported at once.
-const FINAL_PROBLEMS: [&str; 5] = [
+const FINAL_PROBLEMS: [&str; 6] = [
+    reason::HANDOVER_FAILED,
     reason::POISONED,
     reason::NOT_DETERMINISTIC,
     reason::HISTORY_MISMATCH,
@@ -48,7 +50,7 @@ pub(super) async fn run(
     let (mut awaited_settings, mut advised_flags) = (settings.filter(|_| !state.is_new), BTreeSet::new());
     let mut hook_reported = vec![false; classes.len()];
     loop {
-        let statuses =
+        let mut statuses =
             join_all(agents.iter().zip(&mut connections).map(|(agent, open)| poll(agent, open))).await;
         // Before a halt is announced, so that the advised --skip finds it.
         let mut progress = updated_progress(state, agents.iter().copied().zip(&statuses));
@@ -71,11 +73,16 @@ pub(super) async fn run(
         {
             settings::wait_until_current(api, position, wanted).await;
         }
+        let mut first = 0;
+        for class in classes {
+            class.filter(&mut statuses[first..first + class.agents.len()]);
+            first += class.agents.len();
+        }
         report_dropped_credentials(&statuses, &mut advised_flags);
         for ((agent, reporter), status) in agents.iter().zip(&mut reporters).zip(&statuses) {
             reporter.update(agent, &status.clone().unwrap_or_default(), state, has_started);
         }
-        if !has_started && are_ready(&statuses) {
+        if !has_started && are_ready(agents.iter().copied(), &statuses) {
             has_started = true;
             announce_addresses(classes, upstreams);
         }
@@ -86,7 +93,7 @@ pub(super) async fn run(
                 class.ready_at.get_or_init(|| ready.position().unwrap_or_default());
             }
             report_missing_hook(class, &own, is_reported).await;
-            class.statuses.send_replace(own);
+            class.publish(own);
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -136,12 +143,14 @@ pub(super) async fn save_last_progress(agents: &[Agent], state: &StateDir) {
     save_progress(state, updated_progress(state, agents.iter().zip(&statuses)));
 }
 
-fn are_ready(statuses: &Statuses) -> bool {
-    statuses.iter().all(|status| status.as_ref().is_some_and(|status| status.ready))
+fn are_ready<'a>(agents: impl Iterator<Item = &'a Agent>, statuses: &Statuses) -> bool {
+    agents
+        .zip(statuses)
+        .all(|(agent, status)| agent.is_spare() || status.as_ref().is_some_and(|own| own.ready))
 }
 
 fn announce_addresses(classes: &[Class<'_>], upstreams: &[LocalUpstream]) {
-    for agent in classes.iter().flat_map(|class| class.agents) {
+    for agent in classes.iter().flat_map(|class| class.agents).filter(|agent| !agent.is_spare()) {
         announce(&format!(
             "{}: application on {}, sidecar API on {}",
             agent.name, agent.application, agent.api
@@ -167,7 +176,7 @@ async fn report_missing_hook(class: &Class<'_>, statuses: &Statuses, is_reported
         announce(&format!("{}: {why}", trouble.reason));
         *is_reported = true;
     }
-    *is_reported &= !are_ready(statuses);
+    *is_reported &= !are_ready(class.agents.iter(), statuses);
 }
 
 /// Waits until the next run can check its replay against every response that a client has received.
@@ -230,6 +239,10 @@ impl Reporter {
         }
         (self.was_ready, self.was_leader) = (status.ready, status.is_leader());
         let troubles = status.troubles.iter().filter(|trouble| match trouble.reason.as_str() {
+            _ if agent.is_spare() => false,
+            reason::RETIRED | "Draining" => false,
+            // `handover` reports on a candidate.
+            reason::AWAITING_HANDOVER | reason::HANDOVER_FAILED => agent.duty.get() == Duty::Copy,
             reason::SNAPSHOTS_MOVED | reason::HOOK_NOT_LOADED | reason::CREDENTIALS_DROPPED => false,
             reason::IMPORT_PENDING | reason::WRITES_STOPPED => false,
             // The supervisor reports an application that exceeds --start-timeout.
@@ -263,15 +276,42 @@ impl Reporter {
                     ));
                 }
                 (_, reason::HISTORY_MISMATCH) => {
-                    let (what, command) = trouble.message.rsplit_once(" run: ").unwrap_or_default();
-                    let position = command.rsplit('=').next().unwrap_or_default();
-                    let (reason, flag) = (&trouble.reason, "--accept-replay");
                     announce(&format!(
-                        "{name} has halted: {reason}: {what} run decree dev again with {flag} {position}."
+                        "{name} has halted: {}: {}",
+                        trouble.reason,
+                        explain_mismatch(&trouble.message, status)
+                    ));
+                }
+                (_, reason::AWAITING_HANDOVER) => {
+                    announce(&format!("{name} waits for the state of the previous revision"));
+                }
+                (_, reason::HANDOVER_FAILED) => {
+                    let failure = status.rollout.as_ref().and_then(|report| report.failure.as_ref());
+                    announce(&format!(
+                        "{name} cannot take over the state: {}. Fix the application and send SIGHUP, or run decree \
+                         dev again with --reset to delete the log.",
+                        failure.map_or("the handover was aborted", |failure| failure.why.as_str())
                     ));
                 }
                 _ => announce(&format!("{name}: {}: {}", trouble.reason, trouble.message)),
             }
         }
     }
+}
+
+/// Replaces the advice in a `HistoryMismatch`. Locally, earlier code comes back as a new revision.
+fn explain_mismatch(message: &str, status: &Status) -> String {
+    let (what, command) = message.rsplit_once(" run: ").unwrap_or_default();
+    let accept = format!(
+        "run decree dev again with --accept-replay {}.",
+        command.rsplit('=').next().unwrap_or_default()
+    );
+    if status.rollout.as_ref().is_none_or(|report| report.step != Some(Step::Replaying)) {
+        return format!("{what} {accept}");
+    }
+    let (difference, _) = what.split_once(". ").unwrap_or((what, ""));
+    format!(
+        "{difference}. Run decree dev again with the earlier code, then edit it and send SIGHUP. To accept the \
+         difference, {accept}"
+    )
 }

@@ -76,6 +76,10 @@ pub(crate) struct Options {
     /// Leave this JSON field out of the state check: '/runs/*/duration'. Repeat it for several
     #[arg(long, value_name = "POINTER", value_parser = parse_pointer)]
     pub(super) state_check_ignore: Vec<String>,
+    /// At SIGHUP, start the command again and hand the state over to it, without a replay. Needs snapshot.http or
+    /// snapshot.volume
+    #[arg(long)]
+    pub(super) handover: bool,
     /// Repeat each read on all copies at one position, and compare the responses
     #[arg(long)]
     pub(super) compare_reads: bool,

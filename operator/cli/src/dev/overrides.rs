@@ -17,6 +17,7 @@ pub(super) fn are_set(options: &Options) -> bool {
     let extends_lists = !(store_header.is_empty() && digest_ignore.is_empty() && except.is_empty());
     deterministic.is_some()
         || state_check.is_some()
+        || options.handover
         || extends_lists
         || !options.state_check_ignore.is_empty()
 }
@@ -25,6 +26,14 @@ pub(super) fn are_set(options: &Options) -> bool {
 pub(super) fn apply(options: &Options, class: &mut Value) -> Result<()> {
     if let Some(runtime) = options.deterministic {
         class["app"]["deterministic"] = json!({"runtime": runtime.to_string()});
+    }
+    if options.handover {
+        ensure!(
+            class.get("snapshot").is_some_and(Value::is_object),
+            "--handover needs a snapshot of the application's state. Pass a manifest with spec.snapshots, and with \
+             snapshot.http or snapshot.volume in the class, with -f."
+        );
+        class["rollout"]["strategy"] = json!("Handover");
     }
     if let Some(path) = &options.state_check {
         class["app"]["stateCheck"] = json!({"path": path, "every": format!("{STATE_CHECK_INTERVAL:?}")});
@@ -96,6 +105,16 @@ mod tests {
         assert!(applied("--deterministic python", class.clone()).unwrap().get("replicate").is_none());
         let error = applied("--digest-ignore /a", class).unwrap_err();
         assert!(error.to_string().starts_with("--digest-ignore needs a class with replicate"));
+    }
+
+    #[test]
+    fn a_handover_needs_a_snapshot_source_and_keeps_the_timeout() {
+        assert!(applied("--handover", json!({})).unwrap_err().to_string().contains("snapshot.http"));
+        let class = json!({"snapshot": {"volume": {"name": "data"}}, "rollout": {"timeout": "9s"}});
+        assert_eq!(
+            applied("--handover", class).unwrap()["rollout"],
+            json!({"strategy": "Handover", "timeout": "9s"})
+        );
     }
 
     #[test]

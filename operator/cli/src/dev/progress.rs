@@ -30,6 +30,8 @@ struct AgentProgress {
     /// The command that blocked the agent, until the agent passes it.
     blocked_at: Option<u64>,
     snapshot: Option<SnapshotReport>,
+    /// The snapshot from which the active revision of its class started.
+    origin: Option<Position>,
 }
 
 impl Progress {
@@ -46,6 +48,7 @@ impl Progress {
         agent.blocked_at =
             status.blocked_at().or(agent.blocked_at).filter(|at| Some(*at) > status.position());
         agent.snapshot = status.newest_snapshot().or(agent.snapshot);
+        agent.origin = agent.origin.max(status.rollout.as_ref().and_then(|report| report.active.origin));
         let blocking = self.blocking();
         self.unaffected.retain(|position, _| blocking.contains(position));
     }
@@ -75,7 +78,10 @@ impl Progress {
         let applied: Vec<_> = applied.map(|(name, _)| name.clone()).collect();
         let stranded = self.stranded(Position(position), is_imported);
         let unblocked = (!self.blocking().contains(&position)).then_some(Refusal::NotBlocked);
-        if let Some(refusal) = Refusal::find(skipped, &stranded, &applied).or(unblocked) {
+        let past = self.agents.values().filter(|agent| agent.origin >= Some(Position(position)));
+        let past = Vec::from_iter(past.map(|agent| agent.class.as_str()).collect::<BTreeSet<_>>());
+        let handed_over = (!past.is_empty()).then_some(Refusal::HandedOver(&past));
+        if let Some(refusal) = handed_over.or(Refusal::find(skipped, &stranded, &applied)).or(unblocked) {
             let remedy = match refusal {
                 Refusal::NotBlocked => "Run decree dev without --skip until it names a position to skip.",
                 _ => {
@@ -157,6 +163,14 @@ mod tests {
             progress.unaffected.insert(7, vec!["a".into()]);
             assert_eq!(progress.permit_skip(7, 0, false).unwrap(), None);
         }
+    }
+
+    #[test]
+    fn a_command_before_a_handover_stays_even_if_that_class_did_not_receive_it() {
+        let handed_over = json!({"replica": {"position": 9}, "rollout": {"active": {"origin": 7}}});
+        let mut progress = after(&[[handed_over, blocked()]]);
+        progress.unaffected.insert(7, vec!["a".into()]);
+        assert!(refusal(&progress).contains("the active revision of class a started from"));
     }
 
     #[test]

@@ -31,6 +31,8 @@ pub(super) struct LocalSpec {
 pub(super) struct LocalClass {
     pub(super) name: String,
     pub(super) program: Program,
+    pub(super) copies: u8,
+    /// The copies, and the spare that an only copy needs for a handover.
     pub(super) agents: u8,
     pub(super) listen: String,
 }
@@ -50,7 +52,7 @@ impl LocalSpec {
         let engines = objects.iter().filter(|object| object.kind() == ENGINE).collect();
         let object = choose(engines, |object| object.name(), options.engine.as_deref(), "engine")?;
         let declared = object.engine().map_err(|errors| invalid(object, &errors))?.spec.agents;
-        let classes = local_classes(&declared, options)?;
+        let mut classes = local_classes(&declared, options)?;
         export.map_or(Ok(()), |export| ensure_exported(&classes, &declared, export))?;
 
         let mut changed =
@@ -79,7 +81,7 @@ impl LocalSpec {
 
         if options.check_replay {
             ensure!(
-                classes.iter().all(|class| class.agents > 1),
+                classes.iter().all(|class| class.copies > 1),
                 "--check-replay needs at least two agents in each class"
             );
             for check in engine.spec.agents.iter_mut().filter_map(|class| class.app.state_check.as_mut()) {
@@ -104,6 +106,9 @@ impl LocalSpec {
         notices.extend(manifest::warnings(&engine.spec).iter().map(|text| format!("warning: {text}")));
         localize(&mut engine, &mut notices);
         adjust(&mut engine.spec);
+        for (class, agent) in classes.iter_mut().zip(&engine.spec.agents) {
+            class.agents += u8::from(class.copies == 1 && agent.handover().is_some());
+        }
         let mut secrets = secrets.into_iter().map(|(name, data)| (name, Some(data))).collect();
         read_secrets(&engine, &objects, &mut secrets)?;
         let spec = Self { engine, classes, group, secrets, notices };
@@ -148,6 +153,7 @@ fn local_classes(declared: &[Agent], options: &Options) -> Result<Vec<LocalClass
         };
         ensure!(classes.iter().all(|class| class.name != name), "class {name} has more than one --run");
         classes.push(LocalClass {
+            copies: options.agents(&name),
             agents: options.agents(&name),
             listen: options.listen(&name, index),
             name,
@@ -167,7 +173,7 @@ fn ensure_reads_can_be_compared(agents: &[Agent], classes: &[LocalClass]) -> Res
         replicating.peek().is_some(),
         "--compare-reads needs a class with replicate, and this one has apply. Use --state-check."
     );
-    ensure!(replicating.any(|(_, class)| class.agents > 1), "--compare-reads needs at least two agents");
+    ensure!(replicating.any(|(_, class)| class.copies > 1), "--compare-reads needs at least two agents");
     Ok(())
 }
 

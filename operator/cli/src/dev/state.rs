@@ -3,6 +3,7 @@
 //! ```text
 //!   decree.json      the group's identity, peer ports, export, skipped commands and accepted differences
 //!   progress.json    how far each agent got, which decides on --skip
+//!   revision.json    the number of the last revision that was started
 //!   spec.json        the part of the engine's spec that an export carries
 //!   agents.json      the running agents' addresses and process IDs
 //!   upstreams.json   the same for the programs of --run-upstream
@@ -33,7 +34,10 @@ const SEVERAL_CLASSES_FORMAT: u32 = 2;
 const IMPORT_FORMAT: u32 = 3;
 const SAVED: &str = "decree.json";
 const PROGRESS: &str = "progress.json";
-const PROGRESS_FORMAT: u32 = 1;
+/// Format 2 adds the origin of each agent's revision.
+const PROGRESS_FORMAT: u32 = 2;
+const REVISION: &str = "revision.json";
+const REVISION_FORMAT: u32 = 1;
 const SPEC: &str = "spec.json";
 const AGENTS: &str = "agents.json";
 const UPSTREAMS: &str = "upstreams.json";
@@ -53,6 +57,12 @@ struct SavedProgress {
     /// The [`Saved::id`] of the log that it describes.
     id: String,
     progress: Progress,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SavedRevision {
+    format: u32,
+    last: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -106,6 +116,7 @@ impl StateDir {
             let is_new = found.is_none();
             let mut saved = found.map_or_else(|| Saved::new(spec, export, ports), Ok)?;
             saved.ensure_same_export(export)?;
+            saved.add_spares(spec, ports)?;
             saved.ensure_same_agents(spec)?;
             saved.update(options, is_new)?;
             // A backtest has an export but no --from, and may cross handovers.
@@ -165,6 +176,25 @@ impl StateDir {
         written
             .inspect_err(|_| drop(fs::remove_file(&path)))
             .with_context(|| format!("cannot write {PROGRESS}"))
+    }
+
+    /// A number that no revision on this log has had.
+    pub(super) fn next_revision(&self) -> Result<u64> {
+        let next = || {
+            let mut saved = match fs::read(self.root.join(REVISION)) {
+                Err(error) if error.kind() == ErrorKind::NotFound => {
+                    SavedRevision { format: REVISION_FORMAT, last: 0 }
+                }
+                bytes => serde_json::from_slice(&bytes?)?,
+            };
+            ensure!(saved.format == REVISION_FORMAT, "another version of decree wrote it");
+            saved.last = saved.last.saturating_add(1);
+            write(&self.root, REVISION, &saved)?;
+            // With a repeated number, new code would replay the commands of the old.
+            File::open(&self.root)?.sync_all()?;
+            anyhow::Ok(saved.last)
+        };
+        next().with_context(|| format!("cannot update {}", self.root.join(REVISION).display()))
     }
 
     pub(super) fn agent_dir(&self, name: &str) -> PathBuf {
@@ -250,7 +280,22 @@ impl Saved {
         Ok(())
     }
 
-    /// The members of a local group never change.
+    /// Adds the spare of each class that had one agent before it used handovers. The leader adds it to the group.
+    fn add_spares(&mut self, spec: &LocalSpec, ports: &mut Ports) -> Result<()> {
+        for class in spec.classes.iter().filter(|class| class.agents > class.copies) {
+            let is_own = |name: &str| self.classes.is_empty() || name == class.name;
+            let own = self.agents().into_iter().enumerate().filter(|(_, (_, name))| is_own(name));
+            let own: Vec<_> = own.map(|(index, _)| index).collect();
+            let [only] = own[..] else { continue };
+            // `Agent::create_all` reports a port that is in use.
+            self.peer_ports.iter().for_each(|port| drop(ports.keep(*port)));
+            self.peer_ports.insert((only + 1).min(self.peer_ports.len()), ports.choose()?.port());
+            self.classes.entry(class.name.clone()).and_modify(|count| *count += 1);
+        }
+        Ok(())
+    }
+
+    /// Apart from spares, the members of a local group never change.
     fn ensure_same_agents(&self, spec: &LocalSpec) -> Result<()> {
         const RESET: &str = "or --reset to delete the log";
         let agents = self.peer_ports.len();
@@ -310,13 +355,15 @@ fn read(root: &Path, reset: bool) -> Result<Option<Saved>> {
     for (name, _) in saved.agents() {
         remove_dir(&root.join(name))?;
     }
+    // If it stays, the new log only continues the numbering.
+    let _ = fs::remove_file(root.join(REVISION));
     Ok(None)
 }
 
 fn read_progress(root: &Path, saved: &Saved) -> Option<Progress> {
     let SavedProgress { format, id, progress } =
         serde_json::from_slice(&fs::read(root.join(PROGRESS)).ok()?).ok()?;
-    (format == PROGRESS_FORMAT && id == saved.id).then_some(progress)
+    ((1..=PROGRESS_FORMAT).contains(&format) && id == saved.id).then_some(progress)
 }
 
 /// Deletes a directory if it exists.
@@ -328,7 +375,7 @@ pub(super) fn remove_dir(path: &Path) -> Result<()> {
 }
 
 /// Replaces a file atomically.
-fn write(root: &Path, name: &str, value: &impl Serialize) -> Result<()> {
+pub(super) fn write(root: &Path, name: &str, value: &impl Serialize) -> Result<()> {
     let mut file = tempfile::NamedTempFile::new_in(root)?;
     writeln!(file, "{}", serde_json::to_string_pretty(value)?)?;
     file.as_file().sync_all()?;

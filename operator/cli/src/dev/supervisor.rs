@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
+use decree_wire::rollout::REVISION_VARIABLE;
 use http::Method;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::agent::Agent;
+use super::agent::{Agent, Duty};
 use super::configuration::Launch;
 use super::process::{self, Process, TERMINATION_GRACE};
 use super::state::remove_dir;
@@ -113,7 +114,9 @@ impl<'a> Supervisor<'a> {
         pod: &CancellationToken,
     ) -> Result<()> {
         let (name, files) = (&self.agent.name, self.agent.files_dir());
-        if self.launch.has_volume {
+        if self.agent.is_spare() {
+            pod.cancelled().await;
+        } else if self.launch.has_volume {
             let mut wait =
                 Process::spawn(process::own("wait-volume").arg(&files).arg(uid), name, str::to_owned)?;
             pod.run_until_cancelled(wait.exited()).await;
@@ -134,7 +137,20 @@ impl<'a> Supervisor<'a> {
                 pod.cancelled().await;
                 break;
             }
+            if pod.is_cancelled() {
+                break;
+            }
+            if self.agent.duty.get() == Duty::Candidate {
+                self.agent.failure.replace(Some(cause));
+                pod.cancelled().await;
+                break;
+            }
             console::announce(&format!("{name}: the application {cause}; restarting and rebuilding it"));
+            if let Some(revision) = &*self.agent.revision.borrow() {
+                console::announce(&format!(
+                    "{name} runs the code now on disk as revision {revision}. If you have edited it, send SIGHUP."
+                ));
+            }
             if started.elapsed() > MAX_BACKOFF {
                 self.backoff.replace(restart_delays());
             }
@@ -166,7 +182,7 @@ impl<'a> Supervisor<'a> {
             status = application.exited() => (process::describe(status?), true),
             cause = unfit => (cause, false),
         };
-        if self.has_listened.get() {
+        if self.has_listened.get() || self.agent.duty.get() != Duty::Copy {
             return Ok(cause);
         }
         let (name, program) = (&self.agent.name, &self.launch.program);
@@ -208,7 +224,9 @@ impl<'a> Supervisor<'a> {
         let filter = if self.verbose { "info,openraft=error" } else { FATAL_ERRORS };
         command.env("DECREE_LOG", std::env::var_os("DECREE_LOG").unwrap_or(filter.into()));
         command.envs(launch.environment.iter().cloned()).arg("--");
-        let flags: [(&str, Option<OsString>); 16] = [
+        command.envs(agent.revision.borrow().clone().map(|revision| (REVISION_VARIABLE, revision)));
+        let grace = launch.rollout.is_some().then(|| launch.termination_grace().as_secs().to_string());
+        let flags: [(&str, Option<OsString>); 17] = [
             ("--pod", Some(agent.name.clone().into())),
             ("--pod-uid", Some(uid.into())),
             ("--class", Some(agent.class.clone().into())),
@@ -218,6 +236,7 @@ impl<'a> Supervisor<'a> {
             ("--apply-path", launch.apply_path.clone().map(Into::into)),
             ("--apply-batch", launch.apply_batch.clone().map(Into::into)),
             ("--command-version", Some(launch.version.to_string().into())),
+            ("--grace-seconds", grace.map(Into::into)),
             ("--document", Some(agent.config_dir().into())),
             ("--state", Some(agent.log_dir().into())),
             ("--run", Some(agent.socket_dir.clone().into())),

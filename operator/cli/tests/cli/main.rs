@@ -10,6 +10,7 @@ mod dev;
 mod dev_classes;
 mod dev_divergence;
 mod dev_errors;
+mod dev_handover;
 mod dev_replay;
 mod dev_skip;
 mod export;

@@ -47,12 +47,12 @@ pub(in crate::dev) fn queue() -> (Handle, Queue) {
 
 impl Handle {
     /// Waits while reads are being compared: at most [`MAX_HOLD`] and [`READ_TIMEOUT`].
-    pub(super) async fn pass_gate(&self) {
+    pub(in crate::dev) async fn pass_gate(&self) {
         drop(self.gate.lock().await);
     }
 
     /// Queues a request that is known to be a read. It is dropped if the queue is full.
-    pub(super) fn compare(&self, read: Request<Bytes>) {
+    pub(in crate::dev) fn compare(&self, read: Request<Bytes>) {
         let _ = self.reads.try_send(read);
     }
 }

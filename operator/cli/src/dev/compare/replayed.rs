@@ -30,6 +30,11 @@ pub(in crate::dev) async fn check(class: &Class<'_>, start_timeout: Duration) ->
         launch.settings.has_digest() || launch.has_state_check,
         "with digest None, there is nothing to compare. Pass --state-check PATH."
     );
+    let revision = fresh.revision.borrow().clone();
+    ensure!(
+        agents.iter().all(|agent| *agent.revision.borrow() == revision),
+        "the last handover did not complete, so a fresh copy would run other code than the live ones"
+    );
     let (name, reports) = (&fresh.name, Reports::new(agents, launch.hook).await);
     announce(&format!("replaying the history into a fresh {name} (Ctrl-C to cancel)"));
     let settled = replace(class, fresh, start_timeout + STALL_TIMEOUT).await?;

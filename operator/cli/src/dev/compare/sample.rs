@@ -25,7 +25,7 @@ use crate::dev::agent::Agent;
 use crate::dev::class::Statuses;
 use crate::sidecar::Connection;
 
-pub(super) const MAX_RESPONSE_BYTES: usize = 8 << 20;
+pub(in crate::dev) const MAX_RESPONSE_BYTES: usize = 8 << 20;
 /// A copy that takes longer to catch up is left out.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The sidecars append entries of their own, so the position can move although writes are held.

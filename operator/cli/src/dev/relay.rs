@@ -1,9 +1,9 @@
-//! Relays a client's HTTP/1 connection to one sidecar, and queues the requests that turn out to be reads.
+//! Relays a client's HTTP/1 connection request by request, and queues those that turn out to be reads for comparison.
+//! The connection stays with one agent for as long as the router chooses it.
 //!
 //! Only the sidecar knows which requests it orders, given `except`, forms and method overrides. Its response tells:
 //! that to a command has a position. So a command is never sent twice, and the client gets the usual response.
 
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -23,38 +23,44 @@ use tokio::net::TcpStream;
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::{Instant, timeout};
 
-use super::reads::Handle;
-use super::sample::MAX_RESPONSE_BYTES;
+use super::compare::reads::Handle;
+use super::compare::sample::MAX_RESPONSE_BYTES;
+use super::router::{Lease, Router};
 
 /// A read with a larger body is relayed, but not compared.
 const MAX_REQUEST_BYTES: usize = 256 << 10;
 /// A read that takes longer, such as a subscription or a long poll, is not compared either.
 const MAX_READ_TIME: Duration = Duration::from_secs(3);
-/// The time limit for connecting, and for a client's next request.
+/// The time limit for a client's next request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Whether the client speaks HTTP/2 without an upgrade, as gRPC does.
-pub(in crate::dev) async fn is_http2(client: &TcpStream) -> Result<bool> {
+pub(super) async fn is_http2(client: &TcpStream) -> Result<bool> {
     let mut start = [0; 4];
     timeout(IDLE_TIMEOUT, client.peek(&mut start)).await??;
     Ok(&start == b"PRI ")
 }
 
 struct Relay {
-    sidecar: SocketAddr,
-    sender: Mutex<SendRequest<Recording>>,
+    router: Router,
+    /// The index of the last request's agent, and the connection to it.
+    agent: Mutex<(usize, Option<SendRequest<Recording>>)>,
     /// Both sides of a connection that has switched protocols.
     upgrade: Mutex<Option<(OnUpgrade, OnUpgrade)>>,
-    reads: Handle,
+    reads: Option<Handle>,
 }
 
 /// Runs until either side closes the connection.
-pub(in crate::dev) async fn run(client: TcpStream, sidecar: TcpStream, reads: Handle) -> Result<()> {
-    let (address, sender) = (sidecar.peer_addr()?, handshake(sidecar).await?);
-    let relay = Arc::new(Relay { sidecar: address, sender: sender.into(), upgrade: None.into(), reads });
+pub(super) async fn run(
+    client: TcpStream,
+    router: Router,
+    preferred: usize,
+    reads: Option<Handle>,
+) -> Result<()> {
+    let relay = Arc::new(Relay { router, agent: Mutex::new((preferred, None)), upgrade: None.into(), reads });
     let service = service_fn(|request| Arc::clone(&relay).forward(request));
     let mut builder = server::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
+    builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).preserve_header_case(true);
     builder.serve_connection(TokioIo::new(client), service).with_upgrades().await?;
     let Some((client, sidecar)) = relay.upgrade.lock().await.take() else { return Ok(()) };
     let (client, sidecar) = tokio::try_join!(client, sidecar)?;
@@ -63,25 +69,39 @@ pub(in crate::dev) async fn run(client: TcpStream, sidecar: TcpStream, reads: Ha
 }
 
 async fn handshake(stream: TcpStream) -> Result<SendRequest<Recording>> {
-    stream.set_nodelay(true)?;
-    let (sender, connection) = client::handshake(TokioIo::new(stream)).await?;
+    let (sender, connection) =
+        client::Builder::new().preserve_header_case(true).handshake(TokioIo::new(stream)).await?;
     // It ends once the sender and the last response are dropped.
     tokio::spawn(connection.with_upgrades());
     Ok(sender)
 }
 
 impl Relay {
+    async fn send(&self, request: Request<Recording>) -> Result<(Response<Incoming>, Lease)> {
+        let mut agent = self.agent.lock().await;
+        let (index, open) = &mut *agent;
+        let mut lease = self.router.lease(*index).await;
+        let sender = if let Some(mut sender) = open.take().filter(|_| lease.index == *index)
+            && sender.ready().await.is_ok()
+        {
+            sender
+        } else {
+            handshake(lease.connect().await?).await?
+        };
+        *index = lease.index;
+        Ok((open.insert(sender).send_request(request).await?, lease))
+    }
+
     async fn forward(self: Arc<Self>, mut request: Request<Incoming>) -> Result<Response<Recording>> {
-        self.reads.pass_gate().await;
+        if let Some(reads) = &self.reads {
+            reads.pass_gate().await;
+        }
         let (started, upgrade) = (Instant::now(), hyper::upgrade::on(&mut request));
-        let (read, (send_body, mut body)) = (repeatable(&request), oneshot::channel());
+        let (read, (send_body, mut body)) =
+            (self.reads.clone().and_then(|reads| Some((reads, repeatable(&request)?))), oneshot::channel());
         let request =
             request.map(|body| Recording::new(body, MAX_REQUEST_BYTES, |all| drop(send_body.send(all))));
-        let mut sender = self.sender.lock().await;
-        if sender.ready().await.is_err() {
-            *sender = handshake(timeout(IDLE_TIMEOUT, TcpStream::connect(self.sidecar)).await??).await?;
-        }
-        let mut response = sender.send_request(request).await?;
+        let (mut response, lease) = self.send(request).await?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             *self.upgrade.lock().await = Some((upgrade, hyper::upgrade::on(&mut response)));
         }
@@ -89,15 +109,15 @@ impl Relay {
         let is_from_application =
             response.status().is_success() || response.status() == StatusCode::NOT_FOUND;
         let read = read.filter(|_| is_from_application && !response.headers().contains_key(POSITION));
-        let (limit, reads) = (if read.is_some() { MAX_RESPONSE_BYTES } else { 0 }, self.reads.clone());
+        let limit = if read.is_some() { MAX_RESPONSE_BYTES } else { 0 };
         let compare = move |_| {
-            if let Some((read, body)) = read.zip(body.try_recv().ok())
+            if let Some(((reads, read), body)) = read.zip(body.try_recv().ok())
                 && started.elapsed() <= MAX_READ_TIME
             {
                 reads.compare(read.map(|()| body));
             }
         };
-        Ok(response.map(|body| Recording::new(body, limit, compare)))
+        Ok(response.map(|body| Recording { _lease: Some(lease), ..Recording::new(body, limit, compare) }))
     }
 }
 
@@ -129,11 +149,14 @@ struct Recording {
     copy: BytesMut,
     limit: usize,
     on_end: Option<Box<dyn FnOnce(Bytes) + Send>>,
+    /// Keeps the agent from being replaced while it sends a response.
+    _lease: Option<Lease>,
 }
 
 impl Recording {
     fn new(body: Incoming, limit: usize, on_end: impl FnOnce(Bytes) + Send + 'static) -> Self {
-        let mut recording = Self { body, copy: BytesMut::new(), limit, on_end: Some(Box::new(on_end)) };
+        let mut recording =
+            Self { body, copy: BytesMut::new(), limit, on_end: Some(Box::new(on_end)), _lease: None };
         // An empty body is never polled.
         if recording.body.is_end_stream() {
             recording.end();

@@ -1,0 +1,56 @@
+//! Drains the sidecars while their applications still run, so that the next run's revision has nothing to replay.
+
+use std::time::Duration;
+
+use decree_sidecar::server::api::request_drain;
+use decree_wire::rollout::Role;
+use futures::future::join_all;
+use tokio::time::sleep;
+
+use crate::dev::class::{Class, Statuses, latest_report};
+
+/// How long the first run with handovers may take to record its revision after it is ready.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the monitor may take to show the result of a drain.
+const STATUS_DELAY: Duration = Duration::from_secs(2);
+
+/// The monitor must keep publishing the statuses.
+pub(in crate::dev) async fn save(classes: &[Class<'_>]) {
+    join_all(classes.iter().filter(|class| class.launch.rollout.is_some()).map(save_class)).await;
+}
+
+async fn save_class(class: &Class<'_>) {
+    let claimed = class.wait(CLAIM_TIMEOUT, |all| latest_report(all)?.active.revision.clone()).await;
+    if claimed.is_none() || !has_role(&class.statuses.borrow(), Role::Active) {
+        return;
+    }
+    class.announce("saving a snapshot for the next run (Ctrl-C to cancel)");
+    let limit = class.launch.termination_grace();
+    let drain = async {
+        let copies = class.agents.iter().filter(|agent| !agent.is_spare());
+        // The statuses tell the result.
+        join_all(copies.map(|agent| async move { request_drain(&agent.socket(), limit).await })).await;
+        sleep(STATUS_DELAY).await;
+    };
+    let saved = tokio::select! {
+        saved = class.wait(limit, |all| is_saved(all).then_some(())) => saved,
+        () = drain => None,
+    };
+    class.announce(match saved {
+        Some(()) => "saved the snapshot",
+        None => {
+            "no snapshot was saved, so the next run replays the last commands. Start it with the same code, and send \
+             SIGHUP after you edit."
+        }
+    });
+}
+
+fn has_role(statuses: &Statuses, role: Role) -> bool {
+    statuses.iter().flatten().flat_map(|status| &status.rollout).any(|report| report.role == role)
+}
+
+/// Only the final snapshot retires an agent of the active revision.
+fn is_saved(statuses: &Statuses) -> bool {
+    let mut reports = statuses.iter().flatten().flat_map(|status| &status.rollout);
+    reports.any(|own| own.role == Role::Retired && own.active.revision.as_ref() == Some(&own.revision))
+}
