@@ -1,6 +1,7 @@
-"""A stand-in for OpenAI's Chat Completions and Responses APIs. GET returns the number of calls.
+"""A stand-in for OpenAI's Chat Completions and Responses APIs.
 
 It calls the tool `book` for each word of a user's message, all at once. To the results, it answers at random.
+GET /prompts returns the first message of each call, and any other GET the number of calls.
 """
 
 import json
@@ -11,6 +12,7 @@ from secrets import token_hex
 from typing import Any
 
 Json = dict[str, Any]
+prompts: list[object] = []
 
 
 def tool_calls(message: Json) -> list[Json]:
@@ -35,17 +37,15 @@ def response(calls: list[Json], answer: str) -> Json:
 
 
 class Handler(BaseHTTPRequestHandler):
-    calls = 0
-
     def do_POST(self) -> None:
-        Handler.calls += 1
         request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         build, field = (response, "input") if self.path.endswith("/responses") else (completion, "messages")
+        prompts.append(request[field][0].get("content"))
         body = build(tool_calls(request[field][-1]), f"Booked as {token_hex(4)}.")
         self.reply({"id": token_hex(8), "model": request["model"], **body})
 
     def do_GET(self) -> None:
-        self.reply(Handler.calls)
+        self.reply(prompts if self.path == "/prompts" else len(prompts))
 
     def reply(self, value: object) -> None:
         self.send_response(200)

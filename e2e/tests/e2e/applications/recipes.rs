@@ -11,6 +11,7 @@ use anyhow::{Context, Result, ensure};
 use decree_e2e::fixtures::guides;
 use decree_e2e::parts::Parts;
 use decree_e2e::parts::progress::Progress;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -19,6 +20,9 @@ use super::{problems, programs, restore_second_agent, run, state_hashes};
 
 /// Longer than the window of the Drools rule.
 const PAUSE: Duration = Duration::from_secs(6);
+
+/// Importing a framework takes seconds of CPU time in each copy, so several groups at once start too slowly.
+static RUNNING: Mutex<()> = Mutex::new(());
 
 /// A copy of the recipes' folder.
 struct Recipes(TempDir);
@@ -60,6 +64,12 @@ impl Recipes {
         Ok(fs::write(self.0.path().join(file), kept)?)
     }
 
+    fn replace(&self, file: &str, from: &str, to: &str) -> Result<()> {
+        let text = self.read(file)?;
+        ensure!(text.contains(from), "{file} lacks {from}");
+        Ok(fs::write(self.0.path().join(file), text.replace(from, to))?)
+    }
+
     fn start(&self, heading: &str) -> Result<Session> {
         let script = guides::commands(&self.read("README.md")?, heading)?
             .replace("decree dev", r#"exec "$0" dev --listen=0 --start-timeout=90"#);
@@ -71,15 +81,17 @@ impl Recipes {
 
     /// The number of calls that the model has received in this run.
     fn model_calls(&self) -> Result<u64> {
+        self.ask_model("/")?.as_u64().context("read the number of calls")
+    }
+
+    fn ask_model(&self, path: &str) -> Result<Value> {
         let upstreams: Value = serde_json::from_str(&self.read(".decree/upstreams.json")?)?;
         let address = upstreams[0]["address"].as_str().context("find the model")?;
-        Ok(client().get(format!("http://{address}")).call()?.body_mut().read_json()?)
+        Ok(client().get(format!("http://{address}{path}")).call()?.body_mut().read_json()?)
     }
 
     /// Takes an agent through parallel tools, a replay, a restart, a snapshot restore, and a restart from the snapshot.
     fn check_agent(&self, heading: &str) -> Result<()> {
-        // Importing a framework takes seconds of CPU time in each copy, so several groups at once start too slowly.
-        static RUNNING: Mutex<()> = Mutex::new(());
         let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
         let mut previous: Option<Vec<String>> = None;
         for round in 1..=3 {
@@ -136,6 +148,47 @@ fn langgraph_stays_equal_with_a_snapshot_of_commands() -> Result<()> {
     let recipes = Recipes::python()?;
     recipes.remove_lines("engine.yaml", "snapshot: ")?;
     recipes.check_agent("LangGraph")
+}
+
+#[test]
+#[ignore = "needs LangGraph: cargo verify --full"]
+fn langgraph_with_sqlite_continues_with_a_new_prompt_and_repeats_no_model_call() -> Result<()> {
+    const APP: &str = "langgraph_sqlite_app.py";
+    const HEADING: &str = "Change a prompt";
+    let (recipes, [first, second, third]) = (Recipes::python()?, ["Be brief.", "Be polite.", "Be exact."]);
+    let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut history: Vec<Value> = Vec::new();
+    // `prompts` are those of all model calls in the current run.
+    let mut continue_chat = |session: &Session, round: usize, prompts: &[&str]| {
+        chat(session, "ann", round)?;
+        for (agent, _) in session.settled()? {
+            let messages: Vec<Value> = serde_json::from_value(agent.get("/state")?["ann"].take())?;
+            // Each round adds the question, the tool calls, three results and the answer.
+            ensure!(
+                messages.len() == 6 * round && messages.starts_with(&history),
+                "{}: {messages:?}",
+                agent.name
+            );
+            ensure!(problems(&agent)?.is_empty(), "{}: {:?}", agent.name, problems(&agent)?);
+            history = messages;
+        }
+        let received = recipes.ask_model("/prompts")?;
+        ensure!(received == json!(prompts), "{received}");
+        ensure!(!session.output().contains("DIVERGED"), "the copies differ");
+        anyhow::Ok(())
+    };
+    let mut session = recipes.start(HEADING)?;
+    continue_chat(&session, 1, &[first; 2])?;
+
+    recipes.replace(APP, first, second)?;
+    kill_process(Pid::from_child(&session.process), Signal::HUP)?;
+    wait_output(&session, "revision 2 is active")?;
+    wait_output(&session, "every copy runs revision 2")?;
+    continue_chat(&session, 2, &[first, first, second, second])?;
+    ensure!(session.interrupt()?);
+
+    recipes.replace(APP, second, third)?;
+    continue_chat(&recipes.start(HEADING)?, 3, &[third; 2])
 }
 
 #[test]

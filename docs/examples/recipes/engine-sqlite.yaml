@@ -1,0 +1,24 @@
+apiVersion: decree.dev/v1alpha1
+kind: DecisionEngine
+metadata: {name: assistant}
+spec:
+  consensusGroup: {name: assistant}
+  snapshots: {}
+  upstreams:
+  - name: llm
+    url: https://llm.example/v1
+    timeout: 60s
+    record: true
+    headers: {secret: {name: llm-key}}
+  agents:
+  - class: assistant
+    app:
+      port: 8000
+      deterministic: {runtime: Python}
+      stateCheck: {path: /state}
+    snapshot: {volume: {name: data}}
+    rollout: {strategy: Handover}
+    replicate:
+      rules:
+      - {methods: [POST], pathPrefix: /chat/}
+      service: {name: assistant}
