@@ -5,8 +5,8 @@ use decree_wire::heartbeat::{Heartbeat, reason};
 use decree_wire::schedule::INTERVAL_LEVEL;
 use decree_wire::settings::{
     ATTRIBUTES_LEVEL, BASE_LEVEL, ClassSettings, DETERMINISTIC_LEVEL, EVENTS_LEVEL, FIELD_ORDER_LEVEL,
-    IMPORT_LEVEL, NORMALIZED_CALLS_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL, RULES_LEVEL,
-    SCHEDULES_LEVEL, SNAPSHOT_LEVEL, STATE_IGNORE_LEVEL, Settings, TOTALS_LEVEL,
+    HANDOVER_LEVEL, IMPORT_LEVEL, NORMALIZED_CALLS_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL,
+    RULES_LEVEL, SCHEDULES_LEVEL, SNAPSHOT_LEVEL, STATE_IGNORE_LEVEL, Settings, TOTALS_LEVEL,
 };
 
 use super::read_only;
@@ -31,6 +31,7 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
     // The engine's own image may be an older release, and the spec works without the levels that depend on this.
     let has_default_image = fetched.object.spec.sidecar.image.as_deref().is_none_or(str::is_empty);
     let needed = [
+        hands_over(engine).then_some(HANDOVER_LEVEL),
         ignores_state(engine).then_some(STATE_IGNORE_LEVEL),
         has_default_image.then_some(FIELD_ORDER_LEVEL),
         (has_default_image && has_batches_or_events(engine)).then_some(ATTRIBUTES_LEVEL),
@@ -74,6 +75,10 @@ fn records_calls(engine: &Engine) -> bool {
 
 fn ignores_state(engine: &Engine) -> bool {
     engine.classes.iter().any(|class| !class.settings.extensions.state_ignore.is_empty())
+}
+
+fn hands_over(engine: &Engine) -> bool {
+    engine.classes.iter().any(|class| class.settings.extensions.handover)
 }
 
 fn has_schedules(engine: &Engine) -> bool {
@@ -148,6 +153,7 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
             "Recorded calls neither follow redirects nor ignore multipart boundaries",
         ),
         (ignores_state(engine), STATE_IGNORE_LEVEL, "app.stateCheckIgnore does not take effect"),
+        (hands_over(engine), HANDOVER_LEVEL, "rollout.strategy Handover does not take effect"),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
     let (mut level, mut messages) = (known, Vec::new());
@@ -404,5 +410,17 @@ mod tests {
         assert!(level.is_none() && alert.unwrap().message.starts_with("app.stateCheckIgnore"));
         let count = |level| engine.settings_at("c", Some(level)).classes["opa"].extensions.state_ignore.len();
         assert_eq!([10, 11].map(count), [0, 1]);
+    }
+
+    #[test]
+    fn only_handovers_need_level_12() {
+        let mut engine = example();
+        assert_eq!(first_settings(&engine, &agents(&[12])).level, Some(11));
+        engine.classes[0].settings.extensions.handover = true;
+        let is_on = |levels| first_settings(&engine, &agents(levels)).classes["opa"].extensions.handover;
+        assert!(is_on(&[]) && !is_on(&[11]));
+        assert_eq!(next(&engine, &agents(&[12, 12]), Some(11)), (Some(12), None));
+        let (level, alert) = next(&engine, &agents(&[12, 11]), Some(11));
+        assert!(level == Some(11) && alert.unwrap().message.starts_with("rollout.strategy"));
     }
 }
