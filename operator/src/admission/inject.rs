@@ -16,7 +16,7 @@ pub mod patch;
 pub mod persistence;
 pub mod pinned;
 pub mod ports;
-mod pre_stop;
+pub(crate) mod pre_stop;
 pub mod rejection;
 pub mod select;
 pub mod sidecar;
@@ -90,7 +90,7 @@ pub fn admit<E: Borrow<DecisionEngine>>(
     }
 }
 
-/// The patch that injects the sidecar and, if the class has one, the hook.
+/// The patch that injects the sidecar and the hooks that the class needs.
 pub(crate) fn complete_patch<E: Borrow<DecisionEngine>>(
     pod: &Pod,
     injection: &Injection,
@@ -102,6 +102,9 @@ pub(crate) fn complete_patch<E: Borrow<DecisionEngine>>(
         engine.and_then(|engine| engine.spec.agents.iter().find(|agent| agent.class == injection.class));
     if let Some(hook) = agent.and_then(|agent| agent.app.deterministic.as_ref()) {
         patch.0.extend(patch::load_hook(pod, injection, hook).0);
+    }
+    if agent.is_some_and(|agent| agent.handover().is_some()) {
+        patch.0.extend(patch::await_drain(pod, injection).0);
     }
     patch
 }

@@ -57,3 +57,16 @@ spec:
     app: {port: 8181}
     replicate: {rules: [{methods: [PUT], pathPrefix: /v1/}]}
     snapshot: {volume: {name: data}}
+---
+apiVersion: decree.dev/v1alpha1
+kind: DecisionEngine
+metadata: {name: limits, namespace: shop}
+spec:
+  consensusGroup: {name: limits}
+  snapshots: {}
+  agents:
+  - class: rules
+    app: {port: 9001}
+    apply: {path: /decisions}
+    snapshot: {http: {save: /snapshot, load: /restore}}
+    rollout: {strategy: Handover}

@@ -9,7 +9,7 @@ use decree_operator::admission::inject::sidecar::Sidecar;
 use decree_operator::admission::inject::{Admission, admit};
 use k8s_openapi::api::core::v1::Pod;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 #[test]
 fn a_minimal_pod_is_injected() {
@@ -85,6 +85,40 @@ fn a_snapshot_volume_is_mounted_and_restored_as_the_applications_user() {
     for index in [0, 1] {
         let context = &after["spec"]["initContainers"][index]["securityContext"];
         assert_eq!((&context["runAsUser"], &context["runAsNonRoot"]), (&0.into(), &false.into()));
+    }
+}
+
+#[test]
+fn the_revision_is_the_annotation_or_else_the_templates_hash() {
+    for (label, annotation, expected) in [
+        ("pod-template-hash", "", Some("7c9")),
+        ("controller-revision-hash", "", Some("7c9")),
+        ("pod-template-hash", "v2", Some("v2")),
+        ("other", "", None),
+    ] {
+        let mut pod: Value = serde_yaml::from_str(&read(&file("smallest", "yaml"))).unwrap();
+        pod["metadata"]["labels"][label] = "7c9".into();
+        pod["metadata"]["annotations"]["decree.dev/revision"] = annotation.into();
+        let after = injected(&pod, &defaults());
+        let variables = after["spec"]["initContainers"][0]["env"].as_array().unwrap();
+        let revision = variables.iter().find(|variable| variable["name"] == "DECREE_REVISION");
+        assert_eq!(revision.and_then(|variable| variable["value"].as_str()), expected, "{label}");
+    }
+}
+
+#[test]
+fn with_handovers_an_application_without_a_pre_stop_hook_waits_for_the_drain() {
+    let drained = json!({"httpGet": {"path": "/drained", "port": 7071}});
+    let own = json!({"sleep": {"seconds": 5}});
+    for (before, after) in [
+        (Value::Null, json!({"preStop": drained})),
+        (json!({"postStart": own}), json!({"postStart": own, "preStop": drained})),
+        (json!({"preStop": own}), json!({"preStop": own})),
+    ] {
+        let mut pod: Value = serde_yaml::from_str(&read(&file("smallest", "yaml"))).unwrap();
+        pod["metadata"]["labels"]["decree.dev/engine"] = "limits".into();
+        pod["spec"]["containers"][0]["lifecycle"] = before;
+        assert_eq!(injected(&pod, &defaults())["spec"]["containers"][0]["lifecycle"], after);
     }
 }
 

@@ -1,12 +1,15 @@
 //! Builds the injected containers and chooses their position among the init containers.
 
+use decree_crds::labels;
 use decree_wire::pod::{self, env, path, port};
+use decree_wire::rollout::{REVISION_VARIABLE, is_revision};
 use k8s_openapi::api::core::v1::{
     Capabilities, Container, ContainerPort, EnvVar, EnvVarSource, ExecAction, HTTPGetAction, Lifecycle,
     LifecycleHandler, ObjectFieldSelector, Pod, Probe, ResourceFieldSelector, ResourceRequirements,
     SeccompProfile, SecurityContext, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kube::ResourceExt;
 
 use super::injection::Injection;
 use super::liveness::LivenessMode;
@@ -128,6 +131,14 @@ fn environment(injection: &Injection) -> Vec<EnvVar> {
     }
     variables.extend(injection.sidecar.env.iter().map(|variable| literal(&variable.name, &variable.value)));
     variables
+}
+
+/// The variable with the pod's revision. Every class gets it, so that handovers can be turned on for running pods.
+pub(super) fn revision(pod: &Pod) -> Option<EnvVar> {
+    let named = pod.annotations().get(labels::REVISION).filter(|name| is_revision(name));
+    let hashes = [labels::POD_TEMPLATE_HASH, labels::CONTROLLER_REVISION_HASH];
+    let revision = named.or_else(|| hashes.into_iter().find_map(|label| pod.labels().get(label)))?;
+    Some(literal(REVISION_VARIABLE, revision))
 }
 
 /// A literal variable. Escapes `$`, because the kubelet would expand `$(NAME)`.

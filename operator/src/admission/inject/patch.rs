@@ -14,12 +14,12 @@ use kube::ResourceExt;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::container::{container, restore_container, sidecar_index};
+use super::container::{container, restore_container, revision, sidecar_index};
 use super::injection::Injection;
 use super::liveness::LivenessMode;
 use super::metadata::Status;
 use super::sidecar::USER;
-use super::{hook, metadata, ports, volumes};
+use super::{hook, metadata, ports, pre_stop, volumes};
 
 /// The patch that applies `injection` to `pod`.
 #[must_use]
@@ -50,7 +50,9 @@ pub fn patch(pod: &Pod, injection: &Injection) -> Patch {
         edit.append(&["spec", "readinessGates"], has_gates, vec![gate]);
     }
 
-    let injected = std::iter::once(container(injection)).chain(restore_container(injection));
+    let mut sidecar = container(injection);
+    sidecar.env.get_or_insert_default().extend(revision(pod));
+    let injected = std::iter::once(sidecar).chain(restore_container(injection));
     if spec.is_some_and(|spec| spec.init_containers.is_some()) {
         for (index, container) in (sidecar_index(pod)..).zip(injected) {
             edit.add(&["spec", "initContainers", &index.to_string()], container);
@@ -79,6 +81,21 @@ pub(super) fn load_hook(pod: &Pod, injection: &Injection, settings: &Determinist
             edit.add(&["spec", "containers", &index.to_string(), "envFrom"], sources);
         }
         edit.add(&["spec", "containers", &index.to_string(), "env"], variables);
+    }
+    Patch(edit.0)
+}
+
+/// The patch that makes the application wait for the sidecar's drain, unless it has its own `preStop` hook.
+pub(super) fn await_drain(pod: &Pod, injection: &Injection) -> Patch {
+    let mut edit = Edit::default();
+    let containers = pod.spec.iter().flat_map(|spec| &spec.containers).enumerate();
+    for (index, application) in containers.filter(|(_, container)| container.name == injection.application) {
+        let (index, hook) = (index.to_string(), pre_stop::drain_hook());
+        match &application.lifecycle {
+            Some(lifecycle) if lifecycle.pre_stop.is_some() => {}
+            Some(_) => edit.add(&["spec", "containers", &index, "lifecycle", "preStop"], hook),
+            None => edit.add(&["spec", "containers", &index, "lifecycle"], json!({"preStop": hook})),
+        }
     }
     Patch(edit.0)
 }

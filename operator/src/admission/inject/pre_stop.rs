@@ -1,6 +1,25 @@
-//! Estimates how long an application's `preStop` hook keeps it serving during pod termination.
+//! The application's `preStop` hook, which keeps it serving during pod termination.
 
-use k8s_openapi::api::core::v1::{Container, LifecycleHandler};
+use decree_wire::pod::port;
+use k8s_openapi::api::core::v1::{Container, HTTPGetAction, Lifecycle, LifecycleHandler};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+/// The route on the sidecar's health port that responds once the sidecar no longer needs the application.
+pub(crate) const DRAINED: &str = "/drained";
+
+/// The hook that keeps the application running for a final snapshot.
+pub(super) fn drain_hook() -> LifecycleHandler {
+    let (path, port) = (Some(DRAINED.to_owned()), IntOrString::Int(port::HEALTH.into()));
+    let http_get = Some(HTTPGetAction { path, port, ..HTTPGetAction::default() });
+    LifecycleHandler { http_get, ..LifecycleHandler::default() }
+}
+
+/// Whether the hook requests [`DRAINED`], itself or in a command.
+pub(crate) fn awaits_drain(lifecycle: &Lifecycle) -> bool {
+    let Some(hook) = &lifecycle.pre_stop else { return false };
+    let command = hook.exec.iter().flat_map(|exec| exec.command.iter().flatten());
+    hook.http_get.iter().flat_map(|get| &get.path).chain(command).any(|text| text.contains(DRAINED))
+}
 
 /// Seconds that the hook sleeps, in a `sleep` action or in `sleep` commands. The application gets SIGTERM
 /// afterward.
