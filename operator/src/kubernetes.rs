@@ -6,3 +6,4 @@ pub mod evictor;
 pub mod finalizers;
 pub mod lease;
 pub mod pods;
+pub(crate) mod workloads;

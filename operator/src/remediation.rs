@@ -5,6 +5,7 @@
 //! | pods, heartbeats | [`evict`], [`backoff`] | The next pod to evict, and what blocks the others |
 //! | heartbeats | [`poison`] | Commands that crash the application in successive pods |
 //! | heartbeats | `lag` | Agents to restart because they do not keep up with the log |
+//! | pods, heartbeats, workloads | `rollout` | Evictions of inactive agents, which let a rollout finish |
 //! | pods | [`uninjected`] | Labeled pods without a sidecar |
 //! | budgets, policies | [`protection`] | PodDisruptionBudgets and NetworkPolicies to apply or delete |
 //! | the group | [`crate::backend::raft::disruption`] | How many agents may be unavailable at once |
@@ -27,5 +28,6 @@ pub mod mirror_stalls;
 pub mod outdated;
 pub mod poison;
 pub mod protection;
+pub(crate) mod rollout;
 pub mod uninjected;
 pub mod volumes;

@@ -37,6 +37,10 @@ rules:
 - apiGroups: [apps]
   resources: [statefulsets]
   verbs: [get]
+# Find the revision that is being rolled out, for rollout.strategy Handover. This reads StatefulSets too.
+- apiGroups: [apps]
+  resources: [deployments, replicasets]
+  verbs: [get]
 # Evict agents that need a new pod. The operator never deletes pods, so disruption budgets are respected.
 - apiGroups: [""]
   resources: [pods/eviction]

@@ -28,9 +28,11 @@ use kube::{Resource, ResourceExt};
 
 use self::fetch::Fetched;
 use self::plan::Plan;
+use self::plan::rollout::{self, RolloutPlan};
 use crate::controller::cache::quotas::QuotaReport;
 use crate::controller::context::Context;
 use crate::controller::reconciler::{Next, ROUND_TIMEOUT, Reconciler, causes, rounds};
+use crate::kubernetes::workloads::Workloads;
 use crate::model::conditions::Problem;
 use crate::model::validate;
 
@@ -129,20 +131,23 @@ async fn round(name: &EngineName, context: &Context) -> Result<Next, Error> {
     synced.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
     let mut remediation = remediate::RemediationResult::default();
     let mut quotas = QuotaReport::default();
-    let (mut plan, applied) = match validate::validate(&fetched.object) {
+    let (mut plan, applied, rollouts) = match validate::validate(&fetched.object) {
         Ok(engine) => {
-            let plan = plan::plan(&engine, &fetched);
+            let pods = rollout::pods_of(&engine, &fetched, |class| class.settings.extensions.handover);
+            let workloads = Box::pin(Workloads::read(&context.client, &name.namespace, &pods)).await;
+            let rollouts = rollout::plan(&engine, &fetched, &workloads);
+            let plan = plan::plan_with_rollouts(&engine, &fetched, &rollouts);
             let mut applied = apply::apply(&engine, &plan, &fetched, context).await;
-            remediation = remediate::remediate(&engine, &fetched, context).await;
+            remediation = remediate::with_workloads(&engine, &fetched, &workloads, context).await;
             applied.problems.append(&mut remediation.problems);
             quotas = broker_quotas::reconcile(&engine, &fetched, context);
-            (plan, applied)
+            (plan, applied, Some(rollouts))
         }
         Err(problem) => {
             if let Err(error) = ca_bundle::renew(name, &fetched.object, context).await {
                 tracing::warn!(engine = %name, %error, "failed to refresh the sidecars' issuer CA bundle");
             }
-            (invalid_spec_plan(&fetched, problem), apply::Applied::default())
+            (invalid_spec_plan(&fetched, problem), apply::Applied::default(), None)
         }
     };
     plan::read_only::keep_condition(&fetched, &mut plan.alerts);
@@ -151,13 +156,15 @@ async fn round(name: &EngineName, context: &Context) -> Result<Next, Error> {
     let problems = [plan.problems.as_slice(), &applied.problems].concat();
     let waiting = applied.look_again.then_some("Provisioning the log.");
     let waiting = waiting.or(applied.waiting).or(plan.waiting);
-    let outcome = Outcome { plan, applied, remediation, quotas, problems, waiting };
+    let outcome = Outcome { plan, rollouts, applied, remediation, quotas, problems, waiting };
     write(name, &fetched, &outcome, context).await?;
     Ok(outcome.next(&fetched, name, context))
 }
 
 struct Outcome {
     plan: Plan,
+    /// `None` if the spec is invalid.
+    rollouts: Option<RolloutPlan>,
     applied: apply::Applied,
     remediation: remediate::RemediationResult,
     quotas: QuotaReport,
@@ -179,9 +186,15 @@ impl Outcome {
         let has_agents = plan::agents(&fetched.pods).next().is_some();
         let periodic = context.engine_cache().requeue_delay(name, has_agents, Instant::now());
         let read_only = plan::read_only::recheck(&self.plan.alerts);
-        let requested = [self.applied.again, self.remediation.again, self.quotas.requeue, read_only]
-            .into_iter()
-            .flatten();
+        let requested = [
+            self.applied.again,
+            self.remediation.again,
+            self.quotas.requeue,
+            read_only,
+            rollout::recheck(fetched),
+        ]
+        .into_iter()
+        .flatten();
         Next::Requeue { delay: requested.fold(periodic, Duration::min), problem }
     }
 }
@@ -203,7 +216,7 @@ async fn write(
     let previous = fetched.object.status.as_ref();
     let progress_due = context.engine_cache().is_progress_due(name, Instant::now());
     let now = Timestamp::now();
-    let status = status::status(&status::StatusInputs {
+    let mut status = status::status(&status::StatusInputs {
         previous,
         generation: fetched.object.metadata.generation,
         problems: &outcome.problems,
@@ -222,6 +235,9 @@ async fn write(
         numbers: progress_due,
         now,
     });
+    if let Some(rollouts) = &outcome.rollouts {
+        status::rollouts::set_wanted(&mut status.rollouts, &rollouts.classes);
+    }
     let transient = is_transient(fetched, outcome, previous, &status);
     let suppressed = context.engine_cache().suppresses_status(name, transient, Instant::now());
     if previous != Some(&status) && !suppressed {
@@ -232,6 +248,7 @@ async fn write(
         }
     }
     let mut pending = if suppressed { vec![] } else { events::changes(&fetched.object, previous, &status) };
+    pending.extend(events::handovers::changes(&fetched.object, &status.rollouts, &fetched.view));
     pending.extend(events::action_events(&fetched.object, outcome.applied.told.clone()));
     pending.extend(outcome.remediation.notes.clone());
     pending.extend(events::pod_warnings(Some(&fetched.object), &fetched.pods, &fetched.view));
@@ -252,6 +269,7 @@ fn is_transient(
             && previous.topic == status.topic
             && previous.log == status.log
             && previous.skipped == status.skipped
+            && previous.rollouts == status.rollouts
             && previous.broker_quota_pods == status.broker_quota_pods
     });
     let is_working = outcome.waiting.is_some();

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use decree_crds::labels;
 use decree_wire::pod::CONTAINER;
+use decree_wire::rollout::REVISION_VARIABLE;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, OwnerReference};
 use kube::ResourceExt;
@@ -39,6 +40,12 @@ pub fn is_injected(pod: &Pod) -> bool {
 #[must_use]
 pub fn sidecar(pod: &Pod) -> Option<&Container> {
     pod.spec.as_ref()?.init_containers.as_ref()?.iter().find(|container| container.name == CONTAINER)
+}
+
+/// The revision that the pod's sidecar was given.
+pub(crate) fn revision(pod: &Pod) -> Option<String> {
+    let variable = sidecar(pod)?.env.iter().flatten().rfind(|variable| variable.name == REVISION_VARIABLE)?;
+    Some(variable.value.as_ref()?.replace("$$", "$"))
 }
 
 /// Whether the pod is Ready and has a sidecar. A pod without one applies no commands.

@@ -52,7 +52,8 @@ pub fn render(object: &DecisionEngine) -> Extensions {
     extensions
 }
 
-fn rollout(agent: &Agent) -> Option<(String, Rollout)> {
+/// The class's name and its configuration without a wanted revision, if it uses handovers.
+pub(crate) fn rollout(agent: &Agent) -> Option<(String, Rollout)> {
     let mut rollout = Rollout::default();
     rollout.timeout_ms = agent.handover()?.timeout.map_or(rollout.timeout_ms, milliseconds);
     Some((agent.class.clone(), rollout))

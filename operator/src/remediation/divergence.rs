@@ -59,7 +59,7 @@ pub(crate) fn advice(engine: &Engine, object: &DecisionEngine, view: &View) -> V
 
 fn reports(agent: &AgentView, reasons: &[&str]) -> bool {
     let mut troubles = agent.heartbeat.iter().flat_map(|heartbeat| &heartbeat.troubles);
-    troubles.any(|trouble| reasons.contains(&trouble.reason.as_str()))
+    agent.is_active() && troubles.any(|trouble| reasons.contains(&trouble.reason.as_str()))
 }
 
 #[cfg(test)]

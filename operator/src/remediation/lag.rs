@@ -38,13 +38,13 @@ pub(crate) fn evictions(engine: &Engine, view: &View, backend_up: bool) -> BTree
 }
 
 /// Whether at least half of the class is known to keep up. Otherwise the load or the backend is the likely
-/// cause, and a restart would only remove capacity. This also protects the only agent of a class.
+/// cause, and a restart would only remove capacity. This also protects the only active agent of a class.
 fn class_keeps_up(class: &Class, view: &View, max_lag: Duration) -> bool {
     let keeps_up = |agent: &&AgentView| {
         let lag = agent.heartbeat.as_ref().and_then(|heartbeat| heartbeat.lag_ms);
         agent.liveness == Liveness::Live && lag.is_some_and(|lag| Duration::from_millis(lag) <= max_lag)
     };
-    let agents = || view.agents.values().filter(|agent| agent.class == class.name);
+    let agents = || view.agents.values().filter(|agent| agent.class == class.name && agent.is_active());
     agents().filter(keeps_up).count() * 2 >= agents().count()
 }
 
@@ -119,5 +119,19 @@ mod tests {
         assert!(!evicts(&view(older.clone(), false, &[Some(0)])));
         older.troubles.push(Trouble { reason: reason::APPLICATION_OVERDUE.into(), message: String::new() });
         assert!(evicts(&view(older, false, &[Some(0)])));
+    }
+
+    #[test]
+    fn retired_agents_count_neither_for_nor_against_a_restart() {
+        let beside_retired = |active: &[Option<u64>], lag_ms| {
+            let retired = |uid| Heartbeat {
+                lag_ms,
+                ..suspect::example_with_rollout(uid, serde_json::json!({"role": "Retired"}))
+            };
+            let mut view = view(agent("a", Some(40_000)), false, active);
+            view.agents.extend(suspect::example_view(["x", "y"].map(retired)).agents);
+            evicts(&view)
+        };
+        assert!(beside_retired(&[Some(0)], None) && !beside_retired(&[], Some(0)));
     }
 }

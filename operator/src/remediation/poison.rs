@@ -33,7 +33,7 @@ impl InDoubtDelivery {
     /// The in-doubt delivery for which this agent requests eviction, if any.
     #[must_use]
     pub fn of(agent: &AgentView) -> Option<Self> {
-        let heartbeat = agent.heartbeat.as_ref()?;
+        let heartbeat = agent.heartbeat.as_ref().filter(|_| !agent.is_idle())?;
         let position = heartbeat.in_doubt.filter(|_| heartbeat.calls_for == Some(CallsFor::Eviction))?;
         let log = heartbeat.incarnation.as_ref().map(|incarnation| incarnation.0.clone());
         Some(Self { class: agent.class.clone(), log, position })

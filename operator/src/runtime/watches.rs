@@ -7,6 +7,7 @@ use std::hash::Hash;
 use decree_crds::{ConsensusGroup, DecisionEngine, labels};
 use decree_wire::pod::CONTAINER;
 use decree_wire::pod::env::DETERMINISTIC;
+use decree_wire::rollout::REVISION_VARIABLE;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use k8s_openapi::api::core::v1::{Container, Pod, Service};
@@ -19,6 +20,7 @@ use kube::{Api, Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
+use crate::admission::inject::pre_stop::awaits_drain;
 use crate::backend::raft::name::GroupName;
 use crate::controller::context::Stores;
 use crate::controller::group::binding::group_of;
@@ -181,16 +183,19 @@ fn trim_budget(budget: &mut PodDisruptionBudget) {
 }
 
 /// Trims a pod to its metadata, status, node, and container names and ports. The only annotations kept are
-/// the injection status and the deletion cost. The sidecar also keeps its image and the variable that names its hook.
+/// the injection status and the deletion cost. The sidecar also keeps its image and the variables that name its hook
+/// and its revision, and the application a `preStop` hook that waits for the sidecar.
 fn slim(pod: &mut Pod) {
     pod.annotations_mut().retain(|key, _| key == labels::STATUS || key == labels::POD_DELETION_COST);
     if let Some(spec) = pod.spec.take() {
-        let slim = |Container { name, ports, image, env, .. }| {
-            let is_sidecar = name == CONTAINER;
-            let hook =
-                env.into_iter().flatten().rfind(|variable| is_sidecar && variable.name == DETERMINISTIC);
-            let (image, env) = (image.filter(|_| is_sidecar), hook.map(|variable| vec![variable]));
-            Container { name, ports, image, env, ..Container::default() }
+        let slim = |Container { name, ports, image, env, lifecycle, .. }| {
+            let (image, mut env) = if name == CONTAINER { (image, env) } else { (None, None) };
+            if let Some(env) = &mut env {
+                env.retain(|variable| [DETERMINISTIC, REVISION_VARIABLE].contains(&variable.name.as_str()));
+                env.shrink_to_fit();
+            }
+            let lifecycle = lifecycle.filter(awaits_drain);
+            Container { name, ports, image, env, lifecycle, ..Container::default() }
         };
         let kept = pod.spec.insert(Default::default());
         kept.node_name = spec.node_name;
@@ -248,5 +253,13 @@ mod tests {
         slim(&mut pod);
         let sidecar = json!({"name": CONTAINER, "image": "a:1", "env": [hook]});
         assert_eq!(json!(pod.spec), json!({"containers": [{"name": "app"}], "initContainers": [sidecar]}));
+    }
+
+    #[test]
+    fn a_cached_pod_keeps_what_handovers_need() {
+        let mut pod = crate::kubernetes::workloads::fixtures::pod("a", "v1", true);
+        let before = pod.spec.clone();
+        slim(&mut pod);
+        assert_eq!(pod.spec, before);
     }
 }

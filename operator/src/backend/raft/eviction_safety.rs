@@ -1,9 +1,10 @@
 //! Checks, from the leader's view, whether a group keeps its quorum if one member is evicted.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use decree_wire::group::MemberId;
-use decree_wire::member::{Member, Role};
+use decree_wire::member::{Member, Membership, Role};
 
 use super::view::{MAX_CAUGHT_UP_LAG, quorum};
 
@@ -24,6 +25,48 @@ pub fn can_spare(
     election_timeout: Duration,
     is_terminating: impl Fn(&str) -> bool,
 ) -> Result<(), String> {
+    let (membership, available) = available_members(leader, election_timeout)?;
+    let is_staying =
+        |id: &MemberId| membership.members.get(id).is_none_or(|place| !is_terminating(&place.pod));
+    for voters in membership.voters.iter().filter(|voters| voters.contains(&without)) {
+        let others =
+            voters.iter().filter(|id| **id != without && is_staying(id) && available.contains(*id)).count();
+        let (all, needed) = (voters.len(), quorum(voters.len()));
+        if others < needed {
+            let advice = if all < 3 { "; run at least three agents to allow evictions" } else { "" };
+            return Err(format!(
+                "{needed} of {all} voters must stay available and caught up, but the eviction would \
+                 leave {others}{advice}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Whether one of `pods` may be replaced as a rolling update would replace it, even if the group cannot spare it.
+///
+/// Every pod must be an available member, so that waiting would gain nothing. If the log `is_durable` without the pod,
+/// ordering at most pauses. Otherwise the member gives up its vote while it terminates, which takes another member and
+/// every voter.
+pub(crate) fn can_restart(
+    leader: &Member,
+    pods: &[&str],
+    is_durable: bool,
+    election_timeout: Duration,
+) -> bool {
+    let Ok((membership, available)) = available_members(leader, election_timeout) else { return false };
+    let pod_of =
+        |id: &MemberId| Some(membership.members.get(id)?.pod.as_str()).filter(|_| available.contains(id));
+    let mut voters = membership.voters.iter().flatten();
+    let can_leave = pods.len() > 1 && voters.all(|id| pod_of(id).is_some_and(|pod| pods.contains(&pod)));
+    (is_durable || can_leave) && pods.iter().all(|pod| available.iter().any(|id| pod_of(id) == Some(*pod)))
+}
+
+/// The committed membership, and the members that are in contact with the leader and caught up.
+fn available_members(
+    leader: &Member,
+    election_timeout: Duration,
+) -> Result<(&Membership, BTreeSet<MemberId>), String> {
     let is_recent = |ms: Option<u64>| ms.is_some_and(|ms| u128::from(ms) <= election_timeout.as_millis());
     let leader_state = leader.membership.as_ref().zip(leader.leads.as_ref());
     let leader_state = leader_state
@@ -42,20 +85,7 @@ pub fn can_spare(
             || other()
                 .is_some_and(|other| is_recent(other.seen_ms) && other.matched.is_some_and(is_caught_up))
     };
-    let is_staying =
-        |id: &MemberId| membership.members.get(id).is_none_or(|place| !is_terminating(&place.pod));
-    for voters in membership.voters.iter().filter(|voters| voters.contains(&without)) {
-        let others = voters.iter().filter(|id| **id != without && is_staying(id) && is_available(id)).count();
-        let (all, needed) = (voters.len(), quorum(voters.len()));
-        if others < needed {
-            let advice = if all < 3 { "; run at least three agents to allow evictions" } else { "" };
-            return Err(format!(
-                "{needed} of {all} voters must stay available and caught up, but the eviction would \
-                 leave {others}{advice}"
-            ));
-        }
-    }
-    Ok(())
+    Ok((membership, progress.others.keys().copied().chain([leader.id]).filter(is_available).collect()))
 }
 
 #[cfg(test)]
@@ -132,5 +162,19 @@ mod tests {
         let mut changing = healthy;
         changing.membership.as_mut().unwrap().committed = false;
         assert!(!can_evict(&changing, 2));
+    }
+
+    #[test]
+    fn a_rollout_may_restart_a_needed_member_only_if_the_log_survives_and_nothing_is_starting() {
+        let allowed = |leader: &Member, pods: &[&str]| {
+            [false, true].map(|is_durable| can_restart(leader, pods, is_durable, TIMEOUT))
+        };
+        let (mut two, both) = (leader(&[1, 2], &[]), ["opa-1", "opa-2"]);
+        assert_eq!(allowed(&two, &both), [true, true]);
+        assert_eq!(allowed(&leader(&[1], &[]), &["opa-1"]), [false, true]);
+        assert_eq!(allowed(&leader(&[1, 2, 3], &[]), &both), [false, true], "a voter has no pod");
+        assert_eq!(allowed(&two, &["opa-1", "opa-2", "new"]), [false, false]);
+        other(&mut two, 2).seen_ms = None;
+        assert_eq!(allowed(&two, &both), [false, false]);
     }
 }

@@ -1,12 +1,14 @@
 //! Builds Events for status changes on an engine and for problems with its pods. No I/O.
 
+pub(super) mod handovers;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use decree_crds::DecisionEngine;
 use decree_crds::engine::status::DecisionEngineStatus;
 use decree_wire::heartbeat::Trouble;
-use decree_wire::heartbeat::reason::{IMPORT_PENDING, READ_ONLY, RESTORING};
+use decree_wire::heartbeat::reason::{AWAITING_HANDOVER, IMPORT_PENDING, READ_ONLY, RESTORING, RETIRED};
 use decree_wire::pod;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
@@ -72,7 +74,8 @@ pub(crate) fn pod_warnings(
     agents(pods)
         .flat_map(|pod| {
             let uid = pod.uid().unwrap_or_default();
-            let troubles = pod_troubles(engine, pod, view.agents.get(&uid), view.unheard.get(&uid));
+            let mut troubles = pod_troubles(engine, pod, view.agents.get(&uid), view.unheard.get(&uid));
+            troubles.retain(|trouble| ![AWAITING_HANDOVER, RETIRED].contains(&trouble.reason.as_str()));
             troubles.into_iter().map(|trouble| Warning.about(pod, &trouble.reason, trouble.message))
         })
         .collect()
@@ -100,8 +103,10 @@ fn pod_troubles(
     }
     let heartbeat = agent.and_then(|agent| agent.heartbeat.as_ref());
     let is_restoring = |trouble: &Trouble| [RESTORING, IMPORT_PENDING].contains(&trouble.reason.as_str());
+    let is_pending = pod.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Pending");
+    let awaits_volume = is_pending && agent.is_some_and(|agent| !agent.is_active());
     match (agent, heartbeat) {
-        (Some(agent), Some(heartbeat)) if heartbeat.troubles.iter().any(is_restoring) => {
+        (Some(agent), Some(heartbeat)) if awaits_volume || heartbeat.troubles.iter().any(is_restoring) => {
             let unexpected =
                 |trouble: &&Trouble| !EXPECTED_WHILE_RESTORING.contains(&trouble.reason.as_str());
             agent.lasting.iter().filter(unexpected).cloned().collect()
@@ -253,6 +258,7 @@ mod tests {
         };
         assert_eq!(warnings(&["Restoring", "ApplicationUnreachable", "SnapshotFailed"]), ["SnapshotFailed"]);
         assert_eq!(warnings(&["ImportPending", "ApplicationUnreachable", "ImportFailed"]), ["ImportFailed"]);
+        assert_eq!(warnings(&["AwaitingHandover", "Retired", "HandoverFailed"]), ["HandoverFailed"]);
         assert_eq!(warnings(&["ApplicationUnreachable"]), ["ApplicationUnreachable"]);
     }
 }

@@ -11,6 +11,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt;
 use serde::de::IgnoredAny;
 
+use crate::admission::inject::metadata::Status;
 use crate::backend::raft::eviction_safety;
 use crate::backend::raft::pod::agent;
 use crate::backend::raft::transfer_target::transfer_target;
@@ -32,8 +33,27 @@ pub(super) struct Group<'a> {
     pub(super) election_timeout: Duration,
 }
 
+impl Group<'_> {
+    fn can_spare(&self, id: MemberId, leader: &Member) -> Result<(), String> {
+        let is_terminating =
+            |name: &str| self.pods.iter().any(|pod| pod.name_any() == name && pods::is_terminating(pod));
+        eviction_safety::can_spare(leader, id, self.election_timeout, is_terminating)
+    }
+
+    /// Like [`Self::can_spare`], for a pod without whose replacement a rollout cannot continue.
+    fn can_roll(&self, pod: &Pod, id: MemberId, leader: &Member) -> Result<(), String> {
+        let agents = || self.pods.iter().filter(|pod| pods::is_injected(pod) && !pods::is_terminal(pod));
+        let names: Vec<&str> = agents().filter_map(|pod| pod.metadata.name.as_deref()).collect();
+        let is_durable = Status::of(pod).is_some_and(|status| status.claim.is_some())
+            || self.budget.as_ref().is_some_and(|budget| *budget == allowing_unready_evictions(budget));
+        let can_restart = !agents().any(|pod| pods::is_terminating(pod))
+            && eviction_safety::can_restart(leader, &names, is_durable, self.election_timeout);
+        if can_restart { Ok(()) } else { self.can_spare(id, leader) }
+    }
+}
+
 /// Evicts a pod. `group` is `None` on the Kafka backend. Returns the leadership transfer target, if there was
-/// a transfer.
+/// a transfer. `is_inactive` is whether the pod's revision applies no commands.
 ///
 /// # Errors
 /// Fails if the pod was not evicted.
@@ -41,6 +61,7 @@ pub(super) async fn evict_pod(
     engine: &Engine,
     group: Option<&Group<'_>>,
     pod: &Pod,
+    is_inactive: bool,
     context: &Context,
 ) -> Result<Option<MemberId>, Error> {
     let (name, uid) = (pod.name_any(), pod.uid().unwrap_or_default());
@@ -53,6 +74,11 @@ pub(super) async fn evict_pod(
         return evict().await.map(|()| None);
     }
     let member = member(engine, group.pods, pod, context).await;
+    if is_inactive {
+        // No budget protects a pod that still waits for its volume, although it may be a voter.
+        let (id, leader) = member.as_ref().ok_or_else(|| Error::Needed("it does not respond".into()))?;
+        group.can_roll(pod, *id, leader).map_err(Error::Needed)?;
+    }
     let transferred_to = match &member {
         Some((id, leader)) if leader.id == *id => transfer_leadership(engine, pod, leader, context).await,
         Some(_) | None => None,
@@ -63,9 +89,9 @@ pub(super) async fn evict_pod(
         evicted => return evicted.map(|()| transferred_to),
     };
     let (Some((id, leader)), Some(budget)) = (member, &group.budget) else { return Err(refused) };
-    let is_terminating =
-        |name: &str| group.pods.iter().any(|pod| pod.name_any() == name && pods::is_terminating(pod));
-    eviction_safety::can_spare(&leader, id, group.election_timeout, is_terminating).map_err(Error::Needed)?;
+    if !is_inactive {
+        group.can_spare(id, &leader).map_err(Error::Needed)?;
+    }
     // While the budget is lifted, a drain may evict another unready pod too. A terminating voter keeps
     // serving until it is replaced or its grace period ends.
     tracing::info!(engine = %engine.name, pod = name, "group can spare the pod; lifting the budget");

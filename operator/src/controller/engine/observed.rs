@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use decree_crds::DecisionEngine;
 use decree_crds::engine::status::TopicStatus;
+use decree_wire::document::FILE;
+use decree_wire::document::extensions::Extensions;
 use k8s_openapi::api::core::v1::{Pod, Secret, Service};
 use k8s_openapi::jiff::Timestamp;
 
@@ -70,6 +72,11 @@ impl Fetched {
             trims: TrimAttempts::default(),
             now: Timestamp::UNIX_EPOCH,
         }
+    }
+
+    /// The extensions in the stored sidecar configuration.
+    pub(crate) fn stored_extensions(&self) -> Option<Extensions> {
+        Extensions::read(&self.secret.as_ref()?.data.as_ref()?.get(FILE)?.0).ok()
     }
 
     /// The log topic that the status records.

@@ -9,6 +9,7 @@ pub(super) mod level;
 pub mod log;
 pub mod mirror;
 pub(super) mod read_only;
+pub(super) mod rollout;
 mod secret;
 mod services;
 pub mod settings;
@@ -18,17 +19,24 @@ pub(crate) mod trim;
 pub mod version;
 
 pub use self::action::{Action, Plan};
+use self::rollout::RolloutPlan;
 use super::log_backend::{self, LogPlan};
 use super::observed::Fetched;
 pub use super::observed::agents;
+use crate::kubernetes::workloads::Workloads;
 use crate::model::conditions::Alert;
 use crate::model::spec::Engine;
 use crate::model::validate::schedule_warnings;
 use crate::remediation::detector::heartbeats::HeartbeatSettings;
 
-/// Plans one round for an engine.
+/// Plans one round for an engine whose workloads are unknown.
 #[must_use]
 pub fn plan(engine: &Engine, fetched: &Fetched) -> Plan {
+    plan_with_rollouts(engine, fetched, &rollout::plan(engine, fetched, &Workloads::default()))
+}
+
+/// Plans one round for an engine.
+pub(super) fn plan_with_rollouts(engine: &Engine, fetched: &Fetched, rollouts: &RolloutPlan) -> Plan {
     let mut plan = Plan::default();
     let locations = snapshots::locations(engine, fetched, &mut plan.alerts);
     let engine = &*locations.engine;
@@ -40,7 +48,8 @@ pub fn plan(engine: &Engine, fetched: &Fetched) -> Plan {
     report_credentials(fetched, &mut plan);
     plan.alerts.extend(import::pending(fetched));
     plan.alerts.extend(suspect_schedules(fetched));
-    secret::plan(engine, fetched, (backend.as_ref(), log), &locations, &mut plan);
+    plan.alerts.extend_from_slice(&rollouts.alerts);
+    secret::plan(engine, fetched, (backend.as_ref(), log), &locations, rollouts, &mut plan);
     services::plan(engine, fetched, &mut plan);
     plan.actions.extend(log_actions);
     plan

@@ -28,12 +28,14 @@ use crate::controller::events::EventType::Warning;
 use crate::kubernetes::events::PendingEvent;
 use crate::kubernetes::evictor;
 use crate::kubernetes::pods;
+use crate::kubernetes::workloads::Workloads;
 use crate::model::conditions::{Alert, ENGINE_CONDITIONS, Problem};
 use crate::model::spec::Engine;
 use crate::remediation::evict::{
-    Cause, Decision, Eviction, PendingEviction, decide, eviction_requests, on_replaced_log, without_replaced,
+    Cause, Decision, Eviction, PendingEviction, eviction_requests, on_replaced_log, without_replaced,
 };
 use crate::remediation::history::AwaitedReplacement;
+use crate::remediation::rollout::{Rollouts, inactive_agent};
 use crate::remediation::{bypass, divergence, lag, outdated, protection, uninjected};
 use crate::resources;
 
@@ -60,6 +62,16 @@ pub struct RemediationResult {
 
 /// Runs one remediation pass. It evicts at most one pod, and the next pass starts from fresh state.
 pub async fn remediate(engine: &Engine, fetched: &Fetched, context: &Context) -> RemediationResult {
+    Box::pin(with_workloads(engine, fetched, &Workloads::default(), context)).await
+}
+
+/// Like [`remediate`], and also evicts the pods that block a rollout of these workloads.
+pub(super) async fn with_workloads(
+    engine: &Engine,
+    fetched: &Fetched,
+    workloads: &Workloads,
+    context: &Context,
+) -> RemediationResult {
     let mut result = RemediationResult::default();
     let budgets = of_namespace(&context.stores.budgets, engine);
     protect(engine, fetched, &budgets, context, &mut result).await;
@@ -70,7 +82,7 @@ pub async fn remediate(engine: &Engine, fetched: &Fetched, context: &Context) ->
     result.alerts.extend(group_warnings(fetched));
     result.alerts.extend(outdated::sidecars(&fetched.view));
     result.alerts.extend(outdated::pods(&fetched.object, &fetched.pods, &context.installed));
-    replace(engine, fetched, &budgets, context, &mut result).await;
+    replace(engine, fetched, workloads, &budgets, context, &mut result).await;
     result.attempts = Some(
         context.engine_cache().with_eviction_history(&engine.name, |history| history.attempts.to_status()),
     );
@@ -153,14 +165,15 @@ fn group<'a>(
 async fn replace(
     engine: &Engine,
     fetched: &Fetched,
+    workloads: &Workloads,
     budgets: &[Arc<PodDisruptionBudget>],
     context: &Context,
     result: &mut RemediationResult,
 ) {
-    let mut decision = decide_eviction(engine, fetched, &fetched.pods, budgets, context);
+    let mut decision = decide_eviction(engine, fetched, workloads, &fetched.pods, budgets, context);
     if let Some(next) = decision.next.take() {
         let uid = next.uid.clone();
-        let evicted = evict(engine, fetched, &next, context).await;
+        let evicted = evict(engine, fetched, workloads, &next, context).await;
         match evicted {
             Ok(Some(event)) => result.notes.push(event),
             Ok(None) => result.again = Some(STALE_CACHE_DELAY),
@@ -195,6 +208,7 @@ async fn replace(
 fn decide_eviction(
     engine: &Engine,
     fetched: &Fetched,
+    workloads: &Workloads,
     all: &[Arc<Pod>],
     budgets: &[Arc<PodDisruptionBudget>],
     context: &Context,
@@ -223,7 +237,8 @@ fn decide_eviction(
             let cause = Cause { why: "it has no sidecar".to_owned(), bare: true, doubt: None, lag: None };
             causes.insert(pod.uid().unwrap_or_default(), cause);
         }
-        Decision { poisoned, ..decide(engine, &present, &causes, history, now) }
+        let rollouts = Rollouts { pods: &present, view: &fetched.view, workloads };
+        Decision { poisoned, ..rollouts.decide(engine, causes, history, now) }
     })
 }
 
@@ -246,12 +261,13 @@ fn is_backend_up(fetched: &Fetched) -> bool {
 async fn evict(
     engine: &Engine,
     fetched: &Fetched,
+    workloads: &Workloads,
     next: &Eviction,
     context: &Context,
 ) -> Result<Option<PendingEvent>, String> {
     let all = context.evictor.pods(&engine.name).await.map_err(|error| error.to_string())?;
     let budgets = of_namespace(&context.stores.budgets, engine);
-    if decide_eviction(engine, fetched, &all, &budgets, context).next.as_ref() != Some(next) {
+    if decide_eviction(engine, fetched, workloads, &all, &budgets, context).next.as_ref() != Some(next) {
         return Ok(None);
     }
     let Some(pod) = all.iter().find(|pod| pod.uid().as_deref() == Some(&next.uid)) else { return Ok(None) };
@@ -261,7 +277,8 @@ async fn evict(
         injects.map_err(|error| format!("eviction is deferred until sidecar injection works: {error}"))?;
     }
     let group = group(engine, fetched, &all, &budgets);
-    let transferred_to = match evict_pod(engine, group.as_ref(), pod, context).await {
+    let is_inactive = inactive_agent(&fetched.view, pod).is_some();
+    let transferred_to = match evict_pod(engine, group.as_ref(), pod, is_inactive, context).await {
         Ok(transferred_to) => transferred_to,
         Err(evictor::Error::Gone) => return Ok(None),
         Err(error) => return Err(error.to_string()),
@@ -278,7 +295,7 @@ async fn evict(
         }
         if next.cause.bare {
             history.record_uninjected_eviction(&next.owner, existing);
-        } else {
+        } else if !is_inactive {
             let (pod, owner, class) = (next.pod.clone(), next.owned_by.clone(), next.class.clone());
             history.await_replacement(&next.uid, AwaitedReplacement { pod, owner, class, there: existing });
         }

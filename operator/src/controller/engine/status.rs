@@ -2,6 +2,7 @@
 //! current time is an input.
 
 mod agents;
+pub(super) mod rollouts;
 mod snapshots;
 
 use std::collections::BTreeMap;
@@ -100,6 +101,7 @@ pub fn status(inputs: &StatusInputs<'_>) -> DecisionEngineStatus {
         passed: inputs.passed.filter(|_| inputs.numbers || earlier.is_none()).or(earlier).cloned(),
         broker_quota_pods: inputs.broker_quota_pods.unwrap_or(&previous.broker_quota_pods).to_vec(),
         snapshots: snapshots::newest(&previous.snapshots, inputs.view, log, inputs.numbers),
+        rollouts: rollouts::reported(&previous.rollouts, inputs.view, log),
     }
 }
 

@@ -37,7 +37,9 @@ impl LagWindow {
         // An agent waits at a withheld command until the operator decides whether to skip it.
         let held = heartbeat.withheld.is_some_and(|withheld| !withheld.applied);
         let calling = heartbeat.troubles.iter().any(|trouble| trouble.reason == reason::WAITING_FOR_CALL);
-        let applying = heartbeat.state == State::Running && !heartbeat.snapshotting && !held && !calling;
+        let paused =
+            heartbeat.snapshotting || heartbeat.rollout.as_ref().is_some_and(|report| report.step.is_some());
+        let applying = heartbeat.state == State::Running && !paused && !held && !calling;
         let lag = heartbeat.lag_ms.map(Duration::from_millis).filter(|lag| applying && *lag > max_lag);
         let Some(lag) = lag else {
             *self = Self::default();

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use decree_wire::heartbeat::{CallsFor, Heartbeat, State, Trouble, Withheld, reason};
+use decree_wire::rollout::{Role, RolloutReport};
 
 use super::digests::{Agreement, History, compare, compare_responses, outvoted};
 use super::lag_window::{LagWindow, SustainedLag};
@@ -91,6 +92,20 @@ impl AgentView {
         Some(heartbeat.troubles.first())
     }
 
+    pub(crate) fn rollout(&self) -> Option<&RolloutReport> {
+        self.heartbeat.as_ref()?.rollout.as_deref()
+    }
+
+    /// Whether the agent applies commands for its class, as far as is known.
+    pub(crate) fn is_active(&self) -> bool {
+        self.heartbeat.as_ref().is_none_or(Heartbeat::is_active)
+    }
+
+    /// Whether the agent is neither active nor taking over. Any state that its application has will be discarded.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.rollout().is_some_and(|report| matches!(report.role, Role::Standby | Role::Retired))
+    }
+
     /// Whether the agent is live, refuses writes and has all earlier ones in the log.
     pub(crate) fn has_stopped_writes(&self) -> bool {
         let mut troubles = self.heartbeat.iter().flat_map(|heartbeat| &heartbeat.troubles);
@@ -137,11 +152,12 @@ pub struct Summary {
     snapshots: BTreeSet<String>,
     /// The protocol levels that agents report, which decide when the log's level can be raised.
     levels: BTreeSet<u32>,
+    rollouts: BTreeMap<String, RolloutReport>,
     lasting: BTreeSet<(String, String)>,
     agreement: BTreeMap<String, Agreement>,
 }
 
-type PeerGroups<'a> = BTreeMap<(&'a String, &'a Option<String>), Vec<(&'a str, &'a History)>>;
+type PeerGroups<'a> = BTreeMap<(&'a String, &'a Option<String>, Option<u32>), Vec<(&'a str, &'a History)>>;
 
 /// A divergence, remembered until one of its pods is removed.
 #[derive(Clone, Debug)]
@@ -158,6 +174,10 @@ impl Agent {
         self.last.as_ref().map_or(&self.expected.class, |(_, heartbeat)| &heartbeat.class)
     }
 
+    fn activation(&self) -> Option<u32> {
+        self.last.as_ref().map_or(Some(0), |(_, heartbeat)| activation(heartbeat))
+    }
+
     /// Adds a heartbeat to the lag window. A gap longer than `timeout` or a sidecar restart empties it first.
     fn observe_lag(&mut self, heartbeat: &Heartbeat, max_lag: Duration, timeout: Duration, now: Instant) {
         if let Some((at, last)) = &self.last {
@@ -169,6 +189,11 @@ impl Agent {
         }
         self.lag.observe(heartbeat, max_lag, now);
     }
+}
+
+/// The activation in which an agent applies commands, if it does. Only agents of the same one are comparable.
+fn activation(heartbeat: &Heartbeat) -> Option<u32> {
+    heartbeat.is_active().then(|| heartbeat.rollout.as_ref().map_or(0, |report| report.active.number))
 }
 
 impl Detector {
@@ -267,7 +292,14 @@ impl Detector {
         if let Some(max_lag) = self.max_lag {
             agent.observe_lag(&heartbeat, max_lag, self.timeout, now);
         }
-        agent.digests.record_heartbeat(&heartbeat);
+        if agent.activation() != activation(&heartbeat) {
+            agent.digests = History::default();
+        }
+        if heartbeat.is_active() {
+            agent.digests.record_heartbeat(&heartbeat);
+        } else if heartbeat.rollout.as_ref().is_some_and(|report| report.role == Role::Retired) {
+            self.diverged.retain(|_, divergence| !divergence.pods.contains(&heartbeat.uid));
+        }
         agent.troubled_since.retain(|reason, _| heartbeat.troubles.iter().any(|t| t.reason == *reason));
         for trouble in &heartbeat.troubles {
             agent.troubled_since.entry(trouble.reason.clone()).or_insert(now);
@@ -290,7 +322,9 @@ impl Detector {
         }
         self.diverged
             .retain(|other_class, divergence| other_class != class || divergence.generation >= generation);
-        let peers = of_class().filter(|(_, other)| other.expected.image == agent.expected.image);
+        let peers = of_class().filter(|(_, other)| {
+            other.expected.image == agent.expected.image && other.activation() == agent.activation()
+        });
         let peers: Vec<_> = peers.map(|(_, peer)| (peer.expected.pod.as_str(), &peer.digests)).collect();
         let conflicts = peers.iter().any(|(_, history)| history.contradicts_heartbeat(heartbeat));
         let hashes = conflicts.then(|| compare(peers.iter().copied()));
@@ -367,11 +401,11 @@ impl Detector {
         agreement
     }
 
-    /// The pod names and reports of the agents that are comparable, by class and image.
+    /// The pod names and reports of the agents that are comparable, by class, image and activation.
     fn peer_groups(&self) -> PeerGroups<'_> {
         let mut groups = PeerGroups::new();
         for agent in self.agents.values() {
-            let key = (agent.class(), &agent.expected.image);
+            let key = (agent.class(), &agent.expected.image, agent.activation());
             groups.entry(key).or_default().push((&agent.expected.pod, &agent.digests));
         }
         groups
@@ -379,12 +413,15 @@ impl Detector {
 
     fn outvoted(&self) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
-        for ((class, _), peers) in
-            self.peer_groups().iter().filter(|((class, _), _)| self.diverged.contains_key(*class))
+        for ((class, ..), peers) in
+            self.peer_groups().iter().filter(|((class, ..), _)| self.diverged.contains_key(*class))
         {
             names.extend(outvoted(
                 peers,
-                self.agents.values().filter(|agent| agent.class() == *class).count(),
+                self.agents
+                    .values()
+                    .filter(|agent| agent.class() == *class && agent.activation().is_some())
+                    .count(),
             ));
         }
         let agents = self.agents.iter().filter(|(_, agent)| names.contains(agent.expected.pod.as_str()));
@@ -393,7 +430,7 @@ impl Detector {
 
     fn compared(&self) -> BTreeMap<String, Agreement> {
         let mut classes = BTreeMap::new();
-        for ((class, _), agents) in self.peer_groups() {
+        for ((class, ..), agents) in self.peer_groups() {
             let found = compare(agents);
             let known = classes.entry(class.clone()).or_insert(Agreement::Unknown);
             if found.takes_precedence_over(known) {
@@ -414,6 +451,12 @@ impl View {
         live.filter_map(|agent| Some((agent, agent.heartbeat.as_ref()?))).filter(move |(_, heartbeat)| {
             heartbeat.incarnation.as_ref().is_some_and(|incarnation| incarnation.0 == log)
         })
+    }
+
+    /// The most recent report about the revisions of `class` in the log with the incarnation `log`.
+    pub(crate) fn rollout<'a>(&'a self, class: &str, log: &'a str) -> Option<&'a RolloutReport> {
+        let agents = self.live_in(log).filter(|(agent, _)| agent.class == class);
+        agents.filter_map(|(agent, _)| agent.rollout()).max_by_key(|report| report.changed)
     }
 
     /// The part of the view whose changes trigger an immediate status update.
@@ -450,6 +493,7 @@ impl View {
             if agent.has_stopped_writes() {
                 summary.writes_stopped.insert(uid.clone());
             }
+            summary.rollouts.extend(agent.rollout().map(|report| (uid.clone(), report.clone())));
             summary.levels.extend(agent.heartbeat.as_ref().map(|heartbeat| heartbeat.level));
             let lasting = agent.lasting.iter().map(|trouble| (uid.clone(), trouble.reason.clone()));
             summary.lasting.extend(lasting);
@@ -492,6 +536,13 @@ pub(crate) fn example(uid: &str) -> Heartbeat {
         rebuild: None,
         build: String::new(),
     }
+}
+
+/// The heartbeat of an agent in the log `one` with this report about its revisions, for tests.
+#[cfg(test)]
+pub(crate) fn example_with_rollout(uid: &str, report: serde_json::Value) -> Heartbeat {
+    let incarnation = Some(decree_wire::position::Incarnation("one".into()));
+    Heartbeat { incarnation, rollout: serde_json::from_value(report).unwrap(), ..example(uid) }
 }
 
 /// A view of live agents with these heartbeats, for tests.
@@ -762,5 +813,27 @@ mod tests {
         assert_eq!(lagging(&[0, 3, 9, 12, 15], u64::from), [false, false]);
         assert_eq!(lagging(&[0, 3, 6, 9, 12, 15], |_| 1), [false, false], "one heartbeat, relayed again");
         assert_eq!(lagging(&[0, 3, 6, 9, 12, 15], |second| (second % 9).into()), [false, false], "a restart");
+    }
+
+    #[test]
+    fn only_active_agents_of_one_activation_are_compared() {
+        let (now, mut detector) = (Instant::now(), Detector::new(Duration::from_secs(1), 3));
+        let pod = |uid: &str| ExpectedPod {
+            uid: uid.into(),
+            pod: uid.into(),
+            class: "opa".into(),
+            image: None,
+            runs: true,
+        };
+        detector.expect(vec![pod("a"), pod("b"), pod("c")], now);
+        let mut diverges = |uid: &str, role: &str, number: u32| {
+            let report = serde_json::json!({"role": role, "active": {"number": number}});
+            let digest = serde_json::from_value(serde_json::json!({"position": 7, "hash": uid})).unwrap();
+            detector.record_heartbeat(Heartbeat { digest, ..example_with_rollout(uid, report) }, now);
+            matches!(detector.view(now).agreement["opa"], Agreement::Diverged { .. })
+        };
+        assert!(!diverges("a", "Active", 0) && !diverges("b", "Incoming", 0) && !diverges("b", "Active", 1));
+        assert!(diverges("c", "Active", 0));
+        assert!(!diverges("c", "Retired", 1));
     }
 }

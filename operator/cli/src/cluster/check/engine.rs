@@ -14,7 +14,7 @@ use crate::cluster::client::{Cluster, engine_conditions, group_conditions, refus
 use crate::cluster::recover;
 
 /// Conditions under which the engine still works. Every other one is a failure, including those of a newer operator.
-const WARNINGS: [&str; 39] = [
+const WARNINGS: [&str; 41] = [
     "AcceptRefused",
     "AdminCredentialsShared",
     "BelowVoters",
@@ -34,12 +34,14 @@ const WARNINGS: [&str; 39] = [
     "Paused",
     "PodsOutdated",
     "PreForkServer",
+    "PreStopMissing",
     "ProtocolLevelPending",
     "Recovered",
     "RecoverTooEarly",
     "RecoverUnknown",
     "ReplicationDrift",
     "ResetRefused",
+    "RevisionUnknown",
     "ScheduleSuspect",
     "SetsNotReclaimed",
     "SidecarsOutdated",

@@ -58,7 +58,12 @@ fn await_commands(fetched: &Fetched, effective_at: u64) -> Alert {
     let is_awaited = |agent: &AgentView| {
         let is_running = agent.liveness == Liveness::Live
             && agent.heartbeat.as_ref().is_some_and(|own| own.state == State::Running);
-        !is_finished(agent) && agent.halted().is_none() && (is_running || !is_class_finished(&agent.class))
+        let is_spare =
+            agent.is_idle() && agents().any(|other| other.class == agent.class && !other.is_idle());
+        !is_spare
+            && !is_finished(agent)
+            && agent.halted().is_none()
+            && (is_running || !is_class_finished(&agent.class))
     };
     if let Some(names) = pod_names(fetched, is_awaited).filter(|_| !was_in_effect(fetched)) {
         return pending(Some(format!(
@@ -306,5 +311,14 @@ mod tests {
         let mut state = observed(read_only(), &[("a", true)]);
         state.object.spec.import = Some(Default::default());
         assert_eq!(*level::first_settings(&engine(), &state), writable(read_only()));
+    }
+
+    #[test]
+    fn a_standby_agent_of_a_halted_class_is_not_awaited() {
+        let mut state = finishing([("opa", State::Halted, 3), ("opa", State::Waiting, 0)]);
+        assert_eq!(await_commands(&state, 5).reason, READ_ONLY_PENDING);
+        let standby = state.view.agents.values_mut().find(|agent| agent.halted().is_none()).unwrap();
+        standby.heartbeat.as_mut().unwrap().rollout = serde_yaml::from_str("role: Standby").unwrap();
+        assert_eq!(await_commands(&state, 5).reason, READ_ONLY);
     }
 }

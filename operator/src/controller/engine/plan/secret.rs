@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use decree_crds::labels;
-use decree_wire::document::extensions::Extensions;
-use decree_wire::document::{Document, FILE};
+use decree_wire::document::Document;
 use decree_wire::hook::Runtime;
 use decree_wire::shown::truncate;
 use k8s_openapi::api::core::v1::Pod;
@@ -13,6 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource, ResourceExt};
 
 use super::action::{Action, Plan};
+use super::rollout::RolloutPlan;
 use super::skip;
 use super::snapshots::Locations;
 use crate::controller::engine::log_backend::{LogBackend, LogPlan};
@@ -28,6 +28,7 @@ pub(super) fn plan(
     fetched: &Fetched,
     (backend, log): (&dyn LogBackend, LogPlan),
     locations: &Locations<'_>,
+    rollouts: &RolloutPlan,
     plan: &mut Plan,
 ) {
     let LogPlan { config, certified, epoch, ancestors, .. } = log;
@@ -40,6 +41,7 @@ pub(super) fn plan(
     let mut extensions = extensions::render(&fetched.object);
     let mut files = files(document.files().chain(extensions.files()), fetched);
     extensions.previous_buckets.clone_from(&locations.previous);
+    extensions.rollouts.clone_from(&rollouts.classes);
     extensions.retain_ms = extensions.retain_ms.or(locations.retain_ms);
     extensions.max_lag_ms = engine.max_lag.and_then(|lag| u64::try_from(lag.as_millis()).ok());
     files.extend(locations.files.clone());
@@ -80,11 +82,12 @@ pub(super) fn plan(
             plan.actions.extend(env_defaults(engine, fetched));
             plan.actions.push(Action::ApplySecret(Box::new(desired)));
             // Agents are blocked until they see these changes, or accept writes that they should refuse.
-            let stored = stored_extensions(fetched).unwrap_or_default();
+            let stored = fetched.stored_extensions().unwrap_or_default();
             let is_urgent = document.skips != stored_skips
                 || extensions.accept_replay != stored.accept_replay
                 || extensions.import != stored.import
                 || extensions.read_only != stored.read_only
+                || extensions.rollouts != stored.rollouts
                 || backend.needs_refresh(&document, fetched.secret.as_ref());
             plan.actions.extend(is_urgent.then_some(Action::Hurry));
         }
@@ -100,10 +103,6 @@ fn env_defaults(engine: &Engine, fetched: &Fetched) -> Option<Action> {
         secret.metadata.owner_references.get_or_insert_default().extend(secret_owners(&fetched.pods));
         Action::ApplySecret(Box::new(secret))
     })
-}
-
-fn stored_extensions(fetched: &Fetched) -> Option<Extensions> {
-    Extensions::read(&fetched.secret.as_ref()?.data.as_ref()?.get(FILE)?.0).ok()
 }
 
 fn invalid_acceptance(fetched: &Fetched) -> Option<Alert> {
@@ -154,6 +153,8 @@ fn conflict(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use decree_wire::document::FILE;
+    use decree_wire::document::extensions::Extensions;
     use decree_wire::position::Position;
     use serde_json::json;
 
@@ -214,7 +215,7 @@ mod tests {
         feature_files::resolve(&fetched.object.spec, &secrets, &mut fetched.credentials);
         reconcile(&mut fetched);
 
-        let import = stored_extensions(&fetched).unwrap().import.unwrap();
+        let import = fetched.stored_extensions().unwrap().import.unwrap();
         let object = import.s3.unwrap();
         assert_eq!((import.first_position, object.location().as_str()), (Some(Position(700)), "s3://b/a/k"));
         let written = fetched.secret.unwrap().data.unwrap();
@@ -231,13 +232,13 @@ mod tests {
         for read_only in [true, false] {
             fetched.object.spec.read_only = read_only;
             assert!(reconcile(&mut fetched));
-            assert_eq!(stored_extensions(&fetched).unwrap().read_only, read_only);
+            assert_eq!(fetched.stored_extensions().unwrap().read_only, read_only);
         }
         fetched.object.spec.snapshots =
             Some(serde_json::from_value(json!({"retain": "1h", "maxReplay": "2s"})).unwrap());
         assert!(!reconcile(&mut fetched));
-        assert_eq!(stored_extensions(&fetched).unwrap().retain_ms, Some(3_600_000));
-        assert_eq!(stored_extensions(&fetched).unwrap().max_replay_ms, Some(2000));
+        assert_eq!(fetched.stored_extensions().unwrap().retain_ms, Some(3_600_000));
+        assert_eq!(fetched.stored_extensions().unwrap().max_replay_ms, Some(2000));
     }
 
     #[test]
@@ -247,6 +248,6 @@ mod tests {
         let plan = super::super::plan(&engine, &fetched);
         let Some(Action::ApplySecret(secret)) = plan.actions.first() else { panic!("{plan:?}") };
         fetched.secret = Some(secret.as_ref().clone());
-        assert_eq!(stored_extensions(&fetched).unwrap().max_lag_ms, Some(5000));
+        assert_eq!(fetched.stored_extensions().unwrap().max_lag_ms, Some(5000));
     }
 }

@@ -7,6 +7,7 @@
 //!    class could then no longer be rebuilt.
 
 mod automatic;
+mod handovers;
 mod log;
 
 use decree_crds::engine::status::PlaceStatus;
@@ -28,6 +29,7 @@ use crate::kubernetes::pods;
 use crate::model::conditions::Alert;
 use crate::model::skip::Refusal;
 use crate::model::spec::{Backend, Engine};
+use crate::remediation::detector::suspect::AgentView;
 use crate::remediation::poison;
 
 #[doc(hidden)]
@@ -184,7 +186,7 @@ fn drop_stale(skips: &mut Skips, log: Log<'_>, annotated: Option<Position>) {
 enum Step {
     /// Hold the command until every agent has responded.
     Hold(Withheld, Alert),
-    /// Do not hold it, because it can never be skipped.
+    /// Do not hold it, because it cannot be skipped now.
     Drop(Alert),
     /// Skip it permanently.
     Skip,
@@ -205,6 +207,17 @@ fn step(
     let new_hold = || Withheld { place: place.clone(), asked: now, released: false, of_itself: false };
     let is_held = before.as_ref().is_some_and(|withheld| !withheld.released);
     let withheld = before.unwrap_or_else(new_hold);
+    let handed_over = handovers::completed_since(fetched, log, position);
+    if !handed_over.is_empty() {
+        return Step::Drop(with_remedy(Refusal::HandedOver(&handed_over), position, ""));
+    }
+    if let Some(class) = handovers::in_progress(fetched, log) {
+        let message =
+            format!("The skip of position {position} waits for the handover of class {class} to end.");
+        let alert = Alert { reason: "SkipPending", message };
+        // A new hold would abort the handover, which may bring the fix for this command.
+        return if is_held { Step::Hold(withheld, alert) } else { Step::Drop(alert) };
+    }
     let stranded = snapshots::stranded_by_skip(engine, fetched, position);
     let responses = hold_responses(fetched, log, &withheld);
     let alert = |refusal| with_remedy(refusal, position, &deletion_advice(engine, &responses));
@@ -239,11 +252,13 @@ fn hold_responses(fetched: &Fetched, log: Log<'_>, withheld: &Withheld) -> HoldR
         let heartbeat = agent.and_then(|agent| agent.heartbeat.as_ref());
         // The same position in a replaced log is a different command.
         let is_in_other_log = heartbeat.is_some_and(|heartbeat| log.is_foreign(heartbeat));
+        // An idle agent must still confirm the hold, because it could begin a handover.
+        let is_idle = agent.is_some_and(AgentView::is_idle);
         let response = heartbeat.and_then(|heartbeat| heartbeat.withheld);
         match response.filter(|response| {
             response.asked == withheld.asked && response.position == withheld.place.position
         }) {
-            Some(response) if !response.applied || is_in_other_log => {
+            Some(response) if !response.applied || is_in_other_log || is_idle => {
                 responses.not_applied.push(pod.name_any())
             }
             // A terminating pod's state disappears with it. Count it as missing, so that the hold stays in
@@ -310,7 +325,9 @@ fn with_remedy(refusal: Refusal<'_>, position: Position, deletion_advice: &str) 
             format!("Use the position shown in the AgentHalted or AgentOverdue condition, or {remove}")
         }
         Refusal::Limit => "Fix the application, or create a new engine.".to_owned(),
-        Refusal::InSnapshots(_) => format!("Deleting pods does not help. Fix the application and {remove}"),
+        Refusal::InSnapshots(_) | Refusal::HandedOver(_) => {
+            format!("Deleting pods does not help. Fix the application and {remove}")
+        }
         Refusal::Applied(_) => format!("Fix the application and {remove} {deletion_advice}"),
     };
     refused(format!("{} {remedy}", refusal.explain(position)))
@@ -362,7 +379,7 @@ mod tests {
     use super::super::tests::fetched;
     use super::*;
     use crate::model::spec::{Class, example};
-    use crate::remediation::detector::suspect::{self, AgentView, Liveness};
+    use crate::remediation::detector::suspect::{self, Liveness};
 
     const POISON: Position = Position(7);
 
@@ -409,6 +426,10 @@ mod tests {
         fn heartbeat(&mut self, name: &str) -> &mut Heartbeat {
             let agent = self.fetched.view.agents.values_mut().find(|agent| agent.pod == name).unwrap();
             agent.heartbeat.as_mut().unwrap()
+        }
+
+        fn report(&mut self, name: &str, rollout: &str) {
+            self.heartbeat(name).rollout = serde_yaml::from_str(rollout).unwrap();
         }
 
         fn respond(&mut self, name: &str, applied: bool) {
@@ -780,5 +801,47 @@ mod tests {
             fixture.reconcile();
             assert_eq!(fixture.is_withheld(), is_held, "{cause}");
         }
+    }
+
+    #[test]
+    fn a_command_in_the_origin_of_any_class_is_never_held() {
+        for (origin, expected) in [(6, "SkipPending"), (7, "SkipRefused")] {
+            let (mut reported, mut recorded) = (Fixture::new(&["a"]), Fixture::new(&["a"]));
+            reported.report("a", &format!("active: {{origin: {origin}}}"));
+            let status = format!("rollouts: [{{class: other, log: one, origin: {origin}}}]");
+            recorded.fetched.object.status = serde_yaml::from_str(&status).unwrap();
+            for fixture in [&mut reported, &mut recorded] {
+                fixture.annotate("7");
+                assert_eq!((fixture.reconcile(), fixture.stored.is_empty()), (vec![expected], origin == 7));
+            }
+        }
+    }
+
+    #[test]
+    fn a_skip_neither_starts_nor_ends_during_a_handover() {
+        let mut fixture = Fixture::new(&["a"]);
+        fixture.engine.classes[0].skips = true;
+        fixture.report("a", "step: Saving");
+        assert_eq!((fixture.reconcile(), fixture.stored.is_empty()), (vec!["SkipPending"], true));
+        fixture.report("a", "{}");
+        fixture.reconcile();
+        fixture.respond("a", false);
+        fixture.report("a", "step: Stopping");
+        assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipPending"], true));
+        fixture.report("a", "{role: Incoming, step: Replaying}");
+        assert_eq!((fixture.reconcile(), fixture.is_skipped()), (vec![], true));
+    }
+
+    #[test]
+    fn an_idle_agent_only_has_to_confirm_the_hold() {
+        let mut fixture = Fixture::new(&["a", "b"]);
+        fixture.engine.classes[0].skips = true;
+        fixture.heartbeat("b").poisoned = None;
+        fixture.report("b", "role: Standby");
+        fixture.reconcile();
+        fixture.respond("a", false);
+        assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipPending"], true));
+        fixture.respond("b", true);
+        assert_eq!((fixture.reconcile(), fixture.is_skipped()), (vec![], true));
     }
 }

@@ -93,11 +93,12 @@ pub(crate) fn covered_offset(engine: &Engine, fetched: &Fetched, log: &str) -> O
 }
 
 /// The position before which the snapshots of every class replace the log with the incarnation `log`. Returns
-/// `None` if any class still needs the log's start, or has no live agent that reports a snapshot.
+/// `None` if any class still needs the log's start, or has no live, active agent that reports a snapshot.
 fn covered(engine: &Engine, view: &View, log: &str) -> Option<u64> {
     engine.features.snapshots.as_ref()?;
     let of_class = |class: &Class| {
-        let agents = view.live_in(log).filter(|(_, heartbeat)| heartbeat.class == class.name);
+        let agents =
+            view.live_in(log).filter(|(_, heartbeat)| heartbeat.class == class.name && heartbeat.is_active());
         let reports = agents.filter_map(|(_, heartbeat)| heartbeat.snapshot);
         // `None` sorts first, so it wins here and across the classes.
         reports.map(|report| report.trim_before.min(Some(report.position))).min()?
@@ -206,6 +207,8 @@ mod tests {
         assert_eq!(with(agent("b", Some(80))), Some(60));
         assert_eq!(with(agent("b", Some(50))), Some(50));
         assert_eq!(with(agent("b", None)), None);
+        let rollout = serde_yaml::from_str("role: Retired").unwrap();
+        assert_eq!(with(Heartbeat { rollout, ..agent("b", None) }), Some(60));
         assert_eq!(with(Heartbeat { snapshot: None, ..agent("b", None) }), Some(60));
         assert_eq!(
             with(Heartbeat { incarnation: Some(Incarnation("old".into())), ..agent("b", None) }),

@@ -10,7 +10,7 @@ use crate::controller::engine::observed::Fetched;
 use crate::kubernetes::pods;
 use crate::model::conditions::Alert;
 use crate::model::spec::{Class, Engine};
-use crate::remediation::detector::suspect::{Liveness, View};
+use crate::remediation::detector::suspect::{AgentView, Liveness, View};
 
 /// The version that every agent supports.
 const MIN_VERSION: u32 = 1;
@@ -88,11 +88,15 @@ fn blocker(engine: &Engine, fetched: &Fetched, level: u32, wanted: u32) -> Optio
     })
 }
 
-/// Describes the shortfall if too few agents of the class support the version.
+/// Describes the shortfall if too few active agents of the class support the version.
 fn shortfall(engine: &Engine, class: &Class, fetched: &Fetched, wanted: u32) -> Option<String> {
     let running = fetched.pods.iter().filter(|pod| !pods::is_terminating(pod) && !pods::is_terminal(pod));
+    let active = running.filter(|pod| {
+        let agent = pod.metadata.uid.as_ref().and_then(|uid| fetched.view.agents.get(uid));
+        agent.is_none_or(AgentView::is_active)
+    });
     let agents: Vec<_> =
-        running.filter(|pod| pods::is_injected(pod) && pods::class(pod, engine) == Some(class)).collect();
+        active.filter(|pod| pods::is_injected(pod) && pods::class(pod, engine) == Some(class)).collect();
     let supporting = agents.iter().filter(|pod| supports_version(pod, &fetched.view, wanted)).count();
     // Tolerate as many unavailable agents as an eviction does.
     let needed = agents.len().saturating_sub(engine.max_unavailable).max(1);
@@ -120,7 +124,7 @@ mod tests {
     use super::super::tests::fetched;
     use super::*;
     use crate::model::spec::example;
-    use crate::remediation::detector::suspect::{self, AgentView};
+    use crate::remediation::detector::suspect;
 
     fn engine(version: Option<u32>) -> Engine {
         Engine { version, ..example() }
@@ -204,5 +208,17 @@ mod tests {
         assert_eq!(known(None, None), None);
         assert_eq!(known(Some(&recorded), None), Some(2));
         assert_eq!(known(Some(&recorded), Some(&scan)), Some(3));
+    }
+
+    #[test]
+    fn only_active_agents_decide_the_version() {
+        for (versions, expected) in [([2, 1, 1], 2), ([1, 2, 2], 1)] {
+            let mut all = agents(&versions);
+            for agent in all.view.agents.values_mut().skip(1) {
+                agent.heartbeat.as_mut().unwrap().rollout =
+                    serde_json::from_str(r#"{"role": "Retired"}"#).unwrap();
+            }
+            assert_eq!(next(&engine(Some(2)), &all, PROTOCOL_LEVEL, Some(1)).0, Some(expected));
+        }
     }
 }

@@ -65,6 +65,7 @@ pub(super) fn agents(
         .filter(|agent| agent.liveness == Liveness::Live)
         .filter_map(|agent| agent.heartbeat.as_ref())
         .collect();
+    let applying: Vec<&AgentView> = views.iter().copied().filter(|agent| !agent.is_idle()).collect();
     let total = count(pods.len());
     let ready = count(pods.values().filter(|pod| pods::is_ready(pod)).count());
     let suspect: Vec<&AgentView> =
@@ -94,20 +95,21 @@ pub(super) fn agents(
         alerts: suspects(&suspect)
             .into_iter()
             .chain(halts(&halted))
-            .chain(overdue(&views))
+            .chain(overdue(&applying))
             .chain(trimmed(&views, on_kafka))
-            .chain(not_deterministic(&views))
+            .chain(not_deterministic(&applying))
             .chain(refused(&views))
             .chain(FEATURE_TROUBLES.into_iter().filter_map(|reason| feature_warning(&views, reason)))
             .chain(diverged)
-            .chain(state_changed(&views))
+            .chain(state_changed(&applying))
             .chain(volumes::volume_warnings(view))
             .collect(),
     }
 }
 
 fn slowest(live: &[&Heartbeat]) -> Option<SlowestAgent> {
-    let positions = live.iter().filter_map(|heartbeat| Some((heartbeat.position?, &heartbeat.pod)));
+    let active = live.iter().filter(|heartbeat| heartbeat.is_active());
+    let positions = active.filter_map(|heartbeat| Some((heartbeat.position?, &heartbeat.pod)));
     positions.min().map(|(position, pod)| SlowestAgent { pod: pod.clone(), position: number(position.0) })
 }
 

@@ -28,7 +28,7 @@ pub(super) fn automatic_skip(
     let class = |agent: &AgentView| engine.classes.iter().find(|class| class.name == agent.class);
     let skips = |agent: &AgentView| class(agent).is_some_and(|class| class.skips);
     let blocked_at = |agent: &AgentView| blocking_command(agent, log, class(agent)?, attempts);
-    let agents = || fetched.view.agents.values();
+    let agents = || fetched.view.agents.values().filter(|agent| !agent.is_idle());
     // Ignore agents that still follow a replaced log.
     let is_in_log =
         |agent: &AgentView| !agent.heartbeat.as_ref().is_some_and(|heartbeat| log.is_foreign(heartbeat));

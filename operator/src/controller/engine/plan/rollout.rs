@@ -1,0 +1,196 @@
+//! Decides which revision of each class should be active, and reports what hinders its handover. No I/O.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use decree_wire::pod::port;
+use decree_wire::rollout::Rollout;
+use k8s_openapi::api::core::v1::Pod;
+
+use crate::admission::inject::pre_stop::{DRAINED, awaits_drain};
+use crate::controller::engine::observed::{Fetched, agents};
+use crate::kubernetes::pods;
+use crate::kubernetes::workloads::Workloads;
+use crate::model::conditions::Alert;
+use crate::model::extensions;
+use crate::model::spec::{Class, Engine};
+
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The configuration of each class that uses handovers, and the warnings about them.
+#[derive(Debug, Default)]
+pub(crate) struct RolloutPlan {
+    pub(crate) classes: BTreeMap<String, Rollout>,
+    pub(crate) alerts: Vec<Alert>,
+}
+
+/// The agents of the classes for which `is_selected` holds.
+pub(crate) fn pods_of<'a>(
+    engine: &Engine,
+    fetched: &'a Fetched,
+    is_selected: impl Fn(&Class) -> bool,
+) -> Vec<&'a Pod> {
+    let injected = agents(&fetched.pods).filter(|pod| pods::is_injected(pod));
+    injected.filter(|pod| pods::class(pod, engine).is_some_and(&is_selected)).collect()
+}
+
+/// When to read the workloads again. The undo of a stuck rollout changes no pod, so it triggers no reconcile.
+pub(crate) fn recheck(fetched: &Fetched) -> Option<Duration> {
+    fetched.view.agents.values().any(|agent| !agent.is_active()).then_some(RECHECK_INTERVAL)
+}
+
+/// A revision stays wanted until another one is known, so the loss of its only pod does not hand the class back.
+pub(crate) fn plan(engine: &Engine, fetched: &Fetched, workloads: &Workloads) -> RolloutPlan {
+    let mut plan = RolloutPlan::default();
+    for agent in &fetched.object.spec.agents {
+        let Some((class, mut rollout)) = extensions::rollout(agent) else { continue };
+        let own = pods_of(engine, fetched, |other| other.name == class);
+        let found = match agent.handover().and_then(|spec| spec.revision.clone()) {
+            Some(pinned) => Ok(Some(pinned)),
+            None => workloads.updated_pod(&own).map(|pod| pod.and_then(pods::revision)),
+        };
+        (rollout.generation, rollout.wanted) = previous(fetched, &class);
+        plan.alerts.extend(revision_unknown(&class, found.as_ref().err(), &own));
+        if let Some(new) = found.ok().flatten().filter(|found| Some(found) != rollout.wanted.as_ref()) {
+            // The log remembers generations even if the Secret and the status are lost.
+            let now = u64::try_from(fetched.now.as_millisecond()).unwrap_or(0);
+            (rollout.generation, rollout.wanted) = (now.max(rollout.generation.saturating_add(1)), Some(new));
+        }
+        plan.alerts.extend(failure(fetched, &class, &rollout));
+        plan.alerts.extend(pre_stop_missing(&own));
+        plan.classes.insert(class, rollout);
+    }
+    plan
+}
+
+/// The last generation and its revision. The write of either the Secret or the status may have failed.
+fn previous(fetched: &Fetched, class: &str) -> (u64, Option<String>) {
+    let stored = fetched.stored_extensions().and_then(|mut stored| stored.rollouts.remove(class));
+    let recorded =
+        fetched.object.status.iter().flat_map(|status| &status.rollouts).find(|own| own.class == class);
+    let recorded = recorded.map(|own| (u64::try_from(own.generation).unwrap_or(0), own.wanted.clone()));
+    stored.map(|own| (own.generation, own.wanted)).max(recorded).unwrap_or_default()
+}
+
+fn revision_unknown(class: &str, cause: Option<&String>, own: &[&Pod]) -> Option<Alert> {
+    let message = match cause {
+        Some(cause) => format!(
+            "The wanted revision of class {class} is unknown, because {cause}. Give its pod templates the annotation \
+             decree.dev/revision, and set spec.agents[{class}].rollout.revision to the one that should be active."
+        ),
+        None => format!(
+            "These pods have no revision: {}. Recreate them, with the annotation decree.dev/revision unless a \
+             Deployment or StatefulSet owns them.",
+            names(own, |pod| pods::revision(pod).is_none())?
+        ),
+    };
+    Some(Alert { reason: "RevisionUnknown", message })
+}
+
+fn failure(fetched: &Fetched, class: &str, rollout: &Rollout) -> Option<Alert> {
+    // The only agent may have failed to load its first snapshot, and then names no log.
+    let reports =
+        fetched.view.agents.values().filter(|agent| agent.class == class).filter_map(|agent| agent.rollout());
+    let failure = reports.max_by_key(|report| report.changed)?.failure.as_ref()?;
+    (rollout.wanted.as_ref() == Some(&failure.revision)).then(|| Alert {
+        reason: "HandoverFailed",
+        message: format!(
+            "The handover of class {class} to revision {} was aborted: {}. Fix or undo the rollout, or wait for the \
+             next attempt.",
+            failure.revision, failure.why
+        ),
+    })
+}
+
+fn pre_stop_missing(own: &[&Pod]) -> Option<Alert> {
+    let lacks_hook = |pod: &Pod| {
+        let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+        !containers.filter_map(|container| container.lifecycle.as_ref()).any(awaits_drain)
+    };
+    let message = format!(
+        "The application in {} may exit before its final snapshot. If it has its own preStop hook, make that request \
+         http://localhost:{}{DRAINED}. Otherwise the next rollout adds the hook.",
+        names(own, lacks_hook)?,
+        port::HEALTH
+    );
+    Some(Alert { reason: "PreStopMissing", message })
+}
+
+fn names(own: &[&Pod], is_listed: impl Fn(&Pod) -> bool) -> Option<String> {
+    let listed = own.iter().filter(|pod| is_listed(pod)).filter_map(|pod| pod.metadata.name.as_deref());
+    Some(pods::format_names(listed)).filter(|names| !names.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use k8s_openapi::jiff::Timestamp;
+    use serde_json::{from_value, json};
+
+    use super::super::tests::fetched;
+    use super::super::{Action, plan_with_rollouts};
+    use super::*;
+    use crate::kubernetes::workloads::fixtures::{deployment, pod, stateful_pod};
+    use crate::model::spec::example;
+    use crate::remediation::detector::suspect::{example_view, example_with_rollout};
+
+    fn rolling_out() -> Fetched {
+        let mut state = fetched(None);
+        let agent =
+            json!({"class": "opa", "app": {"port": 1}, "rollout": {"strategy": "Handover", "timeout": "5s"}});
+        state.object.spec.agents = vec![from_value(agent).unwrap()];
+        state.pods = vec![Arc::new(pod("a", "v1", true)), Arc::new(pod("b", "v2", false))];
+        Fetched { now: Timestamp::from_second(1).unwrap(), ..state }
+    }
+
+    /// Stores the Secret. Returns its revision and generation, and whether the pods are told at once.
+    fn reconcile(state: &mut Fetched, workloads: &Workloads) -> (String, u64, bool) {
+        let actions = plan_with_rollouts(&example(), state, &plan(&example(), state, workloads)).actions;
+        if let Some(Action::ApplySecret(secret)) = actions.first() {
+            state.secret = Some(secret.as_ref().clone());
+        }
+        let stored = state.stored_extensions().unwrap().rollouts["opa"].clone();
+        assert_eq!(stored.timeout_ms, 5000);
+        (stored.wanted.unwrap(), stored.generation, actions.contains(&Action::Hurry))
+    }
+
+    fn warnings(state: &Fetched, workloads: &Workloads) -> Vec<&'static str> {
+        plan(&example(), state, workloads).alerts.iter().map(|alert| alert.reason).collect()
+    }
+
+    #[test]
+    fn each_change_of_the_wanted_revision_is_urgent_and_has_a_higher_generation() {
+        let (mut state, forward, undone) = (rolling_out(), deployment(2, [1, 2]), deployment(3, [3, 2]));
+        assert_eq!(reconcile(&mut state, &forward), ("v2".into(), 1000, true));
+        state.pods.pop();
+        assert_eq!(reconcile(&mut state, &forward), ("v2".into(), 1000, false));
+        state.now = Timestamp::UNIX_EPOCH;
+        assert_eq!(reconcile(&mut state, &undone), ("v1".into(), 1001, true));
+        (state.secret, state.now) = (None, Timestamp::from_second(2).unwrap());
+        assert_eq!(reconcile(&mut state, &undone), ("v1".into(), 2000, true));
+        state.object.status =
+            from_value(json!({"rollouts": [{"class": "opa", "wanted": "v2", "generation": 3000}]})).unwrap();
+        assert_eq!(reconcile(&mut state, &undone), ("v1".into(), 3001, true));
+    }
+
+    #[test]
+    fn several_workloads_need_a_pinned_revision() {
+        let (mut state, workloads) = (rolling_out(), deployment(2, [1, 2]));
+        state.pods.push(Arc::new(stateful_pod(0, "v3", false)));
+        assert_eq!(warnings(&state, &workloads), ["RevisionUnknown"]);
+        state.object.spec.agents[0].rollout.as_mut().unwrap().revision = Some("v3".into());
+        assert!(warnings(&state, &workloads).is_empty());
+        assert_eq!(reconcile(&mut state, &workloads).0, "v3");
+        state.pods.push(Arc::new(pods::example("older", true)));
+        assert_eq!(warnings(&state, &workloads), ["RevisionUnknown", "PreStopMissing"]);
+    }
+
+    #[test]
+    fn a_failure_is_reported_while_its_revision_is_wanted() {
+        let mut state = rolling_out();
+        state.view = example_view([example_with_rollout("uid-a", json!({"failure": {"revision": "v2"}}))]);
+        assert_eq!(warnings(&state, &deployment(2, [1, 2])), ["HandoverFailed"]);
+        assert!(warnings(&state, &deployment(3, [3, 2])).is_empty());
+    }
+}
