@@ -31,6 +31,7 @@ use crate::telemetry::metrics::Metrics;
 mod features;
 pub(crate) mod lag;
 pub mod readiness;
+mod rollout;
 pub mod shutdown;
 pub mod status;
 mod traffic;
@@ -258,6 +259,13 @@ impl Agent {
                 .push(engine.replica.with_progress(|progress| progress.trouble.clone()).unwrap_or(unknown));
         }
         troubles.extend(self.0.features.peer_lag.lock().trouble(Instant::now()));
+        // A retired agent needs neither its replica nor its application to forward requests.
+        if self.0.features.rollout.keeps_relaying()
+            && self.phase() == Phase::Running
+            && self.progress().is_some_and(|progress| progress.calls_for.is_none())
+        {
+            troubles.clear();
+        }
         let ready = troubles.is_empty();
         if self.0.was_ready.swap(ready, Ordering::Relaxed) != ready {
             tracing::info!(ready, why = ?troubles.iter().map(|t| &t.message).collect::<Vec<_>>(), "readiness changed");

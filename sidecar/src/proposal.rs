@@ -96,6 +96,16 @@ pub(crate) struct StreamedResponse {
 /// Where to send a [`StreamedResponse`], if the client can receive one.
 type OnStream = Option<oneshot::Sender<StreamedResponse>>;
 
+/// What the proxy and a proposal tell each other.
+#[derive(Debug, Default)]
+pub(crate) struct Proxied {
+    pub(crate) on_stream: OnStream,
+    /// Where a retired agent says that it has committed the command.
+    pub(crate) committed: Option<Position>,
+    /// Set by the proposal if an earlier request had committed the command through this agent.
+    pub(crate) is_retry: bool,
+}
+
 /// The state of a command as known to this agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommandState {
@@ -188,7 +198,8 @@ impl Proposer {
     /// # Errors
     /// See [`Error`]. After a timeout (504), it is safe to retry with the same id.
     pub async fn propose(&self, command: Command, wait: Wait) -> Result<ProposalResponse, Error> {
-        let result = self.propose_up_to::<Infallible>(MAX_PAYLOAD, command, wait, None, None).await;
+        let proxied = &mut Proxied::default();
+        let result = self.propose_up_to::<Infallible>(MAX_PAYLOAD, command, wait, proxied, None).await;
         result.map_err(|Failure::Proposal(error)| error)
     }
 
@@ -201,7 +212,7 @@ impl Proposer {
         limit: usize,
         mut command: Command,
         wait: Wait,
-        on_stream: OnStream,
+        proxied: &mut Proxied,
         enrich: Option<&mut dyn Enrich<Error = E>>,
     ) -> Result<ProposalResponse, Failure<E>> {
         let started = Instant::now();
@@ -209,7 +220,7 @@ impl Proposer {
         let retry = Retry::of(&command);
         let mut result = match command.payload.len() {
             size if size > limit => Err(Error::TooLarge(format!("{size} bytes exceed the limit of {limit}"))),
-            _ => match self.submit(command, wait, span.as_ref(), on_stream, enrich).await {
+            _ => match self.submit(command, wait, span.as_ref(), proxied, enrich).await {
                 Ok(response) => Ok(response),
                 Err(Failure::Proposal(error)) => Err(error),
                 Err(failure @ Failure::Enrichment(_)) => {
@@ -238,7 +249,7 @@ impl Proposer {
         mut command: Command,
         wait: Wait,
         span: Option<&Span>,
-        on_stream: OnStream,
+        proxied: &mut Proxied,
         enrich: Option<&mut dyn Enrich<Error = E>>,
     ) -> Result<ProposalResponse, Failure<E>> {
         let mut deadline = Instant::now() + wait.limit();
@@ -256,8 +267,18 @@ impl Proposer {
         // A generated id cannot be a duplicate.
         let has_client_id = command.id.is_some();
         let identity = self.fill_identity(&mut command);
+        if let Some(position) = proxied.committed.filter(|_| has_client_id) {
+            let on_stream = proxied.on_stream.take();
+            Box::pin(self.wait_for_original(&command, &identity.id, position, deadline, on_stream)).await?;
+            // A stream may have outlasted the deadline.
+            deadline = deadline.max(Instant::now() + LOOKUP_TIMEOUT);
+        }
         if has_client_id && let Some(known) = self.look_up(&identity, deadline).await? {
-            return Ok(resolve_duplicate(command.fingerprint(), identity.id, known)?);
+            let response = resolve_duplicate(command.fingerprint(), identity.id, known)?;
+            return Ok(ProposalResponse {
+                duplicate: proxied.committed != Some(response.position),
+                ..response
+            });
         }
         self.require_following(deadline).await?;
         let head = self.head();
@@ -296,7 +317,8 @@ impl Proposer {
             Wait::Ordered(_) => Ok(ProposalResponse { id: identity.id, position, outcome: None, duplicate }),
             Wait::Applied(_) => {
                 let committed = Instant::now();
-                let on_stream = on_stream.filter(|_| !duplicate);
+                proxied.is_retry = duplicate;
+                let on_stream = proxied.on_stream.take().filter(|_| !duplicate);
                 let response = self.wait_until_applied(identity.id, position, deadline, on_stream).await?;
                 self.linger.observe(committed.elapsed());
                 // A client that sent the command once must not see `duplicate` because of an internal retry.
@@ -308,6 +330,30 @@ impl Proposer {
                     ..response
                 })
             }
+        }
+    }
+
+    /// Waits for the entry at `position`, so that `command` is not enriched and appended again. The position is not
+    /// trusted: the caller looks the outcome up by ID, and a response is streamed only to an identical request.
+    async fn wait_for_original(
+        &self,
+        command: &Command,
+        id: &str,
+        position: Position,
+        deadline: Instant,
+        on_stream: OnStream,
+    ) -> Result<(), Error> {
+        let streams = tokio::select! {
+            biased;
+            _ = self.replica.resolved(position) => false,
+            () = self.cancel_waits.cancelled() => false,
+            () = sleep_until(deadline) => false,
+            live = self.live_responses.wait_for(position, id) => live.is_for(command),
+        };
+        match self.wait_until_applied(id.to_owned(), position, deadline, on_stream.filter(|_| streams)).await
+        {
+            Err(error @ Error::NotApplied { .. }) => Err(error),
+            Ok(_) | Err(_) => Ok(()),
         }
     }
 
@@ -381,7 +427,7 @@ impl Proposer {
 
     /// Fills in a missing id and source.
     fn fill_identity(&self, command: &mut Command) -> Identity {
-        let id = command.id.get_or_insert_with(|| uuid::Uuid::now_v7().to_string()).clone();
+        let id = command.id.get_or_insert_with(generate_id).clone();
         let source = command.source.get_or_insert_with(|| self.default_source()).clone();
         Identity { source, id }
     }
@@ -406,9 +452,16 @@ impl Proposer {
         known.into_iter().flatten().fold(progress.next, Position::max)
     }
 
+    fn require_active(&self) -> Result<(), Error> {
+        self.replica
+            .with_progress(error::inactive)
+            .map_or(Ok(()), |trouble| Err(Error::NotFollowing(trouble)))
+    }
+
     /// Fails unless the replica follows the log. Proposals at a halted replica would only time out. A waiting
     /// replica has not identified its log yet, but after a restart that takes only a moment, so wait briefly.
     async fn require_following(&self, deadline: Instant) -> Result<(), Error> {
+        self.require_active()?;
         if self.progress.borrow().state == State::Waiting {
             let mut progress = self.progress.clone();
             let limit = deadline.min(Instant::now() + FIND_LOG_TIMEOUT);
@@ -561,8 +614,9 @@ impl Proposer {
     /// Returns the state of a command as known to this agent.
     ///
     /// # Errors
-    /// Fails if the replica's store cannot be read.
+    /// Fails if the replica's store cannot be read, or this agent's revision is not the active one.
     pub async fn command_state(&self, id: String, source: Option<String>) -> Result<CommandState, Error> {
+        self.require_active()?;
         let identity = Identity { source: source.unwrap_or_else(|| self.default_source()), id };
         // Check pending commands first, so that one applied between the two lookups is found by the second.
         let ordered = self.pending.position(&identity);
@@ -577,6 +631,11 @@ impl Proposer {
     fn next(&self) -> Position {
         self.progress.borrow().next
     }
+}
+
+/// An id for a command whose client sent none.
+pub(crate) fn generate_id() -> String {
+    uuid::Uuid::now_v7().to_string()
 }
 
 /// Maps the error of an append that the log definitely rejected.

@@ -21,7 +21,7 @@ use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::agent::Agent;
@@ -41,6 +41,7 @@ pub mod heartbeat;
 mod lag;
 pub mod process;
 mod proxy_threads;
+mod rollout;
 
 use proxy_threads::ProxyThreads;
 
@@ -180,7 +181,7 @@ async fn start_listeners(
 async fn supervise(tasks: &mut Tasks, agent: &Agent, flushed: &CancellationToken) -> Result<(), Error> {
     let mut terminate = signal(SignalKind::terminate()).map_err(Error::Signals)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::Signals)?;
-    let mut engine_stopped = false;
+    let (mut engine_stopped, mut has_left) = (false, false);
     loop {
         let phase = agent.phase();
         tokio::select! {
@@ -200,12 +201,16 @@ async fn supervise(tasks: &mut Tasks, agent: &Agent, flushed: &CancellationToken
         });
         agent.cancel_waits_if_application_gone();
         let votes = agent.member().is_some_and(LocalMember::needs_replacement);
-        agent.shutdown().step(StepInputs {
-            quiet: idle,
-            ended: engine_stopped,
-            votes,
-            alone: agent.application_exited(),
-        });
+        let quiet = idle && agent.features().rollout.relayed_writes.is_empty();
+        let inputs = StepInputs { quiet, ended: engine_stopped, votes, alone: agent.application_exited() };
+        if !has_left && agent.phase() <= Phase::Draining && agent.features().rollout.is_used() {
+            has_left = agent.shutdown().current().ends_drain(inputs, Instant::now());
+            if has_left {
+                rollout::leave(agent).await;
+            }
+        } else {
+            agent.shutdown().step(inputs);
+        }
         let next_phase = agent.phase();
         if next_phase != phase {
             tracing::info!(phase = ?next_phase, "shutdown");

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::lag::PeerLag;
+use super::rollout::RolloutState;
 use super::traffic::Traffic;
 use crate::app::http::live::LiveResponses;
 use crate::backup::import::Import;
@@ -39,6 +40,7 @@ pub(crate) struct Features {
     pub(crate) tracing: Tracing,
     pub(crate) quota: RateLimit,
     pub(crate) snapshots: Snapshots,
+    pub(crate) rollout: RolloutState,
     pub(crate) traffic: Traffic,
     pub(crate) peer_lag: Mutex<PeerLag>,
     pub(crate) live_responses: LiveResponses,
@@ -71,6 +73,8 @@ impl Features {
     pub(crate) async fn configure(&self, pod: &Pod, document: &Document, credentials: &FeatureCredentials) {
         let features = &document.features;
         self.write_gate.set_closed(self.extensions().extensions.read_only);
+        // Before the import, which makes the imported entries readable.
+        self.configure_handover();
         self.import.get().into_iter().for_each(|import| import.configure(self.extensions().import));
         self.quota.configure(features.quota.unwrap_or_default());
         self.configure_snapshots(pod, document, credentials);
@@ -98,6 +102,16 @@ impl Features {
             reason: reason::WRITES_STOPPED.into(),
             message: "This agent accepts no writes, because spec.readOnly is set.".into(),
         })
+    }
+
+    pub(crate) fn configure_handover(&self) {
+        let Some(handover) = self.rollout.handover.get() else { return };
+        let loaded = self.extensions();
+        if let Some(first) = loaded.import.first_position {
+            handover.set_first_position(first);
+        }
+        let rollout = loaded.extensions.rollouts.get(&handover.view().own.class).cloned();
+        handover.configure(rollout);
     }
 
     pub(crate) fn configure_snapshots(

@@ -20,6 +20,7 @@
 //!   application, which is terminating too.
 //! - If the application has its own `preStop` sleep for slow load balancers, both listeners stay open that
 //!   long. The application serves normally until its SIGTERM arrives after the sleep.
+//! - With handovers, the last active agents save a final snapshot before they count as flushed.
 //! - Reads are forwarded until SIGTERM.
 //! - A voter keeps voting until the group removes it or the grace period is nearly over. Its disk is deleted
 //!   with the pod, and a rollout must not cost the group its quorum.
@@ -108,6 +109,16 @@ impl Shutdown {
     #[must_use]
     pub fn votes_until(&self) -> Option<Instant> {
         self.draining_since.map(|since| since + self.grace.saturating_sub(KILL_MARGIN))
+    }
+
+    /// The deadline for a final snapshot. `None` before shutdown begins.
+    pub(crate) fn flush_deadline(&self) -> Option<Instant> {
+        self.draining_since.map(|since| since + self.grace.saturating_sub(CLOSE_RESERVE))
+    }
+
+    /// Whether a step with these inputs would end the drain.
+    pub(crate) fn ends_drain(&self, inputs: StepInputs, now: Instant) -> bool {
+        self.phase == Phase::Draining && self.is_drained(inputs.quiet, inputs.alone, now)
     }
 
     /// Starts draining on `preStop` or SIGTERM. Later calls have no effect.
@@ -238,6 +249,12 @@ impl Handle {
             state.step(inputs, Instant::now());
             state.phase != before
         });
+    }
+
+    /// Waits for SIGTERM. Has no timeout.
+    pub(crate) async fn terminated(&self) {
+        // Cannot fail, because `self` owns the sender.
+        let _ = self.0.subscribe().wait_for(|state| state.terminated_at.is_some()).await;
     }
 
     /// Waits until `phase` is reached or passed. Has no timeout.

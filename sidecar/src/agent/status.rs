@@ -5,6 +5,7 @@ use decree_wire::document::features::Quota;
 use decree_wire::heartbeat::{CallsFor, Digest, Rebuild, Refused, State, Trouble};
 use decree_wire::member::Role;
 use decree_wire::position::{Incarnation, Position};
+use decree_wire::rollout::RolloutReport;
 use serde::Serialize;
 
 use crate::agent::shutdown::Phase;
@@ -51,6 +52,8 @@ pub struct Status {
     snapshots: Option<SnapshotStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
     events: Option<EventsStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rollout: Option<RolloutReport>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -186,6 +189,7 @@ pub fn status(agent: &Agent) -> Status {
         quota: config_updates.current.as_ref().and_then(|document| document.features.quota),
         snapshots: agent.features().snapshots.status(),
         events: agent.features().events.status(),
+        rollout: agent.features().rollout.report(),
     }
 }
 

@@ -71,6 +71,14 @@ pub(crate) struct ReplicaView {
     pub(crate) state: Option<State>,
     /// Its outcomes differ from those of a majority of the class, or from the history.
     pub(crate) is_wrong: bool,
+    /// Its revision is not the active one. An agent that is paused for a handover is still active.
+    pub(crate) is_inactive: bool,
+}
+
+impl ReplicaView {
+    fn may_emit(self) -> bool {
+        !self.is_wrong && !self.is_inactive
+    }
 }
 
 struct Emitter<'a> {
@@ -176,8 +184,8 @@ impl Emitter<'_> {
                 let claims = self.claims.borrow();
                 (claims.last_seen.map_or(Duration::MAX, |seen| seen.elapsed()), claims.is_superseded)
             };
-            let ReplicaView { state, is_wrong } = (self.replica)();
-            let is_running = state == Some(State::Running);
+            let replica = (self.replica)();
+            let is_running = replica.state == Some(State::Running);
             let outbox = self.events.outbox();
             let waiting =
                 outbox.cursor().and(outbox.waiting_for()).unwrap_or_default().min(started.elapsed());
@@ -186,13 +194,13 @@ impl Emitter<'_> {
                 // Give an agent that has just taken over the time for its first transaction.
                 false => waiting >= TAKEOVER_AFTER.mul_f64(factor) && claimed >= TAKEOVER_AFTER / 2,
             };
-            if is_due && !is_superseded && !is_wrong {
+            if is_due && !is_superseded && replica.may_emit() {
                 return;
             }
         }
     }
 
-    /// Takes over, and emits until another agent does, or this replica turns out to be wrong.
+    /// Takes over, and emits until another agent does, or this replica retires or turns out to be wrong.
     async fn emit(&self) -> Result<(), Error> {
         let Destination { connection, topics, origin: Origin { engine, class } } = self.destination;
         let EngineName { namespace, name } = engine;
@@ -203,7 +211,7 @@ impl Emitter<'_> {
         self.events.report().is_emitter = true;
         tracing::info!(topic = topics.topic, cursor = ?self.events.outbox().cursor(), "took over emitting the events");
         let mut claimed = Instant::now();
-        while !(self.replica)().is_wrong && self.events.report().is_emitter {
+        while (self.replica)().may_emit() && self.events.report().is_emitter {
             let started = Instant::now();
             if let Some((records, cursor, is_complete)) = self.next_transaction() {
                 self.commit(&producer, &records, Step::Cursor(cursor)).await?;

@@ -18,6 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use super::error::inactive;
 use crate::log::{self, Log, NewEntry};
 use crate::replica::{self, Resolution};
 
@@ -120,6 +121,9 @@ impl Barriers {
             // A halted replica never passes the barrier, and the log may belong to another engine by now.
             if let (State::Halted, Some(trouble)) = (progress.state, &progress.trouble) {
                 return Err(Error::Halted(trouble.clone()));
+            }
+            if let Some(trouble) = inactive(&progress) {
+                return Err(Error::Halted(trouble));
             }
             progress.next
         };

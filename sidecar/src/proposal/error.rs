@@ -1,9 +1,17 @@
 //! Proposal errors.
 
-use decree_wire::heartbeat::Trouble;
+use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::position::Position;
 
 use crate::{log, replica};
+
+/// Why the replica applies nothing, if that is because its revision is not the active one.
+pub(super) fn inactive(progress: &replica::Progress) -> Option<Trouble> {
+    let reasons = [reason::AWAITING_HANDOVER, reason::HANDOVER_FAILED, reason::RETIRED];
+    let Trouble { reason, message } =
+        progress.trouble.as_ref().filter(|own| reasons.contains(&own.reason.as_str()))?;
+    Some(Trouble { reason: reason.clone(), message: format!("{message} Retry at a ready pod.") })
+}
 
 /// A failed proposal. The messages tell the client what to do.
 #[derive(Debug, thiserror::Error)]

@@ -14,8 +14,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, LocalPoolHandle};
 
-use super::features;
 use super::lag::LagCheck;
+use super::{features, rollout};
 use crate::agent::shutdown::Phase;
 use crate::agent::{Agent, Engine};
 use crate::app::App;
@@ -135,6 +135,7 @@ pub async fn run(
         .with_streams(streams)
         .with_backtest(backtest)
         .with_calls(calls);
+    let replica = rollout::attach(&agent, &class, locations.replicate, log.clone(), replica);
 
     // These tasks stop together, since no read barrier can complete without the replica. If the replica or
     // the Raft member fails, the process exits at once, so that a stalled agent does not look healthy.
@@ -157,10 +158,16 @@ pub async fn run(
     let backend_task = async { backend_task.await.map_err(Error::from) };
     let background = async {
         let Some(engine) = agent.engine() else { return Ok(()) };
+        let is_paused = || agent.features().rollout.is_open();
         let snapshotting = Box::pin(snapshots.run(
             // A snapshot cannot be stored before the events up to its position.
-            || engine.replica.snapshot_position().filter(|_| !agent.features().events.is_stalled()),
-            || engine.replica.is_behind(),
+            || {
+                engine
+                    .replica
+                    .snapshot_position()
+                    .filter(|_| !agent.features().events.is_stalled() && !is_paused())
+            },
+            || engine.replica.is_behind() && !is_paused(),
         ));
         let writer = HistoryWriter {
             replica: &engine.replica,
@@ -187,6 +194,7 @@ pub async fn run(
             stop.run_until_cancelled(recording),
             stop.run_until_cancelled(Box::pin(lag_check.run())),
             stop.run_until_cancelled(Box::pin(scheduler.run())),
+            stop.run_until_cancelled(Box::pin(rollout::run(&agent, &engine))),
             emitting
         );
         Ok(())

@@ -62,11 +62,12 @@ pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
         build: env!("CARGO_PKG_VERSION").to_owned(),
         isolated: false,
         snapshot: agent.features().snapshots.newest(),
-        snapshotting: agent.features().snapshots.is_busy(),
+        snapshotting: agent.features().snapshots.is_busy() || agent.features().rollout.is_open(),
         delivery_ms: delivering.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
         refused: known.and_then(|progress| progress.refused),
         comparison,
         needs_rules: agent.features().traffic.needs_rules(),
+        rollout: agent.features().rollout.report().map(Box::new),
     }
 }
 

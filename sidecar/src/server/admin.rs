@@ -1,5 +1,7 @@
-//! Health endpoints (port 7071): `/livez`, `/readyz`, `/metrics`, `/status` and the application's liveness
-//! probe. They respond even before the configuration and the log are available.
+//! Health endpoints (port 7071): `/livez`, `/readyz`, `/metrics`, `/status`, `/drained` and the application's
+//! liveness probe. They respond even before the configuration and the log are available.
+
+use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
@@ -7,10 +9,12 @@ use axum::routing::get;
 use axum::{Json, Router};
 use http::{StatusCode, header};
 use serde::Serialize;
+use tokio::time::timeout;
 
 use decree_wire::heartbeat::Trouble;
 
 use crate::agent::Agent;
+use crate::agent::shutdown::Phase;
 use crate::agent::status::{self, Status};
 use crate::backend::raft::member::LocalMember;
 use crate::server::problem::Problem;
@@ -22,6 +26,10 @@ pub use startup_probe::wait_alive;
 /// Connection limit of the health port.
 pub const CONNECTIONS: usize = 64;
 
+/// How long `/drained` waits for a drain to begin. The kubelet starts a pod's `preStop` hooks together, but also runs the
+/// application's when it restarts only that container.
+const DRAIN_START_TIMEOUT: Duration = Duration::from_secs(3);
+
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Builds the router for the health port.
@@ -30,6 +38,7 @@ pub fn router(agent: Agent) -> Router {
         .route("/livez", get(|| async { "ok\n" }))
         .route("/readyz", get(readyz))
         .route(decree_wire::probe::PATH, get(application))
+        .route("/drained", get(drained))
         .route("/metrics", get(metrics))
         .route("/status", get(get_status))
         .fallback(|| async { Problem::not_found("available endpoints: /livez, /readyz, /metrics, /status") })
@@ -42,6 +51,17 @@ async fn application(State(agent): State<Agent>) -> Response {
         Ok(()) => "ok\n".into_response(),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why + "\n").into_response(),
     }
+}
+
+/// Serves the application's `preStop` hook, which keeps it running for a final snapshot. It starts no drain, because
+/// other pods can reach this port.
+async fn drained(State(agent): State<Agent>) -> &'static str {
+    let shutdown = agent.shutdown();
+    if timeout(DRAIN_START_TIMEOUT, shutdown.wait_for(Phase::Draining)).await.is_err() {
+        return "running\n";
+    }
+    let flushed = timeout(shutdown.current().grace, shutdown.wait_for(Phase::Flushed)).await;
+    if flushed.is_ok() { "drained\n" } else { "draining\n" }
 }
 
 #[derive(Serialize)]
@@ -67,6 +87,7 @@ async fn metrics(State(agent): State<Agent>) -> impl IntoResponse {
             agent.features().events.register_metrics(registry);
             agent.features().snapshots.register_metrics(registry);
             agent.features().upstreams.register_metrics(registry);
+            agent.features().rollout.register_metrics(registry);
             agent.features().traffic.register_metrics(registry);
         });
     ([(header::CONTENT_TYPE, OPENMETRICS)], text)

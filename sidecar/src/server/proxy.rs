@@ -1,5 +1,5 @@
 //! The replicating HTTP proxy (port 7072). Requests that match a rule go through the log, unless it exempts them. All
-//! others are forwarded directly to the application.
+//! others are forwarded directly to the application. A retired agent forwards both kinds to an active one.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -33,6 +33,8 @@ mod json_field;
 mod order;
 mod pool;
 mod reads;
+mod relay;
+mod relayed;
 mod rules;
 mod streamed;
 mod upgrade;
@@ -41,6 +43,7 @@ use authorize::Authorizer;
 use exceptions::Verdict;
 use forward::Forwarder;
 use pool::Destination;
+use relay::Relay;
 use rules::Cause;
 use upgrade::Tunnels;
 
@@ -54,18 +57,34 @@ struct Proxy {
     forward: Forwarder,
     authorizer: Authorizer,
     tunnels: Tunnels,
+    relay: Relay,
 }
 
 /// Builds the router that handles every request on the proxy port.
 pub fn router(agent: Agent, budget: BodyBudget) -> Router {
     let (forward, authorizer, tunnels) = Default::default();
-    Router::new().fallback(handle).with_state(Arc::new(Proxy { agent, budget, forward, authorizer, tunnels }))
+    let relay = Relay::new(agent.clone());
+    Router::new().fallback(handle).with_state(Arc::new(Proxy {
+        agent,
+        budget,
+        forward,
+        authorizer,
+        tunnels,
+        relay,
+    }))
 }
 
 async fn handle(State(proxy): State<Arc<Proxy>>, request: Request) -> Response {
+    // For a forwarded request: whether this agent was in service on arrival. That may change either way meanwhile.
+    let was_in_service = request.headers().contains_key(relayed::HEADER).then(|| proxy.is_in_service());
     let result = proxy.route(request).await;
     let refused = result.is_err();
     let mut response = result.unwrap_or_else(Problem::into_response);
+    let is_in_service =
+        || was_in_service == Some(true) && proxy.is_in_service() && !proxy.agent.application_exited();
+    if refused && was_in_service.is_some() && relayed::should_retry(response.status(), is_in_service()) {
+        response.headers_mut().insert(relayed::HEADER, HeaderValue::from_static("retry"));
+    }
     // Close the connection after a 503, so that the client's retry can reach another pod behind the Service.
     // Also close it during shutdown, because open connections outlive the removal of the pod's endpoint.
     let is_shutting_down =
@@ -89,6 +108,9 @@ fn supported(request: &Request) -> Result<(), Problem> {
 
 impl Proxy {
     async fn route(&self, mut request: Request) -> Result<Response, Problem> {
+        if let Some(header) = request.headers_mut().remove(relayed::HEADER) {
+            Box::pin(relayed::admit(&self.agent, header, &mut request)).await?;
+        }
         let waiting = |why| Trouble { reason: "WaitingForDocument".into(), message: why };
         // Borrowed from the shared configuration, because a copy costs several allocations for each rule.
         let (document, name) = (self.agent.document(), self.agent.pod().class.as_deref());
@@ -147,6 +169,11 @@ impl Proxy {
         self.forward_request(request, reads, (!matches).then_some(rules)).await
     }
 
+    fn is_in_service(&self) -> bool {
+        self.agent.phase() == Phase::Running
+            && self.agent.engine().is_some_and(|engine| require_serving(&engine).is_ok())
+    }
+
     /// Returns whether a request that matches a rule is exempt. Reads its body if that decides.
     async fn check_exceptions(
         &self,
@@ -184,14 +211,22 @@ impl Proxy {
         let reads = reads::read_mode(&parts.headers, reads)?;
         let engine = self.agent.require_engine()?;
         let before = rebuilds(&engine);
-        require_serving(&engine)?;
-        let mut to = destination(&engine)?;
-        if reads == Reads::Barrier {
-            Box::pin(engine.barriers.wait(prefer::timeout(&parts.headers))).await?;
+        let mut to = require_serving(&engine).and_then(|()| destination(&engine));
+        if reads == Reads::Barrier && to.is_ok() {
+            let passed = Box::pin(engine.barriers.wait(prefer::timeout(&parts.headers))).await;
             // The application may have restarted during the wait.
-            to = destination(&engine)?;
+            to = passed.map_err(Problem::from).and_then(|_| destination(&engine));
         }
         let tunnel = self.tunnels.reserve(&mut parts)?;
+        if self.relay.takes(&parts) {
+            let mut response = Box::pin(self.relay.pass(parts, body, &self.budget)).await?;
+            if let Some(tunnel) = tunnel {
+                // The active agent closes it when it stops serving.
+                tunnel.open(&mut response, || true);
+            }
+            return Ok(response);
+        }
+        let to = to?;
         let is_write = matches!(parts.method, Method::PUT | Method::PATCH | Method::DELETE);
         let write = is_write.then(|| (parts.method.clone(), parts.uri.clone()));
         let pending_request = engine.replica.track_pass_through();

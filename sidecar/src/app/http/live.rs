@@ -7,12 +7,13 @@ use std::future::pending;
 use std::time::Duration;
 
 use bytes::Bytes;
+use decree_wire::command::{Command, Fingerprint};
 use decree_wire::position::Position;
 use tokio::sync::watch;
 
 use super::response::Collector;
 use crate::app::classify::{DeliveryMode, Disposition, classify};
-use crate::app::{Delivery, Omitted, Outcome};
+use crate::app::{Delivery, Omitted, Outcome, request_summary};
 
 /// A response that ends within this time is returned whole. Many servers omit the length of every response.
 const ANNOUNCE_DELAY: Duration = Duration::from_millis(50);
@@ -28,6 +29,9 @@ pub(crate) struct LiveResponses(watch::Sender<Option<LiveResponse>>);
 pub(crate) struct LiveResponse {
     position: Position,
     id: String,
+    fingerprint: Fingerprint,
+    /// The hash of the credentials that the command stores.
+    credentials: Option<Bytes>,
     /// The status and headers.
     pub(crate) head: Outcome,
     pub(crate) body: LiveBody,
@@ -70,6 +74,8 @@ impl LiveResponses {
             self.0.send_replace(Some(LiveResponse {
                 position: delivery.place.position,
                 id: delivery.identity.id.clone(),
+                fingerprint: delivery.command.fingerprint(),
+                credentials: request_summary::credentials_hash(delivery.command),
                 head: head.clone(),
                 body: LiveBody(body.0.subscribe()),
                 max_duration,
@@ -91,6 +97,14 @@ impl LiveResponses {
             // Cannot fail, because `self` is a sender.
             let _ = announced.changed().await;
         }
+    }
+}
+
+impl LiveResponse {
+    /// Whether this responds to a command with the content and the credentials of `command`.
+    pub(crate) fn is_for(&self, command: &Command) -> bool {
+        self.fingerprint == command.fingerprint()
+            && self.credentials == request_summary::credentials_hash(command)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use decree_wire::rollout::Role;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -36,7 +37,13 @@ async fn emit_as_configured(agent: &Agent) {
     let replica = || {
         let Some(engine) = agent.engine() else { return ReplicaView::default() };
         let is_wrong = engine.replica.has_wrong_outcomes() || agent.features().snapshots.is_outvoted();
-        ReplicaView { state: Some(engine.replica.with_progress(|progress| progress.state)), is_wrong }
+        let is_inactive =
+            agent.features().rollout.with_view(|view| view.role() != Role::Active) == Some(true);
+        ReplicaView {
+            state: Some(engine.replica.with_progress(|progress| progress.state)),
+            is_wrong,
+            is_inactive,
+        }
     };
     let mut config_updates = agent.config_updates();
     loop {

@@ -179,7 +179,10 @@ async fn run_member(
     let Some(log) = member.log() else { return Ok(()) };
     let working = async {
         match formation {
-            Some(formation) => Box::pin(formation.run(stop)).await,
+            Some(formation) => {
+                Box::pin(formation.run(stop)).await;
+                keep_quorum(agent).await;
+            }
             None => stop.cancelled().await,
         }
         let transferred = log.transfer_leadership(TRANSFER_TIMEOUT).await;
@@ -209,6 +212,15 @@ async fn run_member(
     }
     log.close().await;
     Ok(())
+}
+
+/// Keeps a drained member of a static group voting until SIGTERM, because other agents may still be saving a final
+/// snapshot.
+async fn keep_quorum(agent: &Agent) {
+    let has_handovers = !agent.features().extensions().extensions.rollouts.is_empty();
+    if let Some(deadline) = agent.shutdown().current().votes_until().filter(|_| has_handovers) {
+        let _ = timeout_at(deadline, agent.shutdown().terminated()).await;
+    }
 }
 
 fn settings(group: &Group) -> Settings {

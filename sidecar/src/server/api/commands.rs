@@ -14,7 +14,7 @@ use super::event;
 use super::state::ApiState;
 use crate::agent::Engine;
 use crate::agent::shutdown;
-use crate::proposal::{self, CommandState, MAX_PAYLOAD};
+use crate::proposal::{self, CommandState, MAX_PAYLOAD, Proxied};
 use crate::replica::Resolution;
 use crate::server::enrich::Enricher;
 use crate::server::prefer;
@@ -36,7 +36,9 @@ pub(super) async fn propose(State(state): State<ApiState>, request: Request) -> 
     let mut enricher =
         Enricher::new((&state.agent, &state.budget), &extensions.enrich, &parts.headers, MAX_PAYLOAD);
     let enrich = enricher.as_mut().map(|enricher| enricher as _);
-    let response = engine.proposer.propose_up_to::<Problem>(MAX_PAYLOAD, command, wait, None, enrich).await?;
+    let proxied = &mut Proxied::default();
+    let response =
+        engine.proposer.propose_up_to::<Problem>(MAX_PAYLOAD, command, wait, proxied, enrich).await?;
     state.budget.reserve_response(respond(response)).await
 }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::{Request, StatusCode};
 use http_body_util::Empty;
 use hyper_util::rt::TokioIo;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::state::ApiState;
 use crate::agent::shutdown::{DRAIN_TIMEOUT, Phase};
@@ -25,6 +25,13 @@ pub(super) async fn drain(State(state): State<ApiState>) -> Result<StatusCode, P
     match timeout(shutdown.current().drain_limit() + RESPONSE_MARGIN, shutdown.wait_for(Phase::Flushed)).await
     {
         Ok(()) => Ok(StatusCode::NO_CONTENT),
+        // A final snapshot may take the whole grace period, so the client must ask again.
+        Err(_)
+            if state.agent.features().rollout.is_used()
+                && Some(Instant::now()) < shutdown.current().flush_deadline() =>
+        {
+            Ok(StatusCode::ACCEPTED)
+        }
         Err(_) => Err(Problem::unavailable("the drain timed out")),
     }
 }
@@ -52,10 +59,12 @@ pub enum Error {
 /// # Errors
 /// Fails if the request fails or times out. Pod termination continues either way.
 pub async fn request_drain(socket: &Path, linger: Duration) -> Result<(), Error> {
-    timeout(linger + DRAIN_TIMEOUT + 2 * RESPONSE_MARGIN, exchange(socket)).await.unwrap_or(Err(Error::Late))
+    let limit = linger + DRAIN_TIMEOUT + 2 * RESPONSE_MARGIN;
+    while timeout(limit, exchange(socket)).await.map_err(|_| Error::Late)?? == StatusCode::ACCEPTED {}
+    Ok(())
 }
 
-async fn exchange(socket: &Path) -> Result<(), Error> {
+async fn exchange(socket: &Path) -> Result<StatusCode, Error> {
     let stream = tokio::net::UnixStream::connect(socket).await.map_err(Error::Connect)?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let mut request = Request::new(Empty::<Bytes>::new());
@@ -64,7 +73,11 @@ async fn exchange(socket: &Path) -> Result<(), Error> {
     request.headers_mut().insert(http::header::HOST, http::HeaderValue::from_static("decree"));
     let result = async {
         let response = sender.send_request(request).await?;
-        if response.status().is_success() { Ok(()) } else { Err(Error::Refused(response.status())) }
+        if response.status().is_success() {
+            Ok(response.status())
+        } else {
+            Err(Error::Refused(response.status()))
+        }
     };
     tokio::select! {
         result = result => result,

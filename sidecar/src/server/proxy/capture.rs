@@ -7,11 +7,13 @@ use decree_wire::proposal;
 use http::HeaderMap;
 use http::request::Parts;
 
-use crate::server::hop_by_hop::is_hop_by_hop;
+use crate::server::hop_by_hop::{self, is_hop_by_hop};
 
 /// Headers that are never stored. A proxy's credentials are not meant for the application. Content encoding is not
 /// negotiated, so that responses stay comparable. Length and framing are set again for each delivery.
 const EXCLUDED_HEADERS: [&str; 4] = ["proxy-authorization", "accept-encoding", "content-length", "expect"];
+/// Headers that identify a command.
+const IDENTITY_HEADERS: [&str; 4] = ["ce-id", "ce-source", header::IDEMPOTENCY_KEY, CONTENT_TYPE];
 /// Headers stored in dedicated command fields.
 const FIELD_HEADERS: [&str; 5] = [CONTENT_TYPE, TRACEPARENT, TRACESTATE, "ce-id", "ce-source"];
 
@@ -43,13 +45,19 @@ pub(super) fn capture(parts: &Parts, body: Bytes, delivered: &HeaderMap) -> Resu
 
 /// Parses the id, source and content type by the same rules as the local API.
 fn parse_identity(headers: &HeaderMap) -> Result<Command, proposal::Error> {
-    let identity_headers = ["ce-id", "ce-source", header::IDEMPOTENCY_KEY, CONTENT_TYPE];
-    let selected: HeaderMap = headers
-        .iter()
-        .filter(|(header, _)| identity_headers.contains(&header.as_str()))
-        .map(|(header, value)| (header.clone(), value.clone()))
-        .collect();
-    proposal::from_http(&selected, Bytes::new())
+    proposal::from_http(&identity_headers(headers), Bytes::new())
+}
+
+fn identity_headers(headers: &HeaderMap) -> HeaderMap {
+    let selected = headers.iter().filter(|(header, _)| IDENTITY_HEADERS.contains(&header.as_str()));
+    selected.map(|(header, value)| (header.clone(), value.clone())).collect()
+}
+
+/// Removes the hop-by-hop headers, except that the command keeps its identity even if `Connection` lists that.
+pub(super) fn strip_hop_by_hop(headers: &mut HeaderMap) {
+    let identity = identity_headers(headers);
+    hop_by_hop::strip(headers);
+    headers.extend(identity);
 }
 
 fn target(parts: &Parts) -> String {

@@ -9,7 +9,9 @@ use http::request::Parts;
 use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Request, Response, StatusCode, Uri, Version, header};
 use http_body_util::BodyExt;
-use hyper::body::Body as _;
+use hyper::body::{Body as _, Incoming};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::Connect;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
@@ -56,19 +58,14 @@ impl Forwarder {
                 "this agent already has {MAX_IN_FLIGHT} requests in flight; try again"
             ))
         })?;
-        let (is_grpc, upgrade) = (is_grpc(&parts), upgrade::offer(&parts));
+        let is_grpc = is_grpc(&parts);
         let (port, pool) = (to.port, self.pools.get(to));
         let mut request = request(&pool.authority, parts, body)?;
         let client = if is_grpc { &pool.http2 } else { &pool.http1 };
-        if is_grpc {
-            request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
-        } else if let Some(protocols) = upgrade {
-            upgrade::announce(request.headers_mut(), protocols);
-        } else if self.should_yield() {
+        if !is_grpc && !request.headers().contains_key(header::UPGRADE) && self.should_yield() {
             request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        let (request, sent) = observed(request);
-        let mut response = match await_response(client.request(request), sent).await {
+        let response = match exchange(client, request).await {
             Some(Ok(response)) => response,
             Some(Err(error)) if error.is_connect() => {
                 return Err(Problem::unavailable(format!(
@@ -86,11 +83,6 @@ impl Forwarder {
                 ));
             }
         };
-        let switched = response.headers().get(header::UPGRADE).cloned();
-        hop_by_hop::strip(response.headers_mut());
-        if let Some(protocol) = switched.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
-            upgrade::announce(response.headers_mut(), protocol);
-        }
         // Hold the permit until the body is dropped.
         Ok(response.map(|body| {
             Body::new(body.map_frame(move |frame| {
@@ -118,13 +110,36 @@ pub(super) fn is_grpc(parts: &Parts) -> bool {
     parts.version == Version::HTTP_2 && subtype.is_some_and(|rest| !rest.starts_with(b"-"))
 }
 
-fn request(authority: &Authority, mut parts: Parts, body: Body) -> Result<Request<Body>, Problem> {
+/// Sends a request, and removes the hop-by-hop headers of its response. Returns `None` on a timeout.
+pub(super) async fn exchange<C: Connect + Clone + Send + Sync + 'static>(
+    client: &Client<C, Body>,
+    request: Request<Body>,
+) -> Option<Result<Response<Incoming>, hyper_util::client::legacy::Error>> {
+    let (request, sent) = observed(request);
+    Some(await_response(client.request(request), sent).await?.map(|mut response| {
+        let switched = response.headers().get(header::UPGRADE).cloned();
+        hop_by_hop::strip(response.headers_mut());
+        if let Some(protocol) = switched.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
+            upgrade::announce(response.headers_mut(), protocol);
+        }
+        response
+    }))
+}
+
+/// Builds the request for the next hop.
+pub(super) fn request(authority: &Authority, mut parts: Parts, body: Body) -> Result<Request<Body>, Problem> {
+    let upgrade = upgrade::offer(&parts);
     let mut uri = parts.uri.into_parts();
     (uri.scheme, uri.authority) = (Some(Scheme::HTTP), Some(authority.clone()));
     parts.uri = Uri::from_parts(uri)
         .map_err(|_| Problem::bad_request("the request target is not a valid path and query"))?;
     parts.version = if is_grpc(&parts) { Version::HTTP_2 } else { Version::HTTP_11 };
     hop_by_hop::strip(&mut parts.headers);
+    if parts.version == Version::HTTP_2 {
+        parts.headers.insert(header::TE, HeaderValue::from_static("trailers"));
+    } else if let Some(protocols) = upgrade {
+        upgrade::announce(&mut parts.headers, protocols);
+    }
     if parts.version == Version::HTTP_11 && !body.is_end_stream() && body.size_hint().exact().is_none() {
         // hyper omits the body of a GET or HEAD request unless a framing header is set.
         parts.headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
@@ -192,6 +207,11 @@ fn is_client_body_error(error: &hyper_util::client::legacy::Error) -> bool {
 
 fn failed(error: &hyper_util::client::legacy::Error) -> Problem {
     let detail = std::error::Error::source(error).map_or_else(|| error.to_string(), ToString::to_string);
+    broke_off(&detail)
+}
+
+/// 502: the application may have processed the request.
+pub(super) fn broke_off(detail: &str) -> Problem {
     Problem::new(
         StatusCode::BAD_GATEWAY,
         "application-broke-off",

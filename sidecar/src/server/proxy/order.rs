@@ -17,13 +17,16 @@ use tokio::time::timeout_at;
 
 use super::authorize::{self, Decision};
 use super::pool::Destination;
+use super::relay::Accepted;
+use super::relayed::Relayed;
 use super::rules::Cause;
 use super::{Proxy, capture, credentials, enrichments, forward, forwarded_for, streamed, upgrade};
 use crate::agent::Engine;
 use crate::agent::shutdown::ProposalListener;
-use crate::proposal::{self, Failure, Wait};
+use crate::proposal::{self, Failure, Proxied, Wait};
 use crate::server::body::{BodyLimit, BufferedRequest, RequestBody};
 use crate::server::enrich::{Enricher, not_enrichable};
+use crate::server::listener::Client;
 use crate::server::prefer;
 use crate::server::problem::Problem;
 use crate::server::response::respond;
@@ -41,14 +44,19 @@ impl Proxy {
         settings: &Settings,
         cause: Cause,
     ) -> Result<Response, Problem> {
-        self.agent.accepts(ProposalListener::Service)?;
-        let engine = self.serving()?;
         if upgrade::is_websocket(&parts.headers) || forward::is_grpc(&parts) {
             return Err(upgrade::unsupported(
                 "WebSockets and gRPC cannot be replicated; use a path that matches no rule",
             ));
         }
         target_fits(parts.uri.path_and_query().map_or(0, |target| target.as_str().len()))?;
+        let accepted = self.agent.accepts(ProposalListener::Service).map_err(Problem::from);
+        let engine = accepted.and_then(|()| self.serving());
+        if self.relay.takes(&parts) {
+            let buffered = self.buffer(body, settings).await?;
+            return Box::pin(self.relay.write(parts, buffered, Accepted::default())).await;
+        }
+        let engine = engine?;
         // Before the ID is looked up, so that a repeat cannot fetch an outcome without credentials.
         let mut identity = HeaderMap::new();
         if let Some(endpoint) = &settings.authorize {
@@ -60,10 +68,9 @@ impl Proxy {
             }
         }
         forwarded_for::append_forwarded_for(&mut parts);
-        let buffered = match body {
-            RequestBody::Unread(body) => self.read_body(body, settings).await?,
-            RequestBody::Buffered(buffered) => buffered,
-        };
+        // The address must not be appended again if the request is forwarded after all.
+        parts.extensions.remove::<Client>();
+        let buffered = self.buffer(body, settings).await?;
         if cause == Cause::Precaution {
             self.wait_for_rules(&engine).await;
         }
@@ -97,6 +104,13 @@ impl Proxy {
         Ok(response)
     }
 
+    async fn buffer(&self, body: RequestBody, settings: &Settings) -> Result<BufferedRequest, Problem> {
+        match body {
+            RequestBody::Unread(body) => self.read_body(body, settings).await,
+            RequestBody::Buffered(buffered) => Ok(buffered),
+        }
+    }
+
     /// Reads the body of a request that may become a command.
     pub(super) async fn read_body(
         &self,
@@ -119,21 +133,27 @@ impl Proxy {
         let (on_stream, stream) = oneshot::channel();
         // With HTTP/1.0, a client cannot tell an aborted body from a complete one.
         let on_stream = (parts.version != Version::HTTP_10).then_some(on_stream);
+        let committed = parts.extensions.get::<Relayed>().and_then(|relayed| relayed.committed);
         let mut proposal = Box::pin(async move {
-            let _budget = buffered;
+            let mut proxied = Proxied { on_stream, committed, is_retry: false };
             let enrich = enricher.as_mut().map(|enricher| enricher as _);
-            engine
-                .proposer
-                .propose_up_to(limit, command, wait, on_stream, enrich)
-                .await
-                .map_err(proposal_problem)
+            let result =
+                engine.proposer.propose_up_to::<Problem>(limit, command, wait, &mut proxied, enrich).await;
+            (result, buffered, proxied.is_retry)
         });
-        let result = tokio::select! {
+        let (result, buffered, is_retry) = tokio::select! {
             biased;
-            result = &mut proposal => result,
-            Ok(stream) = stream => return Ok(streamed::response(stream, proposal, self.budget.clone())),
+            ended = &mut proposal => ended,
+            Ok(stream) = stream => {
+                let result = async move { proposal.await.0.map_err(proposal_problem) };
+                return Ok(streamed::response(stream, result, self.budget.clone()));
+            }
         };
-        let response = respond(result?);
+        let unfinished = result.as_ref().err().and_then(|failure| unfinished(failure, is_retry));
+        if let Some(accepted) = unfinished.filter(|_| self.relay.takes(parts)) {
+            return Box::pin(self.relay.write(parts.clone(), buffered, accepted)).await;
+        }
+        let response = respond(result.map_err(proposal_problem)?);
         let response = if parts.method == Method::HEAD { without_length(response) } else { response };
         self.budget.reserve_response(response).await
     }
@@ -151,6 +171,18 @@ impl Proxy {
         // After the deadline the form is ordered anyway, because it may be a write.
         let _ = timeout_at(deadline, progress.wait_for(|progress| progress.has_rules)).await;
     }
+}
+
+/// How far a proposal got, if an active agent could finish it.
+fn unfinished(failure: &Failure<Problem>, is_retry: bool) -> Option<Accepted> {
+    let Failure::Proposal(error) = failure else { return None };
+    let (id, position) = match error {
+        proposal::Error::NotApplied { id, position, .. } => (Some(id.clone()), Some(*position)),
+        proposal::Error::NotOrdered { id, .. } => (Some(id.clone()), None),
+        proposal::Error::NotFollowing(_) | proposal::Error::Draining => (None, None),
+        _ => return None,
+    };
+    Some(Accepted { id, position, is_retry })
 }
 
 /// Maps every case of a replica that is not applying to 503, so that the client retries and reaches another

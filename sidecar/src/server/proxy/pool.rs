@@ -15,9 +15,9 @@ use axum::body::Body;
 use futures::future::BoxFuture;
 use http::Uri;
 use http::uri::Authority;
-use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::Name;
+use hyper_util::client::legacy::{Builder, Client};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
@@ -82,17 +82,22 @@ impl Pool {
         tcp.set_nodelay(true);
         let connector = Connector { tcp, to: Arc::new(to.clone()) };
         let http2 = Client::builder(TokioExecutor::new()).http2_only(true).build(connector.clone());
-        let http1 = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_TIMEOUT)
-            .pool_max_idle_per_host(MAX_IN_FLIGHT)
-            .http1_max_buf_size(HEAD_BYTES)
-            .http1_max_headers(MAX_HEADERS)
-            .build(connector);
+        let http1 = http1_builder().build(connector);
         let authority =
             format!("localhost:{}", to.port).parse().expect("a host and a port are a valid authority");
         Self { instance: to.instance.clone(), authority, http1, http2 }
     }
+}
+
+/// The limits of an HTTP/1.1 client for forwarded requests.
+pub(super) fn http1_builder() -> Builder {
+    Client::builder(TokioExecutor::new())
+        .pool_timer(TokioTimer::new())
+        .pool_idle_timeout(IDLE_TIMEOUT)
+        .pool_max_idle_per_host(MAX_IN_FLIGHT)
+        .http1_max_buf_size(HEAD_BYTES)
+        .http1_max_headers(MAX_HEADERS)
+        .clone()
 }
 
 /// Resolves to the IPv4 and then the IPv6 loopback address. Some applications listen only on IPv6.
