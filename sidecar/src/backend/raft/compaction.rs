@@ -7,7 +7,9 @@ use std::time::Duration;
 use backon::{BackoffBuilder, ExponentialBuilder};
 use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
+use futures::StreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::sleep;
 
@@ -16,7 +18,7 @@ use super::archive::read::Archive;
 use super::peers::Target;
 use super::peers::client::PeerClient;
 use super::types::MemberId;
-use super::view::View;
+use super::view::{MemberProgress, View};
 use crate::log::Log;
 use crate::snapshot::Snapshots;
 use crate::snapshot::catalog::{Catalog, trim_bound};
@@ -44,6 +46,8 @@ pub(crate) struct Consumers {
     pub(crate) replica: Position,
     /// Whether the group publishes to a decisions topic.
     pub(crate) publishes: bool,
+    /// The snapshot that the local replica needs to take its class over.
+    pub(crate) awaited: Option<Position>,
 }
 
 #[derive(Debug)]
@@ -97,6 +101,9 @@ impl Compaction {
     async fn round(&self, consumers: Consumers) -> bool {
         let (Some(settings), view) = (self.snapshots.settings(), self.log.view()) else { return true };
         let is_local = settings.configured.s3.is_none();
+        if let Some(position) = consumers.awaited.filter(|at| is_local && !self.snapshots.has(*at)) {
+            Box::pin(self.fetch(&view, &settings.class, position)).await;
+        }
         let archived = self.archived(&settings).await;
         self.record_log_start(&archived);
         let inventories = self.inventories(&view, is_local, consumers.publishes).await;
@@ -208,16 +215,45 @@ impl Compaction {
             false => publishes && view.leader == Some(id),
         };
         let others = view.members.iter().filter(|other| other.id != view.id && is_relevant(other.id));
-        let requests = others.map(|other| async {
-            let member = self.log.addresses().resolve(other.id, &other.member);
-            let peer = Peer {
-                client: self.client.clone(),
-                target: Target { pod: member.agent, address: member.address },
-            };
-            let inventory = peer.inventory().await?;
-            Some((other.id, (peer, inventory)))
-        });
+        let requests: Vec<_> = others.map(|other| self.inventory(other, is_local)).collect();
         join_all(requests).await.into_iter().flatten().collect()
+    }
+
+    async fn inventory(
+        &self,
+        other: &MemberProgress,
+        is_local: bool,
+    ) -> Option<(MemberId, (Peer, Inventory))> {
+        let member = self.log.addresses().resolve(other.id, &other.member);
+        let peer = Peer {
+            client: self.client.clone(),
+            target: Target { pod: member.agent, address: member.address },
+        };
+        let saved = *self.snapshots.saved().borrow();
+        let inventory = peer.inventory(saved.filter(|_| is_local)).await?;
+        Some((other.id, (peer, inventory)))
+    }
+
+    /// Copies one snapshot from the first member that offers it. The class is paused meanwhile, so this also asks the
+    /// learners, and does not wait for members that are down.
+    async fn fetch(&self, view: &View, class: &str, position: Position) {
+        let Ok(lineage) = self.snapshots.lineage().await else { return };
+        let mut responses: FuturesUnordered<_> = view
+            .members
+            .iter()
+            .filter(|other| other.id != view.id)
+            .map(|other| self.inventory(other, true))
+            .collect();
+        while let Some(response) = responses.next().await {
+            let Some((id, (peer, inventory))) = response else { continue };
+            let is_wanted = |own: &&Manifest| {
+                own.id.class == class && own.id.position == position && lineage.includes(&own.id)
+            };
+            let Some(manifest) = inventory.snapshots.iter().find(is_wanted).cloned() else { continue };
+            if self.copy(&manifest, &Inventories::from([(id, (peer, inventory))])).await {
+                return;
+            }
+        }
     }
 
     /// Copies the group's newest and retained snapshots to the local store, starting with the one that the replica

@@ -144,9 +144,13 @@ impl Sequencer {
 fn enables_compaction(record: &Bytes) -> bool {
     let Ok(DecodedPayload::Record(record)) = codec::decode(record.clone()) else { return false };
     let body = record::decode(&record);
-    // A replica cannot reach the snapshot's entry while an earlier command waits for a recorded call.
+    // A replica cannot reach the snapshot's entry while an earlier command waits for a recorded call, or while
+    // its class is paused for a handover.
     matches!(body, Body::Control(Control::Settings(_) | Control::Snapshot(_)))
-        || matches!(Note::of_any_class(&body), Some(Note { content: Content::Call(_), .. }))
+        || matches!(
+            Note::of_any_class(&body),
+            Some(Note { content: Content::Call(_) | Content::Handover(_), .. })
+        )
 }
 
 fn refused(error: ClientWriteError<TypeConfig>) -> ProposeResult {
@@ -171,10 +175,10 @@ mod tests {
     use decree_wire::position::Position;
 
     use super::*;
-    use crate::log::note::{CallId, CallNote};
+    use crate::log::note::{CallId, CallNote, HandoverNote};
 
     #[test]
-    fn a_nearly_full_disk_admits_the_notes_of_recorded_calls_and_no_others() {
+    fn a_nearly_full_disk_admits_the_notes_of_recorded_calls_and_handovers_and_no_others() {
         let is_admitted = |content| {
             let entry = Note { agent: "a-0".into(), class: "a".into(), content }.entry();
             enables_compaction(&codec::encode_record(&entry.record().unwrap()))
@@ -186,6 +190,7 @@ mod tests {
             caller: "c".into(),
             part: None
         })));
+        assert!(is_admitted(Content::Handover(HandoverNote::Saved { begin: Position(1) })));
         assert!(!is_admitted(Content::Behind {}));
     }
 

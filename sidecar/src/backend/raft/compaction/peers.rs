@@ -9,6 +9,7 @@ use axum::extract::State;
 use axum::routing::post;
 use axum::{Json, Router};
 use bytes::Bytes;
+use decree_wire::position::Position;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use tokio::fs::File;
@@ -55,9 +56,18 @@ pub(crate) fn router(member: LocalMember, snapshots: Snapshots) -> Router {
         .with_state((member, snapshots))
 }
 
+/// The body has the position of the last snapshot that the caller has heard of, if any. That is how the members of other
+/// classes learn of a handover's snapshot.
 async fn inventory(
     State((member, snapshots)): State<(LocalMember, Snapshots)>,
+    body: Bytes,
 ) -> Result<Json<Inventory>, StatusCode> {
+    let known = *snapshots.saved().borrow();
+    if let Some(position) =
+        serde_json::from_slice::<Position>(&body).ok().filter(|saved| Some(*saved) > known)
+    {
+        snapshots.announce(position);
+    }
     let published = member.log().and_then(|log| log.view().mirrored.published);
     let (snapshots, rejected) = match snapshots.settings() {
         Some(settings) if settings.configured.s3.is_none() => {
@@ -90,8 +100,9 @@ pub(super) struct Peer {
 
 impl Peer {
     /// Returns `None` if the member does not respond.
-    pub(super) async fn inventory(&self) -> Option<Inventory> {
-        match self.client.call(&self.target, INVENTORY_PATH, Bytes::new(), INVENTORY_TIMEOUT).await {
+    pub(super) async fn inventory(&self, saved: Option<Position>) -> Option<Inventory> {
+        let request = serde_json::to_vec(&saved).ok()?;
+        match self.client.call(&self.target, INVENTORY_PATH, request.into(), INVENTORY_TIMEOUT).await {
             Ok(body) => serde_json::from_slice(&body).ok(),
             // A sidecar that predates snapshots.
             Err(peers::Error::Refused { status: 404, .. }) => Some(Inventory::default()),

@@ -1,5 +1,7 @@
 //! Runs the Raft member's part in snapshots: purging its log, and archiving it in S3.
 
+use decree_wire::position::Position;
+use decree_wire::rollout::Role;
 use tokio_util::sync::CancellationToken;
 
 use crate::agent::Agent;
@@ -8,6 +10,8 @@ use crate::backend::raft::archive::Archiver;
 use crate::backend::raft::compaction::{Compaction, Consumers};
 use crate::backend::raft::heartbeat::inbox::HeartbeatStore;
 use crate::backend::raft::peers::client::PeerClient;
+use crate::handover::View;
+use crate::revisions::Phase;
 
 /// Runs until dropped. `stopping` is canceled once the agent has drained.
 pub(super) async fn run(
@@ -19,7 +23,8 @@ pub(super) async fn run(
     let snapshots = agent.features().snapshots.clone();
     let compaction = Compaction { log: log.clone(), snapshots: snapshots.clone(), client };
     let consumers = || Consumers {
-        replica: agent.progress().and_then(|progress| progress.position).unwrap_or_default(),
+        replica: needed_from(&agent),
+        awaited: agent.features().rollout.with_view(awaited_snapshot).flatten(),
         publishes: agent
             .document()
             .is_some_and(|config| config.group.iter().any(|group| group.publish.is_some())),
@@ -32,4 +37,23 @@ pub(super) async fn run(
         Archiver { log, snapshots, genesis, cluster, heartbeats, stopping }.run(may_seal).await;
     };
     tokio::join!(compaction.run(consumers), archive);
+}
+
+/// The position from which this agent needs the log. The replica of a standby or retired agent reads none of it.
+fn needed_from(agent: &Agent) -> Position {
+    let followed = |view: &View| matches!(view.role(), Role::Standby | Role::Retired).then_some(view.next);
+    agent
+        .features()
+        .rollout
+        .with_view(followed)
+        .flatten()
+        .or_else(|| agent.progress()?.position)
+        .unwrap_or_default()
+}
+
+fn awaited_snapshot(view: &View) -> Option<Position> {
+    match view.incoming()?.phase {
+        Phase::Loading(position) => Some(position),
+        _ => view.revisions.final_snapshot,
+    }
 }
