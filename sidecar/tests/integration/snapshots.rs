@@ -4,6 +4,7 @@ mod checks;
 mod enrich;
 mod faults;
 mod fixture;
+mod handover;
 mod history;
 mod init_container;
 mod relocation;

@@ -32,6 +32,11 @@ pub(super) struct AppState {
     pub(super) transfers: AtomicUsize,
     /// Makes exports, imports and appends take effect but never respond.
     pub(super) hangs: AtomicBool,
+    /// Delays the response to an import until it is cleared.
+    pub(super) holds_imports: AtomicBool,
+    pub(super) fails_imports: AtomicBool,
+    /// Makes `POST /data/poison` succeed.
+    pub(super) is_fixed: AtomicBool,
     /// Makes imports lose a key.
     pub(super) is_lossy: AtomicBool,
     /// Makes each write report a length that is larger by this much, as another version might.
@@ -49,6 +54,7 @@ impl StoreApp {
         let router = Router::new()
             .route("/data/{key}", put(replace).post(append).delete(remove))
             .route("/data/guarded", put(guarded))
+            .route("/data/poison", post(poison))
             .route("/data/stream", post(subscribe))
             .route("/state", get(async |State(app): State<Arc<AppState>>| Json(app.data.lock().clone())))
             .route("/snapshot", get(save))
@@ -99,6 +105,13 @@ async fn guarded(State(app): State<Arc<AppState>>) -> StatusCode {
     if app.commands.load(SeqCst) >= 30 { StatusCode::OK } else { StatusCode::CONFLICT }
 }
 
+async fn poison(State(app): State<Arc<AppState>>, body: String) -> Result<String, StatusCode> {
+    if !app.is_fixed.load(SeqCst) {
+        return Err(StatusCode::SERVICE_UNAVAILABLE);
+    }
+    Ok(app.update("poison".into(), |value| value.push_str(&body)))
+}
+
 /// Changes the state with each of two events, and then sends only comments.
 async fn subscribe(State(app): State<Arc<AppState>>) -> Response {
     let events = stream::iter(0..2).then(move |_| {
@@ -121,10 +134,13 @@ async fn save(State(app): State<Arc<AppState>>) -> Json<Data> {
 }
 
 /// Appends instead of replacing, so that a second import into the same instance is noticed.
-async fn load(State(app): State<Arc<AppState>>, Json(loaded): Json<Data>) {
+async fn load(State(app): State<Arc<AppState>>, Json(loaded): Json<Data>) -> StatusCode {
     for (key, value) in loaded.into_iter().skip(app.is_lossy.load(SeqCst).into()) {
         app.data.lock().entry(key).or_default().push_str(&value);
     }
     app.transfers.fetch_add(1, SeqCst);
-    app.respond(()).await;
+    while app.holds_imports.load(SeqCst) {
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+    app.respond(if app.fails_imports.load(SeqCst) { StatusCode::BAD_REQUEST } else { StatusCode::OK }).await
 }
