@@ -100,7 +100,12 @@ impl View {
         match (self.role(), &self.revisions.open) {
             (Role::Active, None) => None,
             (Role::Active, Some(open)) => {
-                let promised = open.stop_of(&self.own.agent).unwrap_or(open.begin).next();
+                // An agent that missed the roll call must not pass the position that the others have agreed on.
+                let last = match open.phase {
+                    Phase::Saving(_, position) | Phase::Loading(position) => position,
+                    Phase::Stopping | Phase::Replaying => open.begin,
+                };
+                let promised = open.stop_of(&self.own.agent).unwrap_or(last).next();
                 Some(self.blocked_at.map_or(promised, |blocked| blocked.min(promised)))
             }
             (Role::Incoming, Some(open)) if open.phase == Phase::Replaying => Some(open.begin.next()),
