@@ -97,7 +97,10 @@ async fn try_to_join(
             context.dispatcher.set_problem(None);
             context.save_revisions().map(|()| false)
         }
-        _ if has_state(context) => Err(context.dispatcher.invalidate_state(messages::OUTDATED)),
+        _ if has_state(context) => {
+            context.observers.replay_check.forget_mismatch()?;
+            Err(context.dispatcher.invalidate_state(messages::OUTDATED))
+        }
         _ if is_due && context.config.skips.borrow().withheld.is_none() => {
             incoming::begin(context, handover, stop).await
         }

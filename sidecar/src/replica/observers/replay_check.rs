@@ -256,6 +256,12 @@ impl ReplayCheck {
         self.reported_mismatch = Some(ReportedMismatch { position, in_log: false });
     }
 
+    /// Forgets how a discarded state differed. It may come from a replay of another revision's commands.
+    pub(crate) fn forget_mismatch(&mut self) -> Result<(), Error> {
+        self.withdraw_mismatch();
+        self.store.save_mismatch(None)
+    }
+
     fn withdraw_mismatch(&mut self) {
         self.findings.update(|findings| findings.suspicion = None);
         self.reported_mismatch = None;
