@@ -1,5 +1,5 @@
-//! Lets the `decree-simulation` crate run the real replica, snapshot rounds and history on simulated surroundings. Not a
-//! stable API.
+//! Lets the `decree-simulation` crate run the real replica, snapshot rounds, history and handovers on simulated
+//! surroundings. Not a stable API.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use decree_wire::document::snapshots;
 use decree_wire::heartbeat::{CallsFor, Heartbeat, State};
 use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::probe::Restart;
+use decree_wire::rollout::{Role, Rollout};
 use futures::future::LocalBoxFuture;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -22,6 +23,7 @@ use crate::agent::shutdown::Phase;
 use crate::app::Outcome;
 use crate::calls::Calls;
 use crate::events::Events;
+use crate::handover::{Handover, Participant};
 use crate::log::Log;
 use crate::replica::{self, Handle, HistoryWriter, Journal, Progress, Replica, SnapshotAccess, StateChecker};
 use crate::snapshot::Snapshots;
@@ -88,6 +90,7 @@ pub struct Sidecar {
     snapshots: Snapshots,
     events: Events,
     calls: Arc<Calls>,
+    handover: Arc<Handover>,
     skips: watch::Sender<Skips>,
 }
 
@@ -99,6 +102,19 @@ impl Sidecar {
     pub fn start(
         config: Configuration,
         surroundings: Surroundings<'_>,
+    ) -> Result<(Self, [Task; 3]), replica::Error> {
+        Self::start_revision(config, surroundings, String::new())
+    }
+
+    /// The same in a pod of `revision`. Call [`Self::set_rollout`] before the tasks run, and add
+    /// [`Self::follow_handovers`] to them.
+    ///
+    /// # Errors
+    /// If the journal cannot be opened.
+    pub fn start_revision(
+        config: Configuration,
+        surroundings: Surroundings<'_>,
+        revision: String,
     ) -> Result<(Self, [Task; 3]), replica::Error> {
         let Surroundings { log, application, bucket, journal_crashes, directory } = surroundings;
         let (engine, pod, class) = (&config.engine, &config.pod, &config.class);
@@ -140,6 +156,9 @@ impl Sidecar {
             Replica::resume(replica_config, log.clone(), application.clone(), application.clone(), journal)?;
         let endpoints = Arc::new(application::Endpoints(application));
         let calls = Calls::new(log.clone(), (pod.clone(), class.clone()));
+        let own =
+            Participant { agent: pod.clone(), class: class.clone(), revision, ..Participant::default() };
+        let handover = Handover::new(own, log.clone(), snapshots.clone());
         let replica = replica
             .with_calls(calls.clone())
             .with_batches(config.batch)
@@ -150,9 +169,18 @@ impl Sidecar {
                 volume: None,
             })
             .with_state_checker(StateChecker::new(endpoints, watch::channel(config.state_check).1))
-            .with_history(pod.clone(), watch::channel(None).1);
-        let sidecar =
-            Self { pod: config.pod, class: config.class, replica: handle, snapshots, events, calls, skips };
+            .with_history(pod.clone(), watch::channel(None).1)
+            .with_handover(handover.clone());
+        let sidecar = Self {
+            pod: config.pod,
+            class: config.class,
+            replica: handle,
+            snapshots,
+            events,
+            calls,
+            handover,
+            skips,
+        };
         let applying = async move { format!("{:?}", replica.run(CancellationToken::new()).await) };
         let tasks = [Box::pin(applying), sidecar.take_snapshots(), sidecar.write_history(log)];
         Ok((sidecar, tasks))
@@ -161,21 +189,42 @@ impl Sidecar {
     fn take_snapshots(&self) -> Task {
         let (snapshots, replica, events) =
             (self.snapshots.clone(), self.replica.clone(), self.events.clone());
+        let handover = self.handover.clone();
         Box::pin(async move {
-            let position = || replica.snapshot_position().filter(|_| !events.is_stalled());
-            Box::pin(snapshots.run(position, || replica.is_behind())).await;
+            let position =
+                || replica.snapshot_position().filter(|_| !events.is_stalled() && !handover.is_open());
+            Box::pin(snapshots.run(position, || replica.is_behind() && !handover.is_open())).await;
             "the snapshot task ended".into()
         })
     }
 
     fn write_history(&self, log: Arc<dyn Log>) -> Task {
         let (snapshots, replica) = (self.snapshots.clone(), self.replica.clone());
-        let (agent, class) = (self.pod.clone(), self.class.clone());
+        let (agent, class, handover) = (self.pod.clone(), self.class.clone(), self.handover.clone());
         Box::pin(async move {
             let writer = HistoryWriter { replica: &replica, log: &*log, agent: &agent, class: &class };
-            writer.run(|| false, || snapshots.is_outvoted()).await;
+            writer.run(|| handover.view().is_leaving(), || snapshots.is_outvoted()).await;
             "the history writer ended".into()
         })
+    }
+
+    /// The task that reads and appends the notes of handovers.
+    pub fn follow_handovers(&self) -> Task {
+        let (handover, replica) = (self.handover.clone(), self.replica.clone());
+        Box::pin(async move {
+            handover.run(|| replica.handover_facts()).await;
+            "the handover task ended".into()
+        })
+    }
+
+    /// Shuts down gracefully. The other tasks must run until this returns, or the grace period ends.
+    pub async fn leave(&self) {
+        Box::pin(self.handover.leave()).await;
+    }
+
+    /// Applies the class's rollout in a new or changed configuration.
+    pub fn set_rollout(&self, rollout: Rollout) {
+        self.handover.configure(Some(rollout));
     }
 
     /// Applies the skips of a changed configuration.
@@ -242,12 +291,12 @@ impl Sidecar {
             build: String::new(),
             isolated: false,
             snapshot: self.snapshots.newest(),
-            snapshotting: self.snapshots.is_busy(),
+            snapshotting: self.snapshots.is_busy() || self.handover.is_open(),
             delivery_ms: None,
             refused: progress.refused,
             comparison: Comparison::default(),
             needs_rules: false,
-            rollout: None,
+            rollout: self.handover.report().map(Box::new),
         }
     }
 
@@ -262,7 +311,8 @@ impl Sidecar {
     #[must_use]
     pub fn unemitted(&self, limit: usize) -> Option<(Vec<(Position, Outcome)>, Position)> {
         let is_wrong = self.replica.has_wrong_outcomes() || self.snapshots.is_outvoted();
-        let (commands, cursor) = self.events.outbox().unemitted(limit).filter(|_| !is_wrong)?;
+        let is_active = self.handover.report().is_none_or(|own| own.role == Role::Active);
+        let (commands, cursor) = self.events.outbox().unemitted(limit).filter(|_| is_active && !is_wrong)?;
         Some((commands.iter().map(|command| (command.position, command.outcome.clone())).collect(), cursor))
     }
 

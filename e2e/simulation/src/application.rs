@@ -12,11 +12,11 @@ use decree_wire::attributes::header::ABORTED;
 use decree_wire::position::Position;
 use parking_lot::Mutex;
 
-use crate::model::{self, State};
+use crate::model::{self, Revision, State};
 use crate::process::Process;
-use crate::scenario::{CLASSES, Class, ClassId, SAVE_PATH};
-use crate::upstream;
-use crate::world::World;
+use crate::scenario::{CLASSES, Class, ClassId, ROLLING, SAVE_PATH};
+use crate::world::{HandoverStep, TakenStep, World};
+use crate::{handovers, upstream};
 
 /// The payload of a command that kills the applications of the classes named after it.
 pub(crate) const KILL: &str = "kill";
@@ -66,6 +66,7 @@ impl Container {
 pub(crate) struct Application {
     pub(crate) pod: String,
     pub(crate) class: ClassId,
+    pub(crate) revision: Revision,
     pub(crate) process: Arc<Process>,
     pub(crate) container: Mutex<Container>,
     /// The current sidecar's endpoint, if the class makes calls.
@@ -74,6 +75,11 @@ pub(crate) struct Application {
 
 fn outcome(status: u16, body: Bytes) -> Outcome {
     Outcome { status, headers: Vec::new(), body, omitted: None }
+}
+
+/// Converts between a state and its export by the revision with this number, in either direction.
+fn transcode(state: &[(Position, u64)], format: usize) -> State {
+    state.iter().map(|(position, hash)| (*position, *hash ^ format as u64)).collect()
 }
 
 impl Application {
@@ -86,8 +92,10 @@ impl Application {
         let processed = if is_lost { world.rng.usize(..=batch.len()) } else { batch.len() };
         for Delivery { command, place, .. } in &batch[..processed] {
             let payload = str::from_utf8(&command.payload).unwrap_or_default();
-            let is_poison = world.has_faults && payload.contains(CLASSES[self.class]);
-            if is_poison && payload.starts_with(KILL) {
+            let is_bug =
+                self.class == ROLLING && world.releases.bugs.get(&place.position) == Some(&self.revision);
+            let is_poison = world.has_faults && (is_bug || payload.contains(CLASSES[self.class]));
+            if is_poison && (payload.starts_with(KILL) || is_bug && place.position.0.is_multiple_of(3)) {
                 tracing::info!(position = %place.position, "the command kills the application");
                 container.running.take_if(|instance| Some(instance.number) == connected);
             }
@@ -109,9 +117,15 @@ impl Application {
     fn apply(&self, world: &mut World, instance: &mut Instance, position: Position) -> Outcome {
         let class = world.scenario.classes[self.class].clone();
         tracing::info!(%position, "the application applies a command");
+        if self.class == ROLLING {
+            handovers::check_delivery(world, &self.pod, self.revision, position);
+        }
         if Some(position) > instance.last_applied {
             instance.last_applied = Some(position);
-            return outcome(200, response(&class, model::apply(&mut instance.state, position)));
+            return outcome(
+                200,
+                response(&class, model::apply(&mut instance.state, position, self.revision)),
+            );
         }
         let first = instance.state.iter().find(|(at, _)| *at == position);
         if !class.idempotent || first.is_none() && !instance.is_excused {
@@ -127,7 +141,8 @@ impl Application {
         let upstreams = self.upstreams.lock().clone();
         if let Some(upstreams) = upstreams {
             for delivery in batch {
-                if !upstream::consult(&self.process, &upstreams, self.class, delivery.place.position).await {
+                let (position, rules) = (delivery.place.position, self.revision.rules);
+                if !upstream::consult(&self.process, &upstreams, self.class, position, rules).await {
                     return Ok(vec![outcome(503, Bytes::new())]);
                 }
             }
@@ -176,7 +191,7 @@ impl App for Application {
         let position = delivery.place.position;
         let always_aborts = {
             let mut world = self.process.world.lock();
-            let always_aborts = world.scenario.classes[self.class].aborts && position.0 % 30 == 10;
+            let always_aborts = world.scenario.classes[self.class].aborts_at(position);
             let rate = world.scenario.delivery_failure_rate / 4.0;
             // The command is not applied, so a replica that took this for its outcome would differ from the model.
             if !always_aborts && world.injects(rate) && world.accidental_aborts.insert(position) {
@@ -227,22 +242,36 @@ impl InstanceDetector for Application {
 impl simulation::Application for Application {
     async fn export(&self, path: &str) -> Result<Vec<u8>, String> {
         let exporting = self.transfer(|_, instance| {
+            let format = self.revision.number;
+            let state = transcode(&instance.state, format);
             // A state check must see nothing but the state.
-            serde_json::to_vec(&(&instance.state, path == SAVE_PATH && instance.is_excused))
-                .unwrap_or_default()
+            serde_json::to_vec(&(format, state, path == SAVE_PATH && instance.is_excused)).unwrap_or_default()
         });
         exporting.await
     }
 
     async fn import(&self, export: Vec<u8>) -> Result<(), String> {
-        let (state, is_wrong): (State, bool) =
+        let (format, state, is_wrong): (usize, State, bool) =
             serde_json::from_slice(&export).map_err(|error| error.to_string())?;
         let importing = self.transfer(|world, instance| {
+            let from = world.models[self.class].active();
+            if from != self.revision {
+                world.releases.steps.push(TakenStep {
+                    step: HandoverStep::Load,
+                    from,
+                    pods: vec![self.pod.clone()],
+                });
+            }
+            if self.revision.is_broken && format != self.revision.number {
+                world.count("states that a revision cannot load");
+                return Err(format!("format {format} is unknown"));
+            }
             world.count("states imported");
             instance.is_excused |= is_wrong && world.damage[self.class].has_undetectable_snapshot;
             instance.last_applied = instance.last_applied.max(state.last().map(|(position, _)| *position));
-            instance.state = state;
+            instance.state = transcode(&state, format);
+            Ok(())
         });
-        importing.await
+        importing.await?
     }
 }

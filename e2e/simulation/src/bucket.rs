@@ -62,7 +62,14 @@ fn note_provider(world: &mut World, snapshot: &StoredSnapshot) {
     let is_damaged = votes.clone().any(|vote| vote.agent == snapshot.agent && vote.has_lost_state);
     let was_contested =
         votes.take_while(|vote| vote.agent != snapshot.agent).any(|vote| !vote.has_lost_state);
-    if is_damaged && !(was_contested && world.scenario.classes[class].has_state_check) {
+    let was_refusable = was_contested && world.scenario.classes[class].has_state_check;
+    // The vote of a handover precedes the export, so only a state check shows a loss between them.
+    let is_handed_over = world.damaged_pods.contains(&snapshot.agent)
+        && world.releases.attempts.values().any(|attempt| {
+            attempt.stops.get(&snapshot.agent) == Some(&snapshot.position)
+                && (attempt.voters == 1 || !world.scenario.classes[class].has_state_check)
+        });
+    if is_damaged && !was_refusable || is_handed_over {
         tracing::info!(position = %snapshot.position, "the snapshot is undetectably wrong");
         world.damage[class].has_undetectable_snapshot = true;
     }

@@ -7,8 +7,8 @@ use decree_wire::position::Position;
 
 use crate::application::{KILL, REJECT, response};
 use crate::cluster::Cluster;
-use crate::log;
-use crate::scenario::CLASSES;
+use crate::scenario::{CLASSES, ROLLING};
+use crate::{handovers, log};
 
 #[derive(Debug, Default)]
 pub(crate) struct Clients {
@@ -20,7 +20,14 @@ impl Clients {
         let burst = if cluster.once_in(8) { 6 } else { usize::from(!cluster.once_in(3)) };
         for _ in 0..burst {
             let position = self.propose(cluster);
-            await_response(cluster, position);
+            let chosen = cluster.random_pod();
+            for index in 0..cluster.pods.len() {
+                // Every revision gets the chance to acknowledge the command.
+                let hands_over = cluster.world.lock().scenario.hands_over(cluster.pods[index].class());
+                if hands_over || index == chosen {
+                    await_response(cluster, index, position);
+                }
+            }
         }
     }
 
@@ -49,24 +56,31 @@ impl Clients {
         });
         self.proposed.push(command.clone());
         world.count("commands proposed");
-        log::append(&mut world, &NewEntry::Command(command))
+        let position = log::append(&mut world, &NewEntry::Command(command));
+        let (rollouts, active) = (world.scenario.rollouts, world.models[ROLLING].active());
+        if rollouts.is_some_and(|rollouts| world.injects(rollouts.bug_rate)) {
+            world.releases.bugs.insert(position, active);
+        }
+        position
     }
 }
 
 /// Waits at one pod for the result at `position`, as the proposer does.
-fn await_response(cluster: &mut Cluster, position: Position) {
-    let index = cluster.random_pod();
+fn await_response(cluster: &mut Cluster, index: usize, position: Position) {
     let (pod, world) = (&cluster.pods[index], cluster.world.clone());
     let Some(sidecar) = pod.sidecar.clone() else { return };
-    let (name, class) = (pod.name().to_owned(), pod.class());
+    let (name, class, revision) = (pod.name().to_owned(), pod.class(), pod.revision());
     let client = async move {
         let resolution = sidecar.replica().resolved(position).await.ok()?;
-        let world = world.lock();
+        let mut world = world.lock();
         let expected =
-            world.model.hash_at(position).map(|hash| response(&world.scenario.classes[class], hash));
+            world.models[class].hash_at(position).map(|hash| response(&world.scenario.classes[class], hash));
         let is_correct = match &resolution {
             Resolution::Applied { outcome } => {
                 sidecar.acknowledge(position);
+                if world.scenario.hands_over(class) && expected.as_ref() == Some(&outcome.body) {
+                    handovers::acknowledge(&mut world, revision, position, outcome.body.clone());
+                }
                 expected.is_some_and(|body| body == outcome.body || world.damage[class].has_lost_state)
             }
             Resolution::Duplicate { .. } | Resolution::Skipped { .. } => expected.is_none(),

@@ -2,8 +2,11 @@
 
 use decree_wire::document::skips::Skips;
 use decree_wire::heartbeat::CallsFor;
+use decree_wire::rollout::Rollout;
 
+use crate::model::Revision;
 use crate::pod::Pod;
+use crate::scenario::ClassId;
 use crate::scheduler::Scheduler;
 use crate::world::Shared;
 
@@ -14,6 +17,8 @@ pub(crate) struct Cluster {
     pub(crate) pods: Vec<Pod>,
     /// The skips in the engine's Secret.
     pub(crate) secret: Skips,
+    /// The rollout in that Secret.
+    pub(crate) rollout: Rollout,
     pods_created: usize,
 }
 
@@ -25,14 +30,17 @@ impl Cluster {
         };
         let classes =
             classes.iter().enumerate().flat_map(|(id, class)| std::iter::repeat_n(id, class.agents));
-        let pods: Vec<_> =
-            classes.enumerate().map(|(number, class)| Pod::new(&world, class, number)).collect();
+        let pods: Vec<_> = classes
+            .enumerate()
+            .map(|(number, class)| Pod::new(&world, class, Revision::default(), number))
+            .collect();
         Self {
             world,
             scheduler: Scheduler::new(rng),
             pods_created: pods.len(),
             pods,
             secret: Skips::default(),
+            rollout: Rollout::default(),
         }
     }
 
@@ -60,8 +68,33 @@ impl Cluster {
         tracing::info!(parent: &self.pods[index].span, "the pod is replaced");
         self.world.lock().count("pods replaced");
         self.scheduler.kill(index);
-        self.pods[index] = Pod::new(&self.world, self.pods[index].class(), self.pods_created);
+        let pod = &mut self.pods[index];
+        if pod.is_terminating() {
+            pod.sidecar = None;
+        } else {
+            *pod = Pod::new(&self.world, pod.class(), pod.revision(), self.pods_created);
+            self.pods_created += 1;
+        }
+    }
+
+    pub(crate) fn add_pod(&mut self, class: ClassId, revision: Revision) {
+        let pod = Pod::new(&self.world, class, revision, self.pods_created);
+        tracing::info!(parent: &pod.span, "the pod is created");
+        self.pods.push(pod);
         self.pods_created += 1;
+    }
+
+    pub(crate) fn terminate_pod(&mut self, index: usize) {
+        let pod = &mut self.pods[index];
+        tracing::info!(parent: &pod.span, "the pod shuts down");
+        self.scheduler.spawn(index, pod.span.clone(), pod.terminate());
+    }
+
+    /// Changes the indices of the later pods.
+    pub(crate) fn remove_pod(&mut self, index: usize) {
+        tracing::info!(parent: &self.pods[index].span, "the pod is gone");
+        self.scheduler.remove(index);
+        self.pods.remove(index);
     }
 
     pub(crate) fn tick(&mut self) {
@@ -75,10 +108,25 @@ impl Cluster {
         }
     }
 
+    fn refresh_rollout(&mut self, index: usize) {
+        let Some(rollouts) = self.world.lock().scenario.rollouts else { return };
+        let is_stale = self.pods[index].rollout.as_ref().is_some_and(|own| *own != self.rollout);
+        if is_stale && self.once_in(rollouts.configuration_delay) {
+            let pod = &mut self.pods[index];
+            tracing::info!(parent: &pod.span, "the pod gets {:?}", self.rollout);
+            self.world.lock().count("delayed rollout configurations");
+            pod.rollout = Some(self.rollout.clone());
+            pod.sidecar.iter().for_each(|sidecar| sidecar.set_rollout(self.rollout.clone()));
+        }
+    }
+
     fn run_pod(&mut self, index: usize) {
         let [starts_sidecar, starts_application, refreshes, reports] =
             [2, 3, 3, 2].map(|ticks| self.once_in(ticks));
+        self.refresh_rollout(index);
         let pod = &mut self.pods[index];
+        let [starts_sidecar, starts_application] =
+            [starts_sidecar, starts_application].map(|starts| starts && !pod.is_terminating());
         if refreshes && pod.skips.as_ref().is_some_and(|skips| *skips != self.secret) {
             tracing::info!(parent: &pod.span, "the Secret is refreshed");
             pod.skips = Some(self.secret.clone());
@@ -93,7 +141,7 @@ impl Cluster {
             pod.send_heartbeat();
         }
         if starts_sidecar && pod.sidecar.is_none() {
-            for task in pod.start_sidecar(&self.secret) {
+            for task in pod.start_sidecar(&self.secret, &self.rollout) {
                 self.scheduler.spawn(index, pod.span.clone(), task);
             }
         }

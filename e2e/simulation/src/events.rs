@@ -39,7 +39,8 @@ impl Topic {
     /// Checks that a transaction has exactly the model's events between the two cursors, so each is emitted once.
     fn emit(&mut self, world: &mut World, class: ClassId, emitter: &Sidecar) {
         let Some((events, cursor)) = emitter.unemitted(world.rng.usize(4..40)) else { return };
-        let expected = world.model.before(cursor).iter().filter(|(position, _)| *position >= self.cursor);
+        let expected =
+            world.models[class].before(cursor).iter().filter(|(position, _)| *position >= self.cursor);
         let is_correct = cursor > self.cursor
             && expected.clone().count() == events.len()
             && expected.zip(&events).all(|((position, hash), (emitted, outcome))| {

@@ -2,8 +2,9 @@
 
 use decree_sidecar::simulation::StoredSnapshot;
 
+use crate::application::response;
 use crate::pod::Pod;
-use crate::scenario::CLASSES;
+use crate::scenario::{CLASSES, ROLLING};
 use crate::world::World;
 
 /// A Ready replica equals the model at its position. It may also hold the commands that are in delivery.
@@ -11,8 +12,9 @@ pub(crate) fn check_replica(pod: &Pod) {
     let Some(next) = pod.sidecar.as_ref().and_then(|sidecar| sidecar.serving_before()) else { return };
     let (mut world, container) = (pod.application.process.world.lock(), pod.application.container.lock());
     let Some(instance) = container.running.as_ref().filter(|instance| !instance.is_excused) else { return };
-    let (state, expected) = (&instance.state, world.model.before(next));
-    let is_prefix = state.last() == state.len().checked_sub(1).and_then(|last| world.model.state().get(last));
+    let model = &world.models[pod.class()];
+    let (state, expected) = (&instance.state, model.before(next));
+    let is_prefix = state.last() == state.len().checked_sub(1).and_then(|last| model.state().get(last));
     if state.len() < expected.len() || !is_prefix {
         let positions = |state: &[(decree_wire::position::Position, u64)]| {
             state.iter().map(|(position, _)| position.0).collect::<Vec<_>>()
@@ -25,28 +27,52 @@ pub(crate) fn check_replica(pod: &Pod) {
     }
 }
 
+/// A replica that is Ready at the end of a run holds every decision that a client got, whatever the model says.
+pub(crate) fn check_acknowledged(pod: &Pod) {
+    let (mut world, container) = (pod.application.process.world.lock(), pod.application.container.lock());
+    if pod.class() != ROLLING || world.damage[ROLLING].prevents_recovery() {
+        return;
+    }
+    let state = container.running.as_ref().map(|instance| instance.state.as_slice()).unwrap_or_default();
+    let class = &world.scenario.classes[ROLLING];
+    let lost = world.releases.acknowledged.iter().find_map(|(position, (_, body))| {
+        let is_kept = state.iter().any(|(at, hash)| at == position && response(class, *hash) == *body);
+        (!is_kept).then_some(*position)
+    });
+    if let Some(position) = lost {
+        world.fail(&format!("{} lacks the acknowledged decision at position {position}", pod.name()));
+    }
+}
+
 /// Every class has the whole log, or an intact snapshot that the log continues and that includes no skipped command.
+/// Neither may leave another revision's commands to replay.
 pub(crate) fn check_rebuilds(world: &mut World) {
-    if !std::mem::take(&mut world.has_lost_data) || world.log_start.0 == 0 {
+    if !std::mem::take(&mut world.has_lost_data) {
         return;
     }
     for (class, name) in CLASSES.iter().enumerate() {
-        let (skipped, damaged) = (world.model.skipped(), world.damage[class].file.as_ref());
+        let active_from = world.models[class].active_from();
+        let start = world.log_start.max(active_from);
+        if start.0 == 0 {
+            continue;
+        }
+        let (skipped, damaged) = (world.models[class].skipped(), world.damage[class].file.as_ref());
         let is_usable = |snapshot: &&StoredSnapshot| {
             snapshot.class == *name
-                && snapshot.position.next() >= world.log_start
+                && snapshot.position.next() >= start
                 && skipped.iter().all(|at| *at > snapshot.position || snapshot.skipped.contains(at))
                 && snapshot.objects.iter().all(|object| world.objects.contains_key(object))
         };
         let mut usable = world.snapshots.iter().filter(is_usable).peekable();
-        let is_left_with_damage = usable.peek().is_some() && !skipped.is_empty();
+        let is_left_with_damage =
+            usable.peek().is_some_and(|oldest| !skipped.is_empty() || oldest.position.next() == active_from);
         if usable.any(|snapshot| damaged.is_none_or(|file| !snapshot.objects.contains(file))) {
             continue;
         }
         // Nobody can know that a file is damaged before it is read.
         world.damage[class].is_stranded |= is_left_with_damage;
         if !world.damage[class].is_stranded {
-            world.fail(&format!("class {name} cannot rebuild from a log that starts at {}", world.log_start));
+            world.fail(&format!("class {name} cannot rebuild without the log before position {start}"));
         }
     }
 }

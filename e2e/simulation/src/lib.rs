@@ -1,8 +1,8 @@
 //! A deterministic simulation of an engine with two classes.
 //!
-//! The replicas, their journals, the snapshot rounds and the operator's skip and trim planners are the real code. The
-//! log, the applications, the bucket, the events topic, Kubernetes and time are simulated. One seed decides the
-//! settings, the faults and the order of all tasks, so a run can be repeated exactly.
+//! The replicas, their journals, the snapshot rounds, the handovers and the operator's skip and trim planners are the
+//! real code. The log, the applications, the bucket, the events topic, Kubernetes and time are simulated. One seed
+//! decides the settings, the faults and the order of all tasks, so a run can be repeated exactly.
 
 use std::ops::Range;
 use std::panic::catch_unwind;
@@ -18,6 +18,8 @@ mod clients;
 mod cluster;
 mod events;
 mod faults;
+mod handover_crashes;
+mod handovers;
 mod invariants;
 mod log;
 mod model;
@@ -28,8 +30,10 @@ mod run;
 mod scenario;
 mod scheduler;
 mod upstream;
+mod workload;
 mod world;
 
+pub use handover_crashes::HANDOVER_CRASHES;
 pub use world::Report;
 
 /// A run that broke an invariant.

@@ -1,4 +1,4 @@
-//! Appends to the in-memory log on simulated time, and keeps the model and the votes up to date.
+//! Appends to the in-memory log on simulated time, and keeps the models and the votes up to date.
 
 use std::sync::Arc;
 
@@ -10,6 +10,7 @@ use decree_wire::control::Control;
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::snapshot::{SnapshotEntry, Step};
 
+use crate::handovers;
 use crate::process::Process;
 use crate::world::{Vote, World};
 
@@ -20,11 +21,13 @@ pub(crate) fn append(world: &mut World, entry: &NewEntry) -> Position {
     match entry {
         NewEntry::Command(command) => {
             tracing::info!(%position, id = command.id, payload = ?command.payload, "appended a command");
-            world.model.append(
-                position,
-                command.id.as_deref().unwrap_or_default(),
-                world.scenario.dedup.window,
-            );
+            for model in &mut world.models {
+                model.append(
+                    position,
+                    command.id.as_deref().unwrap_or_default(),
+                    world.scenario.dedup.window,
+                );
+            }
         }
         NewEntry::Control(Control::Snapshot(SnapshotEntry { agent, step, .. })) => {
             tracing::info!(%position, "appended {step:.12?}");
@@ -33,6 +36,7 @@ pub(crate) fn append(world: &mut World, entry: &NewEntry) -> Position {
                 world.votes.push(Vote { round: *round, agent: agent.clone(), has_lost_state });
             }
         }
+        NewEntry::Control(Control::Barrier(barrier)) => handovers::observe(world, position, &barrier.agent),
         NewEntry::Control(_) => {}
     }
     position

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use tracing_subscriber::fmt::format::Writer;
 
-/// Simulates replicas, snapshots, skips and trims under faults, and checks their invariants after every step.
+/// Simulates replicas, snapshots, handovers, skips and trims under faults, and checks their invariants after every step.
 #[derive(Debug, Parser)]
 #[command(name = "cargo simulate")]
 struct Options {

@@ -1,4 +1,5 @@
-//! What every application must contain at each position. It is derived from the log alone, without the sidecar's code.
+//! What a class's applications must contain at each position. It is derived from the log alone, without the sidecar's
+//! code.
 
 use decree_wire::position::Position;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -6,9 +7,21 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// An application's state: each applied command's position, with a hash of everything up to it.
 pub(crate) type State = Vec<(Position, u64)>;
 
+/// A version of an application's code.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Revision {
+    /// Its name, which also decides the format of its exported state.
+    pub(crate) number: usize,
+    /// Decides its responses, its state and its requests to the upstream. Several revisions may share them.
+    pub(crate) rules: u64,
+    /// It cannot load the state of another revision.
+    pub(crate) is_broken: bool,
+}
+
 /// Applies the command at `position`, and returns the new hash.
-pub(crate) fn apply(state: &mut State, position: Position) -> u64 {
-    let hash = xxh3_64_with_seed(&position.0.to_be_bytes(), state.last().map_or(0, |(_, hash)| *hash));
+pub(crate) fn apply(state: &mut State, position: Position, revision: Revision) -> u64 {
+    let before = state.last().map_or(0, |(_, hash)| *hash);
+    let hash = xxh3_64_with_seed(&position.0.to_be_bytes(), before ^ revision.rules);
     state.push((position, hash));
     hash
 }
@@ -18,6 +31,8 @@ pub(crate) struct Model {
     /// The position and ID of every command that is not a duplicate.
     commands: Vec<(Position, String)>,
     skipped: Vec<Position>,
+    /// The first position of each revision after the initial one, in order.
+    activations: Vec<(Position, Revision)>,
     state: State,
 }
 
@@ -27,16 +42,42 @@ impl Model {
         let mut remembered = self.commands.iter().rev().take_while(|(at, _)| at.0 + window + 1 >= position.0);
         if !remembered.any(|(_, earlier)| earlier == id) {
             self.commands.push((position, id.into()));
-            apply(&mut self.state, position);
+            let revision = self.active();
+            apply(&mut self.state, position, revision);
         }
     }
 
     pub(crate) fn skip(&mut self, position: Position) {
         self.skipped.push(position);
-        self.state.clear();
+        self.recompute();
+    }
+
+    /// Gives every position from `first` on to `revision`.
+    pub(crate) fn activate(&mut self, first: Position, revision: Revision) {
+        self.activations.push((first, revision));
+        self.recompute();
+    }
+
+    pub(crate) fn revision_at(&self, position: Position) -> Revision {
+        let activation = self.activations.iter().rfind(|(first, _)| *first <= position);
+        activation.map(|(_, revision)| *revision).unwrap_or_default()
+    }
+
+    pub(crate) fn active(&self) -> Revision {
+        self.revision_at(self.active_from())
+    }
+
+    /// The first position of the active revision. A rebuild cannot start before it.
+    pub(crate) fn active_from(&self) -> Position {
+        self.activations.last().map_or(Position(0), |(first, _)| *first)
+    }
+
+    fn recompute(&mut self) {
+        let mut state = State::new();
         for (position, _) in self.commands.iter().filter(|(at, _)| !self.skipped.contains(at)) {
-            apply(&mut self.state, *position);
+            apply(&mut state, *position, self.revision_at(*position));
         }
+        self.state = state;
     }
 
     pub(crate) fn skipped(&self) -> &[Position] {

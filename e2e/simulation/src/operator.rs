@@ -80,7 +80,9 @@ impl Operator {
             tracing::info!(alerts = ?plan.alerts, "the operator wrote {:?}", plan.skips);
             for place in plan.skips.skipped.iter().filter(|place| !cluster.secret.skipped.contains(place)) {
                 world.count("commands skipped");
-                world.model.skip(place.position);
+                world.models.iter_mut().for_each(|model| model.skip(place.position));
+                // The administrator has given up whatever was decided from there on.
+                world.releases.acknowledged.retain(|at, _| *at < place.position);
                 world.has_lost_data = true;
             }
             cluster.secret = plan.skips;
@@ -92,7 +94,9 @@ impl Operator {
     fn administer(&mut self, cluster: &mut Cluster) {
         let heartbeats =
             cluster.pods.iter().map(|pod| pod.heartbeat.as_ref().map(|(heartbeat, _)| heartbeat));
-        let poisoned = heartbeats.clone().flatten().filter_map(|heartbeat| heartbeat.poisoned).min();
+        let has_no_fix = |at: &Position| !cluster.world.lock().releases.bugs.contains_key(at);
+        let poisoned =
+            heartbeats.clone().flatten().filter_map(|heartbeat| heartbeat.poisoned).filter(has_no_fix).min();
         let has_faults = cluster.world.lock().has_faults;
         let deletes = self.is_skip_refused && cluster.once_in(6);
         let doomed = heartbeats.enumerate().filter_map(|(index, heartbeat)| {

@@ -1,16 +1,20 @@
 //! A pod: its application, its sidecar, and the files that outlive both containers.
 
+use std::cell::Cell;
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use decree_sidecar::simulation::{self, CrashPoint, Sidecar, Surroundings};
 use decree_wire::document::skips::Skips;
 use decree_wire::heartbeat::Heartbeat;
+use decree_wire::rollout::Rollout;
 use tempfile::TempDir;
 use tracing::Span;
 
 use crate::application::Application;
+use crate::model::Revision;
 use crate::process::Process;
 use crate::scenario::{CLASSES, ClassId};
 use crate::scheduler::Task;
@@ -19,6 +23,8 @@ use crate::{bucket, log};
 
 /// Files in memory make a run several times faster.
 const TMPFS: &str = "/dev/shm";
+/// How long a sidecar may take for its final snapshot.
+const GRACE_PERIOD: Duration = Duration::from_secs(25);
 
 #[derive(Debug)]
 pub(crate) struct Pod {
@@ -26,6 +32,10 @@ pub(crate) struct Pod {
     pub(crate) sidecar: Option<Arc<Sidecar>>,
     /// The skips in the pod's copy of the Secret. `None` until its containers start.
     pub(crate) skips: Option<Skips>,
+    /// The same for the rollout, if the class hands over.
+    pub(crate) rollout: Option<Rollout>,
+    /// Set once the pod is deleted: whether its shutdown has ended.
+    shutdown: Option<Rc<Cell<bool>>>,
     /// The last heartbeat, and when it was sent.
     pub(crate) heartbeat: Option<(Heartbeat, Duration)>,
     pub(crate) span: Span,
@@ -34,21 +44,24 @@ pub(crate) struct Pod {
 
 impl Pod {
     /// A pod whose containers have not started.
-    pub(crate) fn new(world: &Shared, class: ClassId, number: usize) -> Self {
+    pub(crate) fn new(world: &Shared, class: ClassId, revision: Revision, number: usize) -> Self {
         let (name, process) = (format!("{}-{number}", CLASSES[class]), Arc::new(Process::new(world.clone())));
         let directory =
             if Path::new(TMPFS).is_dir() { tempfile::tempdir_in(TMPFS) } else { tempfile::tempdir() };
         Self {
-            span: tracing::info_span!("pod", name),
+            span: tracing::info_span!("pod", name, revision = revision.number),
             application: Arc::new(Application {
                 pod: name,
                 class,
+                revision,
                 process,
                 container: Default::default(),
                 upstreams: Default::default(),
             }),
             sidecar: None,
             skips: None,
+            rollout: None,
+            shutdown: None,
             heartbeat: None,
             directory: directory.expect("create a temporary directory"),
         }
@@ -62,8 +75,33 @@ impl Pod {
         self.application.class
     }
 
+    pub(crate) fn revision(&self) -> Revision {
+        self.application.revision
+    }
+
+    /// Deletes the pod, and returns the task that shuts its sidecar down. Its containers no longer restart.
+    pub(crate) fn terminate(&mut self) -> Task {
+        let (sidecar, has_ended) = (self.sidecar.clone(), Rc::new(Cell::new(false)));
+        self.shutdown = Some(has_ended.clone());
+        Box::pin(async move {
+            if let Some(sidecar) = sidecar {
+                let _ = tokio::time::timeout(GRACE_PERIOD, sidecar.leave()).await;
+            }
+            has_ended.set(true);
+            None
+        })
+    }
+
+    pub(crate) fn is_terminating(&self) -> bool {
+        self.shutdown.is_some()
+    }
+
+    pub(crate) fn has_terminated(&self) -> bool {
+        self.shutdown.as_ref().is_some_and(|has_ended| has_ended.get() || self.sidecar.is_none())
+    }
+
     /// Starts the sidecar, and returns its tasks. There are none if it crashes at once.
-    pub(crate) fn start_sidecar(&mut self, secret: &Skips) -> Vec<Task> {
+    pub(crate) fn start_sidecar(&mut self, secret: &Skips, rollout: &Rollout) -> Vec<Task> {
         let (process, _entered) = (&self.application.process, self.span.clone().entered());
         tracing::info!("the sidecar starts");
         let (configuration, log) = {
@@ -82,8 +120,19 @@ impl Pod {
             journal_crashes: CrashPoint(Box::new(move || crashing.crash("crashes at a journal write"))),
             directory: self.directory.path(),
         };
-        match Sidecar::start(configuration, surroundings) {
+        let hands_over = process.world.lock().scenario.hands_over(self.class());
+        let started = if hands_over {
+            Sidecar::start_revision(configuration, surroundings, self.revision().number.to_string())
+        } else {
+            Sidecar::start(configuration, surroundings)
+        };
+        match started {
             Ok((sidecar, tasks)) => {
+                let mut tasks = Vec::from(tasks);
+                if hands_over {
+                    sidecar.set_rollout(self.rollout.get_or_insert_with(|| rollout.clone()).clone());
+                    tasks.push(sidecar.follow_handovers());
+                }
                 let makes_calls = process.world.lock().scenario.classes[self.application.class].makes_calls;
                 *self.application.upstreams.lock() = makes_calls.then(|| sidecar.upstreams());
                 self.sidecar = Some(Arc::new(sidecar));

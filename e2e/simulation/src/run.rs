@@ -12,14 +12,20 @@ use crate::clients::Clients;
 use crate::cluster::Cluster;
 use crate::events::Topic;
 use crate::faults::Faults;
-use crate::invariants;
 use crate::operator::Operator;
+use crate::scenario::ROLLING;
 use crate::scheduler::Step;
+use crate::workload::Workload;
 use crate::world::{Report, World};
+use crate::{handover_crashes, invariants};
 
 const FAULT_PERIOD: Duration = Duration::from_secs(30);
 /// How long the agents may take to converge without faults.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
+/// A run with rollouts has this many times as long for both. Handovers wait for leases, and back off after an abort.
+const ROLLOUT_TIME_FACTOR: u32 = 2;
+/// Time stands still while any task is ready, so more steps than this between two ticks are a busy loop.
+const MAX_STEPS: u32 = 1_000_000;
 /// The range of the time between two ticks, in milliseconds. Everything but the sidecars acts at a tick.
 const TICK_MS: std::ops::Range<u64> = 100..700;
 
@@ -27,6 +33,7 @@ struct Run {
     cluster: Cluster,
     operator: Operator,
     faults: Faults,
+    workload: Option<Workload>,
     /// Empty if events are off.
     topics: Vec<Topic>,
 }
@@ -37,23 +44,23 @@ pub(crate) async fn run(seed: u64) -> Result<Report, String> {
     let operator = Operator::new(&mut world)?;
     let topics =
         if world.scenario.has_events { vec![Topic::default(), Topic::default()] } else { Vec::new() };
-    let mut run = Run {
-        cluster: Cluster::new(Arc::new(Mutex::new(world))),
-        operator,
-        faults: Faults::default(),
-        topics,
-    };
+    let mut cluster = Cluster::new(Arc::new(Mutex::new(world)));
+    let workload = Workload::new(&mut cluster);
+    let factor = if workload.is_some() { ROLLOUT_TIME_FACTOR } else { 1 };
+    let mut run = Run { cluster, workload, operator, faults: Faults::default(), topics };
 
     let mut clients = Clients::default();
-    while simulation::now() < FAULT_PERIOD {
+    while simulation::now() < FAULT_PERIOD * factor {
         clients.tick(&mut run.cluster);
         run.tick().await?;
     }
     tracing::info!("the faults end");
     run.cluster.world.lock().has_faults = false;
-    run.converge().await?;
+    run.converge(RECOVERY_TIMEOUT * factor).await?;
     (0..run.cluster.pods.len()).for_each(|index| run.cluster.replace_pod(index));
-    run.converge().await?;
+    run.converge(RECOVERY_TIMEOUT).await?;
+    run.cluster.pods.iter().for_each(invariants::check_acknowledged);
+    run.verdict()?;
 
     let mut world = run.cluster.world.lock();
     world.count("seeds passed");
@@ -64,6 +71,9 @@ impl Run {
     /// Lets the surroundings act once, and then the sidecars until the next tick.
     async fn tick(&mut self) -> Result<(), String> {
         self.faults.tick(&mut self.cluster, &mut self.operator);
+        if let Some(workload) = &mut self.workload {
+            workload.tick(&mut self.cluster);
+        }
         self.cluster.tick();
         self.operator.tick(&mut self.cluster).await;
         for (class, topic) in self.topics.iter_mut().enumerate().filter(|_| !self.faults.are_events_down) {
@@ -73,8 +83,13 @@ impl Run {
         self.verdict()?;
         let length = Duration::from_millis(self.cluster.world.lock().rng.u64(TICK_MS));
         let mut next_tick = pin!(tokio::time::sleep(length));
+        let mut steps = 0;
         while let Some(Step { task, owner, failure }) = self.cluster.scheduler.step(next_tick.as_mut()).await
         {
+            steps += 1;
+            if steps > MAX_STEPS {
+                return Err(format!("{} is in a busy loop", self.cluster.pods[owner].name()));
+            }
             self.cluster.world.lock().fingerprint(&task.to_be_bytes());
             if self.cluster.pods[owner].application.process.take_crash() {
                 self.cluster.kill_sidecar(owner);
@@ -82,6 +97,7 @@ impl Run {
                 self.cluster.world.lock().fail(&failure);
             }
             invariants::check_replica(&self.cluster.pods[owner]);
+            handover_crashes::inject(&mut self.cluster, &mut self.operator);
             self.verdict()?;
         }
         Ok(())
@@ -93,26 +109,33 @@ impl Run {
         world.violation.take().map_or(Ok(()), Err)
     }
 
-    /// Runs until every agent is Ready after the last command, and every event is emitted.
-    async fn converge(&mut self) -> Result<(), String> {
-        let deadline = simulation::now() + RECOVERY_TIMEOUT;
+    /// Runs until the rollout is finished, every agent is Ready after the last command, and every event is emitted.
+    async fn converge(&mut self, timeout: Duration) -> Result<(), String> {
+        let deadline = simulation::now() + timeout;
         while let Some(laggard) = self.laggard() {
             if simulation::now() > deadline {
-                return Err(format!("{RECOVERY_TIMEOUT:?} after the last fault, {laggard}"));
+                return Err(format!("{timeout:?} after the last fault, {laggard}"));
             }
             self.tick().await?;
         }
         Ok(())
     }
 
-    /// Describes an agent or a topic that has not converged, unless a fault excuses that.
+    /// Describes a rollout, an agent or a topic that has not converged, unless a fault excuses that.
     fn laggard(&self) -> Option<String> {
+        let unfinished = self.workload.as_ref().filter(|workload| !workload.is_finished(&self.cluster));
         let world = self.cluster.world.lock();
-        let end = world.model.state().last().map_or(Position(0), |(last, _)| last.next());
+        if let Some(workload) = unfinished.filter(|_| !world.damage[ROLLING].prevents_recovery()) {
+            let heartbeats = self.cluster.pods.iter().filter_map(|pod| pod.heartbeat.as_ref());
+            let troubles: Vec<_> = heartbeats.map(|(own, _)| (&own.pod, &own.troubles)).collect();
+            return Some(format!("the rollout of {workload:?} is not finished: {troubles:?}"));
+        }
+        // The classes have the same commands.
+        let end = world.models[0].state().last().map_or(Position(0), |(last, _)| last.next());
         self.cluster.pods.iter().find_map(|pod| {
             let damage = &world.damage[pod.class()];
             let cursor = self.topics.get(pod.class()).map(|topic| topic.cursor);
-            if damage.is_stranded || damage.has_undetectable_snapshot {
+            if damage.prevents_recovery() {
                 None
             } else if pod.sidecar.as_ref().and_then(|sidecar| sidecar.serving_before()) < Some(end) {
                 let troubles = pod.heartbeat.as_ref().map(|(heartbeat, _)| &heartbeat.troubles);

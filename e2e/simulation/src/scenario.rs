@@ -5,9 +5,9 @@ use decree_wire::document::StateCheck;
 use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::skips::Skips;
 use decree_wire::document::snapshots::{S3, Snapshots, Source};
-use decree_wire::position::{EngineName, Incarnation};
+use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::probe::Restart;
-use decree_wire::settings::{ClassSettings, Dedup, EventSettings, RECORDING_LEVEL, Settings};
+use decree_wire::settings::{ClassSettings, Dedup, EventSettings, HANDOVER_LEVEL, RECORDING_LEVEL, Settings};
 use fastrand::Rng;
 use serde_json::{Value, json};
 
@@ -19,6 +19,8 @@ const CLUSTER: &str = "simulation";
 
 /// An index into [`CLASSES`].
 pub(crate) type ClassId = usize;
+/// The class that gets new revisions, in a run with rollouts.
+pub(crate) const ROLLING: ClassId = 0;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Class {
@@ -39,8 +41,28 @@ pub(crate) struct Class {
     pub(crate) aborts: bool,
 }
 
+impl Class {
+    pub(crate) fn aborts_at(&self, position: Position) -> bool {
+        self.aborts && position.0 % 30 == 10
+    }
+}
+
+/// How the class [`ROLLING`] is released.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rollouts {
+    /// Selects the step of a handover at which most crashes strike, and the first party to crash there.
+    pub(crate) focus: usize,
+    pub(crate) max_surge: usize,
+    pub(crate) timeout_ms: u64,
+    /// About how many ticks the wanted revision takes to reach a running pod.
+    pub(crate) configuration_delay: u32,
+    /// The probability that a command is poison for the active revision only.
+    pub(crate) bug_rate: f64,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Scenario {
+    pub(crate) rollouts: Option<Rollouts>,
     pub(crate) classes: [Class; 2],
     pub(crate) dedup: Dedup,
     pub(crate) has_events: bool,
@@ -77,6 +99,7 @@ impl Scenario {
             aborts: rng.u8(..3) == 0,
         };
         Self {
+            rollouts: None,
             classes: [class(2..=3), class(1..=2)],
             dedup: Dedup {
                 window: pick(rng, [16, 64, 1000]),
@@ -93,6 +116,24 @@ impl Scenario {
         }
     }
 
+    pub(crate) fn add_rollouts(&mut self, rng: &mut Rng, focus: usize) {
+        let class = &mut self.classes[ROLLING];
+        (class.agents, class.exports_state, class.is_opaque) = (rng.usize(1..=3), true, false);
+        // A command that is poison for every revision blocks the class for much of a run.
+        self.poison_rate /= 4.0;
+        self.rollouts = Some(Rollouts {
+            focus,
+            max_surge: pick(rng, [1, 1, 3]),
+            timeout_ms: pick(rng, [15_000, 120_000]),
+            configuration_delay: pick(rng, [3, 20]),
+            bug_rate: pick(rng, [0.0, 0.0, 0.02]),
+        });
+    }
+
+    pub(crate) fn hands_over(&self, class: ClassId) -> bool {
+        self.rollouts.is_some() && class == ROLLING
+    }
+
     pub(crate) fn incarnation() -> Incarnation {
         Incarnation("memory-1".into())
     }
@@ -103,17 +144,18 @@ impl Scenario {
 
     /// The settings entry of the log.
     pub(crate) fn settings(&self) -> Settings {
-        let classes = CLASSES.iter().zip(&self.classes).map(|(name, class)| {
+        let classes = CLASSES.iter().zip(&self.classes).enumerate().map(|(id, (name, class))| {
             let &Class { idempotent, max_attempts, makes_calls, .. } = class;
             let mut settings = ClassSettings { idempotent, max_attempts, ..ClassSettings::default() };
             settings.extensions.recorded.extend(makes_calls.then(|| UPSTREAM.to_owned()));
+            settings.extensions.handover = self.hands_over(id);
             ((*name).to_owned(), settings)
         });
         Settings {
             engine: Self::engine(),
             cluster: CLUSTER.into(),
             version: None,
-            level: Some(RECORDING_LEVEL),
+            level: Some(if self.rollouts.is_some() { HANDOVER_LEVEL } else { RECORDING_LEVEL }),
             totals: None,
             events: self.has_events.then(EventSettings::default),
             dedup: self.dedup,
@@ -123,10 +165,15 @@ impl Scenario {
 
     /// The parts of the engine's spec that the planners read.
     pub(crate) fn spec(&self) -> Value {
-        let agents = CLASSES.iter().zip(&self.classes).map(|(name, class)| {
+        let agents = CLASSES.iter().zip(&self.classes).enumerate().map(|(id, (name, class))| {
             let on_poison = if class.skips_automatically { "Skip" } else { "Halt" };
             let app = json!({"port": 8000, "maxAttempts": class.max_attempts, "onPoison": on_poison});
-            json!({"class": name, "app": app, "apply": {"path": "/apply"}})
+            let mut agent = json!({"class": name, "app": app, "apply": {"path": "/apply"}});
+            if self.hands_over(id) {
+                agent["snapshot"] = json!({"http": {"save": SAVE_PATH, "load": "/load"}});
+                agent["rollout"] = json!({"strategy": "Handover"});
+            }
+            agent
         });
         json!({
             "kafka": {"bootstrapServers": ["kafka:9092"]},

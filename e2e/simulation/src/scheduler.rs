@@ -73,6 +73,12 @@ impl Scheduler {
         self.tasks.retain(|_, entry| entry.owner != owner);
     }
 
+    /// Drops all tasks of `owner`, and renumbers the owners after it.
+    pub(crate) fn remove(&mut self, owner: usize) {
+        self.kill(owner);
+        self.tasks.values_mut().filter(|entry| entry.owner > owner).for_each(|entry| entry.owner -= 1);
+    }
+
     /// Waits for a task to be ready and polls it once. Returns `None` if `deadline` comes first.
     pub(crate) async fn step(&mut self, mut deadline: Pin<&mut Sleep>) -> Option<Step> {
         poll_fn(|context| {

@@ -7,7 +7,8 @@ use decree_sidecar::simulation::{self, CallError, RecordedUpstreams};
 use decree_wire::position::Position;
 
 use crate::process::Process;
-use crate::scenario::{ClassId, UPSTREAM};
+use crate::scenario::{ClassId, ROLLING, UPSTREAM};
+use crate::world::{CallId, World};
 
 /// The request that fails during an outage. The others show that a retry does not repeat what has succeeded.
 const FRAGILE: &str = "b";
@@ -19,18 +20,23 @@ pub(crate) async fn consult(
     upstreams: &RecordedUpstreams,
     class: ClassId,
     position: Position,
+    rules: u64,
 ) -> bool {
-    let call = |number, request| call(process, upstreams, (class, position, number), request);
+    let call = |number, request| call(process, upstreams, (class, position, number, rules), request);
     !position.0.is_multiple_of(5)
         || tokio::join!(biased; call(0, "a"), call(1, FRAGILE)) == (true, true) && call(2, "a").await
 }
 
-async fn call(
-    process: &Process,
-    upstreams: &RecordedUpstreams,
-    id: (ClassId, Position, u8),
-    request: &str,
-) -> bool {
+/// Whether a revision with other requests may have replayed the command. The calls of either one close the other's.
+fn is_contested(world: &World, (class, position, ..): CallId) -> bool {
+    class == ROLLING
+        && world
+            .releases
+            .replays_of(position)
+            .any(|replay| replay.to.is_some_and(|to| to.rules != replay.from.rules))
+}
+
+async fn call(process: &Process, upstreams: &RecordedUpstreams, id: CallId, request: &str) -> bool {
     let upstream = async {
         let (status, answer, millis) = {
             let mut world = process.world.lock();
@@ -56,7 +62,8 @@ async fn call(
             })
             .await
     };
-    let response = upstreams.call(UPSTREAM, request.as_bytes(), upstream).await;
+    let prompt = format!("{request} {}", id.3);
+    let response = upstreams.call(UPSTREAM, prompt.as_bytes(), upstream).await;
     let mut world = process.world.lock();
     match response {
         Ok((500.., _)) => return false,
@@ -65,7 +72,8 @@ async fn call(
         }
         Err(CallError::Trimmed) => {}
         // An agent whose configuration is stale can deliver a command that the others never received.
-        Err(_) if world.model.skipped().contains(&id.1) => {}
+        Err(_) if world.models[id.0].skipped().contains(&id.1) => {}
+        Err(_) if is_contested(&world, id) => world.count("calls closed by another revision"),
         other => world.fail(&format!("call {id:?} got {other:?}, which is not its first answer")),
     }
     true

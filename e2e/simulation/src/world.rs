@@ -12,7 +12,7 @@ use fastrand::Rng;
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::model::Model;
+use crate::model::{Model, Revision};
 use crate::scenario::{ClassId, Scenario};
 
 pub(crate) type Shared = Arc<Mutex<World>>;
@@ -42,8 +42,14 @@ pub(crate) struct Damage {
     pub(crate) has_undetectable_snapshot: bool,
     /// The snapshot file that was damaged.
     pub(crate) file: Option<String>,
-    /// A skip has left it only with the snapshot that the damaged file belongs to.
+    /// A skip or a handover has left it only with the snapshot that the damaged file belongs to.
     pub(crate) is_stranded: bool,
+}
+
+impl Damage {
+    pub(crate) fn prevents_recovery(&self) -> bool {
+        self.is_stranded || self.has_undetectable_snapshot
+    }
 }
 
 /// An agent's vote on a snapshot.
@@ -52,6 +58,77 @@ pub(crate) struct Vote {
     pub(crate) round: Position,
     pub(crate) agent: String,
     pub(crate) has_lost_state: bool,
+}
+
+/// A recorded call: its class, its command, its number within that, and the rules that worded its request.
+pub(crate) type CallId = (ClassId, Position, u8, u64);
+
+/// A `Begin` note, which may have been void.
+#[derive(Clone, Debug)]
+pub(crate) struct Attempt {
+    pub(crate) agent: String,
+    pub(crate) from: Revision,
+    /// `None` for a final snapshot.
+    pub(crate) to: Option<Revision>,
+    /// How many active agents answered the roll call.
+    pub(crate) voters: u64,
+    /// The last command that the history covered at that time.
+    pub(crate) recorded: Option<Position>,
+    /// Where each active agent first said that it stopped.
+    pub(crate) stops: BTreeMap<String, Position>,
+    pub(crate) has_ended: bool,
+}
+
+impl Attempt {
+    pub(crate) fn is_replay(&self) -> bool {
+        self.voters == 0
+    }
+}
+
+/// Each is a note in the log, except that `Load` is the import into the new application.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HandoverStep {
+    RollCall,
+    Begin,
+    Stopped,
+    Saved,
+    Load,
+    Activate,
+    Abort,
+}
+
+#[derive(Debug)]
+pub(crate) struct TakenStep {
+    pub(crate) step: HandoverStep,
+    /// The revision that was active before it.
+    pub(crate) from: Revision,
+    /// The pod that took it, and the one that asked for the handover.
+    pub(crate) pods: Vec<String>,
+}
+
+/// What is known about the class that gets new revisions.
+#[derive(Debug, Default)]
+pub(crate) struct Releases {
+    /// Every revision, by its number.
+    pub(crate) revisions: Vec<Revision>,
+    /// The initial revision has claimed the class.
+    pub(crate) is_claimed: bool,
+    pub(crate) attempts: BTreeMap<Position, Attempt>,
+    /// The last command that the history covers.
+    pub(crate) recorded: Option<Position>,
+    /// The responses that clients got, and from which revision.
+    pub(crate) acknowledged: BTreeMap<Position, (Revision, Bytes)>,
+    /// The commands that are poison for one revision.
+    pub(crate) bugs: BTreeMap<Position, Revision>,
+    /// The steps since the last opportunity for a crash.
+    pub(crate) steps: Vec<TakenStep>,
+}
+
+impl Releases {
+    /// The attempts whose agent may have replayed the command at `position`.
+    pub(crate) fn replays_of(&self, position: Position) -> impl Iterator<Item = &Attempt> {
+        self.attempts.range(position..).map(|(_, attempt)| attempt).filter(|attempt| attempt.is_replay())
+    }
 }
 
 #[derive(Debug)]
@@ -72,9 +149,10 @@ pub(crate) struct World {
     pub(crate) is_bucket_down: bool,
     /// Something that a rebuild needs may have gone since the last check.
     pub(crate) has_lost_data: bool,
-    pub(crate) model: Model,
+    pub(crate) models: [Model; 2],
+    pub(crate) releases: Releases,
     /// The first response that any application got to each of a command's calls.
-    pub(crate) answers: BTreeMap<(ClassId, Position, u8), Bytes>,
+    pub(crate) answers: BTreeMap<CallId, Bytes>,
     pub(crate) upstream_outage_end: Duration,
     /// How many of each command's calls met an outage.
     pub(crate) failed_calls: BTreeMap<(ClassId, Position), u32>,
@@ -89,7 +167,10 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(seed: u64) -> Self {
         let mut rng = Rng::with_seed(seed);
-        let scenario = Scenario::new(&mut rng);
+        let mut scenario = Scenario::new(&mut rng);
+        if !seed.is_multiple_of(2) {
+            scenario.add_rollouts(&mut rng, (seed / 2) as usize);
+        }
         tracing::info!("{scenario:#?}");
         Self {
             rng,
@@ -103,7 +184,8 @@ impl World {
             snapshots: Vec::new(),
             is_bucket_down: false,
             has_lost_data: false,
-            model: Model::default(),
+            models: Default::default(),
+            releases: Releases { revisions: vec![Revision::default()], ..Releases::default() },
             answers: BTreeMap::new(),
             upstream_outage_end: Duration::ZERO,
             failed_calls: BTreeMap::new(),

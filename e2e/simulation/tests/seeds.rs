@@ -1,6 +1,6 @@
 //! Runs the simulation's first seeds.
 
-use decree_simulation::{run, run_all};
+use decree_simulation::{HANDOVER_CRASHES, run, run_all};
 
 #[test]
 fn two_hundred_seeds_keep_every_invariant_and_exercise_every_fault() {
@@ -17,7 +17,7 @@ fn check_first_seeds(seeds: u64) {
     let (report, failures) = run_all(0..seeds, None);
     let failures: Vec<_> = failures.iter().map(ToString::to_string).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    for what in [
+    let expected = [
         "seeds passed",
         "crashes at a journal write",
         "crashes at a delivery",
@@ -42,7 +42,19 @@ fn check_first_seeds(seeds: u64) {
         "outages beyond maxAttempts",
         "aborted responses",
         "accidental aborts",
-    ] {
+        "handovers between running pods",
+        "handovers from a final snapshot",
+        "handovers by a replay",
+        "handovers that fix a poison command",
+        "handovers aborted",
+        "rollbacks",
+        "undos before the handover",
+        "undos after the handover",
+        "delayed rollout configurations",
+        "states that a revision cannot load",
+        "differing replays refused",
+    ];
+    for what in expected.into_iter().chain(HANDOVER_CRASHES.into_iter().flatten()) {
         assert!(report.counts.get(what) >= Some(&(seeds / 100)), "too few {what}: {report:?}");
     }
 }
