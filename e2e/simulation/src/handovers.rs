@@ -22,9 +22,6 @@ pub(crate) fn observe(world: &mut World, at: Position, text: &str) {
     if note["class"] != CLASSES[ROLLING] {
         return;
     }
-    if note["history"]["statuses"].is_array() {
-        world.releases.recorded = world.releases.recorded.max(position(&note["history"]["last"]));
-    }
     let Some((kind, fields)) = note["handover"].as_object().and_then(|step| step.iter().next()) else {
         return;
     };
@@ -59,7 +56,6 @@ fn follow(
                 from: world.models[ROLLING].active(),
                 to: number.map(|number| world.releases.revisions[number]),
                 voters: fields["request"]["voters"].as_u64()?,
-                recorded: world.releases.recorded,
                 stops: BTreeMap::new(),
                 has_ended: false,
             };
@@ -113,8 +109,8 @@ fn count_activation(world: &mut World, attempt: &Attempt, revision: Revision, or
     }
 }
 
-/// Gives the positions from `first` on to `revision`. Only a replay may take over an acknowledged command, and it may
-/// change the decision only where the history cannot show that.
+/// Gives the positions from `first` on to `revision`. Only a replay may take over an acknowledged command, and it must
+/// not change the decision.
 fn activate(world: &mut World, attempt: &Attempt, revision: Revision, first: Position) {
     let earliest = world.models[ROLLING].active_from();
     if first < earliest {
@@ -129,19 +125,8 @@ fn activate(world: &mut World, attempt: &Attempt, revision: Revision, first: Pos
     }
     if revision.rules == attempt.from.rules {
         world.releases.acknowledged.extend(taken.into_iter().map(|(at, (_, body))| (at, (revision, body))));
-    } else {
-        let class = world.scenario.classes[ROLLING].clone();
-        let has_digests = !class.idempotent
-            && !world.damage[ROLLING].has_lost_state
-            && world.models[ROLLING].skipped().iter().all(|at| *at < first);
-        for at in taken.into_keys() {
-            if has_digests && Some(at) <= attempt.recorded && !class.aborts_at(at) {
-                world.fail(&format!(
-                    "a replay by {revision:?} changed the recorded decision at position {at}"
-                ));
-            }
-            world.count("unrecorded decisions changed by a replay");
-        }
+    } else if let Some(at) = taken.keys().next() {
+        world.fail(&format!("a replay by {revision:?} changed the acknowledged decision at position {at}"));
     }
     world.models[ROLLING].activate(first, revision);
     world.has_lost_data = true;

@@ -72,8 +72,6 @@ pub(crate) struct Attempt {
     pub(crate) to: Option<Revision>,
     /// How many active agents answered the roll call.
     pub(crate) voters: u64,
-    /// The last command that the history covered at that time.
-    pub(crate) recorded: Option<Position>,
     /// Where each active agent first said that it stopped.
     pub(crate) stops: BTreeMap<String, Position>,
     pub(crate) has_ended: bool,
@@ -114,8 +112,6 @@ pub(crate) struct Releases {
     /// The initial revision has claimed the class.
     pub(crate) is_claimed: bool,
     pub(crate) attempts: BTreeMap<Position, Attempt>,
-    /// The last command that the history covers.
-    pub(crate) recorded: Option<Position>,
     /// The responses that clients got, and from which revision.
     pub(crate) acknowledged: BTreeMap<Position, (Revision, Bytes)>,
     /// The commands that are poison for one revision.

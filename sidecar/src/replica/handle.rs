@@ -197,7 +197,7 @@ impl Handle {
     /// What a handover needs to know about the replica.
     pub(crate) fn handover_facts(&self) -> ReplicaFacts {
         let (is_behind, is_wrong) = (self.is_behind(), self.has_wrong_outcomes());
-        let has_hold = self.state.skips.borrow().withheld.is_some();
+        let has_hold = self.state.has_hold();
         self.with_progress(|progress| ReplicaFacts {
             is_running: progress.state == State::Running,
             has_application: !matches!(

@@ -142,6 +142,8 @@ pub(super) struct History {
     is_outvoted: bool,
     /// The first record whose digest the replay did not reproduce, unless it has matched an agent since.
     mismatch: Option<Position>,
+    /// The last position at which a record had this instance's digest.
+    confirmed: Option<Position>,
 }
 
 impl History {
@@ -248,6 +250,7 @@ impl History {
         if own == digest {
             // The digest is a chain, so this covers everything before it.
             self.mismatch.take_if(|mismatch| *mismatch <= position);
+            self.confirmed = self.confirmed.max(Some(position));
         } else if !is_live && !is_reply {
             self.mismatch.get_or_insert(position);
         }
@@ -369,6 +372,10 @@ impl History {
 
     pub(super) fn mismatch(&self) -> Option<Position> {
         self.mismatch
+    }
+
+    pub(super) fn confirmed(&self) -> Option<Position> {
+        self.confirmed
     }
 
     /// The index of the first command at or after `position`.

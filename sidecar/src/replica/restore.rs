@@ -88,8 +88,9 @@ impl Restorer {
                 let blocked = failure.as_ref().map(diagnosis::restore_blocked);
                 return Err(Halt::Wait(blocked.unwrap_or_else(|| rollout::origin_missing(origin))));
             }
+            let is_incoming = context.with_handover(|view| view.incoming().is_some()) == Some(true);
             match (resume::check_readable(&*context.log, Position(0)).await, failure) {
-                (Err(Halt::Trimmed(_)), Some(error)) => {
+                (readable, Some(error)) if is_incoming || matches!(readable, Err(Halt::Trimmed(_))) => {
                     return Err(Halt::Wait(diagnosis::restore_blocked(&error)));
                 }
                 (readable, Some(error)) => {

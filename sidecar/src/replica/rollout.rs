@@ -101,9 +101,7 @@ async fn try_to_join(
             context.observers.replay_check.forget_mismatch()?;
             Err(context.dispatcher.invalidate_state(messages::OUTDATED))
         }
-        _ if is_due && context.config.skips.borrow().withheld.is_none() => {
-            incoming::begin(context, handover, stop).await
-        }
+        _ if is_due && !context.state.has_hold() => incoming::begin(context, handover, stop).await,
         _ => Ok(false),
     }
 }

@@ -57,4 +57,9 @@ impl ReplicaState {
     pub(super) fn observe(&self) -> Observation {
         Observation::from_result(self.detector.current())
     }
+
+    /// Whether a command is held until its skip is decided.
+    pub(super) fn has_hold(&self) -> bool {
+        self.skips.borrow().withheld.as_ref().is_some_and(|held| !held.released)
+    }
 }

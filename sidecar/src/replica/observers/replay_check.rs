@@ -47,8 +47,9 @@ pub(crate) struct ReplayCheck {
     /// The first of a snapshot's commands to which this instance responded differently.
     restore_mismatch: Option<Position>,
     reported_mismatch: Option<ReportedMismatch>,
-    /// The last command that this process has delivered from the log.
+    /// The last command that this process has delivered from the log, and the last whose response no digest covers.
     last_delivered: Option<Position>,
+    last_uncompared: Option<Position>,
 }
 
 impl Observer for ReplayCheck {
@@ -60,6 +61,9 @@ impl Observer for ReplayCheck {
         };
         if let Some((delivery, outcome)) = applied.exchange() {
             self.last_delivered = Some(position);
+            if applied.response.is_none() || outcome.is_aborted() {
+                self.last_uncompared = Some(position);
+            }
             let request = || diagnosis::describe(delivery.command);
             if let Some(response) = applied.response {
                 self.history.recent.lock().push(position, response, request());
@@ -89,6 +93,7 @@ impl Observer for ReplayCheck {
             return;
         }
         (self.contradictions, self.compacted_snapshot, self.restore_mismatch) = Default::default();
+        (self.last_delivered, self.last_uncompared) = (None, None);
         (self.start_head, *self.history.write(), *self.history.recent.lock()) = Default::default();
         self.findings.update(|findings| findings.contradiction = None);
     }
@@ -116,6 +121,7 @@ impl ReplayCheck {
             restore_mismatch: None,
             reported_mismatch: None,
             last_delivered: None,
+            last_uncompared: None,
         }
     }
 
@@ -204,7 +210,8 @@ impl ReplayCheck {
         Some(diagnosis::history_mismatch(&first.what, self.compacted_position(), (&self.engine, accept)))
     }
 
-    /// A clause that describes how the replay up to `last` differed from the history, unless that is accepted.
+    /// A clause that describes how the replay up to `last` differed from the history, or could not be compared with it,
+    /// unless that is accepted.
     pub(crate) fn difference_up_to(&self, last: Position) -> Option<String> {
         let failed = self.contradictions.iter().find(|found| !self.is_accepted(found.position));
         let mismatches = [self.restore_mismatch, self.history.read().mismatch()];
@@ -212,9 +219,13 @@ impl ReplayCheck {
         // An acceptance also holds for a later attempt that replays the same commands.
         let last = self.last_delivered.map_or(last, |delivered| delivered.min(last));
         let is_suspect = self.findings.lock().suspicion.is_some() && !self.is_accepted(last);
+        let unconfirmed = self.last_delivered.filter(|last| Some(*last) > self.history.read().confirmed());
+        let unknown = unconfirmed.or(self.last_uncompared).filter(|position| !self.is_accepted(*position));
         (failed.map(|found| found.what.clone()))
             .or(differs.map(|position| format!("a response differs at or before position {position}")))
             .or(is_suspect.then(|| "a recorded call or a streamed response differs".into()))
+            .or(unknown
+                .map(|position| format!("the history has no digest of the response at position {position}")))
     }
 
     fn compacted_position(&self) -> Option<Position> {

@@ -83,8 +83,13 @@ pub(in crate::replica) async fn after_restore(
     let Some(open) = handover.view().incoming().cloned() else { return restored };
     let why = match &restored {
         Ok(()) if open.phase == Phase::Replaying => {
+            let origin = context.checkpointer.position();
+            context.replay_origin = Some((open.begin, origin));
+            if origin.is_some() && origin == handover.view().revisions.final_snapshot {
+                // No agent has applied a later command, so there is nothing to replay.
+                return Err(Halt::Handover);
+            }
             context.checkpointer.set_start_head(open.begin.next());
-            context.replay_origin = Some((open.begin, context.checkpointer.position()));
             return Ok(());
         }
         Ok(()) => return Err(Halt::Handover),
@@ -145,7 +150,9 @@ pub(super) async fn finish_replay(
     }
     context.set_halted(None);
     activate(context, handover, begin, stop).await?;
-    // Later agents then need not repeat this replay.
-    context.observers.snapshots.access.iter().for_each(|access| access.snapshots.want(begin));
+    if context.checkpointer.position() == Some(begin) {
+        // Later agents then need not repeat this replay.
+        context.observers.snapshots.access.iter().for_each(|access| access.snapshots.want(begin));
+    }
     Ok(())
 }

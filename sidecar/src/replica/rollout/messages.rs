@@ -64,7 +64,7 @@ pub(super) fn replay_differs(
 ) -> Trouble {
     let (own, active) = (&view.own.revision, view.revisions.active.revision.as_deref().unwrap_or_default());
     let message = format!(
-        "No pod of revision {active} is left, and revision {own} decides its last commands differently: {what}. Bring \
+        "No pod of revision {active} is left, and revision {own} may decide its last commands differently: {what}. Bring \
          revision {active} back, and roll out again while it runs. To accept the difference, run: kubectl -n {namespace} \
          annotate decisionengine {name} --overwrite decree.dev/accept-replay={accept}"
     );

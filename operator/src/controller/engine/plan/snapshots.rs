@@ -109,8 +109,12 @@ pub(super) fn stranded_by_skip<'a>(
     // An export may start at a snapshot.
     let is_imported = import::first_position(&fetched.object.spec) > Some(position);
     let may_lack_start = is_imported || may_be_trimmed(engine, fetched);
-    let classes = engine.classes.iter().map(|class| class.name.as_str()).filter(|_| may_lack_start);
-    classes.filter(is_stranded).collect()
+    // A revision never replays the commands of its predecessor.
+    let rollouts = || fetched.object.status.iter().flat_map(|status| &status.rollouts);
+    let has_origin =
+        |class: &str| rollouts().any(|rollout| rollout.class == class && rollout.origin.is_some());
+    let classes = engine.classes.iter().map(|class| class.name.as_str());
+    classes.filter(|class| may_lack_start || has_origin(class)).filter(is_stranded).collect()
 }
 
 #[cfg(test)]
