@@ -62,7 +62,7 @@ pub fn prepare(cargo: &mut Command, checkout: &Path, target: &Path) -> Result<Op
     // them.
     for (name, _) in env::vars_os() {
         let bytes = name.as_encoded_bytes();
-        if bytes.starts_with(b"CARGO_PKG_") || bytes.starts_with(b"CARGO_MANIFEST_") {
+        if bytes.starts_with(b"CARGO_PKG_") || bytes.starts_with(b"CARGO_MANIFEST_") || bytes == b"OUT_DIR" {
             cargo.env_remove(&name);
         }
     }
