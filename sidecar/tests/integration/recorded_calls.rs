@@ -14,6 +14,7 @@ use fixture::{Class, KEY};
 #[test]
 fn responses_and_failures_are_recorded_once_and_survive_a_snapshot() {
     let mut class = Class::start(3);
+    *class.model.large_body.lock() = fixture::random(2 << 20);
     for (path, expected) in [
         ("/random", "200 "),
         ("/large", "200 "),

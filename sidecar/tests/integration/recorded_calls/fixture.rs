@@ -33,6 +33,12 @@ pub(super) struct Model {
     pub(super) is_holding: AtomicBool,
     /// The path whose behavior every call gets instead of its own.
     pub(super) outage: Mutex<Option<&'static str>>,
+    /// Prepared in advance, because generating it can outlast the upstream's timeout.
+    pub(super) large_body: Mutex<String>,
+}
+
+pub(super) fn random(bytes: usize) -> String {
+    (0..bytes / 36).map(|_| uuid::Uuid::new_v4().to_string()).collect()
 }
 
 /// A response that is aborted after `start`.
@@ -44,7 +50,6 @@ fn broken(start: String) -> Response {
 
 async fn respond(State(model): State<Arc<Model>>, request: Request) -> Response {
     model.calls.lock().push(request.headers().clone());
-    let random = |bytes: usize| (0..bytes / 36).map(|_| uuid::Uuid::new_v4().to_string()).collect::<String>();
     let start = || stream::iter([Ok::<_, std::io::Error>(random(36))]);
     let pause = || tokio::time::sleep(Duration::from_millis(100));
     let location = [("location", request.uri().query().unwrap_or_default().to_owned())];
@@ -52,7 +57,7 @@ async fn respond(State(model): State<Arc<Model>>, request: Request) -> Response 
     match outage.unwrap_or(request.uri().path()) {
         "/moved" => (StatusCode::TEMPORARY_REDIRECT, location).into_response(),
         "/accepted" => (StatusCode::ACCEPTED, location).into_response(),
-        "/large" => random(2 << 20).into_response(),
+        "/large" => model.large_body.lock().clone().into_response(),
         "/oversized" => "x".repeat((4 << 20) + 1).into_response(),
         "/silent" => std::future::pending().await,
         "/stalled" => Body::from_stream(start().chain(stream::pending())).into_response(),
