@@ -705,6 +705,36 @@ spec:
                       required:
                       - rules
                       type: object
+                    rollout:
+                      description: 'How a new revision of the application takes over. Default: it replays earlier commands.'
+                      nullable: true
+                      properties:
+                        revision:
+                          description: |-
+                            With Handover, the revision that should be active: the value of its pods' annotation `decree.dev/revision`.
+                            Default: the revision that the class's Deployment or StatefulSet is rolling out.
+                          maxLength: 253
+                          minLength: 1
+                          nullable: true
+                          pattern: ^[!-~]+$
+                          type: string
+                        strategy:
+                          description: |-
+                            Replay: a new pod replays earlier commands with its own code. Handover: the active pods stop and take a
+                            snapshot, from which the new revision continues. Handover requires `snapshot`. Default: Replay.
+                          enum:
+                          - Replay
+                          - Handover
+                          type: string
+                        timeout:
+                          description: 'How long commands may wait for a handover before it is aborted. Range: 1s to 24h. Default: 2m.'
+                          maxLength: 16
+                          nullable: true
+                          type: string
+                          x-kubernetes-validations:
+                          - message: rollout.timeout must use the units ms, s, m or h, and be from 1s to 24h, for example 2m
+                            rule: self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')
+                      type: object
                     snapshot:
                       description: |-
                         How the application's state is captured for `spec.snapshots`. Default: the commands themselves are
@@ -761,6 +791,8 @@ spec:
                     rule: has(self.replicate) != has(self.apply)
                   - message: compact cannot be combined with snapshot, because such a class stores its state instead of its commands. Remove one of them.
                     rule: '!has(self.snapshot) || !has(self.replicate) || self.replicate.rules.all(r, !has(r.compact) || !r.compact)'
+                  - message: rollout.strategy Handover requires spec.snapshots and snapshot.http or snapshot.volume, because a new revision must load the state instead of replaying commands. Set them, or use Replay.
+                    rule: has(self.snapshot) || !has(self.rollout) || !has(self.rollout.strategy) || self.rollout.strategy != 'Handover'
                 maxItems: 16
                 minItems: 1
                 type: array
@@ -2524,6 +2556,58 @@ spec:
                     format: int64
                     type: integer
                 type: object
+              rollouts:
+                description: The revisions of each class that uses handovers, or has had one.
+                items:
+                  description: The revisions of a class that uses handovers, or has had one.
+                  properties:
+                    activation:
+                      default: 0
+                      description: Number of completed handovers.
+                      format: int64
+                      type: integer
+                    active:
+                      description: The revision that applies commands, as last reported by the agents.
+                      nullable: true
+                      type: string
+                    class:
+                      default: ''
+                      description: Name of the class.
+                      type: string
+                    firstPosition:
+                      description: First position that the active revision applied.
+                      format: int64
+                      nullable: true
+                      type: integer
+                    generation:
+                      default: 0
+                      description: A number that increases whenever `wanted` changes.
+                      format: int64
+                      type: integer
+                    log:
+                      description: Incarnation (epoch ID) of the log for which the agents reported this.
+                      nullable: true
+                      type: string
+                    observedPosition:
+                      description: Position of the last entry about revisions that this status reflects.
+                      format: int64
+                      nullable: true
+                      type: integer
+                    origin:
+                      description: Position of the snapshot from which the active revision started. No command up to there can be skipped.
+                      format: int64
+                      nullable: true
+                      type: integer
+                    step:
+                      description: 'Step of the handover in progress: Stopping, Saving, Loading or Replaying.'
+                      nullable: true
+                      type: string
+                    wanted:
+                      description: The revision that should be active, if that is known.
+                      nullable: true
+                      type: string
+                  type: object
+                type: array
               skipped:
                 description: Skipped commands, at most 64. No agent applies them.
                 items:
