@@ -32,6 +32,8 @@ pub(crate) struct Revisions {
     pub(crate) generation: u64,
     pub(crate) open: Option<OpenHandover>,
     pub(crate) failure: Option<Failure>,
+    /// That failure paused no agent, because none was active.
+    pub(crate) failed_in_replay: bool,
     /// The snapshot that the last active agents left when they stopped, unless one has started since.
     pub(crate) final_snapshot: Option<Position>,
 }
@@ -162,7 +164,9 @@ impl Revisions {
     }
 
     fn abort(&mut self, begin: Position, why: String, entry: &Entry) -> Option<()> {
-        if let Some(revision) = self.open.take_if(|open| open.begin == begin)?.request.revision {
+        let open = self.open.take_if(|open| open.begin == begin)?;
+        if let Some(revision) = open.request.revision {
+            self.failed_in_replay = open.phase == Phase::Replaying;
             let mut failure =
                 self.failure.take().filter(|last| last.revision == revision).unwrap_or_default();
             (failure.revision, failure.why) = (revision, why);

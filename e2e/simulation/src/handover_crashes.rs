@@ -9,7 +9,7 @@ use crate::scenario::{ROLLING, Rollouts};
 use crate::world::{HandoverStep, TakenStep};
 
 /// The probability that a party crashes at the run's own step, and at any other.
-const FOCUSED_RATE: f64 = 0.3;
+const FOCUSED_RATE: f64 = 0.5;
 const BACKGROUND_RATE: f64 = 0.01;
 
 #[derive(Clone, Copy, Debug)]

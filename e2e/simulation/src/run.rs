@@ -57,6 +57,11 @@ pub(crate) async fn run(seed: u64) -> Result<Report, String> {
     tracing::info!("the faults end");
     run.cluster.world.lock().has_faults = false;
     run.converge(RECOVERY_TIMEOUT * factor).await?;
+    // Only without traffic can the history confirm a whole replay.
+    if let Some(workload) = run.workload.as_mut().filter(|_| run.cluster.once_in(3)) {
+        workload.release_abruptly(&run.cluster);
+        run.converge(RECOVERY_TIMEOUT * factor).await?;
+    }
     (0..run.cluster.pods.len()).for_each(|index| run.cluster.replace_pod(index));
     run.converge(RECOVERY_TIMEOUT).await?;
     run.cluster.pods.iter().for_each(invariants::check_acknowledged);

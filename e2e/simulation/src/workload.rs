@@ -80,6 +80,11 @@ impl Workload {
         self.scale_up(cluster);
     }
 
+    /// Replaces all pods with a new revision's at once.
+    pub(crate) fn release_abruptly(&mut self, cluster: &Cluster) {
+        self.want(self.release(cluster), Strategy::Abrupt);
+    }
+
     pub(crate) fn is_finished(&self, cluster: &Cluster) -> bool {
         self.postponed.is_none() && self.is_rolled_out(cluster)
     }

@@ -145,7 +145,9 @@ impl View {
     /// Whether this agent should ask for the class now.
     pub(crate) fn is_due(&self, now_ms: i64) -> bool {
         let failure = self.revisions.failure.as_ref().filter(|last| last.revision == self.own.revision);
-        let backoff = |count: u32| (MIN_BACKOFF_MS << (count.clamp(1, 16) - 1)).min(MAX_BACKOFF_MS);
+        // Without an active agent, a longer wait would only prolong the outage.
+        let limit = if self.revisions.failed_in_replay { MIN_BACKOFF_MS } else { MAX_BACKOFF_MS };
+        let backoff = |count: u32| (MIN_BACKOFF_MS << (count.clamp(1, 16) - 1)).min(limit);
         self.wanted().is_some()
             && !self.revisions.admits(&self.own.revision)
             && self.revisions.open.is_none()
