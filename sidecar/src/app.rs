@@ -1,6 +1,7 @@
-//! The interface to the application. It receives one delivery at a time and is unaware of the log.
+//! The interface to the application. It receives one delivery at a time on each connection, and is unaware of the log.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -44,6 +45,12 @@ pub trait App: Send + Sync + fmt::Debug {
     /// Sends several commands in one request, under the same rules as [`App::deliver`].
     async fn deliver_batch(&self, _batch: &[Delivery<'_>]) -> Result<BatchResponse, DeliveryError> {
         Err(DeliveryError::NotConnected("this client does not support batches".into()))
+    }
+
+    /// Another client for the same application, with its own connection, which it MUST close when it is dropped. Commands
+    /// with different keys overlap only if there is one.
+    fn sibling(&self) -> Option<Arc<dyn App>> {
+        None
     }
 
     /// Runs the application's health check, with a timeout.

@@ -47,6 +47,8 @@ pub(crate) struct ReplicaFacts {
     pub(crate) blocked_at: Option<Position>,
     /// A command is held until a skip is decided.
     pub(crate) has_hold: bool,
+    /// Commands after a blocked one may have been acknowledged, so the class cannot hand over before it.
+    pub(crate) has_keys: bool,
 }
 
 #[derive(Debug)]

@@ -18,7 +18,7 @@ impl Handover {
         loop {
             let facts = replica();
             self.view.send_if_modified(|view| {
-                let is_new = view.revisions.open.is_some() && view.blocked_at.is_none();
+                let is_new = view.revisions.open.is_some() && view.blocked_at.is_none() && !facts.has_keys;
                 view.blocked_at = view.blocked_at.or(facts.blocked_at.filter(|_| is_new));
                 is_new && view.blocked_at.is_some()
             });
@@ -45,7 +45,10 @@ fn due(view: &View, replica: ReplicaFacts, is_renewal_due: bool) -> Option<Hando
         // A skip before the handover's snapshot would leave the new revision without a state to start from.
         let hold =
             (replica.has_hold && open.phase != Phase::Replaying).then(|| "a skip is being decided".into());
-        return match view.objection().or(hold) {
+        let blocked = replica.blocked_at.filter(|_| replica.has_keys && role == Role::Active).map(|position| {
+            format!("the class is blocked at position {position}, and with keys that command must be skipped first")
+        });
+        return match view.objection().or(hold).or(blocked) {
             Some(why) => Some(HandoverNote::Abort { begin: open.begin, why }),
             None if is_renewal_due && matches!(role, Role::Active | Role::Incoming) => {
                 Some(HandoverNote::Alive { begin: open.begin })

@@ -19,7 +19,7 @@ use super::resume::{self, VerifiedLog};
 use super::state::ReplicaState;
 use super::status::{Halted, LogEnd};
 use super::{diagnosis, recovery, rollout};
-use crate::log::{Batch, Reader};
+use crate::log::{Batch, Reader, StoredEntry};
 
 /// Interval between checks of a log that has become shorter.
 const SHORT_LOG_CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -70,24 +70,10 @@ impl ApplyLoop {
         let VerifiedLog { lineage, mut reader, ahead } = Box::pin(self.prepare(stop)).await?;
         let role = self.context.config.role(lineage);
         let core = self.context.checkpointer.current().ok_or(Halt::StateUnknown)?.core(role);
+        let core = core.with_early_results(self.context.state.journal.early_results()?);
         let mut driver = Driver::new(&mut self.context, core, stop);
-        driver.context.check_replay().await?;
-        driver.apply(ahead).await?;
-        let (mut committed, mut polled) = ((Instant::now(), None), Instant::now());
-        loop {
-            let batch = read(reader.as_mut(), stop).await?;
-            publish_backlog(driver.context, &batch);
-            driver.apply(batch.entries).await?;
-            let context = &mut *driver.context;
-            context.checkpointer.read_up_to(batch.next)?;
-            context.check_replay().await?;
-            // Not after every batch: a busy log has many small ones, and each new connection is checked anyway.
-            if polled.elapsed() >= POLL_INTERVAL {
-                Box::pin(poll(context, stop)).await?;
-                polled = Instant::now();
-            }
-            commit(&context.state, reader.as_mut(), &mut committed).await;
-        }
+        let Err(halt) = follow(&mut driver, reader.as_mut(), ahead, stop).await;
+        Err(Box::pin(driver.drain(halt)).await)
     }
 
     /// Restores a snapshot if there is no checkpoint, verifies the log, and opens it at the checkpoint.
@@ -172,6 +158,37 @@ impl ApplyLoop {
             Halt::StateUnknown => false,
         };
         if can_continue { Ok(()) } else { recovery::wait_until_known(context, stop).await }
+    }
+}
+
+/// Applies the entries that were read `ahead`, and then those from `reader`.
+async fn follow(
+    driver: &mut Driver<'_>,
+    reader: &mut dyn Reader,
+    ahead: Vec<StoredEntry>,
+    stop: &CancellationToken,
+) -> Result<Infallible, Halt> {
+    driver.context.check_replay().await?;
+    driver.apply(ahead).await?;
+    let (mut committed, mut polled) = ((Instant::now(), None), Instant::now());
+    loop {
+        let (entries, next) = match driver.deliver_during(read(reader, stop)).await? {
+            Some(batch) => {
+                publish_backlog(driver.context, &batch);
+                (batch.entries, batch.next)
+            }
+            None => Default::default(),
+        };
+        driver.apply(entries).await?;
+        driver.read_up_to(next)?;
+        let context = &mut *driver.context;
+        context.check_replay().await?;
+        // Not after every batch: a busy log has many small ones, and each new connection is checked anyway.
+        if polled.elapsed() >= POLL_INTERVAL {
+            Box::pin(poll(context, stop)).await?;
+            polled = Instant::now();
+        }
+        commit(&context.state, reader, &mut committed).await;
     }
 }
 

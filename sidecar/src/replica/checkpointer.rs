@@ -25,6 +25,7 @@ use super::snapshot::Values;
 use super::state::ReplicaState;
 use super::status::{CatchUp, Digests, StartHead};
 use super::waiters::Watermarks;
+use crate::app::instance::InstanceId;
 use crate::snapshot::manifest::Lineage;
 
 /// The checkpoint, and the settings, totals and schedules in effect there.
@@ -204,7 +205,7 @@ impl Checkpointer {
         let Some(Current { checkpoint, settings, totals, schedules }) = &mut self.current else {
             return Err(Error { attempt: "write", detail: "there is no checkpoint".into() });
         };
-        if let Some(instance) = dispatcher.connected()
+        if let Some(instance) = dispatcher.connected().filter(|_| !dispatcher.is_overlapping())
             && entries.iter().any(|applied| matches!(applied.result, Some(ApplyResult::Applied(_))))
         {
             dispatcher.set_instance(Some(instance));
@@ -222,6 +223,7 @@ impl Checkpointer {
             mismatch,
             history_from,
             start_head: self.status.lock().start_head(),
+            keeps_intent: dispatcher.has_unrecorded_deliveries(),
         };
         let count = self.state.journal.record(entries, &update, checkpoint)?;
         for Applied { entry, .. } in &entries[..count] {
@@ -255,6 +257,20 @@ impl Checkpointer {
         }
         self.status.lock().counts = counts;
         self.advance(None, resolved, true);
+        Ok(())
+    }
+
+    /// Records the instance to which commands are about to be delivered side by side.
+    pub(super) fn set_instance(&mut self, instance: InstanceId) -> Result<(), Error> {
+        let Some(Current { checkpoint, .. }) = &mut self.current else { return Ok(()) };
+        checkpoint.instance = Some(instance);
+        self.state.journal.save_checkpoint(checkpoint)
+    }
+
+    /// Wakes the waiters for an entry beyond the checkpoint. The journal must have its outcome.
+    pub(super) fn publish_early(&self, position: Position, result: ApplyResult) -> Result<(), Error> {
+        let resolved = resolution(position, result, |of| self.state.journal.result(of))?;
+        self.state.status.waiters.resolve_early(position, resolved);
         Ok(())
     }
 
@@ -333,7 +349,9 @@ impl Checkpointer {
             // The application may have processed a command that the log has since lost.
             let in_doubt = self.state.recorded().begun.map(|pending| pending.position);
             let received = in_doubt.max(dispatcher.attempts.received().map(|batch| *batch.end()));
-            if let Some(lost) = received.filter(|received| epoch.fork < Some(*received)) {
+            if let Some(lost) =
+                received.max(journal.last_early()).filter(|received| epoch.fork < Some(*received))
+            {
                 return Err(resume::lost_entries(lost, epoch));
             }
             // Do this first: the fork is not detected again once the new epoch is recorded.

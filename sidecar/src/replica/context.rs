@@ -197,6 +197,13 @@ impl Context {
         self.observers.state_checks.report(instance, found).map(Some)
     }
 
+    /// Whether the application has received no command after the checkpoint.
+    pub(super) fn is_at_checkpoint(&self) -> bool {
+        !self.state.in_doubt()
+            && !self.dispatcher.is_overlapping()
+            && self.state.journal.last_early().is_none()
+    }
+
     /// The listening instance, if it holds exactly the applied commands.
     fn settled_instance(&self) -> Option<InstanceId> {
         let instance = match self.state.observe() {
@@ -204,7 +211,7 @@ impl Context {
             Observation::Hidden => InstanceId::unidentified(),
             Observation::Nobody => return None,
         };
-        (!self.state.in_doubt() && self.is_instance_known()).then_some(instance)
+        (self.is_at_checkpoint() && self.is_instance_known()).then_some(instance)
     }
 
     /// Fails once a replay has reached its head with a contradiction, and rejects the snapshot that may have caused it.

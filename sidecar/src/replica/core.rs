@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A decision depends only on the log before the entry, never on a response. Entries can therefore be appended at any
-//! time, including while an earlier command is in delivery.
+//! time, including while an earlier command is in delivery. In a class with keys, [`overlap`] delivers several at once.
 //!
 //! A core lasts for one pass over the log. After a halt, the driver creates a new one from the journal's checkpoint.
 
@@ -31,6 +31,7 @@ pub(super) mod decision;
 mod digest;
 mod idempotent;
 pub(super) mod identity;
+mod overlap;
 pub(super) mod policy;
 pub(super) mod restore;
 pub(super) mod run;
@@ -43,6 +44,7 @@ pub(super) mod totals;
 use applied::Applied;
 use decision::{Decided, Decider, Input};
 use identity::IdentityKey;
+use overlap::Overlap;
 use run::Conditions;
 use step::Action;
 
@@ -56,6 +58,12 @@ pub(super) enum Effect {
     CheckState,
     /// Deliver these commands in one request, then call [`Core::responded`].
     Deliver(Vec<Arc<Decided>>),
+    /// Begin to deliver these commands side by side. Call [`Core::finished`] or [`Core::returned`] for each, later.
+    Start(Vec<Arc<Decided>>),
+    /// Write these outcomes to the journal and pass them to their clients, although earlier entries have no result yet.
+    RecordEarly(Vec<(Arc<Decided>, Outcome)>),
+    /// Give a duplicate's client the recorded result of its original, although earlier entries have no result yet.
+    ResolveDuplicate { position: Position, of: Position },
     /// The command at this position is skipped. Forget its failed attempts.
     Skip(Position),
     /// Write [`Core::unrecorded`], or its first entries, to the journal. Then call [`Core::recorded`].
@@ -89,6 +97,7 @@ pub(super) struct Core {
     window: HashMap<IdentityKey, (Position, Fingerprint)>,
     /// Decided entries without a result.
     queue: VecDeque<Arc<Decided>>,
+    overlap: Overlap,
     unrecorded: Vec<Applied>,
     /// The position, log time and digest of the last entry with a result.
     position: Option<Position>,
@@ -111,6 +120,7 @@ impl Core {
             next: position.map_or(Position(0), Position::next),
             window: HashMap::new(),
             queue: VecDeque::new(),
+            overlap: Overlap::default(),
             unrecorded: Vec::new(),
             position,
             log_time: decider.log_time(),
@@ -125,7 +135,15 @@ impl Core {
 
     /// Whether more entries fit in the queue. A totals record fills it, because it holds a copy of all totals.
     pub(super) fn has_capacity(&self) -> bool {
+        if self.has_keys() {
+            return self.overlap.has_capacity(self.queue.len());
+        }
         self.queue.len() < LOOKAHEAD && self.queue.back().is_none_or(|last| last.totals.is_none())
+    }
+
+    /// Whether there is a next entry, and commands may overlap there.
+    pub(super) fn has_keys(&self) -> bool {
+        self.peek().is_some_and(|next| next.settings.class.extensions.concurrency.is_some())
     }
 
     /// Prepares an entry for [`Self::append`]. Returns `None` if the core has already had its position.
@@ -141,6 +159,7 @@ impl Core {
             self.window.insert(key, (decided.position(), fingerprint));
         }
         self.next = decided.position().next();
+        self.overlap.appended(&decided);
         self.queue.push_back(Arc::new(decided));
     }
 
@@ -151,6 +170,9 @@ impl Core {
 
     /// Starts on the next entries. Call it only once every earlier effect has been performed.
     pub(super) fn step(&mut self, conditions: &Conditions<'_>) {
+        if self.has_keys() && self.step_overlapping(conditions) {
+            return;
+        }
         let Some(first) = self.queue.front().cloned() else { return };
         let is_state_suspect = self.follows_abort && conditions.state_check_interval_ms.is_some();
         if (is_state_suspect || conditions.is_state_check_due(self.log_time, &first))
@@ -219,12 +241,13 @@ impl Core {
         let is_at_snapshot_entry = recorded
             .last()
             .is_some_and(|last| matches!(last.entry.body(), Body::Control(Control::Snapshot(_))));
-        self.effects.push_back(Effect::Emit(recorded));
+        // The step's other effects wait until everything is recorded.
         if !self.unrecorded.is_empty() {
-            self.effects.push_back(Effect::Record);
+            self.effects.push_front(Effect::Record);
         } else if is_at_snapshot_entry {
-            self.effects.push_back(Effect::Capture);
+            self.effects.push_front(Effect::Capture);
         }
+        self.effects.push_front(Effect::Emit(recorded));
     }
 
     /// Removes the oldest effect that the driver has not performed.
@@ -248,6 +271,7 @@ impl Core {
     /// be delivered.
     fn finish_first(&mut self, delivery: Option<ApplyResult>, is_retry: bool) {
         let Some(entry) = self.queue.pop_front() else { return };
+        self.overlap.removed(&entry);
         let applied = Applied::new(entry, (self.position, self.chain.clone()), delivery, is_retry);
         (self.position, self.log_time) = (Some(applied.entry.position()), applied.entry.log_time);
         self.chain.clone_from(&applied.chain);

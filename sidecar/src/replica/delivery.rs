@@ -27,13 +27,16 @@ use crate::snapshot::manifest::Lineage;
 
 mod batch;
 mod connection;
+mod lanes;
 mod recorded;
 mod report;
 mod single;
 
 use connection::{Connection, Peer};
+use lanes::Lanes;
+pub(super) use lanes::{Ended, Lane};
 
-/// Delivers commands, one at a time.
+/// Delivers commands over one connection, one at a time. Those that overlap each get a [`Lane`].
 #[derive(Debug)]
 pub(super) struct Dispatcher {
     app: Arc<dyn App>,
@@ -53,6 +56,9 @@ pub(super) struct Dispatcher {
     extra_attempt: bool,
     /// The log's epochs, once it has been verified.
     pub(super) lineage: Option<Lineage>,
+    lanes: Lanes,
+    /// The position that it delivers, if it belongs to a lane.
+    lane: Option<Position>,
 }
 
 impl Dispatcher {
@@ -77,6 +83,8 @@ impl Dispatcher {
             handover: None,
             extra_attempt: false,
             lineage: None,
+            lanes: Lanes::default(),
+            lane: None,
         }
     }
 
@@ -98,6 +106,7 @@ impl Dispatcher {
 
     /// Drops the connection and forgets the instance behind it.
     pub(super) async fn disconnect(&mut self) {
+        self.lanes.idle.clear();
         self.connection.close().await;
     }
 
@@ -207,9 +216,13 @@ impl Dispatcher {
     /// Records the intent, and that the application is at work.
     fn begin(&mut self, intent: &DeliveryIntent) -> Result<Instant, journal::Error> {
         self.state.journal.begin_delivery(intent)?;
+        Ok(self.start_working())
+    }
+
+    fn start_working(&mut self) -> Instant {
         let is_silent = std::mem::take(&mut self.connection.is_silent);
         self.set_working(!is_silent);
-        Ok(Instant::now())
+        Instant::now()
     }
 
     /// Waits for the response while the connection stays open, and reports the delivery once it is overdue.
@@ -254,7 +267,7 @@ impl Dispatcher {
     /// remembered.
     fn count_in_doubt(&mut self, intent: &DeliveryIntent, max_attempts: u32) -> Result<(), journal::Error> {
         let is_counted = match intent.batch_end {
-            Some(_) => self.attempts.is_suspect(intent.position),
+            Some(_) => self.attempts.is_in_failed_batch(intent.position),
             None => self.attempts.at(intent.position) >= intent.attempt,
         };
         if is_counted {

@@ -275,6 +275,10 @@ pub(super) fn replay_target_differs(position: Position) -> Trouble {
     replaced(&format!("the entry at position {position} differs from the one applied before the rebuild"))
 }
 
+pub(super) fn early_entry_differs(position: Position) -> Trouble {
+    replaced(&format!("the entry at position {position} differs from the one that was applied"))
+}
+
 pub(super) fn lost_entries(applied: Position, epoch: &Ancestor) -> String {
     let Ancestor { incarnation, fork, .. } = epoch;
     let left = match fork {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use decree_wire::command::Command;
 use decree_wire::position::Position;
-use decree_wire::settings::NORMALIZED_CALLS_LEVEL;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span};
@@ -17,22 +16,31 @@ use super::core::policy::RetryPolicy;
 use super::core::run::Conditions;
 use super::core::{Core, Effect, Stop};
 use super::halt::Halt;
-use crate::calls::Recording;
+use super::schema::ApplyResult;
 use crate::log::StoredEntry;
+
+mod overlap;
+
+use overlap::Running;
 
 /// Applies entries for as long as the replica follows the log without a halt.
 pub(super) struct Driver<'a> {
     pub(super) context: &'a mut Context,
     core: Core,
+    running: Running,
+    /// Every entry before this position has been appended to the core.
+    read_to: Position,
     stop: &'a CancellationToken,
 }
 
 impl<'a> Driver<'a> {
     pub(super) fn new(context: &'a mut Context, core: Core, stop: &'a CancellationToken) -> Self {
-        Self { context, core, stop }
+        Self { context, core, running: Running::new(stop), read_to: Position(0), stop }
     }
 
     /// Processes entries in order. After an error, the checkpoint is at the last one that was recorded.
+    ///
+    /// Commands with keys may still be running afterward. See [`Self::deliver_during`] and [`Self::drain`].
     pub(super) async fn apply(&mut self, entries: Vec<StoredEntry>) -> Result<(), Halt> {
         self.context.dispatcher.handover.iter().for_each(|handover| handover.observe(&entries));
         self.context.save_revisions()?;
@@ -43,6 +51,23 @@ impl<'a> Driver<'a> {
                     entries.next_if(|own| self.context.dispatcher.check_handover(own.entry.position).is_ok())
             {
                 self.append(stored)?;
+            }
+            if !self.running.is_empty() {
+                self.advance_overlap(true).await?;
+                let can_append = |next: &StoredEntry| {
+                    self.core.has_capacity()
+                        && self.context.dispatcher.check_handover(next.entry.position).is_ok()
+                };
+                match entries.peek() {
+                    _ if self.running.is_empty() => {}
+                    None => return Ok(()),
+                    Some(next) if can_append(next) => {}
+                    Some(_) => {
+                        self.wait_for_lanes().await;
+                        self.advance_overlap(true).await?;
+                    }
+                }
+                continue;
             }
             let Some(next) = self.core.peek() else {
                 let following = self.context.checkpointer.position().map_or(Position(0), Position::next);
@@ -61,41 +86,72 @@ impl<'a> Driver<'a> {
             if next.settings.log.events.is_some() {
                 self.context.wait_for_outbox(self.stop).await?;
             }
-            self.step();
-            while let Some(effect) = self.core.take_effect() {
-                self.perform(effect).await?;
+            if self.core.has_keys() {
+                Box::pin(self.identify_instance()).await?;
             }
+            self.step(Core::step, true);
+            self.perform_effects().await?;
         }
+    }
+
+    /// Publishes that the log has no further entry before `next`.
+    pub(super) fn read_up_to(&mut self, next: Position) -> Result<(), Halt> {
+        self.read_to = self.read_to.max(next);
+        self.release_readers();
+        Ok(self.context.checkpointer.read_up_to(self.core.peek().map_or(self.read_to, Decided::position))?)
+    }
+
+    async fn perform_effects(&mut self) -> Result<(), Halt> {
+        while let Some(effect) = self.core.take_effect() {
+            self.perform(effect).await?;
+        }
+        Ok(())
     }
 
     fn append(&mut self, stored: StoredEntry) -> Result<(), Halt> {
         let position = stored.entry.position;
         let Some(input) = self.core.identify(stored) else { return Ok(()) };
+        self.read_to = self.read_to.max(position.next());
         let journaled =
             input.key().map_or(Ok(None), |key| self.context.state.journal.identity(key, position))?;
         self.core.append(input, journaled);
         Ok(())
     }
 
-    fn step(&mut self) {
+    fn step(&mut self, step: fn(&mut Core, &Conditions<'_>), may_start: bool) {
+        let has_keys = self.core.has_keys();
+        let overlap_from = if has_keys && may_start { self.overlap_from() } else { None };
         let Context { config, state, dispatcher, checkpointer, observers, .. } = &*self.context;
         let is_in_doubt = state.in_doubt();
-        // There are no checks during a replay.
-        let state_check_interval_ms = observers.state_checks.interval_ms().filter(|_| state.reached());
-        self.core.step(&Conditions {
-            skips: &config.skips.borrow(),
-            attempts: &dispatcher.attempts,
-            is_in_doubt,
-            batch_limits: dispatcher.batch_limits(),
-            state_check_interval_ms,
-            replay_target: checkpointer.replay_target(),
-        });
+        // There are no checks during a replay. With keys, each would need a quiet point.
+        let state_check_interval_ms =
+            observers.state_checks.interval_ms().filter(|_| !has_keys && state.reached());
+        let mut order = state.read_gate.order.lock();
+        step(
+            &mut self.core,
+            &Conditions {
+                overlap_from,
+                overlap_until: order.overlap_until(),
+                skips: &config.skips.borrow(),
+                attempts: &dispatcher.attempts,
+                is_in_doubt,
+                batch_limits: dispatcher.batch_limits(),
+                state_check_interval_ms,
+                replay_target: checkpointer.replay_target(),
+            },
+        );
+        order.started = self.core.furthest_started();
     }
 
     async fn perform(&mut self, effect: Effect) -> Result<(), Halt> {
         match effect {
             Effect::CheckState => Box::pin(self.context.check_state(self.stop)).await,
             Effect::Deliver(commands) => Box::pin(self.deliver(&commands)).await?,
+            Effect::Start(commands) => self.start(commands)?,
+            Effect::RecordEarly(results) => self.record_early(results)?,
+            Effect::ResolveDuplicate { position, of } => {
+                self.context.checkpointer.publish_early(position, ApplyResult::Duplicate(of))?;
+            }
             Effect::Skip(position) => {
                 self.context.checkpointer.skip(position)?;
                 self.context.dispatcher.clear_attempts(position);
@@ -121,12 +177,7 @@ impl<'a> Driver<'a> {
         observers.delivering();
         dispatcher.set_delivering(Some(Instant::now()));
         let outcomes = if batch.len() == 1 {
-            let recording = Recording {
-                upstreams: &class.extensions.recorded,
-                normalizes: commands[0].settings.log.level() >= NORMALIZED_CALLS_LEVEL,
-                ..Recording::default()
-            };
-            let delivering = dispatcher.deliver(first, policy, recording, self.stop);
+            let delivering = dispatcher.deliver(first, policy, commands[0].recording(), self.stop);
             delivering.instrument(log_span(first.command)).await.map(|outcome| vec![outcome])
         } else {
             dispatcher.deliver_batch(&batch, policy, self.stop).await

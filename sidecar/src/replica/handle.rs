@@ -6,6 +6,7 @@ use std::time::Duration;
 use decree_wire::command::Identity;
 use decree_wire::comparison::Responses;
 use decree_wire::heartbeat::{State, Trouble, reason};
+use decree_wire::key::Key;
 use decree_wire::position::Position;
 use decree_wire::settings::{NORMALIZED_CALLS_LEVEL, RECLAIM_LEVEL, SNAPSHOT_LEVEL};
 use tokio::sync::watch;
@@ -18,11 +19,12 @@ use super::core::totals::LogTotals;
 use super::diagnosis;
 use super::journal::Error;
 use super::progress::{ApplicationHealth, Progress};
+use super::read_gate::PrefixGuard;
 use super::resolution::{KnownCommand, Resolution};
 use super::schema::ApplyResult;
 use super::state::ReplicaState;
 use super::traffic::PassThroughGuard;
-use super::waiters::{Wait, Watermarks};
+use super::waiters::{Until, Wait, Watermarks};
 use crate::app::instance::verdict::{Observation, RecordedState, Verdict, verdict};
 use crate::app::instance::{InstanceDetector, InstanceId};
 use crate::handover::ReplicaFacts;
@@ -91,14 +93,42 @@ impl Handle {
     }
 
     /// Waits until the replica has processed `position`, and returns the result. Also works for earlier
-    /// positions.
+    /// positions. In a class with keys, earlier commands may still be running.
     ///
     /// The caller applies the timeout. Dropping the future cancels the wait.
     ///
     /// # Errors
     /// If the journal cannot be read.
     pub async fn resolved(&self, position: Position) -> Result<Resolution, Error> {
-        match self.state.status.waiters.wait(position) {
+        self.wait(position, Until::Resolved).await
+    }
+
+    /// Like [`Self::resolved`], but also waits for every earlier entry.
+    pub(crate) async fn passed(&self, position: Position) -> Result<Resolution, Error> {
+        self.wait(position, Until::Passed).await
+    }
+
+    /// Like [`Self::passed`], but does not wait for commands with other keys.
+    pub(crate) async fn passed_for_key(&self, position: Position, key: Key) -> Result<Resolution, Error> {
+        tokio::select! {
+            biased;
+            passed = self.passed(position) => passed,
+            Ok(()) = self.state.read_gate.wait_for_key(key, position) => Ok(Resolution::Passed),
+        }
+    }
+
+    /// Stops commands from overlapping, somewhere at or after the committed position `barrier`.
+    pub(crate) fn hold_prefix(&self, barrier: Position) -> PrefixGuard {
+        self.state.read_gate.hold(barrier)
+    }
+
+    /// Whether the class's commands may overlap at the replica's position.
+    pub(crate) fn has_keys(&self) -> bool {
+        self.settings().is_some_and(|settings| settings.class.extensions.concurrency.is_some())
+    }
+
+    async fn wait(&self, position: Position, until: Until) -> Result<Resolution, Error> {
+        match self.state.status.waiters.wait(position, until) {
             Wait::Processed(watermarks) => {
                 self.read(move |handle| handle.stored_resolution(position, watermarks)).await
             }
@@ -197,7 +227,7 @@ impl Handle {
     /// What a handover needs to know about the replica.
     pub(crate) fn handover_facts(&self) -> ReplicaFacts {
         let (is_behind, is_wrong) = (self.is_behind(), self.has_wrong_outcomes());
-        let has_hold = self.state.has_hold();
+        let (has_hold, has_keys) = (self.state.has_hold(), self.has_keys());
         self.with_progress(|progress| ReplicaFacts {
             is_running: progress.state == State::Running,
             has_application: !matches!(
@@ -208,6 +238,7 @@ impl Handle {
             is_suspect: is_wrong || progress.suspicion.is_some(),
             blocked_at: progress.poisoned.or(progress.refused.map(|refused| refused.position)),
             has_hold,
+            has_keys,
         })
     }
 
@@ -243,9 +274,9 @@ impl Handle {
         self.state.history.recent.lock().since(Instant::now().checked_sub(window)?)
     }
 
-    /// How long the current command has been in delivery, including retries.
+    /// How long the oldest current command has been in delivery, including retries.
     pub(crate) fn delivering_for(&self) -> Option<Duration> {
-        self.state.status.read().delivery.since.map(|since| since.elapsed())
+        self.state.status.read().delivery.since().map(|since| since.elapsed())
     }
 
     /// Tracks a pass-through request until the guard is dropped, so that a busy application is not reported

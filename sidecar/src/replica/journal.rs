@@ -18,6 +18,7 @@ use super::schema::{
 use crate::util::file_lock::FileLock;
 
 pub(crate) mod crash;
+mod early;
 mod error;
 mod format;
 pub(crate) mod fuzz;
@@ -124,6 +125,7 @@ impl Journal {
             for row in [CHECKPOINT, SETTINGS, TOTALS, SCHEDULES, RESTORING, SURVIVOR, CONTRADICTIONS] {
                 batch.remove(row);
             }
+            self.remove_markers(batch, Position(u64::MAX));
             put(batch, ENDED, &self.intents.number())?;
             put_or_remove(batch, REPLAY_TARGET, target)?;
             put(batch, ATTEMPTS, attempts)

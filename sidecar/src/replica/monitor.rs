@@ -62,6 +62,7 @@ impl Monitor {
         let (position, applied) = (held.place.position, self.has_applied(held.place.position)?);
         let Status { delivery, catch_up, .. } = &*self.state.status.read();
         let is_in_flight = delivery.in_flight.as_ref().is_some_and(|positions| positions.contains(&position))
+            || delivery.lanes.contains_key(&position)
             || delivery.restoring.is_some_and(|last| (catch_up.next..=last).contains(&position));
         Ok((!is_in_flight).then_some(Withheld { position, asked: held.asked, applied }))
     }
@@ -73,7 +74,14 @@ impl Monitor {
         let watermarks = status.waiters.watermarks();
         let passed = position < watermarks.next;
         if !passed && status.read().catch_up.earlier_position < Some(position) {
-            return Ok(false);
+            // A command with a key can finish beyond the checkpoint.
+            let has_keys = status
+                .read()
+                .log
+                .settings
+                .as_ref()
+                .is_none_or(|own| own.class.extensions.concurrency.is_some());
+            return Ok(has_keys && matches!(journal.result(position)?, Some(ApplyResult::Applied(_))));
         }
         Ok(match journal.result(position)? {
             Some(result) => matches!(result, ApplyResult::Applied(_)),

@@ -2,7 +2,9 @@
 
 use super::checkpointer::Current;
 use super::core::applied::Applied;
+use super::core::decision::Decided;
 use super::journal::Error;
+use crate::app::Outcome;
 
 /// Where the replica continues after a reset.
 #[derive(Clone, Copy, Debug)]
@@ -29,6 +31,10 @@ impl<'a> Reset<'a> {
 pub(super) trait Observer {
     /// The application is about to receive commands. There may be no result.
     fn delivering(&mut self) {}
+
+    /// A command's outcome is in the journal, although earlier entries have no result yet. Its client learns it next.
+    /// [`Self::applied`] follows in log order.
+    fn finished_early(&mut self, _entry: &Decided, _outcome: &Outcome, _is_live: bool) {}
 
     /// An entry is in the journal. Called once for each, in order, before any client learns its result. It is live if it
     /// was ordered after this replica started.

@@ -1,10 +1,12 @@
 //! The features that observe a replica.
 
 use super::core::applied::Applied;
+use super::core::decision::Decided;
 use super::journal::Error;
 use super::observer::{Observer, Reset};
 use super::publisher::Writer;
 use super::status::{Findings, LogFacts};
+use crate::app::Outcome;
 use crate::events::Events;
 
 mod events;
@@ -59,6 +61,10 @@ impl Observers {
 
     pub(super) fn delivering(&mut self) {
         self.all().into_iter().for_each(Observer::delivering);
+    }
+
+    pub(super) fn finished_early(&mut self, entry: &Decided, outcome: &Outcome, is_live: bool) {
+        self.all().into_iter().for_each(|observer| observer.finished_early(entry, outcome, is_live));
     }
 
     pub(super) fn applied(&mut self, applied: &Applied, is_live: bool) -> Result<(), Error> {

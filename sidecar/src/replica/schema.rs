@@ -62,6 +62,13 @@ impl LastEntry {
     }
 }
 
+/// The outcome of a command that finished before an earlier one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct EarlyResult {
+    pub(crate) entry: LastEntry,
+    pub(crate) outcome: Outcome,
+}
+
 /// The digest's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Chain {
@@ -131,7 +138,7 @@ pub(crate) struct DeliveryIntent {
     #[serde(rename = "life")]
     pub(crate) instance: instance::InstanceId,
     pub(crate) idempotent: bool,
-    /// The last command's position, if the delivery is a batch of several. It is stored after the other fields,
+    /// The last command's position, if the delivery is a batch or overlaps others. It is stored after the other fields,
     /// where older builds ignore it.
     #[serde(skip)]
     pub(crate) batch_end: Option<Position>,
@@ -180,8 +187,11 @@ impl Attempts {
 
     /// Whether the command at `position` has failed before, alone or in a batch.
     pub(crate) fn is_suspect(&self, position: Position) -> bool {
-        self.failed.contains_key(&position)
-            || self.batch.as_ref().is_some_and(|batch| batch.positions.contains(&position))
+        self.failed.contains_key(&position) || self.is_in_failed_batch(position)
+    }
+
+    pub(crate) fn is_in_failed_batch(&self, position: Position) -> bool {
+        self.batch.as_ref().is_some_and(|batch| batch.positions.contains(&position))
     }
 
     /// The positions of the failed batch, if the current instance received it.

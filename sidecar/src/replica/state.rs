@@ -8,6 +8,7 @@ use tokio::sync::{Semaphore, watch};
 use super::history::SharedHistory;
 use super::journal::Journal;
 use super::publisher::{Publisher, Writers};
+use super::read_gate::ReadGate;
 use super::traffic::Traffic;
 use crate::app::instance::InstanceDetector;
 use crate::app::instance::verdict::{Observation, RecordedState};
@@ -26,6 +27,7 @@ pub(super) struct ReplicaState {
     pub(super) status: Arc<Publisher>,
     pub(super) history: Arc<SharedHistory>,
     pub(super) traffic: Traffic,
+    pub(super) read_gate: Arc<ReadGate>,
 }
 
 impl ReplicaState {
@@ -36,7 +38,19 @@ impl ReplicaState {
     ) -> (Arc<Self>, Writers) {
         let (journal, reads) = (Arc::new(journal), Arc::new(Semaphore::new(MAX_CONCURRENT_READS)));
         let ((status, writers), history, traffic) = (Publisher::new(), Arc::default(), Traffic::default());
-        (Arc::new(Self { journal, reads, detector, skips, status, history, traffic }), writers)
+        (
+            Arc::new(Self {
+                journal,
+                reads,
+                detector,
+                skips,
+                status,
+                history,
+                traffic,
+                read_gate: Arc::default(),
+            }),
+            writers,
+        )
     }
 
     pub(super) fn recorded(&self) -> RecordedState {

@@ -14,7 +14,7 @@ mod halts;
 mod log_facts;
 
 pub(super) use catch_up::{CatchUp, Digests, LogEnd, StartHead};
-pub(super) use delivery::{Activity, DeliveryStatus, Poison, Problem};
+pub(super) use delivery::{Activity, DeliveryStatus, LaneStatus, Poison, Problem};
 pub(super) use findings::Findings;
 pub(super) use halts::{Halted, Halts};
 pub(super) use log_facts::LogFacts;
@@ -117,7 +117,7 @@ impl Status {
             calls_for: halts.unknown.as_ref().and_then(|(_, calls_for)| *calls_for),
             in_doubt: unknown.and(delivery.recorded.begun.as_ref()).map(|pending| pending.position),
             poisoned: self.poison().map(|(Poison::InSnapshot(at) | Poison::Halting(at, _))| *at),
-            refused: match (&delivery.problem, &checks.health) {
+            refused: match (delivery.problem(), &checks.health) {
                 // An unhealthy application would refuse any command.
                 (Some(Problem::Refusing(_, refused)), Some(Ok(())) | None) => *refused,
                 _ => None,
@@ -131,7 +131,7 @@ impl Status {
     }
 
     fn application(&self) -> ApplicationHealth {
-        match (&self.delivery.problem, &self.checks.health) {
+        match (self.delivery.problem(), &self.checks.health) {
             (Some(Problem::Overdue(overdue)), Some(Err(unhealthy))) => {
                 ApplicationHealth::Unwell(diagnosis::overdue_and_unhealthy(overdue, unhealthy))
             }

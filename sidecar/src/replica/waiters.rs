@@ -25,10 +25,21 @@ pub(super) struct Waiters(Mutex<State>);
 struct State {
     watermarks: Watermarks,
     halted: Option<Trouble>,
-    waiting: BTreeMap<Position, Vec<oneshot::Sender<Resolution>>>,
+    waiting: BTreeMap<Position, Vec<(Until, oneshot::Sender<Resolution>)>>,
+    /// The results beyond the watermark. The core's queue bounds them.
+    early: BTreeMap<Position, Resolution>,
     count: usize,
     /// In order of position.
     recent: VecDeque<(Position, Resolution)>,
+}
+
+/// What a waiter waits for. Without keys, both happen together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Until {
+    /// The entry has its result.
+    Resolved,
+    /// So has every earlier one.
+    Passed,
 }
 
 /// The range of positions that the replica has processed and still remembers.
@@ -54,13 +65,16 @@ pub(super) enum Wait {
 }
 
 impl Waiters {
-    pub(super) fn wait(&self, position: Position) -> Wait {
+    pub(super) fn wait(&self, position: Position, until: Until) -> Wait {
         let mut state = self.state();
         if position < state.watermarks.next {
             let recent = state.recent.iter().rfind(|(at, _)| *at == position && *at >= state.watermarks.kept);
             return recent.map_or(Wait::Processed(state.watermarks), |(_, resolution)| {
                 Wait::Ready(resolution.clone())
             });
+        }
+        if let Some(early) = state.early.get(&position).filter(|_| until == Until::Resolved) {
+            return Wait::Ready(early.clone());
         }
         if let Some(trouble) = &state.halted {
             return Wait::Ready(Resolution::Halted(trouble.clone()));
@@ -72,7 +86,7 @@ impl Waiters {
             return Wait::Ready(Resolution::TooManyWaiters);
         }
         let (sender, receiver) = oneshot::channel();
-        state.waiting.entry(position).or_default().push(sender);
+        state.waiting.entry(position).or_default().push((until, sender));
         state.count += 1;
         Wait::Pending(receiver)
     }
@@ -83,6 +97,10 @@ impl Waiters {
         let mut state = self.state();
         if watermarks.next < state.watermarks.next {
             state.recent.clear();
+            state.early.clear();
+        }
+        while let Some(passed) = state.early.first_entry().filter(|first| *first.key() < watermarks.next) {
+            passed.remove();
         }
         state.watermarks = watermarks;
         while let Some(first) = state.waiting.first_entry().filter(|first| *first.key() < watermarks.next) {
@@ -90,7 +108,7 @@ impl Waiters {
             state.count -= senders.len();
             let found = resolved.binary_search_by_key(&position, |(of, _)| *of);
             let resolution = found.map_or(&Resolution::Passed, |index| &resolved[index].1);
-            for sender in senders {
+            for (_, sender) in senders {
                 // The waiter may have been canceled.
                 let _ = sender.send(resolution.clone());
             }
@@ -103,11 +121,22 @@ impl Waiters {
         }
     }
 
+    pub(super) fn resolve_early(&self, position: Position, resolution: Resolution) {
+        let State { waiting, count, early, .. } = &mut *self.state();
+        if let Some(senders) = waiting.get_mut(&position) {
+            for (_, sender) in senders.extract_if(.., |(until, _)| *until == Until::Resolved) {
+                *count -= 1;
+                let _ = sender.send(resolution.clone());
+            }
+        }
+        early.insert(position, resolution);
+    }
+
     pub(super) fn halt(&self, trouble: &Trouble) {
         let mut state = self.state();
         state.halted = Some(trouble.clone());
         state.count = 0;
-        for sender in std::mem::take(&mut state.waiting).into_values().flatten() {
+        for (_, sender) in std::mem::take(&mut state.waiting).into_values().flatten() {
             let _ = sender.send(Resolution::Halted(trouble.clone()));
         }
     }
@@ -133,7 +162,7 @@ fn is_small((_, resolution): &(Position, Resolution)) -> bool {
 impl State {
     fn prune_canceled(&mut self) {
         self.waiting.retain(|_, senders| {
-            senders.retain(|sender| !sender.is_closed());
+            senders.retain(|(_, sender)| !sender.is_closed());
             !senders.is_empty()
         });
         self.count = self.waiting.values().map(Vec::len).sum();
@@ -156,13 +185,16 @@ mod tests {
     #[test]
     fn a_waiter_gets_its_result_and_a_gap_resolves_as_passed() {
         let waiters = Waiters::default();
-        let (mut gap, mut own) = (receiver(waiters.wait(Position(3))), receiver(waiters.wait(Position(4))));
-        let mut later = receiver(waiters.wait(Position(5)));
+        let (mut gap, mut own) = (
+            receiver(waiters.wait(Position(3), Until::Resolved)),
+            receiver(waiters.wait(Position(4), Until::Resolved)),
+        );
+        let mut later = receiver(waiters.wait(Position(5), Until::Resolved));
         let void = Resolution::Void("x".into());
         waiters.advance(watermarks(5), vec![(Position(4), void.clone())]);
         assert_eq!((gap.try_recv(), own.try_recv()), (Ok(Resolution::Passed), Ok(void)));
         assert!(later.try_recv().is_err());
-        assert!(matches!(waiters.wait(Position(4)), Wait::Processed(_)));
+        assert!(matches!(waiters.wait(Position(4), Until::Resolved), Wait::Processed(_)));
     }
 
     #[test]
@@ -174,8 +206,7 @@ mod tests {
                 outcome: crate::app::Outcome { status: 200, headers: vec![], body, omitted: None },
             }
         };
-        let is_recent =
-            |position| matches!(waiters.wait(Position(position)), Wait::Ready(found) if found == applied(1));
+        let is_recent = |position| matches!(waiters.wait(Position(position), Until::Resolved), Wait::Ready(found) if found == applied(1));
         (0..200).for_each(|n| waiters.advance(watermarks(n + 1), vec![(Position(n), applied(1))]));
         waiters.advance(watermarks(201), vec![(Position(200), applied(2000))]);
         assert_eq!([71, 72, 199, 200].map(is_recent), [false, true, true, false]);
@@ -187,19 +218,25 @@ mod tests {
     #[test]
     fn waiters_are_bounded_and_canceled_ones_free_their_slots() {
         let waiters = Waiters::default();
-        let mut held: Vec<_> = (0..MAX_WAITERS).map(|_| receiver(waiters.wait(Position(1)))).collect();
-        assert!(matches!(waiters.wait(Position(1)), Wait::Ready(Resolution::TooManyWaiters)));
+        let mut held: Vec<_> =
+            (0..MAX_WAITERS).map(|_| receiver(waiters.wait(Position(1), Until::Resolved))).collect();
+        assert!(matches!(
+            waiters.wait(Position(1), Until::Resolved),
+            Wait::Ready(Resolution::TooManyWaiters)
+        ));
         held.pop();
-        assert!(matches!(waiters.wait(Position(1)), Wait::Pending(_)));
+        assert!(matches!(waiters.wait(Position(1), Until::Resolved), Wait::Pending(_)));
     }
 
     #[test]
     fn a_halt_fails_current_and_later_waiters() {
         let waiters = Waiters::default();
-        let mut waiter = receiver(waiters.wait(Position(1)));
+        let mut waiter = receiver(waiters.wait(Position(1), Until::Resolved));
         let trouble = Trouble { reason: "r".into(), message: "m".into() };
         waiters.halt(&trouble);
         assert_eq!(waiter.try_recv(), Ok(Resolution::Halted(trouble.clone())));
-        assert!(matches!(waiters.wait(Position(1)), Wait::Ready(Resolution::Halted(t)) if t == trouble));
+        assert!(
+            matches!(waiters.wait(Position(1), Until::Resolved), Wait::Ready(Resolution::Halted(t)) if t == trouble)
+        );
     }
 }

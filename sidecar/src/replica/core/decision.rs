@@ -9,8 +9,9 @@ use decree_wire::delivery::Place;
 use decree_wire::document::skips::Skips;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::hook::encode_entropy;
+use decree_wire::key::Key;
 use decree_wire::position::{EngineName, Incarnation, Position};
-use decree_wire::settings::{ClassSettings, EngineSettings, Settings};
+use decree_wire::settings::{ClassSettings, EngineSettings, NORMALIZED_CALLS_LEVEL, Settings};
 use decree_wire::{ancestor, record, validity};
 
 use super::identity::IdentityKey;
@@ -18,6 +19,7 @@ use super::schedules::{ActiveSchedules, Fired};
 use super::step::{self, Action, Context};
 use super::totals::{self, AppliedTotals};
 use crate::app::Delivery;
+use crate::calls::Recording;
 use crate::log::{EntryFingerprint, StoredEntry};
 use crate::replica::schema::LastEntry;
 use crate::snapshot::manifest::Lineage;
@@ -107,6 +109,8 @@ pub(crate) struct Decided {
     input: Input,
     pub(super) role: Arc<Role>,
     pub(super) action: Action,
+    /// Set if it is delivered, and may overlap commands with other keys.
+    pub(crate) key: Option<Key>,
     /// The entry's log time, made monotonic.
     pub(crate) log_time: i64,
     /// The start of the deduplication window after the entry.
@@ -164,6 +168,15 @@ impl Decided {
         match self.body() {
             Body::Command(command) if self.is_delivered() => Some(command),
             _ => None,
+        }
+    }
+
+    /// Which of the command's calls are recorded.
+    pub(crate) fn recording(&self) -> Recording<'_> {
+        Recording {
+            upstreams: &self.settings.class.extensions.recorded,
+            normalizes: self.settings.log.level() >= NORMALIZED_CALLS_LEVEL,
+            ..Recording::default()
         }
     }
 
@@ -263,11 +276,18 @@ impl Decider {
             }
             action => (action, None),
         };
+        let key = match (&action, &input.entry.body, &settings.class.extensions.concurrency) {
+            (Action::Deliver, Body::Command(command), Some(concurrency)) if totals.is_none() => {
+                concurrency.key_of(command)
+            }
+            _ => None,
+        };
         let LogState { log_time, floor, .. } = self.state;
         Decided {
             input,
             role: Arc::clone(&self.role),
             action,
+            key,
             log_time,
             floor,
             settings,

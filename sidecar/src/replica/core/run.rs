@@ -24,6 +24,10 @@ pub(crate) struct Conditions<'a> {
     /// Set while the application's state is checked.
     pub(crate) state_check_interval_ms: Option<u64>,
     pub(crate) replay_target: Option<&'a ReplayTarget>,
+    /// The first position at which commands with keys may overlap, if any may start now.
+    pub(crate) overlap_from: Option<Position>,
+    /// The last such position, while a reader needs the state of a prefix of the log.
+    pub(crate) overlap_until: Option<Position>,
 }
 
 impl Conditions<'_> {
@@ -31,6 +35,10 @@ impl Conditions<'_> {
     pub(super) fn is_state_check_due(&self, log_time: i64, entry: &Decided) -> bool {
         let index = |log_time: i64| u64::try_from(log_time).ok()?.checked_div(self.state_check_interval_ms?);
         index(entry.log_time) > index(log_time)
+    }
+
+    pub(super) fn admits(&self, entry: &Decided) -> bool {
+        self.replay_target.is_none_or(|target| target.admits(entry.last()))
     }
 
     pub(super) fn is_skipped(&self, entry: &Decided) -> bool {
@@ -60,7 +68,8 @@ impl Conditions<'_> {
             && !self.attempts.is_suspect(entry.position())
             && !self.is_skipped(entry)
             && !self.is_state_check_due(log_time, entry)
-            && self.replay_target.is_none_or(|target| target.admits(entry.last()))
+            && entry.key.is_none()
+            && self.admits(entry)
     }
 }
 

@@ -94,6 +94,8 @@ impl Fixture {
 
     fn step(&mut self) -> Vec<String> {
         self.core.step(&Conditions {
+            overlap_from: Some(Position(0)),
+            overlap_until: None,
             skips: &self.skips,
             attempts: &self.attempts,
             is_in_doubt: self.is_in_doubt,

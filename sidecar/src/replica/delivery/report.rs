@@ -30,16 +30,24 @@ impl Dispatcher {
 
     /// Records that a request to the application started or finished.
     pub(crate) fn set_working(&self, is_working: bool) {
-        self.status.lock().activity =
-            if is_working { Activity::Working } else { Activity::IdleSince(Instant::now()) };
-        if is_working && matches!(self.status.lock().problem, Some(Problem::Unreachable(_))) {
+        let mut status = self.status.lock();
+        if let Some(lane) = self.lane.and_then(|position| status.lanes.get_mut(&position)) {
+            lane.is_working = is_working;
+        }
+        status.activity = if is_working && self.lane.is_none() {
+            Activity::Working
+        } else {
+            Activity::IdleSince(Instant::now())
+        };
+        if is_working && matches!(status.problem_mut(self.lane), Some(Problem::Unreachable(_))) {
+            drop(status);
             self.set_problem(None);
         }
     }
 
     pub(crate) fn set_problem(&self, problem: Option<Problem>) {
-        if self.status.lock().problem != problem {
-            self.status.update(|status| status.problem = problem);
+        if *self.status.lock().problem_mut(self.lane) != problem {
+            self.status.update(|status| *status.problem_mut(self.lane) = problem);
         }
     }
 
@@ -57,7 +65,7 @@ impl Dispatcher {
     }
 
     /// An imported command is delivered with another engine's epoch, but held by this one's.
-    fn is_held(&self, position: Position) -> bool {
+    pub(super) fn is_held(&self, position: Position) -> bool {
         let skips = self.state.skips.borrow();
         self.lineage.as_ref().is_some_and(|own| skips.holds_back(own.epoch_of(position), position))
     }

@@ -26,18 +26,35 @@ const SECRET_PROPAGATION: Duration = Duration::from_secs(180);
 const RESTART_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What belongs to one command, over all its attempts.
-struct PendingCommand<'a> {
+pub(super) struct PendingCommand<'a> {
     delivery: &'a Delivery<'a>,
     policy: RetryPolicy<'a>,
     recording: Recording<'a>,
-    calls: Option<RecordedDelivery>,
-    since: Instant,
+    pub(super) calls: Option<RecordedDelivery>,
+    pub(super) since: Instant,
     /// When the application began to refuse every attempt. An outage before that does not count.
-    refused_since: Option<Instant>,
+    pub(super) refused_since: Option<Instant>,
     has_swapped_credentials: bool,
 }
 
 impl Dispatcher {
+    pub(super) fn pending<'a>(
+        &self,
+        delivery: &'a Delivery<'a>,
+        policy: RetryPolicy<'a>,
+        recording: Recording<'a>,
+    ) -> PendingCommand<'a> {
+        PendingCommand {
+            delivery,
+            policy,
+            recording,
+            calls: self.calls.as_ref().and_then(|calls| calls.begin(delivery.place, recording)),
+            since: Instant::now(),
+            refused_since: None,
+            has_swapped_credentials: false,
+        }
+    }
+
     /// Delivers until there is an outcome, with no timeout.
     pub(in super::super) async fn deliver(
         &mut self,
@@ -47,15 +64,7 @@ impl Dispatcher {
         stop: &CancellationToken,
     ) -> Result<Outcome, Halt> {
         let (position, idempotent) = (delivery.place.position, policy.idempotent);
-        let mut command = PendingCommand {
-            delivery,
-            policy,
-            recording,
-            calls: self.calls.as_ref().and_then(|calls| calls.begin(delivery.place, recording)),
-            since: Instant::now(),
-            refused_since: None,
-            has_swapped_credentials: false,
-        };
+        let mut command = self.pending(delivery, policy, recording);
         let (mut backoff, mut upstream_failures) = (Backoff::default(), 0);
         loop {
             if recording.stored.is_none() {
@@ -117,7 +126,7 @@ impl Dispatcher {
     }
 
     /// Sends the command once, and collects what the decision depends on.
-    async fn attempt(
+    pub(super) async fn attempt(
         &self,
         command: &mut PendingCommand<'_>,
         intent: &DeliveryIntent,
@@ -174,6 +183,14 @@ impl Dispatcher {
         }
     }
 
+    pub(super) async fn counts(&self, counted: Counted) -> bool {
+        match counted {
+            Counted::No => false,
+            Counted::Yes => true,
+            Counted::UnlessUnwell => self.app.healthy().await.is_ok(),
+        }
+    }
+
     /// Records that the delivery must be retried. Returns whether it counts as a failed attempt.
     async fn record_retry(
         &mut self,
@@ -182,11 +199,7 @@ impl Dispatcher {
         counted: Counted,
     ) -> Result<bool, Halt> {
         self.clear_in_flight();
-        let counts = match counted {
-            Counted::No => false,
-            Counted::Yes => true,
-            Counted::UnlessUnwell => self.app.healthy().await.is_ok(),
-        };
+        let counts = self.counts(counted).await;
         if counts {
             self.attempts.reject(intent.position, policy.max_attempts);
         }
@@ -204,7 +217,7 @@ impl Dispatcher {
     }
 
     /// Reports why the command is being retried, and whether it is overdue.
-    fn report_retry(
+    pub(super) fn report_retry(
         &self,
         PendingCommand { delivery, since, refused_since, .. }: &mut PendingCommand<'_>,
         response: &Result<Outcome, DeliveryError>,

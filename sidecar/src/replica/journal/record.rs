@@ -20,6 +20,8 @@ pub(crate) struct Update<'a> {
     pub(crate) history_from: Option<Position>,
     /// The head that the replica must reach after starting, if it is known.
     pub(crate) start_head: Option<Position>,
+    /// The delivery intent stays open, because it also covers commands without a result.
+    pub(crate) keeps_intent: bool,
 }
 
 /// How many results beyond `bound` accumulate before they are deleted together. The same on every agent.
@@ -68,7 +70,11 @@ impl Journal {
         checkpoint.chain.clone_from(&last.chain);
         checkpoint.reached |= update.start_head.is_some_and(|head| checkpoint.next() >= head);
         checkpoint.rebuilding &= !checkpoint.reached;
-        if count == entries.len() && entries.iter().any(|applied| applied.result.is_some()) {
+        self.remove_markers(&mut batch, last.entry.position());
+        if !update.keeps_intent
+            && count == entries.len()
+            && entries.iter().any(|applied| applied.result.is_some())
+        {
             checkpoint.ended = self.intents.number();
         }
         update.attempts.map_or(Ok(()), |attempts| put(&mut batch, ATTEMPTS, attempts))?;

@@ -32,9 +32,15 @@ pub(super) const MIN_GARBAGE_BYTES: u64 = 8 << 20;
 /// The size at which a bulk write starts a new batch.
 const FULL_BATCH_BYTES: usize = 256 << 10;
 
-/// The position of a result, or the name of a state row. Names sort after all positions.
+/// The position of a result, that of its marker, or the name of a state row. They sort in that order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key(u128);
+
+impl Key {
+    pub(super) fn marker(position: Position) -> Self {
+        Self((1 << u64::BITS) | u128::from(position.0))
+    }
+}
 
 impl From<Position> for Key {
     fn from(position: Position) -> Self {
@@ -139,6 +145,11 @@ impl Rows {
         }
         rows.file.set_len(rows.end)?;
         Ok(rows)
+    }
+
+    pub(super) fn markers(&self) -> impl DoubleEndedIterator<Item = Position> {
+        let all = self.index.range(Key::marker(Position(0))..=Key::marker(Position(u64::MAX)));
+        all.map(|(key, _)| Position(key.0 as u64))
     }
 
     fn corrupt_frame(&self) -> io::Error {

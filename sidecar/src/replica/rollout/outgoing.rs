@@ -13,7 +13,7 @@ use crate::revisions::Phase;
 pub(super) async fn stop(context: &mut Context, handover: &Handover, begin: Position) -> Result<(), Halt> {
     context.check_instance()?;
     context.check_past_skips()?;
-    if context.state.in_doubt() {
+    if !context.is_at_checkpoint() {
         return Err(context
             .dispatcher
             .invalidate_state("it may have applied a command after the handover's position"));

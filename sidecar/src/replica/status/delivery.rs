@@ -1,5 +1,6 @@
 //! What the application holds, what it is being given, and what keeps it from taking that.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use decree_wire::heartbeat::{Refused, Trouble};
@@ -9,7 +10,7 @@ use tokio::time::Instant;
 use crate::app::instance::verdict::RecordedState;
 use crate::replica::progress::Tally;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct DeliveryStatus {
     pub(crate) recorded: RecordedState,
     pub(crate) activity: Activity,
@@ -19,14 +20,23 @@ pub(crate) struct DeliveryStatus {
     pub(crate) since: Option<Instant>,
     /// The commands that the application may have received but that are not all recorded yet.
     pub(crate) in_flight: Option<RangeInclusive<Position>>,
+    /// The commands that are delivered side by side, until they are recorded or returned.
+    pub(crate) lanes: BTreeMap<Position, LaneStatus>,
     /// The position of the snapshot that is being restored.
     pub(crate) restoring: Option<Position>,
     pub(crate) retries: u64,
     pub(crate) tally: Tally,
 }
 
+#[derive(Clone, Debug)]
+pub(crate) struct LaneStatus {
+    pub(crate) since: Instant,
+    pub(crate) is_working: bool,
+    pub(crate) problem: Option<Problem>,
+}
+
 /// Whether the application is processing a delivery. A more recent activity is greater.
-#[derive(Debug, Default, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Default, PartialEq, PartialOrd)]
 pub(crate) enum Activity {
     #[default]
     None,
@@ -35,7 +45,7 @@ pub(crate) enum Activity {
 }
 
 /// What the current delivery is waiting for.
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Problem {
     Unreachable(Trouble),
     /// With the command once it has been refused for longer than `overdueAfter`, and may be skipped.
@@ -44,7 +54,7 @@ pub(crate) enum Problem {
 }
 
 /// A command that has used up its attempts.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Poison {
     /// It was rejected in a restore, which continues with an older snapshot.
     InSnapshot(Position),
@@ -55,6 +65,23 @@ pub(crate) enum Poison {
 impl DeliveryStatus {
     /// Whether the application has been processing a delivery at any time since `then`.
     pub(crate) fn worked_since(&self, then: Instant) -> bool {
-        self.activity >= Activity::IdleSince(then)
+        self.activity >= Activity::IdleSince(then) || self.lanes.values().any(|lane| lane.is_working)
+    }
+
+    pub(crate) fn since(&self) -> Option<Instant> {
+        self.since.or_else(|| self.lanes.values().map(|lane| lane.since).min())
+    }
+
+    /// The problem of the oldest command that has one.
+    pub(crate) fn problem(&self) -> Option<&Problem> {
+        self.problem.as_ref().or_else(|| self.lanes.values().find_map(|lane| lane.problem.as_ref()))
+    }
+
+    /// Where the problem of the lane that delivers this position is kept, or else that of the single delivery.
+    pub(crate) fn problem_mut(&mut self, lane: Option<Position>) -> &mut Option<Problem> {
+        match lane.and_then(|position| self.lanes.get_mut(&position)) {
+            Some(lane) => &mut lane.problem,
+            None => &mut self.problem,
+        }
     }
 }

@@ -1,0 +1,235 @@
+//! Schedules commands with different keys side by side, and puts their results back in log order.
+//!
+//! ```text
+//!   queue ─▶ behind its key ─▶ ready ─ Start ─▶ running ─ finished ─▶ RecordEarly ─▶ Record, at the queue's front
+//!                                ▲                 │
+//!                                └─── returned ────┘  and then delivered alone
+//! ```
+//!
+//! Scheduling stops at an entry that needs a quiet point. The core handles that as it does in a class without keys.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::sync::Arc;
+
+use decree_wire::control::Control;
+use decree_wire::entry::Body;
+use decree_wire::key::Key;
+use decree_wire::position::Position;
+use decree_wire::snapshot::Step;
+
+use super::decision::Decided;
+use super::run::Conditions;
+use super::step::Action;
+use super::{Core, Effect, Stop};
+use crate::app::Outcome;
+use crate::replica::diagnosis;
+use crate::replica::schema::{ApplyResult, EarlyResult};
+
+/// How far delivery may run ahead of the oldest unfinished command: in entries, and in their bytes and their outcomes'.
+const MAX_ENTRIES: usize = 16_384;
+const MAX_BYTES: u64 = 32 << 20;
+
+#[derive(Debug, Default)]
+pub(super) struct Overlap {
+    /// The number of entries at the front of the queue that have been scheduled.
+    scheduled: usize,
+    /// The unfinished commands of each key, in log order.
+    keys: HashMap<Key, VecDeque<Arc<Decided>>>,
+    /// The first of each key, unless it is running.
+    ready: BTreeMap<Position, Arc<Decided>>,
+    running: usize,
+    furthest: Position,
+    returned: BTreeSet<Position>,
+    finished: BTreeMap<Position, EarlyResult>,
+    /// The commands that have finished since the last step.
+    fresh: Vec<Arc<Decided>>,
+    /// The positions of duplicates that wait, and of their originals.
+    duplicates: Vec<(Position, Position)>,
+    bytes: u64,
+}
+
+/// Whether the application must have finished every earlier command at `entry`, and begun no later one.
+fn needs_quiet_point(entry: &Decided) -> bool {
+    match (&entry.action, entry.body()) {
+        (Action::Deliver, _) => entry.key.is_none(),
+        (Action::Halt(_) | Action::HaltAll(_), _) | (_, Body::Control(Control::Settings(_))) => true,
+        (_, Body::Control(Control::Snapshot(round))) => {
+            round.class == entry.role.class && matches!(round.step, Step::Start { .. })
+        }
+        _ => false,
+    }
+}
+
+fn size(entry: &Decided) -> u64 {
+    match entry.body() {
+        // It holds a copy of all totals.
+        _ if entry.totals.is_some() => MAX_BYTES / 32,
+        Body::Command(command) => command.payload.len() as u64,
+        Body::Control(Control::Barrier(note)) => note.agent.len() as u64,
+        Body::Control(_) | Body::Void(_) => 0,
+    }
+}
+
+impl Overlap {
+    pub(super) fn has_capacity(&self, entries: usize) -> bool {
+        entries < MAX_ENTRIES && self.bytes < MAX_BYTES
+    }
+
+    pub(super) fn appended(&mut self, entry: &Decided) {
+        self.bytes += size(entry);
+    }
+
+    /// Forgets the entry that has left the front of the queue.
+    pub(super) fn removed(&mut self, entry: &Decided) {
+        (self.scheduled, self.bytes) = (self.scheduled.saturating_sub(1), self.bytes - size(entry));
+        if self.ready.remove(&entry.position()).is_some() {
+            self.returned.remove(&entry.position());
+            self.release_key(entry);
+        }
+    }
+
+    fn schedule(&mut self, entry: &Arc<Decided>) {
+        self.scheduled += 1;
+        if let Action::Duplicate(of) = entry.action {
+            self.duplicates.push((entry.position(), of));
+        } else if let Some(key) = entry.key.filter(|_| !self.finished.contains_key(&entry.position())) {
+            let commands = self.keys.entry(key).or_default();
+            if commands.is_empty() {
+                self.ready.insert(entry.position(), Arc::clone(entry));
+            }
+            commands.push_back(Arc::clone(entry));
+        }
+    }
+
+    fn release_key(&mut self, entry: &Decided) {
+        let Some(key) = entry.key else { return };
+        let commands = self.keys.entry(key).or_default();
+        commands.pop_front();
+        match commands.front() {
+            Some(next) => _ = self.ready.insert(next.position(), Arc::clone(next)),
+            None => _ = self.keys.remove(&key),
+        }
+    }
+
+    fn add_result(&mut self, result: EarlyResult) {
+        (self.bytes, self.furthest) =
+            (self.bytes + result.outcome.size(), self.furthest.max(result.entry.position));
+        self.finished.insert(result.entry.position, result);
+    }
+
+    /// Takes the commands that may start now. `first` is at the front of the queue.
+    fn take_ready(&mut self, first: &Decided, conditions: &Conditions<'_>) -> Vec<Arc<Decided>> {
+        let limit = first.settings.class.extensions.concurrency.as_ref().map_or(0, |own| own.limit as usize);
+        let (Some(from), mut started) = (conditions.overlap_from, Vec::new()) else { return Vec::new() };
+        while self.running < limit
+            && let Some(next) = self.ready.first_entry()
+        {
+            let (position, entry) = (*next.key(), next.get());
+            let is_too_far =
+                self.bytes >= 2 * MAX_BYTES || conditions.overlap_until.is_some_and(|last| position > last);
+            if position < from
+                || is_too_far && position != first.position()
+                || self.returned.contains(&position)
+                || conditions.attempts.is_suspect(position)
+                || conditions.is_skipped(entry)
+                || !conditions.admits(entry)
+            {
+                break;
+            }
+            (self.running, self.furthest) = (self.running + 1, self.furthest.max(position));
+            started.push(next.remove());
+        }
+        started
+    }
+}
+
+impl Core {
+    /// Adds the results that an earlier pass got from the same application instance, beyond its checkpoint.
+    pub(crate) fn with_early_results(mut self, results: Vec<EarlyResult>) -> Self {
+        results.into_iter().for_each(|result| self.overlap.add_result(result));
+        self
+    }
+
+    /// Takes the outcome of a command from [`Effect::Start`].
+    pub(crate) fn finished(&mut self, entry: Arc<Decided>, outcome: Outcome) {
+        self.overlap.running -= 1;
+        self.overlap.release_key(&entry);
+        self.overlap.add_result(EarlyResult { entry: entry.last(), outcome });
+        self.overlap.fresh.push(entry);
+    }
+
+    /// Takes back a started command that has no outcome. Nothing after it starts until it has been delivered alone.
+    pub(crate) fn returned(&mut self, entry: Arc<Decided>) {
+        self.overlap.running -= 1;
+        self.overlap.returned.insert(entry.position());
+        self.overlap.ready.insert(entry.position(), entry);
+    }
+
+    /// The furthest command that may have overlapped another.
+    pub(crate) fn furthest_started(&self) -> Position {
+        self.overlap.furthest
+    }
+
+    /// Whether every appended command up to `last` is finished, if it has this key or none.
+    pub(crate) fn is_key_settled(&self, key: Key, last: Position) -> bool {
+        let unfinished = self.overlap.keys.get(&key).and_then(VecDeque::front);
+        unfinished
+            .into_iter()
+            .chain(self.queue.get(self.overlap.scheduled))
+            .all(|entry| entry.position() > last)
+    }
+
+    /// The oldest entry that waits for anything but its own key.
+    pub(crate) fn oldest_waiting(&self) -> Option<&Decided> {
+        let waiting = self.overlap.ready.values().next().or(self.queue.get(self.overlap.scheduled));
+        waiting.or(self.queue.back().filter(|_| !self.has_capacity())).map(Arc::as_ref)
+    }
+
+    /// The part of a step that needs no quiet point. Returns `false` if the first entry needs one, and has it.
+    pub(crate) fn step_overlapping(&mut self, conditions: &Conditions<'_>) -> bool {
+        while let Some(entry) = self.queue.get(self.overlap.scheduled).filter(|own| !needs_quiet_point(own)) {
+            self.overlap.schedule(entry);
+        }
+        let stop = self.finish_leading(conditions).err();
+        let Self { overlap, effects, queue, position, unrecorded, .. } = self;
+        let with_outcome = |entry: Arc<Decided>| {
+            let outcome = overlap.finished.get(&entry.position())?.outcome.clone();
+            Some((entry, outcome))
+        };
+        let early: Vec<_> = overlap.fresh.drain(..).filter_map(with_outcome).collect();
+        // These come first, because the record may end the delivery intent.
+        effects.extend((!early.is_empty()).then_some(Effect::RecordEarly(early)));
+        effects.extend((!unrecorded.is_empty()).then_some(Effect::Record));
+        let has_result =
+            |(_, of): &mut (_, Position)| Some(*of) <= *position || overlap.finished.contains_key(of);
+        let duplicates =
+            overlap.duplicates.extract_if(.., has_result).filter(|(at, _)| Some(*at) > *position);
+        effects.extend(duplicates.map(|(position, of)| Effect::ResolveDuplicate { position, of }));
+        if let Some(stop) = stop {
+            effects.push_back(Effect::Halt(stop));
+        } else if let Some(first) = queue.front() {
+            let started = overlap.take_ready(first, conditions);
+            effects.extend((!started.is_empty()).then_some(Effect::Start(started)));
+        }
+        overlap.running > 0 || !effects.is_empty()
+    }
+
+    /// Finishes the entries at the front of the queue that have their outcome or need none.
+    fn finish_leading(&mut self, conditions: &Conditions<'_>) -> Result<(), Stop> {
+        while let Some(first) = self.queue.front().filter(|first| conditions.admits(first)) {
+            let position = first.position();
+            let result = match self.overlap.finished.first_entry().filter(|own| *own.key() <= position) {
+                Some(result) if !result.get().entry.is_same_entry(first.last()) => {
+                    return Err(Stop::Local(diagnosis::early_entry_differs(*result.key())));
+                }
+                Some(_) if conditions.is_skipped(first) => return Err(Stop::ReceivedSkipped(position)),
+                Some(result) => Some(result.remove().outcome),
+                None if first.is_delivered() || self.overlap.scheduled == 0 => break,
+                None => None,
+            };
+            self.overlap.bytes -= result.as_ref().map_or(0, Outcome::size);
+            self.finish_first(result.map(ApplyResult::Applied), false);
+        }
+        Ok(())
+    }
+}

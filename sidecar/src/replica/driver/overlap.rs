@@ -1,0 +1,194 @@
+//! Runs the deliveries that overlap, on the driver's own task, and passes their results to the core in groups.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use decree_wire::position::Position;
+use decree_wire::probe::Restart;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tracing::{Instrument, Span};
+
+use super::{Driver, log_span};
+use crate::app::Outcome;
+use crate::replica::core::decision::Decided;
+use crate::replica::delivery::{Ended, Lane};
+use crate::replica::halt::{Halt, POLL_INTERVAL};
+use crate::replica::schema::{ApplyResult, EarlyResult};
+
+type Delivery = BoxFuture<'static, (Lane, Arc<Decided>, Ended)>;
+
+pub(super) struct Running {
+    deliveries: FuturesUnordered<Delivery>,
+    /// Ends the waits between attempts.
+    stop: CancellationToken,
+    /// Why a lane cannot continue.
+    halt: Option<Halt>,
+}
+
+impl Running {
+    pub(super) fn new(stop: &CancellationToken) -> Self {
+        Self { deliveries: FuturesUnordered::new(), stop: stop.child_token(), halt: None }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.deliveries.is_empty()
+    }
+}
+
+impl Driver<'_> {
+    /// Keeps the running commands going until `read` completes. Cancels it and returns `None` once they have
+    /// all ended, because an entry may have waited for that.
+    pub(crate) async fn deliver_during<T>(
+        &mut self,
+        read: impl Future<Output = Result<T, Halt>>,
+    ) -> Result<Option<T>, Halt> {
+        let mut read = pin!(read);
+        if self.running.is_empty() {
+            return read.await.map(Some);
+        }
+        while !self.running.is_empty() {
+            tokio::select! {
+                biased;
+                () = self.wait_for_lanes() => {}
+                batch = &mut read => return batch.map(Some),
+            }
+            self.advance_overlap(true).await?;
+            self.read_up_to(self.read_to)?;
+            // Lanes that are always ready must not keep new commands from starting.
+            if let Some(batch) = read.as_mut().now_or_never() {
+                return batch.map(Some);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Records the commands that are still running after `halt`. Returns the halt to handle.
+    pub(crate) async fn drain(&mut self, mut halt: Halt) -> Halt {
+        self.running.stop.cancel();
+        while self.context.dispatcher.is_overlapping() && !matches!(halt, Halt::Failed(_)) {
+            if !self.context.is_instance_known() {
+                // The application is rebuilt anyway, and a command that hangs must not delay that.
+                self.running.deliveries.clear();
+            }
+            self.wait_for_lanes().await;
+            if let Err(failed @ Halt::Failed(_)) = self.advance_overlap(false).await {
+                halt = failed;
+            }
+        }
+        halt
+    }
+
+    /// Waits until deliveries have ended, or something else may let a step proceed. Cancel safe.
+    pub(super) async fn wait_for_lanes(&mut self) {
+        let Running { deliveries, halt, .. } = &mut self.running;
+        let mut next = tokio::select! {
+            biased;
+            ended = deliveries.next() => ended,
+            () = self.context.state.read_gate.changed.notified() => None,
+            () = async { sleep(POLL_INTERVAL).await } => None,
+        };
+        while let Some((lane, entry, ended)) = next {
+            self.context.dispatcher.close_lane(lane, &entry, &ended);
+            match ended {
+                Ended::Finished(outcome) => self.core.finished(entry, outcome),
+                Ended::Returned(why) => {
+                    *halt = halt.take().or(why);
+                    self.core.returned(entry);
+                }
+                Ended::InDoubt { is_idempotent } => {
+                    *halt = Some(Halt::StateUnknown);
+                    if !is_idempotent {
+                        deliveries.clear();
+                    }
+                }
+            }
+            next = deliveries.next().now_or_never().flatten();
+        }
+    }
+
+    /// Records what has ended, and starts what may follow.
+    pub(super) async fn advance_overlap(&mut self, may_start: bool) -> Result<(), Halt> {
+        let halt = self.running.halt.take().or(self.stop.is_cancelled().then_some(Halt::Stopped));
+        let may_start = may_start && halt.is_none() && !self.context.observers.events.outbox().is_full();
+        self.step(|core, conditions| _ = core.step_overlapping(conditions), may_start);
+        let performed = self.perform_effects().await;
+        if matches!(performed, Err(Halt::Failed(_))) {
+            return performed;
+        }
+        self.context.dispatcher.clear_ended_lanes();
+        if self.running.is_empty() {
+            self.context.dispatcher.end_overlap()?;
+        } else {
+            // A slow command is not lag, for as long as it delays only its own key.
+            self.context
+                .checkpointer
+                .set_log_time(self.core.oldest_waiting().map_or(i64::MAX, Decided::append_time));
+        }
+        performed.and(halt.map_or(Ok(()), Err)).inspect(|()| self.release_readers())
+    }
+
+    pub(super) fn release_readers(&self) {
+        if !self.running.is_empty() {
+            let is_settled = |key, last| last < self.read_to && self.core.is_key_settled(key, last);
+            self.context.state.read_gate.release_readers(is_settled);
+        }
+    }
+
+    /// Finds the instance to which all lanes must connect, before an empty application gets a command with a key.
+    pub(super) async fn identify_instance(&mut self) -> Result<(), Halt> {
+        let recorded = self.context.state.recorded();
+        if recorded == Default::default() && self.core.peek().is_some_and(|next| next.key.is_some()) {
+            let instance = self.context.dispatcher.wait_for_instance(self.stop).await?;
+            self.context.dispatcher.set_instance(Some(&instance));
+            self.context.checkpointer.set_instance(instance)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn overlap_from(&mut self) -> Option<Position> {
+        let context = &mut *self.context;
+        // After a crash, such an application gets a new pod, which does not know which commands to deliver singly.
+        let loses_journal = context.config.restart == Restart::Pod || context.volume.is_some();
+        let from = if loses_journal { context.checkpointer.start_head()? } else { Position(0) };
+        context.dispatcher.can_overlap().then_some(from)
+    }
+
+    pub(super) fn start(&mut self, commands: Vec<Arc<Decided>>) -> Result<(), Halt> {
+        self.context.observers.delivering();
+        for entry in commands {
+            let Some(mut lane) = self.context.dispatcher.open_lane(&entry) else {
+                self.core.returned(entry);
+                continue;
+            };
+            let (stop, span) = (self.running.stop.clone(), entry.command().map_or_else(Span::none, log_span));
+            self.running.deliveries.push(Box::pin(async move {
+                let ended = lane.deliver(&entry, &stop).instrument(span).await;
+                (lane, entry, ended)
+            }));
+        }
+        // No new delivery has been polled yet.
+        self.context.dispatcher.write_overlap_intent()
+    }
+
+    pub(super) fn record_early(&mut self, results: Vec<(Arc<Decided>, Outcome)>) -> Result<(), Halt> {
+        let context = &mut *self.context;
+        let rows = results
+            .iter()
+            .map(|(entry, outcome)| EarlyResult { entry: entry.last(), outcome: outcome.clone() });
+        context.state.journal.record_early(rows)?;
+        let head = context.checkpointer.start_head();
+        for (entry, outcome) in results {
+            context.observers.finished_early(
+                &entry,
+                &outcome,
+                head.is_some_and(|head| entry.position() >= head),
+            );
+            context.checkpointer.publish_early(entry.position(), ApplyResult::Applied(outcome))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,83 @@
+//! Coordinates barrier reads with commands that overlap.
+
+use std::sync::{Arc, Weak};
+
+use decree_wire::key::Key;
+use decree_wire::position::Position;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+
+/// Further readers of a key wait for every earlier command.
+const MAX_KEY_READERS: usize = 1024;
+
+#[derive(Debug, Default)]
+pub(super) struct ReadGate {
+    pub(super) order: Mutex<Order>,
+    key_readers: Mutex<Vec<(Key, Position, oneshot::Sender<()>)>>,
+    pub(super) changed: Notify,
+}
+
+/// The driver holds its lock while it chooses the commands to start.
+#[derive(Debug, Default)]
+pub(super) struct Order {
+    /// The furthest command that this pass over the log has started.
+    pub(super) started: Position,
+    holds: Vec<Weak<Position>>,
+}
+
+/// While it exists, the commands after its position are delivered one at a time, in log order.
+#[derive(Debug)]
+pub(crate) struct PrefixGuard {
+    // Dropped first, so that the driver no longer finds it when it wakes.
+    position: Arc<Position>,
+    _wake: WakeOnDrop,
+}
+
+#[derive(Debug)]
+struct WakeOnDrop(Arc<ReadGate>);
+
+impl Drop for WakeOnDrop {
+    fn drop(&mut self) {
+        self.0.changed.notify_one();
+    }
+}
+
+impl PrefixGuard {
+    /// Once the replica has passed this position, the application's state is that of a prefix of the log.
+    pub(crate) fn position(&self) -> Position {
+        *self.position
+    }
+}
+
+impl Order {
+    pub(super) fn overlap_until(&self) -> Option<Position> {
+        self.holds.iter().filter_map(Weak::upgrade).map(|position| *position).min()
+    }
+}
+
+impl ReadGate {
+    pub(super) fn hold(self: &Arc<Self>, barrier: Position) -> PrefixGuard {
+        let mut order = self.order.lock();
+        let position = Arc::new(barrier.max(order.started));
+        order.holds.retain(|hold| hold.strong_count() > 0);
+        order.holds.push(Arc::downgrade(&position));
+        PrefixGuard { position, _wake: WakeOnDrop(Arc::clone(self)) }
+    }
+
+    /// Gets a value only while commands overlap, so the caller must also wait for the replica to pass `barrier`.
+    pub(super) fn wait_for_key(&self, key: Key, barrier: Position) -> oneshot::Receiver<()> {
+        let ((sender, receiver), mut readers) = (oneshot::channel(), self.key_readers.lock());
+        readers.retain(|(.., reader)| !reader.is_closed());
+        if readers.len() < MAX_KEY_READERS {
+            readers.push((key, barrier, sender));
+            self.changed.notify_one();
+        }
+        receiver
+    }
+
+    pub(super) fn release_readers(&self, is_settled: impl Fn(Key, Position) -> bool) {
+        for (.., reader) in self.key_readers.lock().extract_if(.., |(key, at, _)| is_settled(*key, *at)) {
+            let _ = reader.send(());
+        }
+    }
+}
