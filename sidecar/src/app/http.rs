@@ -1,4 +1,5 @@
-//! HTTP client for the application: one keep-alive connection to localhost, one delivery at a time.
+//! HTTP client for the application: one keep-alive connection to localhost, one delivery at a time. Commands that
+//! overlap each use a sibling client.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,8 +12,7 @@ use decree_wire::attributes::header::{ABORTED, HOOK, STREAM_STOPPED};
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::Full;
 use hyper::body::{Body, Incoming};
-use parking_lot::RwLock;
-use tokio::sync::Mutex;
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::{App, BatchResponse, Connected, Delivery, DeliveryError, HealthError, Outcome, request_summary};
@@ -26,7 +26,9 @@ pub(crate) mod live;
 mod outcomes;
 mod request;
 mod response;
+mod rotation;
 mod settings;
+mod siblings;
 pub(crate) mod state;
 pub(crate) mod stream;
 mod tls;
@@ -36,13 +38,13 @@ use connection::{Connection, Failure, IDLE_TIMEOUT};
 pub(crate) use events::is_json;
 use hook::HookClient;
 use live::{BodyWriter, LiveResponses};
+use rotation::{Rotation, Selection};
 pub use settings::{Settings, Target};
+use siblings::{IDLE_THRESHOLD, Siblings, Slot};
 use state::StateConnection;
 use stream::StreamArbiter;
 use tls::TlsDetector;
 
-/// A connection that is unused for this long counts as idle.
-const IDLE_THRESHOLD: Duration = Duration::from_millis(20);
 /// A server that closes connections after each response has done so within this time.
 const IMMEDIATE_CLOSE_WINDOW: Duration = Duration::from_millis(100);
 /// A health check that takes this long may be queued behind the keep-alive connection.
@@ -51,33 +53,44 @@ const HEALTH_CHECK_STALL: Duration = Duration::from_secs(1);
 /// [`App`] over HTTP/1.1.
 #[derive(Debug)]
 pub struct HttpApp {
-    /// The current settings, and the delivery headers from before their last change.
-    settings: RwLock<(Arc<Settings>, Option<HeaderMap>)>,
-    connection: Mutex<Option<Connection>>,
+    shared: Arc<Shared>,
+    connection: Arc<Slot>,
+    is_sibling: bool,
+    credentials: Mutex<Selection>,
+    live_responses: LiveResponses,
+}
+
+/// What a client shares with its siblings.
+#[derive(Debug)]
+struct Shared {
+    rotation: Mutex<Rotation>,
+    siblings: Siblings,
     /// The application closes connections after a response without announcing it, so keep-alive is off. Stays
     /// set across application restarts.
     closes_after_response: AtomicBool,
-    /// Deliveries currently carry the previous credentials.
-    swapped: AtomicBool,
     tls: TlsDetector,
     hook: HookClient,
     /// Without one, a response is read for as long as it lasts, and an aborted one is an error.
     arbiter: OnceLock<Arc<dyn StreamArbiter>>,
-    live_responses: LiveResponses,
 }
 
 impl HttpApp {
     /// Creates a client that connects lazily.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
-        Self {
-            settings: RwLock::new((Arc::new(settings), None)),
-            connection: Mutex::new(None),
+        let shared = Arc::new(Shared {
+            rotation: Mutex::new(Rotation::new(settings)),
+            siblings: Siblings::default(),
             closes_after_response: AtomicBool::new(false),
-            swapped: AtomicBool::new(false),
             tls: TlsDetector::default(),
             hook: HookClient::default(),
             arbiter: OnceLock::new(),
+        });
+        Self {
+            connection: shared.siblings.add(),
+            shared,
+            is_sibling: false,
+            credentials: Mutex::default(),
             live_responses: LiveResponses::default(),
         }
     }
@@ -89,23 +102,17 @@ impl HttpApp {
 
     /// Replaces the settings, starting with the next call.
     pub fn configure(&self, settings: Settings) {
-        let mut guard = self.settings.write();
-        let (current, previous) = &mut *guard;
-        if current.deliver_headers != settings.deliver_headers && !current.deliver_headers.is_empty() {
-            *previous = Some(current.deliver_headers.clone());
-            self.swapped.store(false, Ordering::Relaxed);
-        }
-        *current = Arc::new(settings);
+        self.shared.rotation.lock().configure(settings);
     }
 
     /// Limits responses of unknown length. Only the first call has an effect.
     pub(crate) fn limit_streams(&self, arbiter: Arc<dyn StreamArbiter>) {
-        self.arbiter.get_or_init(|| arbiter);
+        self.shared.arbiter.get_or_init(|| arbiter);
     }
 
     /// Treats the application as unhealthy while `hook` does not handle its requests.
     pub(crate) fn require_hook(&self, hook: Installed) {
-        self.hook.require(hook);
+        self.shared.hook.require(hook);
     }
 
     /// Opens a connection for exporting or importing the application's state.
@@ -114,18 +121,7 @@ impl HttpApp {
     }
 
     fn settings(&self) -> Arc<Settings> {
-        Arc::clone(&self.settings.read().0)
-    }
-
-    /// Discards the previous credentials once the application has accepted the current ones.
-    fn drop_previous_credentials(&self, used: &Arc<Settings>) {
-        if self.swapped.load(Ordering::Relaxed) {
-            return;
-        }
-        let mut guard = self.settings.write();
-        if Arc::ptr_eq(&guard.0, used) {
-            guard.1 = None;
-        }
+        Arc::clone(&self.shared.rotation.lock().settings)
     }
 
     /// Sends the request that `build` returns over the open connection, and reads the response. `delivery` is
@@ -143,39 +139,47 @@ impl HttpApp {
         if !connection.usable().await {
             return Err(DeliveryError::NotConnected("the application closed it".into()));
         }
-        let settings = self.settings();
+        let settings = match self.is_sibling {
+            true => self.shared.rotation.lock().select(&mut self.credentials.lock()),
+            false => self.settings(),
+        };
         let Some(request) = build(&settings) else {
             return Err(DeliveryError::NotConnected(
                 "the command cannot be encoded as an HTTP request".into(),
             ));
         };
-        let sent = Instant::now();
-        let response = match connection.send(request).await {
+        let (sent, is_new) = (Instant::now(), !connection.has_responded());
+        let response = tokio::select! {
+            biased;
+            response = connection.send(request) => response,
+            never = self.shared.siblings.unblock(), if is_new => never,
+        };
+        let response = match response {
             Ok(response) => response,
             Err(Failure::Unsent(detail)) => return Err(DeliveryError::NotConnected(detail)),
             Err(Failure::Sent(detail)) => {
-                self.tls.observe(None);
+                self.shared.tls.observe(None);
                 // Rule out a crash caused by the command: a crashed server stops listening, and a crashed
                 // worker takes longer to drop the connection.
-                let closed_immediately =
-                    connection.has_responded() && sent.elapsed() < IMMEDIATE_CLOSE_WINDOW;
+                let closed_immediately = !is_new && sent.elapsed() < IMMEDIATE_CLOSE_WINDOW;
                 if closed_immediately && Connection::open(settings.port).await.is_ok() {
-                    self.closes_after_response.store(true, Ordering::Relaxed);
+                    self.shared.closes_after_response.store(true, Ordering::Relaxed);
                 }
                 return Err(DeliveryError::Lost(detail));
             }
         };
         let status = response.status();
-        self.tls.observe(Some(status.as_u16()));
+        self.shared.tls.observe(Some(status.as_u16()));
         let outcome =
             connection.drive(self.read_outcome(response, delivery)).await.map_err(DeliveryError::Lost)?;
         connection.mark_idle();
         // A rejection proves nothing about the credentials: it may have preceded authentication.
         if status.is_success() && !settings.deliver_headers.is_empty() {
-            self.drop_previous_credentials(&settings);
+            self.shared.rotation.lock().accepted(&settings, &mut self.credentials.lock());
         }
-        *slot = Some(connection)
-            .filter(|_| !self.closes_after_response.load(Ordering::Relaxed) && !outcome.is_incomplete());
+        *slot = Some(connection).filter(|_| {
+            !self.shared.closes_after_response.load(Ordering::Relaxed) && !outcome.is_incomplete()
+        });
         Ok(outcome)
     }
 
@@ -190,7 +194,7 @@ impl HttpApp {
         if let Some(delivery) = delivery {
             request_summary::record(delivery.command, &mut outcome);
         }
-        match self.arbiter.get().filter(|_| body.size_hint().exact().is_none()) {
+        match self.shared.arbiter.get().filter(|_| body.size_hint().exact().is_none()) {
             None => match response::body(body).await {
                 Ok((body, omitted)) => Ok(Outcome { body, omitted, ..outcome }),
                 Err(error) => self.aborted(outcome, delivery, connection::describe(&error)),
@@ -245,7 +249,9 @@ impl HttpApp {
         delivery: Option<&Delivery<'_>>,
         why: String,
     ) -> Result<Outcome, String> {
-        let Some(delivery) = delivery.filter(|_| self.arbiter.get().is_some()) else { return Err(why) };
+        let Some(delivery) = delivery.filter(|_| self.shared.arbiter.get().is_some()) else {
+            return Err(why);
+        };
         tracing::warn!(position = %delivery.place.position, why, "the application aborted its response");
         outcome.headers.push((ABORTED.to_owned(), Bytes::from_static(b"true")));
         Ok(outcome)
@@ -253,19 +259,37 @@ impl HttpApp {
 
     /// Disconnects if the command needs a hook that this pod lacks, so that the next connection attempt reports it.
     async fn hook_header(&self, delivery: &Delivery<'_>) -> Result<Option<HeaderValue>, DeliveryError> {
-        let header = self.hook.header(delivery);
+        let header = self.shared.hook.header(delivery);
         if header.is_err() {
             self.disconnect().await;
         }
         header.map_err(|hook::Missing| DeliveryError::NotConnected("the command needs a hook".into()))
     }
 
-    /// Closes the keep-alive connection if it has been idle for `idle_for`. Does not wait for a delivery in
-    /// flight.
-    fn close_if_idle(&self, idle_for: Duration) {
-        if let Ok(mut slot) = self.connection.try_lock() {
-            slot.take_if(|connection| connection.idle_time() >= idle_for);
-        }
+    /// Checks the application before a connection is opened. `is_responding` skips the health check.
+    async fn check(&self, settings: &Settings, is_responding: bool) -> Result<Connected, HealthError> {
+        let health = match settings.health_path.is_some() && !is_responding {
+            true => health::check(settings, &self.shared.tls).await,
+            false => Ok(()),
+        };
+        let connected = match health.inspect_err(|error| self.shared.hook.observe(error)) {
+            Ok(()) => Connected::Fresh,
+            Err(silent @ HealthError::Silent { .. }) => Connected::Silent(silent),
+            Err(unhealthy) => return Err(unhealthy),
+        };
+        self.shared.hook.check(settings.port).await?;
+        Ok(connected)
+    }
+
+    async fn open(&self, is_responding: bool) -> Result<(Connection, Connected), HealthError> {
+        let settings = self.settings();
+        let (check, port) = (Box::pin(self.check(&settings, is_responding)), settings.port);
+        let connected = match self.is_sibling && !is_responding {
+            true => self.shared.siblings.share_check(check).await?,
+            false => check.await?,
+        };
+        let connection = Connection::open(port).await.map_err(|error| health::connect_error(port, &error));
+        Ok((connection.inspect_err(|error| self.shared.hook.observe(error))?, connected))
     }
 }
 
@@ -281,21 +305,13 @@ impl App for HttpApp {
             }
         }
         *slot = None;
-        let settings = self.settings();
-        // Skip the health check during a run of deliveries: the application is evidently responding.
-        let health = match settings.health_path.is_some() && !usable {
-            true => health::check(&settings, &self.tls).await,
-            false => Ok(()),
+        let (connection, connected) = tokio::select! {
+            biased;
+            // During a run of deliveries, the application is evidently responding.
+            opened = self.open(usable) => opened?,
+            never = self.shared.siblings.unblock() => never,
         };
-        let connected = match health.inspect_err(|error| self.hook.observe(error)) {
-            Ok(()) => Connected::Fresh,
-            Err(silent @ HealthError::Silent { .. }) => Connected::Silent(silent),
-            Err(unhealthy) => return Err(unhealthy),
-        };
-        let port = settings.port;
-        self.hook.check(port).await?;
-        let connection = Connection::open(port).await.map_err(|error| health::connect_error(port, &error));
-        *slot = Some(connection.inspect_err(|error| self.hook.observe(error))?);
+        *slot = Some(connection);
         Ok(connected)
     }
 
@@ -328,19 +344,31 @@ impl App for HttpApp {
         }
     }
 
+    fn sibling(&self) -> Option<Arc<dyn App>> {
+        Some(Arc::new(Self {
+            shared: Arc::clone(&self.shared),
+            connection: self.shared.siblings.add(),
+            is_sibling: true,
+            credentials: Mutex::default(),
+            live_responses: self.live_responses.clone(),
+        }))
+    }
+
     async fn healthy(&self) -> Result<(), HealthError> {
         // An expired connection is never reused, and would block an application that serves one connection at
         // a time.
-        self.close_if_idle(IDLE_TIMEOUT);
+        self.shared.siblings.close_idle(IDLE_TIMEOUT);
         let settings = self.settings();
         let mut check = pin!(async {
-            health::check(&settings, &self.tls).await.inspect_err(|error| self.hook.observe(error))?;
-            self.hook.check(settings.port).await
+            health::check(&settings, &self.shared.tls)
+                .await
+                .inspect_err(|error| self.shared.hook.observe(error))?;
+            self.shared.hook.check(settings.port).await
         });
         if let Ok(healthy) = timeout(HEALTH_CHECK_STALL, &mut check).await {
             return healthy;
         }
-        self.close_if_idle(IDLE_THRESHOLD);
+        self.shared.siblings.close_idle(IDLE_THRESHOLD);
         check.await
     }
 
@@ -349,11 +377,7 @@ impl App for HttpApp {
     }
 
     fn swap_credentials(&self) -> bool {
-        let mut guard = self.settings.write();
-        let (current, Some(previous)) = &mut *guard else { return false };
-        std::mem::swap(&mut Arc::make_mut(current).deliver_headers, previous);
-        self.swapped.fetch_xor(true, Ordering::Relaxed);
-        true
+        self.shared.rotation.lock().swap(&mut self.credentials.lock())
     }
 
     fn overdue_after(&self) -> Duration {

@@ -131,6 +131,11 @@ impl App for TracedApp {
         }
     }
 
+    fn sibling(&self) -> Option<Arc<dyn App>> {
+        let (tracing, progress) = (self.tracing.clone(), self.progress.clone());
+        Some(Arc::new(Self { app: self.app.sibling()?, tracing, progress }))
+    }
+
     async fn healthy(&self) -> Result<(), HealthError> {
         self.app.healthy().await
     }

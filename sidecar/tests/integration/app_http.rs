@@ -10,6 +10,7 @@ use decree_sidecar::app::{App, BatchResponse, Connected, Delivery, DeliveryError
 use decree_wire::command::{Command, Identity, Request};
 use decree_wire::delivery::Place;
 use decree_wire::position::{Incarnation, Position};
+use futures::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, watch};
@@ -110,7 +111,7 @@ async fn read(stream: &mut TcpStream) -> Option<String> {
     }
 }
 
-async fn deliver(app: &HttpApp, command: &Command) -> Result<Outcome, DeliveryError> {
+async fn deliver(app: &dyn App, command: &Command) -> Result<Outcome, DeliveryError> {
     let incarnation = Incarnation("t".into());
     let identity = Identity { source: "s".into(), id: "1".into() };
     let place = Place { incarnation: &incarnation, position: Position(7), log_time: 0 };
@@ -441,4 +442,60 @@ async fn connect_reports_the_result_of_the_health_check() {
     let healthy = Server::start("HTTP/1.1 204 Yes\r\n\r\n", false).await;
     let app = healthy.app(Target::Replicate, Some("/health"));
     assert_eq!(app.connect().await, Ok(Connected::Fresh));
+}
+
+fn siblings<const N: usize>(app: &HttpApp) -> [Arc<dyn App>; N] {
+    std::array::from_fn(|_| app.sibling().unwrap())
+}
+
+#[tokio::test]
+async fn siblings_that_connect_together_share_one_health_check() {
+    let server = Server::start(OK, false).await;
+    let siblings = siblings::<64>(&server.app(Target::Replicate, Some("/health")));
+    let connected = join_all(siblings.iter().map(|sibling| sibling.connect())).await;
+    assert_eq!(connected, vec![Ok(Connected::Fresh); 64]);
+    assert_eq!(server.requests.len(), 1);
+}
+
+#[tokio::test]
+async fn idle_siblings_do_not_block_a_server_that_takes_one_connection() {
+    let server = Server::single_connection().await;
+    let app = server.app(Target::Apply { path: "/decisions".into() }, Some("/health"));
+    let siblings = siblings::<8>(&app);
+    async fn send(client: &dyn App) {
+        client.connect().await.unwrap();
+        assert_eq!(deliver(client, &command()).await.unwrap().status, 200);
+    }
+    let all = async {
+        for _ in 0..2 {
+            send(&app).await;
+            join_all(siblings.iter().map(|sibling| send(&**sibling))).await;
+        }
+        app.healthy().await
+    };
+    assert_eq!(timeout(Duration::from_secs(40), all).await.unwrap(), Ok(()));
+}
+
+#[tokio::test]
+async fn each_sibling_tries_both_credentials_whatever_the_others_swap() {
+    let mut server = Server::start("HTTP/1.1 401 Unauthorized\r\ncontent-length: 0\r\n\r\n", false).await;
+    let app = server.apply();
+    let siblings = siblings::<2>(&app);
+    for token in ["old", "new"] {
+        let header = (http::header::AUTHORIZATION, http::HeaderValue::from_static(token));
+        app.configure(Settings {
+            deliver_headers: [header].into_iter().collect(),
+            ..app_settings(server.port)
+        });
+    }
+    // Columns: the sibling, the token that it sends, and the siblings that then handle their 401.
+    let steps: [(usize, &str, &[usize]); 5] =
+        [(0, "new", &[]), (1, "new", &[0, 1]), (0, "old", &[0]), (1, "old", &[1]), (1, "new", &[])];
+    for (n, token, swapping) in steps {
+        siblings[n].connect().await.unwrap();
+        deliver(&*siblings[n], &command()).await.unwrap();
+        let request = server.requests.recv().await.unwrap();
+        assert!(request.contains(&format!("authorization: {token}\r\n")), "{request}");
+        assert!(swapping.iter().all(|n| siblings[*n].swap_credentials()));
+    }
 }

@@ -3,6 +3,7 @@
 //! A reader copies from the buffer that becomes the outcome. The delivery never waits for a reader, and a reader holds
 //! no memory of its own. When the delivery ends, the buffer moves into the outcome, and readers continue from there.
 
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::time::Duration;
 
@@ -20,14 +21,13 @@ const ANNOUNCE_DELAY: Duration = Duration::from_millis(50);
 /// The most that a reader copies at once.
 const CHUNK_BYTES: usize = 32 << 10;
 
-/// Announces the response that is being received. There is at most one. Cheap to clone.
+/// Announces the responses that are being received, at most one for each command in flight. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LiveResponses(watch::Sender<Option<LiveResponse>>);
+pub(crate) struct LiveResponses(watch::Sender<BTreeMap<Position, LiveResponse>>);
 
 /// A response that becomes its command's outcome, unless the delivery fails.
 #[derive(Clone, Debug)]
 pub(crate) struct LiveResponse {
-    position: Position,
     id: String,
     fingerprint: Fingerprint,
     /// The hash of the credentials that the command stores.
@@ -71,27 +71,28 @@ impl LiveResponses {
         let disposition = classify(DeliveryMode::Replicate, Ok(head.status), Duration::ZERO);
         if disposition == Disposition::Outcome && head.status != 401 {
             tokio::time::sleep(ANNOUNCE_DELAY).await;
-            self.0.send_replace(Some(LiveResponse {
-                position: delivery.place.position,
+            let live = LiveResponse {
                 id: delivery.identity.id.clone(),
                 fingerprint: delivery.command.fingerprint(),
                 credentials: request_summary::credentials_hash(delivery.command),
                 head: head.clone(),
                 body: LiveBody(body.0.subscribe()),
                 max_duration,
-            }));
+            };
+            self.0.send_modify(|announced| {
+                announced.retain(|_, earlier| earlier.is_receiving());
+                announced.insert(delivery.place.position, live);
+            });
         }
         pending().await
     }
 
     /// Waits until the response to the command `id` at `position` is being received. Most responses are never announced.
     pub(crate) async fn wait_for(&self, position: Position, id: &str) -> LiveResponse {
-        let is_wanted = |live: &&LiveResponse| {
-            live.position == position && live.id == id && matches!(*live.body.0.borrow(), State::Receiving(_))
-        };
+        let is_wanted = |live: &&LiveResponse| live.id == id && live.is_receiving();
         let mut announced = self.0.subscribe();
         loop {
-            if let Some(live) = announced.borrow_and_update().as_ref().filter(is_wanted) {
+            if let Some(live) = announced.borrow_and_update().get(&position).filter(is_wanted) {
                 return live.clone();
             }
             // Cannot fail, because `self` is a sender.
@@ -101,6 +102,10 @@ impl LiveResponses {
 }
 
 impl LiveResponse {
+    fn is_receiving(&self) -> bool {
+        matches!(*self.body.0.borrow(), State::Receiving(_))
+    }
+
     /// Whether this responds to a command with the content and the credentials of `command`.
     pub(crate) fn is_for(&self, command: &Command) -> bool {
         self.fingerprint == command.fingerprint()
@@ -238,6 +243,31 @@ mod tests {
             }
             assert_eq!((body.read(3).await, body.succeeds().await), (None, is_finished));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn responses_stay_announced_side_by_side_until_they_end() {
+        let (responses, limit) = (LiveResponses::default(), Duration::from_secs(1));
+        let announce = async |position| {
+            let delivery = Delivery {
+                command: &Command::default(),
+                identity: &Identity { source: "s".into(), id: "a".into() },
+                place: Place { incarnation: &Incarnation("i".into()), position, log_time: 0 },
+            };
+            let head = Outcome { status: 200, headers: vec![], body: Bytes::new(), omitted: None };
+            let writer = BodyWriter::new();
+            writer.push(position.0.to_string().as_bytes());
+            timeout(limit, responses.announce::<()>(&delivery, (&head, &writer), limit)).await.unwrap_err();
+            writer
+        };
+        let _first = announce(Position(1)).await;
+        drop(announce(Position(2)).await);
+        let _third = announce(Position(3)).await;
+        for position in [1, 3] {
+            let mut live = timeout(limit, responses.wait_for(Position(position), "a")).await.unwrap();
+            assert_eq!(live.body.read(0).await.unwrap(), position.to_string());
+        }
+        assert_eq!(responses.0.borrow().len(), 2);
     }
 
     #[tokio::test(start_paused = true)]

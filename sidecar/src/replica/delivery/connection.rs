@@ -60,7 +60,8 @@ impl Connection {
             connected = self.reach_application(stop).await?;
         }
         self.instance = None;
-        let is_busy = self.state.traffic.responded_since(started, self.app.overdue_after());
+        let is_busy = self.state.traffic.responded_since(started, self.app.overdue_after())
+            || self.state.status.read().delivery.lanes.values().any(|lane| lane.is_working);
         match connected {
             Ok(fresh) => self.is_silent = matches!(fresh, Connected::Silent(_)),
             Err(HealthError::Silent { .. }) if is_busy => return Ok(Peer::Pending),

@@ -50,6 +50,10 @@ impl App for TimedApp {
         Ok(response)
     }
 
+    fn sibling(&self) -> Option<Arc<dyn App>> {
+        Some(Arc::new(Self::new(self.app.sibling()?, self.metrics.clone())))
+    }
+
     fn has_credentials(&self) -> bool {
         self.app.has_credentials()
     }
