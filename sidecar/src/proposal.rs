@@ -257,6 +257,8 @@ impl Proposer {
             self.slots.try_acquire().map_err(|_| Error::Busy { what: "too many commands are pending" })?;
         if let Wait::Applied(_) = wait
             && let Some(release) = self.linger.release_time(self.backlog())
+            // With keys, a new command need not wait for the backlog.
+            && !self.replica.has_keys()
         {
             sleep_until(release.min(deadline)).await;
         }

@@ -89,7 +89,8 @@ impl Scheduler<'_> {
         };
         match self.log.append(&NewEntry::Command(record)).await {
             Ok(position) => {
-                let resolution = timeout(APPLY_TIMEOUT, self.replica.resolved(position)).await;
+                // The schedules advance with the checkpoint, not with an early result.
+                let resolution = timeout(APPLY_TIMEOUT, self.replica.passed(position)).await;
                 matches!(resolution, Ok(Ok(Resolution::Applied { .. })))
             }
             Err(error) => {

@@ -140,7 +140,7 @@ fn command(engine: &EngineName, record: &TotalsRecord) -> Result<Command, String
 async fn append(LogAccess { log, replica }: LogAccess, commands: Vec<Command>, lease: Duration) {
     for command in commands {
         match log.append(&NewEntry::Command(command)).await {
-            Ok(position) => _ = timeout(APPLY_TIMEOUT, replica.resolved(position)).await,
+            Ok(position) => _ = timeout(APPLY_TIMEOUT, replica.passed(position)).await,
             Err(error) => {
                 tracing::warn!(%error, "cannot append the totals");
                 // Let the lease expire, because another agent may be able to reach the log.

@@ -7,6 +7,9 @@
 //! The position is the end of the log if the backend can confirm it. Otherwise the sidecar appends a barrier
 //! entry and uses its position. A caller that arrives while a barrier is in flight joins the next one,
 //! because the current one may precede writes that the caller must see.
+//!
+//! In a class with keys, callers need different commands to finish. They share only the position, and each waits for the
+//! replica by itself.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,13 +17,14 @@ use std::time::Duration;
 use decree_wire::control::{Barrier, Control};
 use decree_wire::heartbeat::{State, Trouble};
 use decree_wire::position::Position;
+use http::request::Parts;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::error::inactive;
 use crate::log::{self, Log, NewEntry};
-use crate::replica::{self, Resolution};
+use crate::replica::{self, PrefixGuard, Resolution};
 
 /// Maximum number of callers queued for the next barrier.
 const QUEUE_CAPACITY: usize = 1024;
@@ -47,27 +51,96 @@ pub enum Error {
     Log(#[from] log::Error),
 }
 
-type Waiter = oneshot::Sender<Result<Position, Error>>;
+/// The position of a barrier.
+#[derive(Clone, Copy, Debug)]
+struct Ticket {
+    position: Position,
+    /// The replica has passed it.
+    is_passed: bool,
+}
+
+type Waiter = oneshot::Sender<Result<Ticket, Error>>;
 
 /// Handle for requesting read barriers.
 #[derive(Clone, Debug)]
-pub struct Handle(mpsc::Sender<Waiter>);
+pub struct Handle {
+    queue: mpsc::Sender<Waiter>,
+    replica: replica::Handle,
+}
 
 impl Handle {
-    /// Waits until this agent has applied everything that was committed before the call.
+    /// Waits until this agent has applied everything that was committed before the call. In a class with keys, it may also
+    /// have applied some later commands without others.
     ///
     /// # Errors
     /// See [`Error`]. After an error, a read may be stale.
     pub async fn wait(&self, limit: Duration) -> Result<Position, Error> {
+        self.within(limit, async {
+            let Ticket { position, is_passed } = self.ticket().await?;
+            if !is_passed {
+                self.wait_until_passed(position).await?;
+            }
+            Ok(position)
+        })
+        .await
+    }
+
+    /// Waits until `read` is linearizable. Keep the guard until the application has responded.
+    pub(crate) async fn wait_for_read(
+        &self,
+        read: &Parts,
+        limit: Duration,
+    ) -> Result<Option<PrefixGuard>, Error> {
+        let target = read.uri.path_and_query().map_or("/", |target| target.as_str());
+        let current_key = || self.replica.key_of_read(target, &read.headers);
+        self.within(limit, async {
+            let Ticket { position, is_passed } = self.ticket().await?;
+            if let Some(key) = current_key() {
+                if !is_passed && !self.has_passed(position) {
+                    require_passed(self.replica.passed_for_key(position, key).await)?;
+                }
+                // Settings before the barrier may have changed the rules.
+                if current_key() == Some(key) {
+                    return Ok(None);
+                }
+            }
+            // Also in a class without keys, which may get them during the read.
+            let guard = self.replica.hold_prefix(position);
+            if !is_passed || guard.position() > position {
+                self.wait_until_passed(guard.position()).await?;
+            }
+            Ok(Some(guard))
+        })
+        .await
+    }
+
+    async fn ticket(&self) -> Result<Ticket, Error> {
         let (waiter, receiver) = oneshot::channel();
-        self.0.try_send(waiter).map_err(|error| match error {
+        self.queue.try_send(waiter).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => Error::Busy,
             mpsc::error::TrySendError::Closed(_) => Error::Ended,
         })?;
-        match timeout(limit, receiver).await {
-            Ok(Ok(result)) => result,
-            Ok(Err(_)) => Err(Error::Ended),
-            Err(_) => Err(Error::Late),
+        receiver.await.unwrap_or(Err(Error::Ended))
+    }
+
+    /// Saves reading the entry's result from the journal.
+    fn has_passed(&self, position: Position) -> bool {
+        self.replica.with_progress(|progress| progress.next > position)
+    }
+
+    async fn wait_until_passed(&self, position: Position) -> Result<(), Error> {
+        if self.has_passed(position) { Ok(()) } else { require_passed(self.replica.passed(position).await) }
+    }
+
+    async fn within<T>(
+        &self,
+        limit: Duration,
+        wait: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        tokio::select! {
+            biased;
+            result = timeout(limit, wait) => result.unwrap_or(Err(Error::Late)),
+            () = self.queue.closed() => Err(Error::Ended),
         }
     }
 }
@@ -86,7 +159,7 @@ impl Barriers {
     #[must_use]
     pub fn new(agent: String, log: Arc<dyn Log>, replica: replica::Handle) -> (Self, Handle) {
         let (sender, queue) = mpsc::channel(QUEUE_CAPACITY);
-        (Self { agent, log, replica, queue }, Handle(sender))
+        (Self { agent, log, replica: replica.clone(), queue }, Handle { queue: sender, replica })
     }
 
     /// Runs until `stop` is canceled.
@@ -114,7 +187,7 @@ impl Barriers {
         }
     }
 
-    async fn run_barrier(&self) -> Result<Position, Error> {
+    async fn run_barrier(&self) -> Result<Ticket, Error> {
         let reached = {
             let progress = self.replica.progress();
             let progress = progress.borrow();
@@ -136,7 +209,7 @@ impl Barriers {
             }
             Some(Position(head)) => match head.checked_sub(1) {
                 Some(last) => Position(last),
-                None => return Ok(Position(0)),
+                None => return Ok(Ticket { position: Position(0), is_passed: true }),
             },
             None => {
                 let entry = NewEntry::Control(Control::Barrier(Barrier { agent: self.agent.clone() }));
@@ -150,19 +223,27 @@ impl Barriers {
                 position
             }
         };
-        match self.replica.resolved(position).await {
-            Ok(Resolution::Halted(trouble)) => Err(Error::Halted(trouble)),
-            Ok(Resolution::TooManyWaiters) => Err(Error::Busy),
-            Ok(
-                Resolution::Passed
-                | Resolution::Forgotten
-                | Resolution::Applied { .. }
-                | Resolution::Duplicate { .. }
-                | Resolution::Reused { .. }
-                | Resolution::Void(_)
-                | Resolution::Skipped { .. },
-            ) => Ok(position),
-            Err(_) => Err(Error::Ended),
+        if self.replica.has_keys() {
+            return Ok(Ticket { position, is_passed: false });
         }
+        require_passed(self.replica.passed(position).await)?;
+        Ok(Ticket { position, is_passed: true })
+    }
+}
+
+fn require_passed(resolution: Result<Resolution, replica::Error>) -> Result<(), Error> {
+    match resolution {
+        Ok(Resolution::Halted(trouble)) => Err(Error::Halted(trouble)),
+        Ok(Resolution::TooManyWaiters) => Err(Error::Busy),
+        Ok(
+            Resolution::Passed
+            | Resolution::Forgotten
+            | Resolution::Applied { .. }
+            | Resolution::Duplicate { .. }
+            | Resolution::Reused { .. }
+            | Resolution::Void(_)
+            | Resolution::Skipped { .. },
+        ) => Ok(()),
+        Err(_) => Err(Error::Ended),
     }
 }

@@ -270,7 +270,7 @@ impl Checkpointer {
     /// Wakes the waiters for an entry beyond the checkpoint. The journal must have its outcome.
     pub(super) fn publish_early(&self, position: Position, result: ApplyResult) -> Result<(), Error> {
         let resolved = resolution(position, result, |of| self.state.journal.result(of))?;
-        self.state.status.waiters.resolve_early(position, resolved);
+        self.state.status.waiters.resolve_early(position, resolved, None);
         Ok(())
     }
 

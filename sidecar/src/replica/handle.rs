@@ -59,6 +59,10 @@ impl Handle {
     /// If the journal cannot be read.
     pub async fn known(&self, identity: &Identity) -> Result<Option<KnownCommand>, Error> {
         let key = IdentityKey::of(identity);
+        // These come first, because a command moves from there to the window.
+        if let Some(early) = self.state.status.waiters.early_command(&key) {
+            return Ok(Some(early));
+        }
         // The in-memory filter rules out most commands, which is cheaper than waking another thread.
         if !self.state.journal.may_contain(&key) {
             return Ok(None);
@@ -125,6 +129,11 @@ impl Handle {
     /// Whether the class's commands may overlap at the replica's position.
     pub(crate) fn has_keys(&self) -> bool {
         self.settings().is_some_and(|settings| settings.class.extensions.concurrency.is_some())
+    }
+
+    /// The key of a read, by the settings at the replica's position.
+    pub(crate) fn key_of_read(&self, target: &str, headers: &http::HeaderMap) -> Option<Key> {
+        self.settings()?.class.extensions.concurrency.as_ref()?.key_of_read(target, headers)
     }
 
     async fn wait(&self, position: Position, until: Until) -> Result<Resolution, Error> {
@@ -277,6 +286,12 @@ impl Handle {
     /// How long the oldest current command has been in delivery, including retries.
     pub(crate) fn delivering_for(&self) -> Option<Duration> {
         self.state.status.read().delivery.since().map(|since| since.elapsed())
+    }
+
+    /// The number of commands in delivery, including those between attempts. A batch counts as one.
+    pub(crate) fn commands_in_flight(&self) -> usize {
+        let delivery = &self.state.status.read().delivery;
+        delivery.lanes.len() + usize::from(delivery.since.is_some())
     }
 
     /// Tracks a pass-through request until the guard is dropped, so that a busy application is not reported

@@ -1,13 +1,15 @@
 //! Tracks the callers that wait for a position, and wakes them as the replica advances.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
+use decree_wire::command::Fingerprint;
 use decree_wire::heartbeat::Trouble;
 use decree_wire::position::Position;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
-use super::resolution::Resolution;
+use super::core::identity::IdentityKey;
+use super::resolution::{KnownCommand, Resolution};
 
 /// Maximum number of waiters. Further ones are rejected immediately.
 const MAX_WAITERS: usize = 10_000;
@@ -27,7 +29,9 @@ struct State {
     halted: Option<Trouble>,
     waiting: BTreeMap<Position, Vec<(Until, oneshot::Sender<Resolution>)>>,
     /// The results beyond the watermark. The core's queue bounds them.
-    early: BTreeMap<Position, Resolution>,
+    early: BTreeMap<Position, (Resolution, Option<IdentityKey>)>,
+    /// The commands among them. The deduplication window does not have those yet.
+    early_commands: HashMap<IdentityKey, (Position, Fingerprint)>,
     count: usize,
     /// In order of position.
     recent: VecDeque<(Position, Resolution)>,
@@ -73,7 +77,7 @@ impl Waiters {
                 Wait::Ready(resolution.clone())
             });
         }
-        if let Some(early) = state.early.get(&position).filter(|_| until == Until::Resolved) {
+        if let Some((early, _)) = state.early.get(&position).filter(|_| until == Until::Resolved) {
             return Wait::Ready(early.clone());
         }
         if let Some(trouble) = &state.halted {
@@ -98,9 +102,12 @@ impl Waiters {
         if watermarks.next < state.watermarks.next {
             state.recent.clear();
             state.early.clear();
+            state.early_commands.clear();
         }
         while let Some(passed) = state.early.first_entry().filter(|first| *first.key() < watermarks.next) {
-            passed.remove();
+            if let (_, Some(key)) = passed.remove() {
+                state.early_commands.remove(&key);
+            }
         }
         state.watermarks = watermarks;
         while let Some(first) = state.waiting.first_entry().filter(|first| *first.key() < watermarks.next) {
@@ -121,15 +128,29 @@ impl Waiters {
         }
     }
 
-    pub(super) fn resolve_early(&self, position: Position, resolution: Resolution) {
-        let State { waiting, count, early, .. } = &mut *self.state();
+    pub(super) fn resolve_early(
+        &self,
+        position: Position,
+        resolution: Resolution,
+        command: Option<(IdentityKey, Fingerprint)>,
+    ) {
+        let State { waiting, count, early, early_commands, .. } = &mut *self.state();
         if let Some(senders) = waiting.get_mut(&position) {
             for (_, sender) in senders.extract_if(.., |(until, _)| *until == Until::Resolved) {
                 *count -= 1;
                 let _ = sender.send(resolution.clone());
             }
         }
-        early.insert(position, resolution);
+        early.insert(position, (resolution, command.map(|(key, _)| key)));
+        early_commands.extend(command.map(|(key, fingerprint)| (key, (position, fingerprint))));
+    }
+
+    /// Looks up a command that has finished beyond the watermark.
+    pub(super) fn early_command(&self, key: &IdentityKey) -> Option<KnownCommand> {
+        let state = self.state();
+        let &(position, fingerprint) = state.early_commands.get(key)?;
+        let (Resolution::Applied { outcome }, _) = state.early.get(&position)? else { return None };
+        Some(KnownCommand { position, fingerprint, outcome: Some(outcome.clone()), skipped: false })
     }
 
     pub(super) fn halt(&self, trouble: &Trouble) {

@@ -18,6 +18,7 @@ use crate::agent::shutdown::Phase;
 use crate::agent::status::{self, Status};
 use crate::backend::raft::member::LocalMember;
 use crate::server::problem::Problem;
+use crate::telemetry::metrics::register_in_flight;
 
 mod startup_probe;
 
@@ -83,6 +84,7 @@ async fn metrics(State(agent): State<Agent>) -> impl IntoResponse {
     let group = agent.member().and_then(LocalMember::log).map(|log| log.view());
     let text =
         agent.metrics().encode_with(&engine, &class, agent.progress().as_ref(), group.as_ref(), |registry| {
+            agent.engine().iter().for_each(|engine| register_in_flight(registry, &engine.replica));
             agent.features().crdts.register_metrics(registry);
             agent.features().events.register_metrics(registry);
             agent.features().snapshots.register_metrics(registry);

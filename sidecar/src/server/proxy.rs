@@ -212,13 +212,19 @@ impl Proxy {
         let engine = self.agent.require_engine()?;
         let before = rebuilds(&engine);
         let mut to = require_serving(&engine).and_then(|()| destination(&engine));
+        let mut prefix = None;
         if reads == Reads::Barrier && to.is_ok() {
-            let passed = Box::pin(engine.barriers.wait(prefer::timeout(&parts.headers))).await;
+            let passed =
+                Box::pin(engine.barriers.wait_for_read(&parts, prefer::timeout(&parts.headers))).await;
             // The application may have restarted during the wait.
-            to = passed.map_err(Problem::from).and_then(|_| destination(&engine));
+            to = passed.map_err(Problem::from).and_then(|guard| {
+                prefix = guard;
+                destination(&engine)
+            });
         }
         let tunnel = self.tunnels.reserve(&mut parts)?;
         if self.relay.takes(&parts) {
+            drop(prefix);
             let mut response = Box::pin(self.relay.pass(parts, body, &self.budget)).await?;
             if let Some(tunnel) = tunnel {
                 // The active agent closes it when it stops serving.
@@ -239,6 +245,8 @@ impl Proxy {
             Err(problem) => return Err(problem),
         };
         pending_request.responded();
+        // A body may never end, and would keep commands from overlapping.
+        drop(prefix);
         if let Some(((method, uri), rules)) =
             write.zip(missed_rules).filter(|_| response.status().is_success())
         {

@@ -14,7 +14,7 @@ use prometheus_client::registry::Registry;
 use crate::backend::raft::metrics::MemberMetrics;
 use crate::backend::raft::peers::rejection::{ByReason, Refusals};
 use crate::backend::raft::view::View;
-use crate::replica::Progress;
+use crate::replica::{self, Progress};
 
 pub mod timed;
 
@@ -226,6 +226,11 @@ fn one_hot<T: PartialEq>(
         family.get_or_create(&[(name, label)]).set(i64::from(*current == other));
     }
     family
+}
+
+pub(crate) fn register_in_flight(registry: &mut Registry, replica: &replica::Handle) {
+    let gauge = unsigned_gauge(replica.commands_in_flight() as u64);
+    registry.register("decree_commands_in_flight", "Commands that are being delivered", gauge);
 }
 
 /// Registers the replica's metrics. Unknown values are omitted, not reported as zero.

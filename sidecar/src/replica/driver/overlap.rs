@@ -17,7 +17,8 @@ use crate::app::Outcome;
 use crate::replica::core::decision::Decided;
 use crate::replica::delivery::{Ended, Lane};
 use crate::replica::halt::{Halt, POLL_INTERVAL};
-use crate::replica::schema::{ApplyResult, EarlyResult};
+use crate::replica::resolution::Resolution;
+use crate::replica::schema::EarlyResult;
 
 type Delivery = BoxFuture<'static, (Lane, Arc<Decided>, Ended)>;
 
@@ -187,7 +188,8 @@ impl Driver<'_> {
                 &outcome,
                 head.is_some_and(|head| entry.position() >= head),
             );
-            context.checkpointer.publish_early(entry.position(), ApplyResult::Applied(outcome))?;
+            let applied = Resolution::Applied { outcome };
+            context.state.status.waiters.resolve_early(entry.position(), applied, entry.window_row());
         }
         Ok(())
     }

@@ -1,4 +1,6 @@
 //! `POST /v1/barrier`: returns 204 once this agent has applied everything committed before the request.
+//!
+//! The sidecar does not see the read that follows, so commands with keys keep overlapping during it.
 
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
