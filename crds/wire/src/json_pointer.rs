@@ -1,4 +1,15 @@
 //! JSON pointers (RFC 6901) into a client's body, and the member names that an application's parser may confuse.
+//!
+//! Replicas find [keys](crate::key) with this module, so changing it needs a new protocol level.
+
+use std::collections::HashSet;
+use std::fmt;
+
+use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde_json::value::RawValue;
+
+/// An object with more members is not searched. This bounds the memory for finding duplicates.
+const MAX_MEMBERS: usize = 1024;
 
 /// The unescaped segments of a JSON pointer.
 pub fn segments(pointer: &str) -> impl Iterator<Item = String> {
@@ -10,4 +21,51 @@ pub fn segments(pointer: &str) -> impl Iterator<Item = String> {
 #[must_use]
 pub fn fold(name: &str) -> String {
     name.split('\0').next().unwrap_or_default().to_uppercase().to_lowercase()
+}
+
+/// Parses a body that is exactly one JSON object. An array may be a batch of requests.
+#[must_use]
+pub fn parse_object(body: &[u8]) -> Option<&RawValue> {
+    serde_json::from_slice(body).ok().filter(|document: &&RawValue| document.get().starts_with('{'))
+}
+
+/// The value at `pointer`. Returns `None` if an object on the way has members that some parser takes for duplicates.
+#[must_use]
+pub fn value_at<'a>(document: &'a RawValue, pointer: &str) -> Option<&'a RawValue> {
+    let mut value = document;
+    for segment in segments(pointer) {
+        value = serde_json::Deserializer::from_str(value.get()).deserialize_any(Child(&segment)).ok()??;
+    }
+    Some(value)
+}
+
+/// Selects a member of an object or an element of an array, without parsing it.
+struct Child<'a>(&'a str);
+
+impl<'de> Visitor<'de> for Child<'_> {
+    type Value = Option<&'de RawValue>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object or an array")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Self::Value, A::Error> {
+        let (mut names, mut found) = (HashSet::new(), None);
+        while let Some((name, value)) = members.next_entry::<String, &RawValue>()? {
+            if !names.insert(fold(&name)) || names.len() > MAX_MEMBERS {
+                return Err(A::Error::custom("ambiguous members"));
+            }
+            found = found.or((name == self.0).then_some(value));
+        }
+        Ok(found)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Self::Value, A::Error> {
+        let (wanted, mut index, mut found) = (self.0.parse::<usize>().ok(), 0, None);
+        while let Some(value) = elements.next_element()? {
+            found = found.or((Some(index) == wanted).then_some(value));
+            index += 1;
+        }
+        Ok(found)
+    }
 }

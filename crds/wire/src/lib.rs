@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | Client to sidecar (HTTP) | [`proposal`], [`command`], [`attributes`], [`path`], [`pattern`], [`json_pointer`] |
 //! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`position`], [`crdt`], [`schedule`], [`snapshot`], [`origin`] |
-//! | Sidecar to application (HTTP) | [`delivery`], [`hook`], [`entropy`], [`digest_ignore`], [`json_order`], [`validity`] |
+//! | Sidecar to application (HTTP) | [`delivery`], [`key`], [`hook`], [`entropy`], [`digest_ignore`], [`json_order`], [`validity`] |
 //! | Operator to sidecar (Secret, pod spec) | [`document`], [`pod`], [`probe`] |
 //! | Sidecar to operator | [`heartbeat`], [`comparison`], [`issuance`] |
 //! | Raft group management (mutual TLS) | [`member`], [`group`], [`ancestor`], [`identity`] |
@@ -29,6 +29,7 @@ pub mod identity;
 pub mod issuance;
 pub mod json_order;
 pub mod json_pointer;
+pub mod key;
 pub mod member;
 pub mod origin;
 pub mod path;
@@ -49,4 +50,4 @@ pub mod validity;
 /// The newest format of configurations, records and heartbeats that this build reads and writes.
 ///
 /// Sidecars report their level in heartbeats. Nothing is written above the lowest level of any live agent.
-pub const PROTOCOL_LEVEL: u32 = 12;
+pub const PROTOCOL_LEVEL: u32 = 13;

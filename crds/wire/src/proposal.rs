@@ -14,7 +14,7 @@ use crate::command::Command;
 use crate::record::MAX_ID;
 
 /// The media type of one structured-mode CloudEvent in JSON.
-const STRUCTURED: &str = "application/cloudevents+json";
+pub(crate) const STRUCTURED: &str = "application/cloudevents+json";
 
 // Header names looked up in every request are static, because parsing a name costs more than the lookup.
 static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static(attributes::header::IDEMPOTENCY_KEY);

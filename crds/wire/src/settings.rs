@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::entropy::EntropyKey;
+use crate::key::Concurrency;
 use crate::origin::Origin;
 use crate::position::{EngineName, Position};
 use crate::schedule::Schedule;
@@ -47,6 +48,8 @@ pub const STATE_IGNORE_LEVEL: u32 = 11;
 pub const NORMALIZED_CALLS_LEVEL: u32 = 11;
 /// The protocol level that adds [`ClassExtensions::handover`].
 pub const HANDOVER_LEVEL: u32 = 12;
+/// The protocol level that adds [`ClassExtensions::concurrency`].
+pub const CONCURRENCY_LEVEL: u32 = 13;
 
 /// The value of a `settings` control entry.
 ///
@@ -332,6 +335,9 @@ pub struct ClassExtensions {
     /// Only the [active revision](crate::rollout) applies commands. Needs [`HANDOVER_LEVEL`].
     #[serde(skip_serializing_if = "is_false")]
     pub handover: bool,
+    /// Set if commands with different [keys](crate::key) overlap. Needs [`CONCURRENCY_LEVEL`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub concurrency: Option<Concurrency>,
     /// See [`EngineSettings`]. Needs [`IMPORT_MARK_LEVEL`].
     #[serde(skip_serializing_if = "is_false")]
     pub imports: bool,
@@ -375,6 +381,9 @@ impl ClassSettings {
         self.extensions.ignore_field_order &= level >= FIELD_ORDER_LEVEL;
         self.extensions.imports &= level >= IMPORT_MARK_LEVEL;
         self.extensions.handover &= level >= HANDOVER_LEVEL;
+        if level < CONCURRENCY_LEVEL {
+            self.extensions.concurrency = None;
+        }
         if level < STATE_IGNORE_LEVEL {
             self.extensions.state_ignore.clear();
         }

@@ -6,8 +6,8 @@ use crate::group::{Durability, Genesis};
 use crate::hook::{GENERATOR, newest_generator};
 use crate::position::Incarnation;
 use crate::settings::{
-    ATTRIBUTES_LEVEL, DETERMINISTIC_LEVEL, EngineSettings, FIELD_ORDER_LEVEL, HANDOVER_LEVEL,
-    READ_ONLY_LEVEL, RECORDING_LEVEL, SCHEDULES_LEVEL, STATE_IGNORE_LEVEL, Settings,
+    ATTRIBUTES_LEVEL, CONCURRENCY_LEVEL, DETERMINISTIC_LEVEL, EngineSettings, FIELD_ORDER_LEVEL,
+    HANDOVER_LEVEL, READ_ONLY_LEVEL, RECORDING_LEVEL, SCHEDULES_LEVEL, STATE_IGNORE_LEVEL, Settings,
 };
 
 /// Configuration of the Raft group formed by the engine's sidecars.
@@ -190,6 +190,11 @@ impl Group {
                 settings.level() >= HANDOVER_LEVEL
                     || settings.classes.values().all(|class| !class.extensions.handover),
                 "handover requires group.fixed.settings.level 12",
+            );
+            check(
+                settings.level() >= CONCURRENCY_LEVEL
+                    || settings.classes.values().all(|class| class.extensions.concurrency.is_none()),
+                "concurrency requires group.fixed.settings.level 13",
             );
             check(
                 settings.level() >= RECORDING_LEVEL

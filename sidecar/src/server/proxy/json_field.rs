@@ -1,58 +1,12 @@
 //! Finds a string in a client's JSON document, unless the application's parser might find something else there.
 
-use std::collections::HashSet;
-use std::fmt;
-
-use decree_wire::json_pointer::{fold, segments};
-use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor};
+pub(super) use decree_wire::json_pointer::parse_object as parse;
+use decree_wire::json_pointer::value_at;
 use serde_json::value::RawValue;
-
-/// An object with more members is not searched. This bounds the memory for finding duplicates.
-const MAX_MEMBERS: usize = 1024;
-
-/// Parses a body that is exactly one JSON object. An array may be a batch of requests.
-pub(super) fn parse(body: &[u8]) -> Option<&RawValue> {
-    serde_json::from_slice(body).ok().filter(|document: &&RawValue| document.get().starts_with('{'))
-}
 
 /// The string at `pointer`. Returns `None` if an object on the way has members that some parser takes for duplicates.
 pub(super) fn string_at(document: &RawValue, pointer: &str) -> Option<String> {
-    let mut value = document;
-    for segment in segments(pointer) {
-        value = serde_json::Deserializer::from_str(value.get()).deserialize_any(Child(&segment)).ok()??;
-    }
-    serde_json::from_str(value.get()).ok()
-}
-
-/// Selects a member of an object or an element of an array, without parsing it.
-struct Child<'a>(&'a str);
-
-impl<'de> Visitor<'de> for Child<'_> {
-    type Value = Option<&'de RawValue>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object or an array")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Self::Value, A::Error> {
-        let (mut names, mut found) = (HashSet::new(), None);
-        while let Some((name, value)) = members.next_entry::<String, &RawValue>()? {
-            if !names.insert(fold(&name)) || names.len() > MAX_MEMBERS {
-                return Err(A::Error::custom("ambiguous members"));
-            }
-            found = found.or((name == self.0).then_some(value));
-        }
-        Ok(found)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Self::Value, A::Error> {
-        let (wanted, mut index, mut found) = (self.0.parse::<usize>().ok(), 0, None);
-        while let Some(value) = elements.next_element()? {
-            found = found.or((Some(index) == wanted).then_some(value));
-            index += 1;
-        }
-        Ok(found)
-    }
+    serde_json::from_str(value_at(document, pointer)?.get()).ok()
 }
 
 #[cfg(test)]
@@ -102,7 +56,7 @@ mod tests {
 
     #[test]
     fn a_very_wide_object_is_not_searched_and_deep_nesting_is_harmless() {
-        let members: Vec<_> = (0..MAX_MEMBERS).map(|n| format!("\"{n}\": 0,")).collect();
+        let members: Vec<_> = (0..1024).map(|n| format!("\"{n}\": 0,")).collect();
         assert_eq!(find(format!("{{{}\"method\": \"list\"}}", members.concat()), "/method"), None);
         let nested =
             format!("{{\"a\": {}{}, \"method\": \"list\"}}", "[".repeat(100_000), "]".repeat(100_000));
