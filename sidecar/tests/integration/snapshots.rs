@@ -7,6 +7,7 @@ mod fixture;
 mod handover;
 mod history;
 mod init_container;
+mod keys;
 mod relocation;
 mod retention;
 mod store_app;

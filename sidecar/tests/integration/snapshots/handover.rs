@@ -12,6 +12,7 @@ use decree_wire::settings::HANDOVER_LEVEL;
 use serde_json::{Value, json};
 
 use super::fixture::{Stores, enable, endpoints};
+use super::keys::enable_keys;
 use crate::support::client::{TestResponse, request, until};
 use crate::support::member::settings;
 use crate::support::model::Model;
@@ -206,6 +207,28 @@ fn a_write_that_waited_is_enriched_once_and_its_response_is_streamed() {
     // The stream never ends by itself, so a recorded outcome would have this header.
     assert!(head[0].contains("200") && !head.concat().contains("decree-stream-stopped"), "{head:?}");
     assert!(lines.any(|line| line == format!("data: {}", OFFSET + 2)));
+}
+
+#[test]
+fn a_handover_waits_for_the_commands_in_flight_and_keeps_early_results() {
+    let stores = prepare(enable_keys).with_standby();
+    stores.hold_commands(true);
+    stores.send_blocked("POST", ("a", "a"), "slow");
+    stores.append_once(0, "b");
+    stores.want("new", 2);
+    until("the handover begins", || stores.rollout(0)["incoming"] == "new");
+    assert!((0..3).all(|n| stores.app(n).state.transfers.load(SeqCst) == 0));
+    (0..NEW).for_each(|n| stores.app(n).state.holds_commands.store(false, SeqCst));
+    stores.until_handed_over();
+    stores.assert_duplicate(0, "b");
+
+    let proxy = stores.proxy(0);
+    let slow = spawn(move || request(proxy, "POST", "/data/a", &[], "slow"));
+    until("the new revision has the command", || stores.app(NEW).state.commands.load(SeqCst) == 1);
+    assert_eq!(stores.send(0, "POST", ("b-2", "b"), "y").body, (OFFSET + 2).to_string());
+    stores.hold_commands(false);
+    assert_eq!(slow.join().unwrap().status, 200);
+    assert_eq!(json!(stores.app(NEW).data()), json!({"a": "slowslow", "b": "xy"}));
 }
 
 #[test]

@@ -34,6 +34,11 @@ pub(super) struct AppState {
     pub(super) hangs: AtomicBool,
     /// Delays the response to an import until it is cleared.
     pub(super) holds_imports: AtomicBool,
+    /// Until it is cleared, an append of `slow` gets no response, and `POST /data/poison` gets 429.
+    pub(super) holds_commands: AtomicBool,
+    /// Delays `GET /state` until it is cleared.
+    pub(super) holds_reads: AtomicBool,
+    pub(super) reads: AtomicUsize,
     pub(super) fails_imports: AtomicBool,
     /// Makes `POST /data/poison` succeed.
     pub(super) is_fixed: AtomicBool,
@@ -52,11 +57,11 @@ impl StoreApp {
         });
         let state = Arc::new(AppState { data: Mutex::new(data.collect()), folder, ..AppState::default() });
         let router = Router::new()
-            .route("/data/{key}", put(replace).post(append).delete(remove))
+            .route("/data/{key}", put(replace).post(append).delete(remove).get(read))
             .route("/data/guarded", put(guarded))
             .route("/data/poison", post(poison))
             .route("/data/stream", post(subscribe))
-            .route("/state", get(async |State(app): State<Arc<AppState>>| Json(app.data.lock().clone())))
+            .route("/state", get(read_all))
             .route("/snapshot", get(save))
             .route("/restore", post(load))
             .layer(DefaultBodyLimit::disable())
@@ -93,7 +98,27 @@ async fn replace(State(app): State<Arc<AppState>>, Path(key): Path<String>, body
 }
 
 async fn append(State(app): State<Arc<AppState>>, Path(key): Path<String>, body: String) -> String {
-    app.respond(app.update(key, |value| value.push_str(&body))).await
+    let length = app.update(key, |value| value.push_str(&body));
+    if body == "slow" {
+        until_cleared(&app.holds_commands).await;
+    }
+    app.respond(length).await
+}
+
+async fn read(State(app): State<Arc<AppState>>, Path(key): Path<String>) -> String {
+    app.data.lock().get(&key).cloned().unwrap_or_default()
+}
+
+async fn read_all(State(app): State<Arc<AppState>>) -> Json<Data> {
+    app.reads.fetch_add(1, SeqCst);
+    until_cleared(&app.holds_reads).await;
+    Json(app.data.lock().clone())
+}
+
+async fn until_cleared(flag: &AtomicBool) {
+    while flag.load(SeqCst) {
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
 }
 
 async fn remove(State(app): State<Arc<AppState>>, Path(key): Path<String>) -> StatusCode {
@@ -106,6 +131,9 @@ async fn guarded(State(app): State<Arc<AppState>>) -> StatusCode {
 }
 
 async fn poison(State(app): State<Arc<AppState>>, body: String) -> Result<String, StatusCode> {
+    if app.holds_commands.load(SeqCst) {
+        return Err(StatusCode::TOO_MANY_REQUESTS);
+    }
     if !app.is_fixed.load(SeqCst) {
         return Err(StatusCode::SERVICE_UNAVAILABLE);
     }
@@ -139,8 +167,6 @@ async fn load(State(app): State<Arc<AppState>>, Json(loaded): Json<Data>) -> Sta
         app.data.lock().entry(key).or_default().push_str(&value);
     }
     app.transfers.fetch_add(1, SeqCst);
-    while app.holds_imports.load(SeqCst) {
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
+    until_cleared(&app.holds_imports).await;
     app.respond(if app.fails_imports.load(SeqCst) { StatusCode::BAD_REQUEST } else { StatusCode::OK }).await
 }

@@ -1,0 +1,228 @@
+//! Commands with keys. A `POST` to the key-value application has its path as the key, and a `PUT` has none.
+
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::thread::{scope, spawn};
+
+use decree_wire::document::Document;
+use decree_wire::key::{Concurrency, KeyRule, KeySource};
+use decree_wire::settings::CONCURRENCY_LEVEL;
+use serde_json::{Value, json};
+
+use super::fixture::{Stores, enable, endpoints};
+use crate::support::client::{TestResponse, request, until};
+
+const BARRIER: (&str, &str) = ("decree-read", "barrier");
+/// For a request that cannot finish until the test releases another.
+const GIVE_UP: (&str, &str) = ("prefer", "wait=1");
+
+pub(super) fn enable_keys(document: &mut Document) {
+    let mut concurrency = Concurrency::new(8);
+    concurrency.rules = vec![KeyRule::new(vec!["POST".into()], "/data/".into(), Some(KeySource::Segment(2)))];
+    let settings = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings;
+    settings.level = Some(CONCURRENCY_LEVEL);
+    let class = settings.classes.get_mut("a").unwrap();
+    (class.extensions.concurrency, class.max_attempts) = (Some(concurrency), 2);
+}
+
+/// Running members whose applications hold slow commands.
+fn holding(count: usize) -> Stores {
+    let stores = Stores::new(count, enable_keys).running();
+    stores.hold_commands(true);
+    stores
+}
+
+impl Stores {
+    pub(super) fn hold_commands(&self, holds: bool) {
+        self.apps.iter().flatten().for_each(|app| app.state.holds_commands.store(holds, SeqCst));
+    }
+
+    /// Commits a command through member 0, and checks that it does not finish. Returns its position.
+    pub(super) fn send_blocked(&self, method: &str, (id, key): (&str, &str), body: &str) -> u64 {
+        let (proxy, path) = (self.members.all[0].proxy(), format!("/data/{key}"));
+        until("the command is committed", || {
+            let response = request(proxy, method, &path, &[("ce-id", id), GIVE_UP], body);
+            assert!(matches!(response.status, 503 | 504), "{response:?}");
+            self.look_up(0, id)["state"] == "ordered"
+        });
+        self.look_up(0, id)["position"].as_u64().unwrap()
+    }
+
+    /// Makes the first append to `key`, with the key as its ID.
+    pub(super) fn append_once(&self, n: usize, key: &str) -> TestResponse {
+        let response = self.send(n, "POST", (key, key), "x");
+        assert_eq!(response.body, "1", "{response:?}");
+        response
+    }
+
+    pub(super) fn assert_duplicate(&self, n: usize, key: &str) {
+        assert_eq!(self.append_once(n, key).header("decree-duplicate"), Some("true"));
+    }
+
+    fn look_up(&self, n: usize, id: &str) -> Value {
+        self.members.all[n].call("GET", &format!("/v1/commands/{id}"), "").json()
+    }
+
+    fn until_data(&mut self, expected: Value) {
+        self.expected = serde_json::from_value(expected).unwrap();
+        self.until_equal();
+    }
+
+    fn until_in_flight(&self, count: usize) {
+        let matches = |line: &str| {
+            line.starts_with("decree_commands_in_flight") && line.ends_with(&format!(" {count}"))
+        };
+        until("the commands are in flight", || self.members.all[0].metrics().lines().any(matches));
+    }
+}
+
+#[test]
+fn a_command_waits_only_for_its_own_key_and_one_without_a_key_runs_alone() {
+    let mut stores = holding(3);
+    stores.send_blocked("POST", ("a-1", "a"), "slow");
+    stores.send_blocked("POST", ("a-2", "a"), "er");
+    stores.send_blocked("POST", ("b-1", "b"), "slow");
+    stores.append_once(0, "c");
+    stores.send_blocked("PUT", ("d-1", "d"), "alone");
+    stores.send_blocked("POST", ("e-1", "e"), "after");
+    stores.until_in_flight(2);
+    stores.until_data(json!({"a": "slow", "b": "slow", "c": "x"}));
+    stores.hold_commands(false);
+    stores.until_data(json!({"a": "slower", "b": "slow", "c": "x", "d": "alone", "e": "after"}));
+    stores.until_in_flight(0);
+}
+
+#[test]
+fn every_agent_knows_an_early_result_by_its_id() {
+    let mut stores = holding(3);
+    let slow = stores.send_blocked("POST", ("a", "a"), "slow");
+    stores.append_once(0, "b");
+    for (n, member) in stores.members.all.iter().enumerate() {
+        until("the lookup has the outcome", || stores.look_up(n, "b")["outcome"]["status"] == 200);
+        stores.assert_duplicate(n, "b");
+        assert_eq!(request(member.proxy(), "POST", "/data/b", &[("ce-id", "b")], "other").status, 409);
+        assert!(member.status()["replica"]["position"].as_u64() < Some(slow));
+    }
+    let retry = request(stores.members.all[1].proxy(), "POST", "/data/a", &[("ce-id", "a"), GIVE_UP], "slow");
+    assert_eq!(retry.status, 504, "a retry waits for its original");
+    stores.hold_commands(false);
+    assert_eq!(stores.send(1, "POST", ("a", "a"), "slow").body, "4");
+    stores.until_data(json!({"a": "slow", "b": "x"}));
+}
+
+#[test]
+fn a_stopped_sidecar_does_not_deliver_an_early_result_again() {
+    let mut stores = holding(1);
+    stores.send_blocked("POST", ("refused", "poison"), "x");
+    stores.append_once(0, "b");
+    stores.members.all[0].terminate();
+    stores.members.all[0].start();
+    stores.app(0).state.is_fixed.store(true, SeqCst);
+    stores.hold_commands(false);
+    stores.members.until_ready();
+    stores.assert_duplicate(0, "b");
+    assert_eq!(json!(stores.app(0).data()), json!({"poison": "x", "b": "x"}));
+}
+
+#[test]
+fn a_sidecar_that_is_killed_with_commands_in_flight_rebuilds_its_application() {
+    let mut stores = holding(1);
+    stores.send_blocked("POST", ("a", "a"), "slow");
+    stores.send_blocked("POST", ("b", "b"), "slow");
+    stores.append_once(0, "c");
+    let expected = json!({"a": "slow", "b": "slow", "c": "x"});
+    stores.until_data(expected.clone());
+    stores.members.all[0].kill();
+    stores.members.all[0].start();
+    until("the state is in doubt", || {
+        stores.members.all[0].status()["replica"]["callsFor"] == "ContainerRestart"
+    });
+    assert_eq!(stores.app(0).state.commands.load(SeqCst), 3);
+    stores.until_data(expected);
+    stores.assert_duplicate(0, "c");
+}
+
+#[test]
+fn a_barrier_read_with_a_key_waits_for_no_other_key_and_no_other_reader() {
+    let stores = holding(1);
+    stores.send_blocked("POST", ("a", "a"), "slow");
+    stores.append_once(0, "b");
+    let (proxy, api) = (stores.members.all[0].proxy(), stores.members.all[0].api());
+    let whole = spawn(move || request(proxy, "GET", "/state", &[BARRIER], ""));
+    assert_eq!(request(proxy, "GET", "/data/a", &[BARRIER, GIVE_UP], "").status, 504);
+    assert_eq!(request(api, "POST", "/v1/barrier", &[GIVE_UP], "").status, 504);
+    assert_eq!(request(proxy, "GET", "/data/b", &[BARRIER], "").body, "x");
+    assert!(!whole.is_finished());
+    stores.hold_commands(false);
+    assert_eq!(whole.join().unwrap().json(), json!({"a": "slow", "b": "x"}));
+    assert_eq!(request(api, "POST", "/v1/barrier", &[], "").status, 204);
+}
+
+#[test]
+fn no_command_overtakes_another_during_a_barrier_read_without_a_key() {
+    let stores = holding(1);
+    stores.append_once(0, "first");
+    let (proxy, app) = (stores.members.all[0].proxy(), &stores.app(0).state);
+    app.holds_reads.store(true, SeqCst);
+    let read = spawn(move || request(proxy, "GET", "/state", &[BARRIER], ""));
+    until("the application has the read", || app.reads.load(SeqCst) == 1);
+    stores.send_blocked("POST", ("refused", "poison"), "x");
+    stores.send_blocked("POST", ("b", "b"), "x");
+    app.holds_reads.store(false, SeqCst);
+    assert_eq!(read.join().unwrap().json(), json!({"first": "x"}));
+    stores.assert_duplicate(0, "b");
+}
+
+#[test]
+fn a_snapshot_among_overlapping_commands_restores_each_of_them_once() {
+    let configure = |document: &mut Document| {
+        enable(document, 40, &endpoints());
+        enable_keys(document);
+    };
+    let (mut stores, is_saved) = (Stores::new(3, configure).running(), AtomicBool::new(false));
+    let write = |writer: usize| {
+        let (key, mut value) = (format!("k{writer}"), String::new());
+        while value.is_empty() || !is_saved.load(SeqCst) && value.len() < 10_000 {
+            let part = format!("{},", value.len());
+            value.push_str(&part);
+            let response = stores.send(writer % 3, "POST", (&format!("{key}-{}", value.len()), &key), &part);
+            assert_eq!(response.body, value.len().to_string());
+        }
+        (key, value)
+    };
+    let written = scope(|scope| {
+        let writers: [_; 6] = std::array::from_fn(|writer| scope.spawn(move || write(writer)));
+        until("a snapshot", || !stores.kept(2).is_empty());
+        is_saved.store(true, SeqCst);
+        writers.map(|writer| writer.join().unwrap())
+    });
+    stores.expected = written.into();
+    stores.restart_app(2);
+    stores.until_equal();
+    assert!(stores.snapshots(2)["restored"].is_number());
+}
+
+#[test]
+fn a_poison_command_halts_the_class_and_its_skip_keeps_later_results() {
+    let stores = holding(1);
+    let poison = stores.send_blocked("POST", ("poison", "poison"), "x");
+    stores.append_once(0, "b");
+    stores.hold_commands(false);
+    until("the class halts", || stores.has_trouble(0, "Poisoned"));
+    assert_eq!(stores.look_up(0, "b")["state"], "applied");
+    stores.members.all[0].extend("skips", json!({"skipped": [{"log": "first", "position": poison}]}));
+    stores.append_once(0, "c");
+    stores.assert_duplicate(0, "b");
+    assert_eq!(stores.look_up(0, "poison")["state"], "skipped");
+    assert_eq!(json!(stores.app(0).data()), json!({"b": "x", "c": "x"}));
+}
+
+#[test]
+fn skipping_an_early_result_rebuilds_the_application_without_it() {
+    let mut stores = holding(1);
+    stores.send_blocked("POST", ("a", "a"), "slow");
+    let early: u64 = stores.append_once(0, "b").header("decree-position").unwrap().parse().unwrap();
+    stores.members.all[0].extend("skips", json!({"skipped": [{"log": "first", "position": early}]}));
+    stores.hold_commands(false);
+    stores.until_data(json!({"a": "slow"}));
+    until("the result is gone", || stores.look_up(0, "b")["state"] == "skipped");
+}
