@@ -177,6 +177,7 @@ impl Replica {
             revisions: recovered.revisions,
             replay_origin: None,
             volume: None,
+            order_file: None,
         };
         Ok((Self { context, monitor }, handle))
     }
@@ -240,6 +241,12 @@ impl Replica {
     /// Makes the replica write its outcomes to a file, if `decree replay` asks for that.
     pub(crate) fn with_backtest(mut self, backtest: Option<(Backtest, Arc<CallBudget>)>) -> Self {
         self.context.observers.outcome_file.backtest = backtest;
+        self
+    }
+
+    /// Makes the replica reorder commands with different keys, if there is a file in which to list them.
+    pub(crate) fn with_reordering(mut self, order_file: Option<std::path::PathBuf>) -> Self {
+        self.context.order_file = order_file;
         self
     }
 

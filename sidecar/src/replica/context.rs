@@ -1,9 +1,11 @@
 //! The parts of a replica that the driver, the restore and the recovery all work on, and the checks that they share.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::comparison::StateHash;
+use decree_wire::document::backtest::Backtest;
 use decree_wire::document::skips::Place;
 use decree_wire::heartbeat::Trouble;
 use decree_wire::position::Position;
@@ -47,9 +49,15 @@ pub(super) struct Context {
     pub(super) replay_origin: Option<(Position, Option<Position>)>,
     /// The application's snapshot volume, once it is claimed.
     pub(super) volume: Option<Arc<Volume>>,
+    /// Set if the replica reorders commands with different keys.
+    pub(super) order_file: Option<PathBuf>,
 }
 
 impl Context {
+    pub(super) fn backtest(&self) -> Option<&Backtest> {
+        self.observers.outcome_file.backtest.as_ref().map(|(backtest, _)| backtest)
+    }
+
     pub(super) fn set_halted(&self, halted: Option<Halted>) {
         self.halts.update(|halts| halts.halted = halted);
     }

@@ -20,14 +20,17 @@ use super::schema::ApplyResult;
 use crate::log::StoredEntry;
 
 mod overlap;
+mod reorder;
 
 use overlap::Running;
+use reorder::Reorderer;
 
 /// Applies entries for as long as the replica follows the log without a halt.
 pub(super) struct Driver<'a> {
     pub(super) context: &'a mut Context,
     core: Core,
     running: Running,
+    reorderer: Option<Box<Reorderer>>,
     /// Every entry before this position has been appended to the core.
     read_to: Position,
     stop: &'a CancellationToken,
@@ -35,7 +38,8 @@ pub(super) struct Driver<'a> {
 
 impl<'a> Driver<'a> {
     pub(super) fn new(context: &'a mut Context, core: Core, stop: &'a CancellationToken) -> Self {
-        Self { context, core, running: Running::new(stop), read_to: Position(0), stop }
+        let reorderer = context.order_file.as_deref().map(Reorderer::new).map(Box::new);
+        Self { context, core, reorderer, running: Running::new(stop), read_to: Position(0), stop }
     }
 
     /// Processes entries in order. After an error, the checkpoint is at the last one that was recorded.

@@ -167,6 +167,10 @@ impl Waiters {
         self.state().halted = None;
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.state().count == 0
+    }
+
     pub(super) fn watermarks(&self) -> Watermarks {
         self.state().watermarks
     }

@@ -134,6 +134,7 @@ pub async fn run(
         .with_history(agent.pod().name.clone(), checks.accepted.subscribe())
         .with_streams(streams)
         .with_backtest(backtest)
+        .with_reordering(extensions.order_file.clone())
         .with_calls(calls);
     let replica = rollout::attach(&agent, &class, locations.replicate, log.clone(), replica);
 

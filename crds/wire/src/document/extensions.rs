@@ -4,6 +4,7 @@
 //! configuration's level.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -67,6 +68,11 @@ pub struct Extensions {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub live_calls: Option<LiveCalls>,
+    /// Makes the sidecar reorder commands with different keys, and list them in this file as it delivers them. A backtest
+    /// then takes the keys from its own class settings. Set only by `decree dev` and `decree replay`.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub order_file: Option<PathBuf>,
 }
 
 /// How an engine starts from an export.

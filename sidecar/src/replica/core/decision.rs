@@ -9,7 +9,7 @@ use decree_wire::delivery::Place;
 use decree_wire::document::skips::Skips;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::hook::encode_entropy;
-use decree_wire::key::Key;
+use decree_wire::key::{Concurrency, Key};
 use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::settings::{ClassSettings, EngineSettings, NORMALIZED_CALLS_LEVEL, Settings};
 use decree_wire::{ancestor, record, validity};
@@ -202,11 +202,27 @@ impl Decided {
 pub(crate) struct Decider {
     role: Arc<Role>,
     state: LogState,
+    /// The keys that a backtest checks. They replace those of every settings entry.
+    proposed_keys: Option<Concurrency>,
 }
 
 impl Decider {
     pub(crate) fn new(role: Role, state: LogState) -> Self {
-        Self { role: Arc::new(role), state }
+        Self { role: Arc::new(role), state, proposed_keys: None }
+    }
+
+    pub(super) fn propose_keys(&mut self, keys: Option<Concurrency>) {
+        if keys.is_some() {
+            self.proposed_keys = keys;
+            self.adopt(self.state.settings.log.clone());
+        }
+    }
+
+    fn adopt(&mut self, settings: Settings) {
+        self.state.settings = ActiveSettings::new(settings, &self.role.class);
+        if let Some((keys, new)) = self.proposed_keys.as_ref().zip(Arc::get_mut(&mut self.state.settings)) {
+            new.class.extensions.concurrency = Some(keys.clone());
+        }
     }
 
     pub(super) fn log_time(&self) -> i64 {
@@ -271,7 +287,7 @@ impl Decider {
         let (action, new_settings) = match action {
             Action::Settings(adopted) => {
                 self.state.schedules = Arc::new(earlier_schedules.adopt(&adopted, self.state.log_time));
-                self.state.settings = ActiveSettings::new(adopted, &self.role.class);
+                self.adopt(adopted);
                 (Action::Pass, Some(Arc::clone(&self.state.settings)))
             }
             action => (action, None),

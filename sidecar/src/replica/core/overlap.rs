@@ -8,12 +8,12 @@
 //!
 //! Scheduling stops at an entry that needs a quiet point. The core handles that as it does in a class without keys.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use decree_wire::control::Control;
 use decree_wire::entry::Body;
-use decree_wire::key::Key;
+use decree_wire::key::{Concurrency, Key};
 use decree_wire::position::Position;
 use decree_wire::snapshot::Step;
 
@@ -25,28 +25,9 @@ use crate::app::Outcome;
 use crate::replica::diagnosis;
 use crate::replica::schema::{ApplyResult, EarlyResult};
 
-/// How far delivery may run ahead of the oldest unfinished command: in entries, and in their bytes and their outcomes'.
-const MAX_ENTRIES: usize = 16_384;
-const MAX_BYTES: u64 = 32 << 20;
-
-#[derive(Debug, Default)]
-pub(super) struct Overlap {
-    /// The number of entries at the front of the queue that have been scheduled.
-    scheduled: usize,
-    /// The unfinished commands of each key, in log order.
-    keys: HashMap<Key, VecDeque<Arc<Decided>>>,
-    /// The first of each key, unless it is running.
-    ready: BTreeMap<Position, Arc<Decided>>,
-    running: usize,
-    furthest: Position,
-    returned: BTreeSet<Position>,
-    finished: BTreeMap<Position, EarlyResult>,
-    /// The commands that have finished since the last step.
-    fresh: Vec<Arc<Decided>>,
-    /// The positions of duplicates that wait, and of their originals.
-    duplicates: Vec<(Position, Position)>,
-    bytes: u64,
-}
+pub(super) mod state;
+#[cfg(test)]
+mod tests;
 
 /// Whether the application must have finished every earlier command at `entry`, and begun no later one.
 fn needs_quiet_point(entry: &Decided) -> bool {
@@ -60,93 +41,16 @@ fn needs_quiet_point(entry: &Decided) -> bool {
     }
 }
 
-fn size(entry: &Decided) -> u64 {
-    match entry.body() {
-        // It holds a copy of all totals.
-        _ if entry.totals.is_some() => MAX_BYTES / 32,
-        Body::Command(command) => command.payload.len() as u64,
-        Body::Control(Control::Barrier(note)) => note.agent.len() as u64,
-        Body::Control(_) | Body::Void(_) => 0,
-    }
-}
-
-impl Overlap {
-    pub(super) fn has_capacity(&self, entries: usize) -> bool {
-        entries < MAX_ENTRIES && self.bytes < MAX_BYTES
-    }
-
-    pub(super) fn appended(&mut self, entry: &Decided) {
-        self.bytes += size(entry);
-    }
-
-    /// Forgets the entry that has left the front of the queue.
-    pub(super) fn removed(&mut self, entry: &Decided) {
-        (self.scheduled, self.bytes) = (self.scheduled.saturating_sub(1), self.bytes - size(entry));
-        if self.ready.remove(&entry.position()).is_some() {
-            self.returned.remove(&entry.position());
-            self.release_key(entry);
-        }
-    }
-
-    fn schedule(&mut self, entry: &Arc<Decided>) {
-        self.scheduled += 1;
-        if let Action::Duplicate(of) = entry.action {
-            self.duplicates.push((entry.position(), of));
-        } else if let Some(key) = entry.key.filter(|_| !self.finished.contains_key(&entry.position())) {
-            let commands = self.keys.entry(key).or_default();
-            if commands.is_empty() {
-                self.ready.insert(entry.position(), Arc::clone(entry));
-            }
-            commands.push_back(Arc::clone(entry));
-        }
-    }
-
-    fn release_key(&mut self, entry: &Decided) {
-        let Some(key) = entry.key else { return };
-        let commands = self.keys.entry(key).or_default();
-        commands.pop_front();
-        match commands.front() {
-            Some(next) => _ = self.ready.insert(next.position(), Arc::clone(next)),
-            None => _ = self.keys.remove(&key),
-        }
-    }
-
-    fn add_result(&mut self, result: EarlyResult) {
-        (self.bytes, self.furthest) =
-            (self.bytes + result.outcome.size(), self.furthest.max(result.entry.position));
-        self.finished.insert(result.entry.position, result);
-    }
-
-    /// Takes the commands that may start now. `first` is at the front of the queue.
-    fn take_ready(&mut self, first: &Decided, conditions: &Conditions<'_>) -> Vec<Arc<Decided>> {
-        let limit = first.settings.class.extensions.concurrency.as_ref().map_or(0, |own| own.limit as usize);
-        let (Some(from), mut started) = (conditions.overlap_from, Vec::new()) else { return Vec::new() };
-        while self.running < limit
-            && let Some(next) = self.ready.first_entry()
-        {
-            let (position, entry) = (*next.key(), next.get());
-            let is_too_far =
-                self.bytes >= 2 * MAX_BYTES || conditions.overlap_until.is_some_and(|last| position > last);
-            if position < from
-                || is_too_far && position != first.position()
-                || self.returned.contains(&position)
-                || conditions.attempts.is_suspect(position)
-                || conditions.is_skipped(entry)
-                || !conditions.admits(entry)
-            {
-                break;
-            }
-            (self.running, self.furthest) = (self.running + 1, self.furthest.max(position));
-            started.push(next.remove());
-        }
-        started
-    }
-}
-
 impl Core {
     /// Adds the results that an earlier pass got from the same application instance, beyond its checkpoint.
     pub(crate) fn with_early_results(mut self, results: Vec<EarlyResult>) -> Self {
         results.into_iter().for_each(|result| self.overlap.add_result(result));
+        self
+    }
+
+    /// Schedules by these keys, if there are any, instead of the log's.
+    pub(crate) fn with_proposed_keys(mut self, keys: Option<Concurrency>) -> Self {
+        self.decider.propose_keys(keys);
         self
     }
 

@@ -2,16 +2,20 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
+use decree_wire::document::backtest::CommandOutcome;
 use decree_wire::position::Position;
 use decree_wire::probe::Restart;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use tokio::sync::Notify;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span};
 
+use super::reorder::RELEASE_INTERVAL;
 use super::{Driver, log_span};
 use crate::app::Outcome;
 use crate::replica::core::decision::Decided;
@@ -19,6 +23,7 @@ use crate::replica::delivery::{Ended, Lane};
 use crate::replica::halt::{Halt, POLL_INTERVAL};
 use crate::replica::resolution::Resolution;
 use crate::replica::schema::EarlyResult;
+use crate::util::ambient::now_ms;
 
 type Delivery = BoxFuture<'static, (Lane, Arc<Decided>, Ended)>;
 
@@ -85,12 +90,13 @@ impl Driver<'_> {
 
     /// Waits until deliveries have ended, or something else may let a step proceed. Cancel safe.
     pub(super) async fn wait_for_lanes(&mut self) {
+        let interval = self.release_reordered();
         let Running { deliveries, halt, .. } = &mut self.running;
         let mut next = tokio::select! {
             biased;
             ended = deliveries.next() => ended,
             () = self.context.state.read_gate.changed.notified() => None,
-            () = async { sleep(POLL_INTERVAL).await } => None,
+            () = async { sleep(interval).await } => None,
         };
         while let Some((lane, entry, ended)) = next {
             self.context.dispatcher.close_lane(lane, &entry, &ended);
@@ -109,6 +115,25 @@ impl Driver<'_> {
             }
             next = deliveries.next().now_or_never().flatten();
         }
+    }
+
+    /// The turn that `entry` must wait for, if this replica reorders.
+    fn hold_reordered(&mut self, entry: &Decided) -> Option<Arc<Notify>> {
+        let reorderer = self.reorderer.as_mut()?;
+        let is_live = self.context.backtest().is_none()
+            && entry.position() >= self.context.checkpointer.start_head()?;
+        let age = Duration::from_millis(now_ms().abs_diff(entry.append_time()));
+        reorderer.hold(CommandOutcome::new(entry.position(), entry.command()?), is_live.then_some(age))
+    }
+
+    /// Returns the time after which to call it again.
+    fn release_reordered(&mut self) -> Duration {
+        let Some(reorderer) = &mut self.reorderer else { return POLL_INTERVAL };
+        let is_awaited = self.core.oldest_waiting().is_some()
+            || !self.context.state.status.waiters.is_empty()
+            || self.context.dispatcher.check_handover(self.read_to).is_err();
+        reorderer.release(is_awaited, Some(self.read_to) >= self.context.checkpointer.start_head());
+        RELEASE_INTERVAL
     }
 
     /// Records what has ended, and starts what may follow.
@@ -152,6 +177,10 @@ impl Driver<'_> {
 
     pub(super) fn overlap_from(&mut self) -> Option<Position> {
         let context = &mut *self.context;
+        // A backtest is serial unless it checks a key, so that a failure belongs to one command.
+        if context.backtest().is_some() {
+            return (self.reorderer.is_some() && context.dispatcher.can_overlap()).then_some(Position(0));
+        }
         // After a crash, such an application gets a new pod, which does not know which commands to deliver singly.
         let loses_journal = context.config.restart == Restart::Pod || context.volume.is_some();
         let from = if loses_journal { context.checkpointer.start_head()? } else { Position(0) };
@@ -166,7 +195,11 @@ impl Driver<'_> {
                 continue;
             };
             let (stop, span) = (self.running.stop.clone(), entry.command().map_or_else(Span::none, log_span));
+            let turn = self.hold_reordered(&entry);
             self.running.deliveries.push(Box::pin(async move {
+                if let Some(turn) = &turn {
+                    stop.run_until_cancelled(turn.notified()).await;
+                }
                 let ended = lane.deliver(&entry, &stop).instrument(span).await;
                 (lane, entry, ended)
             }));
