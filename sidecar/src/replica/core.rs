@@ -44,7 +44,7 @@ pub(super) mod totals;
 use applied::Applied;
 use decision::{Decided, Decider, Input};
 use identity::IdentityKey;
-use overlap::Overlap;
+use overlap::state::Overlap;
 use run::Conditions;
 use step::Action;
 

@@ -33,7 +33,7 @@ pub(crate) fn decider(dedup: Dedup, floor: Position) -> Decider {
 }
 
 /// An entry whose log time is 100 ms for each position.
-fn entry(position: u64, body: Body) -> StoredEntry {
+pub(super) fn entry(position: u64, body: Body) -> StoredEntry {
     let entry = Entry { position: Position(position), log_time: 100 * position as i64, body };
     StoredEntry { entry, mark: EntryFingerprint { hash: [0; 32], leader_epoch: None } }
 }
@@ -43,7 +43,7 @@ pub(crate) fn command(position: u64, id: u64) -> StoredEntry {
     entry(position, Body::Command(command))
 }
 
-fn barrier(position: u64) -> StoredEntry {
+pub(super) fn barrier(position: u64) -> StoredEntry {
     entry(position, Body::Control(Control::Barrier(Barrier { agent: "a-0".into() })))
 }
 
@@ -309,7 +309,7 @@ fn ignored_fields_do_not_change_the_digest_but_others_do() {
 }
 
 /// The settings of [`decider`] at level 10, with one class.
-fn settings_entry(position: u64, change: impl FnOnce(&mut Settings)) -> StoredEntry {
+pub(super) fn settings_entry(position: u64, change: impl FnOnce(&mut Settings)) -> StoredEntry {
     let mut settings = Settings {
         engine: EngineName { namespace: "shop".into(), name: "policy".into() },
         cluster: "c".into(),

@@ -14,7 +14,7 @@ use super::*;
 use crate::replica::core::applied::Applied;
 use crate::replica::core::tests::{command, decider, outcome};
 use crate::replica::handle::Handle;
-use crate::replica::schema::Retained;
+use crate::replica::schema::{EarlyResult, Retained};
 use crate::replica::state::ReplicaState;
 use crate::replica::waiters::Watermarks;
 
@@ -399,4 +399,64 @@ fn stored_identities_are_found_after_a_restart() {
     }
     assert!(!journal.may_contain(&identity_key(1000)));
     assert_eq!(journal.identity(&identity_key(205), Position(205)).unwrap(), None, "it is not before 205");
+}
+
+fn early(n: u64) -> EarlyResult {
+    EarlyResult {
+        entry: applied(n, ApplyResult::Skipped, BOUNDS, Position(0)).entry.last(),
+        outcome: outcome(200),
+    }
+}
+
+#[test]
+fn early_results_and_their_open_intent_survive_a_restart_until_the_checkpoint_passes_them() {
+    let (folder, mut checkpoint) = (tempfile::tempdir().unwrap(), new_checkpoint());
+    let open = || Journal::open(folder.path(), "boot", "pod").unwrap();
+    let (journal, _) = open();
+    let intent = DeliveryIntent { batch_end: Some(Position(3)), ..intent(0, 1) };
+    journal.begin_delivery(&intent).unwrap();
+    journal.record_early([early(3), early(1)].into_iter()).unwrap();
+    assert_eq!(journal.early_results().unwrap(), [early(1), early(3)]);
+    assert_eq!(journal.last_early(), Some(Position(3)));
+    let entries = [0, 1, 2, 3].map(|n| applied(n, ApplyResult::Applied(outcome(200)), BOUNDS, Position(0)));
+    let keep = Update { keeps_intent: true, ..Update::default() };
+    assert_eq!(journal.record(&entries[..2], &keep, &mut checkpoint).unwrap(), 2);
+    drop(journal);
+
+    let (journal, recovered) = open();
+    assert_eq!((recovered.intent, journal.early_results().unwrap()), (Some(intent), vec![early(3)]));
+    assert_eq!(journal.record(&entries[2..], &Update::default(), &mut checkpoint).unwrap(), 2);
+    drop(journal);
+
+    let (journal, recovered) = open();
+    assert_eq!((recovered.intent, journal.last_early()), (None, None));
+    assert_eq!((checkpoint.kept.count, results(&journal).len()), (4, 4));
+}
+
+#[test]
+fn an_early_result_outlasts_expiry_and_a_rebuild_removes_only_its_marker() {
+    let (folder, mut checkpoint) = (tempfile::tempdir().unwrap(), new_checkpoint());
+    let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
+    journal.record_early([early(30)].into_iter()).unwrap();
+    (0..20).for_each(|n| record_void(&journal, &mut checkpoint, n, BOUNDS));
+    assert_eq!(journal.early_results().unwrap(), [early(30)]);
+    journal.reset(None, &Attempts::default()).unwrap();
+    assert!(journal.early_results().unwrap().is_empty());
+    assert_eq!(journal.result(Position(30)).unwrap(), Some(ApplyResult::Applied(outcome(200))));
+}
+
+#[test]
+fn an_early_marker_keeps_its_encoding_and_an_unknown_version_is_an_error() {
+    let folder = tempfile::tempdir().unwrap();
+    let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
+    journal.record_early([early(7)].into_iter()).unwrap();
+    let key = store::Key::marker(Position(7));
+    // The version, the position, the entry's hash and no leader epoch.
+    let mut marker = [&[1_u8, 7][..], &[0; 32], &[0]].concat();
+    assert_eq!(journal.store.get(key).unwrap().unwrap(), marker);
+    marker[0] = 2;
+    let mut batch = Batch::default();
+    batch.insert(key, &marker);
+    journal.commit(batch).unwrap();
+    assert!(journal.early_results().is_err());
 }

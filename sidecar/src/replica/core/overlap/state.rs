@@ -1,0 +1,120 @@
+//! The queue of each key, and the results that wait for earlier entries.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::sync::Arc;
+
+use decree_wire::control::Control;
+use decree_wire::entry::Body;
+use decree_wire::key::Key;
+use decree_wire::position::Position;
+
+use crate::replica::core::decision::Decided;
+use crate::replica::core::run::Conditions;
+use crate::replica::core::step::Action;
+use crate::replica::schema::EarlyResult;
+
+/// How far delivery may run ahead of the oldest unfinished command: in entries, and in their bytes and their outcomes'.
+pub(super) const MAX_ENTRIES: usize = 16_384;
+pub(super) const MAX_BYTES: u64 = 32 << 20;
+
+#[derive(Debug, Default)]
+pub(crate) struct Overlap {
+    /// The number of entries at the front of the queue that have been scheduled.
+    pub(super) scheduled: usize,
+    /// The unfinished commands of each key, in log order.
+    pub(super) keys: HashMap<Key, VecDeque<Arc<Decided>>>,
+    /// The first of each key, unless it is running.
+    pub(super) ready: BTreeMap<Position, Arc<Decided>>,
+    pub(super) running: usize,
+    pub(super) furthest: Position,
+    pub(super) returned: BTreeSet<Position>,
+    pub(super) finished: BTreeMap<Position, EarlyResult>,
+    /// The commands that have finished since the last step.
+    pub(super) fresh: Vec<Arc<Decided>>,
+    /// The positions of duplicates that wait, and of their originals.
+    pub(super) duplicates: Vec<(Position, Position)>,
+    pub(super) bytes: u64,
+}
+
+fn size(entry: &Decided) -> u64 {
+    match entry.body() {
+        // It holds a copy of all totals.
+        _ if entry.totals.is_some() => MAX_BYTES / 32,
+        Body::Command(command) => command.payload.len() as u64,
+        Body::Control(Control::Barrier(note)) => note.agent.len() as u64,
+        Body::Control(_) | Body::Void(_) => 0,
+    }
+}
+
+impl Overlap {
+    pub(crate) fn has_capacity(&self, entries: usize) -> bool {
+        entries < MAX_ENTRIES && self.bytes < MAX_BYTES
+    }
+
+    pub(crate) fn appended(&mut self, entry: &Decided) {
+        self.bytes += size(entry);
+    }
+
+    /// Forgets the entry that has left the front of the queue.
+    pub(crate) fn removed(&mut self, entry: &Decided) {
+        (self.scheduled, self.bytes) = (self.scheduled.saturating_sub(1), self.bytes - size(entry));
+        if self.ready.remove(&entry.position()).is_some() {
+            self.returned.remove(&entry.position());
+            self.release_key(entry);
+        }
+    }
+
+    pub(super) fn schedule(&mut self, entry: &Arc<Decided>) {
+        self.scheduled += 1;
+        if let Action::Duplicate(of) = entry.action {
+            self.duplicates.push((entry.position(), of));
+        } else if let Some(key) = entry.key.filter(|_| !self.finished.contains_key(&entry.position())) {
+            let commands = self.keys.entry(key).or_default();
+            if commands.is_empty() {
+                self.ready.insert(entry.position(), Arc::clone(entry));
+            }
+            commands.push_back(Arc::clone(entry));
+        }
+    }
+
+    pub(super) fn release_key(&mut self, entry: &Decided) {
+        let Some(key) = entry.key else { return };
+        let commands = self.keys.entry(key).or_default();
+        commands.pop_front();
+        match commands.front() {
+            Some(next) => _ = self.ready.insert(next.position(), Arc::clone(next)),
+            None => _ = self.keys.remove(&key),
+        }
+    }
+
+    pub(super) fn add_result(&mut self, result: EarlyResult) {
+        (self.bytes, self.furthest) =
+            (self.bytes + result.outcome.size(), self.furthest.max(result.entry.position));
+        self.finished.insert(result.entry.position, result);
+    }
+
+    /// Takes the commands that may start now. `first` is at the front of the queue.
+    pub(super) fn take_ready(&mut self, first: &Decided, conditions: &Conditions<'_>) -> Vec<Arc<Decided>> {
+        let limit = first.settings.class.extensions.concurrency.as_ref().map_or(0, |own| own.limit as usize);
+        let (Some(from), mut started) = (conditions.overlap_from, Vec::new()) else { return Vec::new() };
+        while self.running < limit
+            && let Some(next) = self.ready.first_entry()
+        {
+            let (position, entry) = (*next.key(), next.get());
+            let is_too_far =
+                self.bytes >= 2 * MAX_BYTES || conditions.overlap_until.is_some_and(|last| position > last);
+            if position < from
+                || is_too_far && position != first.position()
+                || self.returned.contains(&position)
+                || conditions.attempts.is_suspect(position)
+                || conditions.is_skipped(entry)
+                || !conditions.admits(entry)
+            {
+                break;
+            }
+            (self.running, self.furthest) = (self.running + 1, self.furthest.max(position));
+            started.push(next.remove());
+        }
+        started
+    }
+}
