@@ -27,14 +27,12 @@ use crate::snapshot::manifest::Lineage;
 
 mod batch;
 mod connection;
-mod lanes;
+pub(super) mod lanes;
 mod recorded;
 mod report;
 mod single;
 
 use connection::{Connection, Peer};
-use lanes::Lanes;
-pub(super) use lanes::{Ended, Lane};
 
 /// Delivers commands over one connection, one at a time. Those that overlap each get a [`Lane`].
 #[derive(Debug)]
@@ -59,6 +57,25 @@ pub(super) struct Dispatcher {
     lanes: Lanes,
     /// The position that it delivers, if it belongs to a lane.
     lane: Option<Position>,
+}
+
+#[derive(Debug, Default)]
+struct Lanes {
+    idle: Vec<Lane>,
+    intent: Option<DeliveryIntent>,
+    /// The number of started commands that have not ended, or are in doubt, and of those that are not idempotent.
+    open: usize,
+    unrepeatable: usize,
+    /// The commands that have ended, and still count as in flight until the journal has them.
+    ended: Vec<Position>,
+}
+
+/// The connection and the attempts of one command that overlaps others.
+#[derive(Debug)]
+pub(super) struct Lane {
+    dispatcher: Box<Dispatcher>,
+    is_idempotent: bool,
+    rejections: u32,
 }
 
 impl Dispatcher {

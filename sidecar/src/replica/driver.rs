@@ -21,9 +21,10 @@ use crate::log::StoredEntry;
 
 mod overlap;
 mod reorder;
+mod running;
 
-use overlap::Running;
 use reorder::Reorderer;
+use running::Running;
 
 /// Applies entries for as long as the replica follows the log without a halt.
 pub(super) struct Driver<'a> {

@@ -81,3 +81,49 @@ impl ReadGate {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use tokio::sync::oneshot::error::TryRecvError;
+
+    use super::*;
+
+    fn is_driver_woken(gate: &ReadGate) -> bool {
+        gate.changed.notified().now_or_never().is_some()
+    }
+
+    #[test]
+    fn a_hold_covers_every_started_command_and_the_earliest_one_limits_the_overlap() {
+        let gate = Arc::new(ReadGate::default());
+        gate.order.lock().started = Position(7);
+        let (first, second) = (gate.hold(Position(3)), gate.hold(Position(9)));
+        assert_eq!((first.position(), second.position()), (Position(7), Position(9)));
+        let observe = || (gate.order.lock().overlap_until(), is_driver_woken(&gate));
+        assert_eq!(observe(), (Some(Position(7)), false));
+        drop(first);
+        assert_eq!(observe(), (Some(Position(9)), true));
+        drop(second);
+        assert_eq!(observe(), (None, true));
+    }
+
+    #[test]
+    fn a_reader_is_released_once_its_key_is_settled_at_its_barrier() {
+        let (gate, [own, other]) = (ReadGate::default(), ["a", "b"].map(|key| Key::of(key).unwrap()));
+        let readers = [(own, 3), (own, 5), (other, 3)].map(|(key, at)| gate.wait_for_key(key, Position(at)));
+        assert!(is_driver_woken(&gate));
+        gate.release_readers(|key, barrier| key == own && barrier <= Position(4));
+        let waits = Err(TryRecvError::Empty);
+        assert_eq!(readers.map(|mut reader| reader.try_recv()), [Ok(()), waits.clone(), waits]);
+    }
+
+    #[test]
+    fn readers_are_bounded_and_canceled_ones_free_their_slots() {
+        let (gate, key) = (ReadGate::default(), Key::of("a").unwrap());
+        let wait = || gate.wait_for_key(key, Position(1));
+        let mut readers: Vec<_> = (0..MAX_KEY_READERS).map(|_| wait()).collect();
+        assert_eq!(wait().try_recv(), Err(TryRecvError::Closed));
+        readers.pop();
+        assert_eq!(wait().try_recv(), Err(TryRecvError::Empty));
+    }
+}

@@ -131,7 +131,7 @@ impl Waiters {
     pub(super) fn resolve_early(
         &self,
         position: Position,
-        resolution: Resolution,
+        mut resolution: Resolution,
         command: Option<(IdentityKey, Fingerprint)>,
     ) {
         let State { waiting, count, early, early_commands, .. } = &mut *self.state();
@@ -139,6 +139,14 @@ impl Waiters {
             for (_, sender) in senders.extract_if(.., |(until, _)| *until == Until::Resolved) {
                 *count -= 1;
                 let _ = sender.send(resolution.clone());
+            }
+        }
+        // The core's bound does not count a duplicate's copy of the outcome, so keep no large one.
+        if let Resolution::Duplicate { of, outcome: Some(copy) } = &mut resolution {
+            match early.get(of) {
+                Some((Resolution::Applied { outcome }, _)) => copy.clone_from(outcome),
+                _ if copy.size() > MAX_RECENT_BYTES => return,
+                _ => {}
             }
         }
         early.insert(position, (resolution, command.map(|(key, _)| key)));
@@ -197,6 +205,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replica::core::tests::outcome;
 
     fn watermarks(next: u64) -> Watermarks {
         Watermarks { next: Position(next), ..Watermarks::default() }
@@ -251,6 +260,52 @@ mod tests {
         ));
         held.pop();
         assert!(matches!(waiters.wait(Position(1), Until::Resolved), Wait::Pending(_)));
+    }
+
+    #[test]
+    fn an_early_result_wakes_only_those_who_do_not_wait_for_earlier_entries() {
+        let (waiters, applied) = (Waiters::default(), Resolution::Applied { outcome: outcome(200) });
+        let wait = |until| waiters.wait(Position(4), until);
+        let (mut own, mut prefix) = (receiver(wait(Until::Resolved)), receiver(wait(Until::Passed)));
+        waiters.resolve_early(Position(4), applied.clone(), None);
+        assert_eq!(own.try_recv(), Ok(applied.clone()));
+        assert!(prefix.try_recv().is_err());
+        assert!(matches!(wait(Until::Resolved), Wait::Ready(found) if found == applied));
+        assert!(matches!(wait(Until::Passed), Wait::Pending(_)));
+        waiters.advance(watermarks(5), vec![(Position(4), applied.clone())]);
+        assert_eq!(prefix.try_recv(), Ok(applied));
+        let state = waiters.state();
+        assert_eq!((state.count, state.early.len(), state.waiting.len()), (0, 0, 0));
+    }
+
+    #[test]
+    fn an_early_result_outlasts_a_halt_but_not_a_rebuild() {
+        let waiters = Waiters::default();
+        waiters.advance(watermarks(2), vec![]);
+        waiters.resolve_early(Position(4), Resolution::Applied { outcome: outcome(200) }, None);
+        waiters.halt(&Trouble { reason: "r".into(), message: "m".into() });
+        let wait = || waiters.wait(Position(4), Until::Resolved);
+        assert!(matches!(wait(), Wait::Ready(Resolution::Applied { .. })));
+        waiters.advance(watermarks(0), vec![]);
+        assert!(matches!(wait(), Wait::Ready(Resolution::Halted(_))));
+    }
+
+    #[test]
+    fn an_early_duplicate_keeps_no_copy_of_a_large_outcome() {
+        let large = || crate::app::Outcome { body: vec![0; 2000].into(), ..outcome(200) };
+        let duplicate = |of| Resolution::Duplicate { of: Position(of), outcome: Some(large()) };
+        let (waiters, original) = (Waiters::default(), large());
+        let wait = |position| waiters.wait(Position(position), Until::Resolved);
+        let mut waiting = receiver(wait(6));
+        waiters.resolve_early(Position(4), Resolution::Applied { outcome: original.clone() }, None);
+        waiters.resolve_early(Position(5), duplicate(4), None);
+        waiters.resolve_early(Position(6), duplicate(1), None);
+        let Wait::Ready(Resolution::Duplicate { outcome: Some(shared), .. }) = wait(5) else {
+            panic!("the duplicate has no outcome")
+        };
+        assert_eq!(shared.body.as_ptr(), original.body.as_ptr());
+        assert_eq!(waiting.try_recv(), Ok(duplicate(1)));
+        assert!(matches!(wait(6), Wait::Pending(_)));
     }
 
     #[test]

@@ -2,9 +2,13 @@
 //! only on its seed.
 
 use std::cell::Cell;
+use std::future::poll_fn;
+use std::task::Poll;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use futures::FutureExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use tokio::runtime::Handle;
 use tokio::task::JoinError;
 use tokio::time::Instant;
@@ -58,4 +62,57 @@ pub(crate) async fn run_on<T: Send + 'static>(
 /// Waits for `work` within [`spawn_blocking`]. A simulation cannot wait there, and gets `None` unless `work` is ready.
 pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> Option<T> {
     if SIMULATED.get().is_some() { work.now_or_never() } else { Some(Handle::current().block_on(work)) }
+}
+
+/// Futures that run concurrently within one task.
+pub(crate) enum FutureSet<T> {
+    Unordered(FuturesUnordered<BoxFuture<'static, T>>),
+    /// Polled in a fixed order, because tokio's watch channel wakes its receivers in a random one.
+    Simulated(Vec<BoxFuture<'static, T>>),
+}
+
+impl<T> FutureSet<T> {
+    pub(crate) fn new() -> Self {
+        if SIMULATED.get().is_some() {
+            Self::Simulated(Vec::new())
+        } else {
+            Self::Unordered(FuturesUnordered::new())
+        }
+    }
+
+    pub(crate) fn push(&mut self, future: BoxFuture<'static, T>) {
+        match self {
+            Self::Unordered(all) => all.push(future),
+            Self::Simulated(all) => all.push(future),
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        match self {
+            Self::Unordered(all) => all.is_empty(),
+            Self::Simulated(all) => all.is_empty(),
+        }
+    }
+
+    pub(crate) fn clear(&mut self) {
+        *self = Self::new();
+    }
+
+    /// The output of a future that has completed, or `None` if the set is empty. Cancel safe.
+    pub(crate) async fn next(&mut self) -> Option<T> {
+        poll_fn(|context| match self {
+            Self::Unordered(all) => all.poll_next_unpin(context),
+            Self::Simulated(all) if all.is_empty() => Poll::Ready(None),
+            Self::Simulated(all) => {
+                for index in 0..all.len() {
+                    if let Poll::Ready(output) = all[index].poll_unpin(context) {
+                        drop(all.remove(index));
+                        return Poll::Ready(Some(output));
+                    }
+                }
+                Poll::Pending
+            }
+        })
+        .await
+    }
 }

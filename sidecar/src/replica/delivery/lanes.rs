@@ -5,11 +5,10 @@
 
 use std::sync::Arc;
 
-use decree_wire::position::Position;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{Dispatcher, describe_result};
+use super::{Dispatcher, Lane, describe_result};
 use crate::app::Outcome;
 use crate::app::instance::InstanceId;
 use crate::replica::core::decision::Decided;
@@ -18,27 +17,9 @@ use crate::replica::halt::{self, Backoff, Halt};
 use crate::replica::schema::{Attempts, DeliveryIntent};
 use crate::replica::status::LaneStatus;
 
-#[derive(Debug, Default)]
-pub(super) struct Lanes {
-    pub(super) idle: Vec<Lane>,
-    intent: Option<DeliveryIntent>,
-    /// The number of started commands that have not ended, or are in doubt, and of those that are not idempotent.
-    open: usize,
-    unrepeatable: usize,
-    /// The commands that have ended, and still count as in flight until the journal has them.
-    ended: Vec<Position>,
-}
-
-#[derive(Debug)]
-pub(crate) struct Lane {
-    dispatcher: Box<Dispatcher>,
-    is_idempotent: bool,
-    rejections: u32,
-}
-
 /// How a lane's delivery ended.
 #[derive(Debug)]
-pub(crate) enum Ended {
+pub(in crate::replica) enum Ended {
     Finished(Outcome),
     /// The application has not applied the command.
     Returned(Option<Halt>),
@@ -57,6 +38,10 @@ impl Dispatcher {
         is_known
             && self.batch_size.is_none()
             && self.take_lane().map(|lane| self.lanes.idle.push(lane)).is_some()
+    }
+
+    pub(crate) fn has_credentials(&self) -> bool {
+        self.app.has_credentials()
     }
 
     pub(crate) fn is_overlapping(&self) -> bool {

@@ -7,43 +7,22 @@ use std::time::Duration;
 use decree_wire::document::backtest::CommandOutcome;
 use decree_wire::position::Position;
 use decree_wire::probe::Restart;
-use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
-use futures::{FutureExt, StreamExt};
+use futures::FutureExt;
 use tokio::sync::Notify;
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span};
 
 use super::reorder::RELEASE_INTERVAL;
+use super::running::Running;
 use super::{Driver, log_span};
 use crate::app::Outcome;
+use crate::app::instance::verdict::RecordedState;
 use crate::replica::core::decision::Decided;
-use crate::replica::delivery::{Ended, Lane};
+use crate::replica::delivery::lanes::Ended;
 use crate::replica::halt::{Halt, POLL_INTERVAL};
 use crate::replica::resolution::Resolution;
 use crate::replica::schema::EarlyResult;
 use crate::util::ambient::now_ms;
-
-type Delivery = BoxFuture<'static, (Lane, Arc<Decided>, Ended)>;
-
-pub(super) struct Running {
-    deliveries: FuturesUnordered<Delivery>,
-    /// Ends the waits between attempts.
-    stop: CancellationToken,
-    /// Why a lane cannot continue.
-    halt: Option<Halt>,
-}
-
-impl Running {
-    pub(super) fn new(stop: &CancellationToken) -> Self {
-        Self { deliveries: FuturesUnordered::new(), stop: stop.child_token(), halt: None }
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.deliveries.is_empty()
-    }
-}
 
 impl Driver<'_> {
     /// Keeps the running commands going until `read` completes. Cancels it and returns `None` once they have
@@ -165,9 +144,15 @@ impl Driver<'_> {
     }
 
     /// Finds the instance to which all lanes must connect, before an empty application gets a command with a key.
+    ///
+    /// With credentials, that command runs alone instead. A recorded instance counts as having accepted them, so a 401
+    /// during a rotation would become the outcome.
     pub(super) async fn identify_instance(&mut self) -> Result<(), Halt> {
         let recorded = self.context.state.recorded();
-        if recorded == Default::default() && self.core.peek().is_some_and(|next| next.key.is_some()) {
+        if recorded == RecordedState::default()
+            && !self.context.dispatcher.has_credentials()
+            && self.core.peek().is_some_and(|next| next.key.is_some())
+        {
             let instance = self.context.dispatcher.wait_for_instance(self.stop).await?;
             self.context.dispatcher.set_instance(Some(&instance));
             self.context.checkpointer.set_instance(instance)?;
