@@ -1,5 +1,6 @@
 //! The application in a pod. It fails on poison commands, and checks that no instance receives a command twice.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use decree_wire::position::Position;
 use parking_lot::Mutex;
 
 use crate::model::{self, Revision, State};
+use crate::overlap::{self, InFlight};
 use crate::process::Process;
 use crate::scenario::{CLASSES, Class, ClassId, ROLLING, SAVE_PATH};
 use crate::world::{HandoverStep, TakenStep, World};
@@ -33,8 +35,8 @@ pub(crate) fn response(class: &Class, hash: u64) -> Bytes {
 pub(crate) struct Instance {
     number: u32,
     pub(crate) state: State,
-    /// The last command that it has applied, even if it has lost its state since.
-    last_applied: Option<Position>,
+    /// The commands that it has applied or imported, even if it has lost its state since.
+    applied: BTreeSet<Position>,
     /// Its state is wrong in a way that the sidecar is not expected to prevent.
     pub(crate) is_excused: bool,
 }
@@ -43,8 +45,6 @@ pub(crate) struct Instance {
 pub(crate) struct Container {
     pub(crate) running: Option<Instance>,
     starts: u32,
-    /// The instance that the sidecar's connection leads to.
-    pub(crate) connected: Option<u32>,
 }
 
 impl Container {
@@ -62,15 +62,19 @@ impl Container {
     }
 }
 
-#[derive(Debug)]
+/// The application, as one of the sidecar's connections reaches it.
+#[derive(Clone, Debug)]
 pub(crate) struct Application {
     pub(crate) pod: String,
     pub(crate) class: ClassId,
     pub(crate) revision: Revision,
     pub(crate) process: Arc<Process>,
-    pub(crate) container: Mutex<Container>,
+    pub(crate) container: Arc<Mutex<Container>>,
+    /// The instance that the connection leads to. Siblings share everything else.
+    pub(crate) connection: Arc<Mutex<Option<u32>>>,
+    pub(crate) in_flight: Arc<InFlight>,
     /// The current sidecar's endpoint, if the class makes calls.
-    pub(crate) upstreams: Mutex<Option<RecordedUpstreams>>,
+    pub(crate) upstreams: Arc<Mutex<Option<RecordedUpstreams>>>,
 }
 
 fn outcome(status: u16, body: Bytes) -> Outcome {
@@ -86,7 +90,7 @@ impl Application {
     /// Handles one request over the sidecar's connection.
     fn handle(&self, batch: &[Delivery<'_>]) -> Result<Vec<Outcome>, DeliveryError> {
         let (mut world, mut container) = (self.process.world.lock(), self.container.lock());
-        let (connected, rate) = (container.connected, world.scenario.delivery_failure_rate);
+        let (connected, rate) = (*self.connection.lock(), world.scenario.delivery_failure_rate);
         let mut outcomes = Vec::new();
         let is_lost = world.injects(rate);
         let processed = if is_lost { world.rng.usize(..=batch.len()) } else { batch.len() };
@@ -108,7 +112,10 @@ impl Application {
         }
         if is_lost || container.instance(connected).is_none() {
             world.count("deliveries in doubt");
-            container.connected = None;
+            if self.in_flight.has_overlap() {
+                world.count("overlapping deliveries in doubt");
+            }
+            *self.connection.lock() = None;
             return Err(DeliveryError::Lost("the connection was reset".into()));
         }
         Ok(outcomes)
@@ -120,11 +127,12 @@ impl Application {
         if self.class == ROLLING {
             handovers::check_delivery(world, &self.pod, self.revision, position);
         }
-        if Some(position) > instance.last_applied {
-            instance.last_applied = Some(position);
+        let keys = &world.models[self.class].keys;
+        if !instance.applied.range(position..).any(|later| keys.share_state(*later, position)) {
+            instance.applied.insert(position);
             return outcome(
                 200,
-                response(&class, model::apply(&mut instance.state, position, self.revision)),
+                response(&class, model::apply(&mut instance.state, position, self.revision, keys)),
             );
         }
         let first = instance.state.iter().find(|(at, _)| *at == position);
@@ -152,7 +160,7 @@ impl Application {
 
     /// Closes the connection before the end of `response`.
     fn abort(&self, response: Outcome) -> Outcome {
-        self.container.lock().connected = None;
+        *self.connection.lock() = None;
         Outcome { headers: vec![(ABORTED.into(), "true".into())], ..response }
     }
 
@@ -165,6 +173,7 @@ impl Application {
         let number = self.container.lock().number();
         let transferring = self.process.perform("crashes at a state transfer", || {
             let (mut world, mut container) = (self.process.world.lock(), self.container.lock());
+            self.in_flight.check_quiet(&mut world, &self.pod);
             Ok(transfer(&mut world, container.instance(number).ok_or("the connection was reset")?))
         });
         transferring.await
@@ -174,9 +183,8 @@ impl Application {
 #[async_trait]
 impl App for Application {
     async fn connect(&self) -> Result<Connected, HealthError> {
-        let mut container = self.container.lock();
-        let number = container.number();
-        match std::mem::replace(&mut container.connected, number) {
+        let number = self.container.lock().number();
+        match std::mem::replace(&mut *self.connection.lock(), number) {
             _ if number.is_none() => Err(Self::unreachable()),
             before if before == number => Ok(Connected::Kept),
             _ => Ok(Connected::Fresh),
@@ -184,11 +192,12 @@ impl App for Application {
     }
 
     async fn disconnect(&self) {
-        self.container.lock().connected = None;
+        *self.connection.lock() = None;
     }
 
     async fn deliver(&self, delivery: &Delivery<'_>) -> Result<Outcome, DeliveryError> {
         let position = delivery.place.position;
+        let _in_flight = self.in_flight.begin(&self.process.world, &self.pod, self.class, position);
         let always_aborts = {
             let mut world = self.process.world.lock();
             let always_aborts = world.scenario.classes[self.class].aborts_at(position);
@@ -200,7 +209,11 @@ impl App for Application {
             }
             always_aborts
         };
+        overlap::work(&self.process.world, self.class, position).await;
         let response = self.deliver_all(&[*delivery]).await?.remove(0);
+        if response.status == 200 {
+            overlap::work(&self.process.world, self.class, position).await;
+        }
         if always_aborts && response.status == 200 {
             self.process.world.lock().count("aborted responses");
             return Ok(self.abort(response));
@@ -213,6 +226,10 @@ impl App for Application {
             self.process.world.lock().count("batches delivered");
         }
         self.deliver_all(batch).await.map(BatchResponse::Outcomes)
+    }
+
+    fn sibling(&self) -> Option<Arc<dyn App>> {
+        Some(Arc::new(Self { connection: Arc::default(), ..self.clone() }))
     }
 
     async fn healthy(&self) -> Result<(), HealthError> {
@@ -241,7 +258,8 @@ impl InstanceDetector for Application {
 #[async_trait]
 impl simulation::Application for Application {
     async fn export(&self, path: &str) -> Result<Vec<u8>, String> {
-        let exporting = self.transfer(|_, instance| {
+        let exporting = self.transfer(|world, instance| {
+            overlap::check_export(world, &self.pod, self.class, &instance.state);
             let format = self.revision.number;
             let state = transcode(&instance.state, format);
             // A state check must see nothing but the state.
@@ -268,7 +286,7 @@ impl simulation::Application for Application {
             }
             world.count("states imported");
             instance.is_excused |= is_wrong && world.damage[self.class].has_undetectable_snapshot;
-            instance.last_applied = instance.last_applied.max(state.last().map(|(position, _)| *position));
+            instance.applied.extend(state.iter().map(|(position, _)| *position));
             instance.state = transcode(&state, format);
             Ok(())
         });

@@ -7,7 +7,9 @@ use decree_wire::position::Position;
 
 use crate::application::{KILL, REJECT, response};
 use crate::cluster::Cluster;
+use crate::model::KEY_ATTRIBUTE;
 use crate::scenario::{CLASSES, ROLLING};
+use crate::world::World;
 use crate::{handovers, log};
 
 #[derive(Debug, Default)]
@@ -48,7 +50,13 @@ impl Clients {
                 let classes = [&CLASSES[..], &CLASSES[..1], &CLASSES[1..]][world.rng.usize(..3)].join(" ");
                 payload = format!("{} {classes}", if world.rng.bool() { KILL } else { REJECT });
             }
+            let keys = world.scenario.keys;
+            let key = keys.filter(|_| world.rng.u8(..12) > 0).map(|keys| world.rng.u8(..keys));
             Command {
+                extensions: key
+                    .map(|key| (KEY_ATTRIBUTE.to_owned(), format!("k{key}")))
+                    .into_iter()
+                    .collect(),
                 id: Some(self.proposed.len().to_string()),
                 payload: payload.into(),
                 ..Command::default()
@@ -73,8 +81,17 @@ fn await_response(cluster: &mut Cluster, index: usize, position: Position) {
     let client = async move {
         let resolution = sidecar.replica().resolved(position).await.ok()?;
         let mut world = world.lock();
-        let expected =
-            world.models[class].hash_at(position).map(|hash| response(&world.scenario.classes[class], hash));
+        if sidecar.serving_before().is_some_and(|next| next <= position) {
+            match resolution {
+                Resolution::Applied { .. } => world.count("early responses"),
+                Resolution::Duplicate { .. } => world.count("early responses to retries"),
+                _ => {}
+            }
+        }
+        let body_at = |world: &World, at| {
+            world.models[class].hash_at(at).map(|hash| response(&world.scenario.classes[class], hash))
+        };
+        let expected = body_at(&world, position);
         let is_correct = match &resolution {
             Resolution::Applied { outcome } => {
                 sidecar.acknowledge(position);
@@ -82,6 +99,10 @@ fn await_response(cluster: &mut Cluster, index: usize, position: Position) {
                     handovers::acknowledge(&mut world, revision, position, outcome.body.clone());
                 }
                 expected.is_some_and(|body| body == outcome.body || world.damage[class].has_lost_state)
+            }
+            Resolution::Duplicate { of, outcome: Some(outcome) } => {
+                let is_original = body_at(&world, *of).is_some_and(|body| body == outcome.body);
+                expected.is_none() && (is_original || world.damage[class].has_lost_state)
             }
             Resolution::Duplicate { .. } | Resolution::Skipped { .. } => expected.is_none(),
             // A restore moves the replica past its waiters.

@@ -54,6 +54,9 @@ impl Cluster {
     }
 
     pub(crate) fn kill_sidecar(&mut self, index: usize) {
+        if self.pods[index].application.in_flight.has_overlap() {
+            self.world.lock().count("sidecar crashes during an overlap");
+        }
         self.scheduler.kill(index);
         self.pods[index].sidecar = None;
     }

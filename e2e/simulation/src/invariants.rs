@@ -1,24 +1,24 @@
 //! The checks that run after every step. Those on deliveries, responses and events are made where these occur.
 
 use decree_sidecar::simulation::StoredSnapshot;
+use decree_wire::position::Position;
 
 use crate::application::response;
 use crate::pod::Pod;
 use crate::scenario::{CLASSES, ROLLING};
 use crate::world::World;
 
-/// A Ready replica equals the model at its position. It may also hold the commands that are in delivery.
+/// A Ready replica equals the model at its position. It may also hold later commands, each with its serial result.
 pub(crate) fn check_replica(pod: &Pod) {
     let Some(next) = pod.sidecar.as_ref().and_then(|sidecar| sidecar.serving_before()) else { return };
     let (mut world, container) = (pod.application.process.world.lock(), pod.application.container.lock());
     let Some(instance) = container.running.as_ref().filter(|instance| !instance.is_excused) else { return };
     let model = &world.models[pod.class()];
     let (state, expected) = (&instance.state, model.before(next));
-    let is_prefix = state.last() == state.len().checked_sub(1).and_then(|last| model.state().get(last));
-    if state.len() < expected.len() || !is_prefix {
-        let positions = |state: &[(decree_wire::position::Position, u64)]| {
-            state.iter().map(|(position, _)| position.0).collect::<Vec<_>>()
-        };
+    let is_serial = |(at, hash): &(Position, u64)| model.hash_at(*at) == Some(*hash);
+    if !state.strip_prefix(expected).is_some_and(|later| later.iter().all(is_serial)) {
+        let positions =
+            |state: &[(Position, u64)]| state.iter().map(|(position, _)| position.0).collect::<Vec<_>>();
         let (state, expected) = (positions(state), positions(expected));
         world.fail(&format!(
             "{} is Ready before position {next} with {state:?} instead of {expected:?}",

@@ -24,6 +24,7 @@ mod invariants;
 mod log;
 mod model;
 mod operator;
+mod overlap;
 mod pod;
 mod process;
 mod run;
@@ -34,6 +35,7 @@ mod workload;
 mod world;
 
 pub use handover_crashes::HANDOVER_CRASHES;
+pub use scenario::KEYED_SEEDS;
 pub use world::Report;
 
 /// A run that broke an invariant.

@@ -11,6 +11,7 @@ use decree_wire::position::{Incarnation, Position};
 use decree_wire::snapshot::{SnapshotEntry, Step};
 
 use crate::handovers;
+use crate::model::KEY_ATTRIBUTE;
 use crate::process::Process;
 use crate::world::{Vote, World};
 
@@ -20,8 +21,10 @@ pub(crate) fn append(world: &mut World, entry: &NewEntry) -> Position {
     let position = world.log.append_record(record, simulation::now().as_millis() as i64);
     match entry {
         NewEntry::Command(command) => {
-            tracing::info!(%position, id = command.id, payload = ?command.payload, "appended a command");
-            for model in &mut world.models {
+            let key = command.extensions.get(KEY_ATTRIBUTE);
+            tracing::info!(%position, id = command.id, ?key, payload = ?command.payload, "appended a command");
+            for (model, class) in world.models.iter_mut().zip(&world.scenario.classes) {
+                model.keys.0.extend(class.concurrency.and(key).map(|key| (position, key.clone())));
                 model.append(
                     position,
                     command.id.as_deref().unwrap_or_default(),

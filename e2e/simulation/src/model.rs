@@ -1,10 +1,12 @@
 //! What a class's applications must contain at each position. It is derived from the log alone, without the sidecar's
 //! code.
 
+use std::collections::BTreeMap;
+
 use decree_wire::position::Position;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// An application's state: each applied command's position, with a hash of everything up to it.
+/// An application's state: each applied command's position, in order, with a hash of everything that it depends on.
 pub(crate) type State = Vec<(Position, u64)>;
 
 /// A version of an application's code.
@@ -18,18 +20,38 @@ pub(crate) struct Revision {
     pub(crate) is_broken: bool,
 }
 
-/// Applies the command at `position`, and returns the new hash.
-pub(crate) fn apply(state: &mut State, position: Position, revision: Revision) -> u64 {
-    let before = state.last().map_or(0, |(_, hash)| *hash);
-    let hash = xxh3_64_with_seed(&position.0.to_be_bytes(), before ^ revision.rules);
-    state.push((position, hash));
+/// The attribute that holds a command's key.
+pub(crate) const KEY_ATTRIBUTE: &str = "partitionkey";
+
+/// The key of each command that has one. Empty in a class that ignores keys.
+#[derive(Debug, Default)]
+pub(crate) struct Keys(pub(crate) BTreeMap<Position, String>);
+
+impl Keys {
+    /// Whether the order of two commands matters.
+    pub(crate) fn share_state(&self, one: Position, other: Position) -> bool {
+        self.0.get(&one).zip(self.0.get(&other)).is_none_or(|(one, other)| one == other)
+    }
+}
+
+/// Applies the command at `position`, and returns its hash. That covers all commands in `state` that share state with it.
+pub(crate) fn apply(state: &mut State, position: Position, revision: Revision, keys: &Keys) -> u64 {
+    // The hash of a command without a key covers all earlier ones.
+    let from = state.iter().rposition(|(at, _)| !keys.0.contains_key(at)).unwrap_or(0);
+    let inputs = state[from..].iter().filter(|(at, _)| keys.share_state(*at, position));
+    let seed = inputs.fold(revision.rules, |seed, (_, hash)| seed ^ hash);
+    let hash = xxh3_64_with_seed(&position.0.to_be_bytes(), seed);
+    let index = state.partition_point(|(at, _)| *at < position);
+    state.insert(index, (position, hash));
     hash
 }
 
+/// Applies the commands one at a time, in log order.
 #[derive(Debug, Default)]
 pub(crate) struct Model {
     /// The position and ID of every command that is not a duplicate.
     commands: Vec<(Position, String)>,
+    pub(crate) keys: Keys,
     skipped: Vec<Position>,
     /// The first position of each revision after the initial one, in order.
     activations: Vec<(Position, Revision)>,
@@ -43,7 +65,7 @@ impl Model {
         if !remembered.any(|(_, earlier)| earlier == id) {
             self.commands.push((position, id.into()));
             let revision = self.active();
-            apply(&mut self.state, position, revision);
+            apply(&mut self.state, position, revision, &self.keys);
         }
     }
 
@@ -75,7 +97,7 @@ impl Model {
     fn recompute(&mut self) {
         let mut state = State::new();
         for (position, _) in self.commands.iter().filter(|(at, _)| !self.skipped.contains(at)) {
-            apply(&mut state, *position, self.revision_at(*position));
+            apply(&mut state, *position, self.revision_at(*position), &self.keys);
         }
         self.state = state;
     }

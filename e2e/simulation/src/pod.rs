@@ -56,6 +56,8 @@ impl Pod {
                 revision,
                 process,
                 container: Default::default(),
+                connection: Default::default(),
+                in_flight: Default::default(),
                 upstreams: Default::default(),
             }),
             sidecar: None,
@@ -111,7 +113,7 @@ impl Pod {
                 world.log.clone(),
             )
         };
-        self.application.container.lock().connected = None;
+        *self.application.connection.lock() = None;
         let crashing = process.clone();
         let surroundings = Surroundings {
             log: Arc::new(log::Connection { process: process.clone(), log }),

@@ -1,13 +1,18 @@
 //! The settings and the fault rates of one run.
 
+use std::ops::Range;
+
 use decree_sidecar::simulation::Configuration;
 use decree_wire::document::StateCheck;
 use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::skips::Skips;
 use decree_wire::document::snapshots::{S3, Snapshots, Source};
+use decree_wire::key::Concurrency;
 use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::probe::Restart;
-use decree_wire::settings::{ClassSettings, Dedup, EventSettings, HANDOVER_LEVEL, RECORDING_LEVEL, Settings};
+use decree_wire::settings::{
+    CONCURRENCY_LEVEL, ClassSettings, Dedup, EventSettings, HANDOVER_LEVEL, RECORDING_LEVEL, Settings,
+};
 use fastrand::Rng;
 use serde_json::{Value, json};
 
@@ -16,6 +21,9 @@ pub(crate) const CLASSES: [&str; 2] = ["rules", "model"];
 pub(crate) const SAVE_PATH: &str = "/save";
 pub(crate) const UPSTREAM: &str = "llm";
 const CLUSTER: &str = "simulation";
+
+/// The first seeds whose commands have keys. The pattern repeats from the end of the range.
+pub const KEYED_SEEDS: Range<u64> = 200..300;
 
 /// An index into [`CLASSES`].
 pub(crate) type ClassId = usize;
@@ -30,6 +38,8 @@ pub(crate) struct Class {
     pub(crate) max_attempts: u32,
     pub(crate) skips_automatically: bool,
     pub(crate) batch: Option<usize>,
+    /// How many commands with different keys may overlap.
+    pub(crate) concurrency: Option<u32>,
     pub(crate) has_state_check: bool,
     /// Its snapshots are exports of its state, and not its commands.
     pub(crate) exports_state: bool,
@@ -63,6 +73,8 @@ pub(crate) struct Rollouts {
 #[derive(Clone, Debug)]
 pub(crate) struct Scenario {
     pub(crate) rollouts: Option<Rollouts>,
+    /// The number of different keys, if commands have any.
+    pub(crate) keys: Option<u8>,
     pub(crate) classes: [Class; 2],
     pub(crate) dedup: Dedup,
     pub(crate) has_events: bool,
@@ -92,6 +104,7 @@ impl Scenario {
             max_attempts: rng.u32(2..=4),
             skips_automatically: rng.u8(..3) == 0,
             batch: pick(rng, [None, None, Some(3), Some(20)]),
+            concurrency: None,
             has_state_check: rng.u8(..3) > 0,
             exports_state: rng.bool(),
             is_opaque: rng.bool(),
@@ -100,6 +113,7 @@ impl Scenario {
         };
         Self {
             rollouts: None,
+            keys: None,
             classes: [class(2..=3), class(1..=2)],
             dedup: Dedup {
                 window: pick(rng, [16, 64, 1000]),
@@ -130,6 +144,15 @@ impl Scenario {
         });
     }
 
+    /// The second class sometimes ignores the keys, and applies the same log serially.
+    pub(crate) fn add_keys(&mut self, rng: &mut Rng) {
+        self.keys = Some(pick(rng, [3, 6, 40]));
+        for class in &mut self.classes[..rng.usize(1..=2)] {
+            (class.concurrency, class.batch) = (Some(pick(rng, [2, 4, 64])), None);
+            class.makes_calls |= rng.u8(..3) == 0;
+        }
+    }
+
     pub(crate) fn hands_over(&self, class: ClassId) -> bool {
         self.rollouts.is_some() && class == ROLLING
     }
@@ -149,13 +172,18 @@ impl Scenario {
             let mut settings = ClassSettings { idempotent, max_attempts, ..ClassSettings::default() };
             settings.extensions.recorded.extend(makes_calls.then(|| UPSTREAM.to_owned()));
             settings.extensions.handover = self.hands_over(id);
+            settings.extensions.concurrency = class.concurrency.map(Concurrency::new);
             ((*name).to_owned(), settings)
         });
         Settings {
             engine: Self::engine(),
             cluster: CLUSTER.into(),
             version: None,
-            level: Some(if self.rollouts.is_some() { HANDOVER_LEVEL } else { RECORDING_LEVEL }),
+            level: Some(match (self.keys, self.rollouts) {
+                (Some(_), _) => CONCURRENCY_LEVEL,
+                (None, Some(_)) => HANDOVER_LEVEL,
+                (None, None) => RECORDING_LEVEL,
+            }),
             totals: None,
             events: self.has_events.then(EventSettings::default),
             dedup: self.dedup,
@@ -169,6 +197,9 @@ impl Scenario {
             let on_poison = if class.skips_automatically { "Skip" } else { "Halt" };
             let app = json!({"port": 8000, "maxAttempts": class.max_attempts, "onPoison": on_poison});
             let mut agent = json!({"class": name, "app": app, "apply": {"path": "/apply"}});
+            if let Some(limit) = class.concurrency {
+                agent["apply"]["concurrency"] = limit.into();
+            }
             if self.hands_over(id) {
                 agent["snapshot"] = json!({"http": {"save": SAVE_PATH, "load": "/load"}});
                 agent["rollout"] = json!({"strategy": "Handover"});

@@ -63,7 +63,7 @@ async fn call(process: &Process, upstreams: &RecordedUpstreams, id: CallId, requ
             .await
     };
     let prompt = format!("{request} {}", id.3);
-    let response = upstreams.call(UPSTREAM, prompt.as_bytes(), upstream).await;
+    let response = upstreams.call(id.1, UPSTREAM, prompt.as_bytes(), upstream).await;
     let mut world = process.world.lock();
     match response {
         Ok((500.., _)) => return false,

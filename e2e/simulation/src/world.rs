@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::model::{Model, Revision};
-use crate::scenario::{ClassId, Scenario};
+use crate::scenario::{ClassId, KEYED_SEEDS, Scenario};
 
 pub(crate) type Shared = Arc<Mutex<World>>;
 
@@ -166,6 +166,9 @@ impl World {
         let mut scenario = Scenario::new(&mut rng);
         if !seed.is_multiple_of(2) {
             scenario.add_rollouts(&mut rng, (seed / 2) as usize);
+        }
+        if KEYED_SEEDS.contains(&(seed % KEYED_SEEDS.end)) {
+            scenario.add_keys(&mut rng);
         }
         tracing::info!("{scenario:#?}");
         Self {

@@ -1,6 +1,8 @@
 //! Runs the simulation's first seeds.
 
-use decree_simulation::{HANDOVER_CRASHES, run, run_all};
+use std::ops::Range;
+
+use decree_simulation::{HANDOVER_CRASHES, KEYED_SEEDS, Report, run, run_all};
 
 #[test]
 fn two_hundred_seeds_keep_every_invariant_and_exercise_every_fault() {
@@ -12,11 +14,40 @@ fn a_thousand_seeds_keep_every_invariant_and_exercise_every_fault() {
     check_first_seeds(1000);
 }
 
-/// Every seed must pass, and every fault must occur at least once per hundred seeds.
-fn check_first_seeds(seeds: u64) {
-    let (report, failures) = run_all(0..seeds, None);
+#[test]
+fn seeds_with_keys_overlap_commands_under_faults_and_match_the_serial_model() {
+    let report = run_without_failure(KEYED_SEEDS);
+    for (what, least) in [
+        ("overlapping deliveries", 1000),
+        ("deliveries at the concurrency limit", 100),
+        ("early responses", 100),
+        ("early responses to retries", 10),
+        ("overlapping deliveries in doubt", 10),
+        ("sidecar crashes during an overlap", 10),
+        ("exports at a quiet point", 100),
+        ("application restarts", 10),
+        ("commands skipped", 1),
+        ("snapshots stored", 10),
+        ("states imported", 10),
+        ("recorded responses", 100),
+        ("aborted responses", 1),
+        ("events emitted", 100),
+        ("handovers between running pods", 5),
+    ] {
+        assert!(report.counts.get(what) >= Some(&least), "too few {what}: {report:?}");
+    }
+}
+
+fn run_without_failure(seeds: Range<u64>) -> Report {
+    let (report, failures) = run_all(seeds, None);
     let failures: Vec<_> = failures.iter().map(ToString::to_string).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+    report
+}
+
+/// Every seed must pass, and every fault must occur at least once per hundred seeds.
+fn check_first_seeds(seeds: u64) {
+    let report = run_without_failure(0..seeds);
     let expected = [
         "seeds passed",
         "crashes at a journal write",
@@ -61,7 +92,7 @@ fn check_first_seeds(seeds: u64) {
 
 #[test]
 fn a_seed_replays_exactly() {
-    for seed in 0..20 {
+    for seed in (0..20).chain(KEYED_SEEDS.take(10)) {
         assert_eq!(run(seed), run(seed), "seed {seed}");
     }
     assert_ne!(run(0).map(|report| report.fingerprint), run(1).map(|report| report.fingerprint));

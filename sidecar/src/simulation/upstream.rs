@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use decree_wire::position::Position;
 
 use crate::calls::{self, Calls, RecordedResponse, RequestHash};
 
@@ -19,18 +20,23 @@ pub enum CallError {
 }
 
 impl RecordedUpstreams {
-    /// Returns the status and body for `request`. `upstream` is polled only if this agent makes the call.
+    /// Returns the status and body for a `request` of the command at `position`. `upstream` is polled only if this
+    /// agent makes the call.
     ///
     /// # Errors
     /// If the call is not recorded.
     pub async fn call(
         &self,
+        position: Position,
         name: &str,
         request: &[u8],
         upstream: impl Future<Output = (u16, Bytes)>,
     ) -> Result<(u16, Bytes), CallError> {
-        let command =
-            self.0.command(name, None).ok_or_else(|| CallError::Other("was passed through".into()))?;
+        let mark = position.to_string();
+        let command = self
+            .0
+            .command(name, Some(mark.as_bytes()))
+            .ok_or_else(|| CallError::Other("was passed through".into()))?;
         let upstream = async {
             let (status, body) = upstream.await;
             RecordedResponse { status, headers: Vec::new(), body }
