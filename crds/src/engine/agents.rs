@@ -275,6 +275,12 @@ pub struct Replicate {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(min = 1, max = 256)))]
     pub store_headers: Vec<String>,
+    /// Maximum number of commands with different keys that are applied at the same time. Set it if and only if a rule
+    /// has a `key`. Changes are recorded in the log and apply from that position. Range: 1 to 256. Default: one command
+    /// at a time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 256))]
+    pub concurrency: Option<i32>,
 }
 
 // `Quantity` wraps a string, but does not implement `Eq`.
@@ -334,6 +340,30 @@ pub struct Rule {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub enrich: Vec<Enrichment>,
+    /// Declares that matching requests with different keys share no state, not even a counter, and says where the key
+    /// is. Requires `concurrency`. The first matching rule decides. Changes are recorded in the log and apply from that
+    /// position. Default: no key, so each matching request runs alone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<RuleKey>,
+}
+
+/// The part of a request that has its key.
+#[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RuleKey {
+    /// Number of a path segment: 2 selects ID in `/threads/ID`. Range: 1 to 32. Set exactly one of `segment`, `header`
+    /// and `json`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 32))]
+    pub segment: Option<i32>,
+    /// Name of a request header, such as `Mcp-Session-Id`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 256))]
+    pub header: Option<String>,
+    /// JSON pointer to a string or number in the request's body, such as `/thread_id`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 256), pattern(r"^/"))]
+    pub json: Option<String>,
 }
 
 /// Exempts requests from a rule, by the value of a header or of a field in a JSON body.
@@ -405,6 +435,13 @@ pub struct Apply {
     /// each request, in binary mode.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub batch: Option<Batch>,
+    /// Maximum number of commands that are applied at the same time. It declares that commands with different values
+    /// of the CloudEvents attribute `partitionkey` share no state. A command without one runs alone. Cannot be combined
+    /// with `batch`. Changes are recorded in the log and apply from that position. Range: 1 to 256. Default: one command
+    /// at a time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 256))]
+    pub concurrency: Option<i32>,
     /// Up to 16 values that are put into the JSON payload of each command that this class proposes over HTTP, before it
     /// is ordered.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -7,6 +7,8 @@
 
 mod message;
 mod spelling;
+#[cfg(test)]
+mod tests;
 
 use http::HeaderMap;
 use serde::{Deserialize, Serialize};

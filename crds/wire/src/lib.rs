@@ -30,6 +30,7 @@ pub mod issuance;
 pub mod json_order;
 pub mod json_pointer;
 pub mod key;
+mod media_type;
 pub mod member;
 pub mod origin;
 pub mod path;

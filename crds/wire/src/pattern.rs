@@ -37,6 +37,12 @@ pub fn surely_matches(pattern: &str, path: &str) -> bool {
     })
 }
 
+/// Returns whether [`surely_matches`] understands every wildcard in `pattern`.
+pub(crate) fn can_surely_match(pattern: &str) -> bool {
+    plain_prefix(pattern).is_some()
+        || pattern.split('/').all(|segment| is_parameter(segment) || !has_wildcard(segment))
+}
+
 /// Returns the prefix without wildcards that `pattern` stands for, if there is one: `/v1/` for `/v1/*`.
 #[must_use]
 pub fn plain_prefix(pattern: &str) -> Option<&str> {

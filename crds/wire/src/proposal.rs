@@ -11,10 +11,8 @@ use serde::Deserialize;
 
 use crate::attributes::{self, HTTP_PREFIX, SPEC_VERSION, TYPE_RESERVED, name};
 use crate::command::Command;
+use crate::media_type::STRUCTURED;
 use crate::record::MAX_ID;
-
-/// The media type of one structured-mode CloudEvent in JSON.
-pub(crate) const STRUCTURED: &str = "application/cloudevents+json";
 
 // Header names looked up in every request are static, because parsing a name costs more than the lookup.
 static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static(attributes::header::IDEMPOTENCY_KEY);

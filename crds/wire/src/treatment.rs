@@ -2,6 +2,7 @@
 //! changing this needs a new protocol level.
 
 use crate::command::{Command, Request};
+pub use crate::media_type::is_form;
 use crate::pattern::may_match;
 use crate::settings::{ClassSettings, DigestOf, OutcomeRule};
 
@@ -12,15 +13,6 @@ pub struct Treatment<'a> {
     pub digest: DigestOf,
     /// Statuses that are outcomes, although they would otherwise be retried.
     pub final_statuses: &'a [u16],
-}
-
-/// Returns whether a content type is that of an HTML form, whose body can override the request's method.
-#[must_use]
-pub fn is_form(content_type: &[u8]) -> bool {
-    let starts_with = |media: &str| {
-        content_type.get(..media.len()).is_some_and(|start| start.eq_ignore_ascii_case(media.as_bytes()))
-    };
-    starts_with("application/x-www-form-urlencoded") || starts_with("multipart/form-data")
 }
 
 impl ClassSettings {

@@ -19,6 +19,7 @@ use crate::model::{credentials, pulsar, quantity};
 mod class;
 pub(crate) mod features;
 mod import;
+mod keys;
 pub(crate) mod pod;
 mod schedules;
 mod snapshots;

@@ -134,7 +134,7 @@ impl ProxyExtensions {
 }
 
 /// Requires a header that can reach the application as the client sent it.
-fn check_header(errors: &mut ValidationErrors, field: &str, text: &str) {
+pub(super) fn check_header(errors: &mut ValidationErrors, field: &str, text: &str) {
     let why = match text.parse::<HeaderName>().as_ref().map(HeaderName::as_str) {
         Err(_) => "is not a valid header name",
         Ok(name) if NOT_DELIVERED.contains(&name) => "applies only between the client and the sidecar",

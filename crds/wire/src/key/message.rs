@@ -8,9 +8,8 @@ use percent_encoding::percent_decode;
 use super::spelling::{decode, without_suffix};
 use crate::command::Command;
 use crate::json_pointer::{parse_object, segments, value_at};
+use crate::media_type::{STRUCTURED, is_form};
 use crate::pattern::may_match;
-use crate::proposal::STRUCTURED;
-use crate::treatment::is_form;
 
 const METHOD_OVERRIDES: [&str; 3] = ["x-http-method-override", "x-http-method", "x-method-override"];
 

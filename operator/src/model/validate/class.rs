@@ -14,6 +14,7 @@ use decree_wire::settings::{
     ClassExtensions, ClassSettings, DigestOf, HookSettings, IdempotentRule, OutcomeRule,
 };
 
+use super::keys;
 use crate::model::conditions::ValidationErrors;
 use crate::model::feature_files::Server;
 use crate::model::rules::{self, methods, prefix};
@@ -91,7 +92,8 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
         batch.is_none() || app.deterministic.is_none(),
         format!("spec.agents[{name}].app.deterministic cannot be combined with apply.batch"),
     );
-    let settings = settings(agent, digest_generation);
+    let mut settings = settings(agent, digest_generation);
+    settings.extensions.concurrency = keys::concurrency(agent, errors);
     for pointer in settings.extensions.digest_ignore.iter().flatten() {
         errors.require(
             is_pointer(pointer),

@@ -4,9 +4,10 @@ use decree_crds::engine::status::SettingsStatus;
 use decree_wire::heartbeat::{Heartbeat, reason};
 use decree_wire::schedule::INTERVAL_LEVEL;
 use decree_wire::settings::{
-    ATTRIBUTES_LEVEL, BASE_LEVEL, ClassSettings, DETERMINISTIC_LEVEL, EVENTS_LEVEL, FIELD_ORDER_LEVEL,
-    HANDOVER_LEVEL, IMPORT_LEVEL, NORMALIZED_CALLS_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL,
-    RULES_LEVEL, SCHEDULES_LEVEL, SNAPSHOT_LEVEL, STATE_IGNORE_LEVEL, Settings, TOTALS_LEVEL,
+    ATTRIBUTES_LEVEL, BASE_LEVEL, CONCURRENCY_LEVEL, ClassSettings, DETERMINISTIC_LEVEL, EVENTS_LEVEL,
+    FIELD_ORDER_LEVEL, HANDOVER_LEVEL, IMPORT_LEVEL, NORMALIZED_CALLS_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL,
+    RECORDING_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL, SNAPSHOT_LEVEL, STATE_IGNORE_LEVEL, Settings,
+    TOTALS_LEVEL,
 };
 
 use super::read_only;
@@ -31,6 +32,7 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
     // The engine's own image may be an older release, and the spec works without the levels that depend on this.
     let has_default_image = fetched.object.spec.sidecar.image.as_deref().is_none_or(str::is_empty);
     let needed = [
+        has_keys(engine).then_some(CONCURRENCY_LEVEL),
         hands_over(engine).then_some(HANDOVER_LEVEL),
         ignores_state(engine).then_some(STATE_IGNORE_LEVEL),
         has_default_image.then_some(FIELD_ORDER_LEVEL),
@@ -79,6 +81,10 @@ fn ignores_state(engine: &Engine) -> bool {
 
 fn hands_over(engine: &Engine) -> bool {
     engine.classes.iter().any(|class| class.settings.extensions.handover)
+}
+
+fn has_keys(engine: &Engine) -> bool {
+    engine.classes.iter().any(|class| class.settings.extensions.concurrency.is_some())
 }
 
 fn has_schedules(engine: &Engine) -> bool {
@@ -154,6 +160,7 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
         ),
         (ignores_state(engine), STATE_IGNORE_LEVEL, "app.stateCheckIgnore does not take effect"),
         (hands_over(engine), HANDOVER_LEVEL, "rollout.strategy Handover does not take effect"),
+        (has_keys(engine), CONCURRENCY_LEVEL, "concurrency does not take effect"),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
     let (mut level, mut messages) = (known, Vec::new());
@@ -422,5 +429,18 @@ mod tests {
         assert_eq!(next(&engine, &agents(&[12, 12]), Some(11)), (Some(12), None));
         let (level, alert) = next(&engine, &agents(&[12, 11]), Some(11));
         assert!(level == Some(11) && alert.unwrap().message.starts_with("rollout.strategy"));
+    }
+
+    #[test]
+    fn commands_stay_serial_until_every_sidecar_has_level_13() {
+        let mut engine = example();
+        assert_eq!(first_settings(&engine, &agents(&[13])).level, Some(11));
+        engine.classes[0].settings.extensions.concurrency = Some(decree_wire::key::Concurrency::new(8));
+        let is_on =
+            |levels| first_settings(&engine, &agents(levels)).classes["opa"].extensions.concurrency.is_some();
+        assert!(is_on(&[]) && !is_on(&[12]));
+        assert_eq!(next(&engine, &agents(&[13, 13]), Some(11)), (Some(13), None));
+        let (level, alert) = next(&engine, &agents(&[13, 12]), Some(11));
+        assert!(level == Some(11) && alert.unwrap().message.starts_with("concurrency"));
     }
 }
