@@ -102,6 +102,8 @@ struct Replica {
     state: State,
     incarnation: Option<Incarnation>,
     position: Option<Position>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    finished_early: Vec<Position>,
     next: Position,
     /// The log's version at the replica's position.
     version: Option<u32>,
@@ -176,7 +178,11 @@ pub fn status(agent: &Agent) -> Status {
             topic_id: topic.and_then(|(_, id)| id.clone()),
         },
         group: agent.member().map(group),
-        replica: agent.progress().map(replica),
+        replica: {
+            // Read first, so that a command is not missed while the position passes it.
+            let early = agent.engine().map(|engine| engine.replica.finished_early()).unwrap_or_default();
+            agent.progress().map(|progress| replica(progress, early))
+        },
         proposals: engine.map(|engine| Proposals {
             outstanding: engine.proposer.outstanding(),
             limit: MAX_PENDING,
@@ -226,11 +232,12 @@ fn group(local: &LocalMember) -> Group {
     Group { member, incarnation, first, role, leader, term, committed, members, published, ingested }
 }
 
-fn replica(progress: Progress) -> Replica {
+fn replica(progress: Progress, finished_early: Vec<Position>) -> Replica {
     Replica {
         state: progress.state,
         incarnation: progress.incarnation,
         position: progress.position,
+        finished_early,
         next: progress.next,
         version: progress.version,
         head: progress.end,

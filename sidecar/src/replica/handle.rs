@@ -126,6 +126,11 @@ impl Handle {
         self.state.read_gate.hold(barrier)
     }
 
+    /// The commands beyond the replica's position that the application has applied, in log order.
+    pub(crate) fn finished_early(&self) -> Vec<Position> {
+        self.state.status.waiters.finished_early()
+    }
+
     /// Whether the class's commands may overlap at the replica's position.
     pub(crate) fn has_keys(&self) -> bool {
         self.settings().is_some_and(|settings| settings.class.extensions.concurrency.is_some())

@@ -175,6 +175,13 @@ impl Waiters {
         self.state().halted = None;
     }
 
+    pub(super) fn finished_early(&self) -> Vec<Position> {
+        let state = self.state();
+        let applied =
+            state.early.iter().filter(|(_, (result, _))| matches!(result, Resolution::Applied { .. }));
+        applied.map(|(position, _)| *position).collect()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.state().count == 0
     }

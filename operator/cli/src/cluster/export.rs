@@ -76,7 +76,7 @@ impl Engine {
     async fn cursors(&self) -> Result<BTreeMap<String, Position>> {
         let mut agents = agents::list(&self.cluster, &self.object).await?;
         agents::furthest(agents.iter())?;
-        let reached = agents.iter().filter_map(|agent| agent.status.as_ref().ok()?.position()).max();
+        let reached = agents.iter().filter_map(|agent| agent.status.as_ref().ok()?.furthest()).max();
         let deadline = Instant::now() + CURSOR_TIMEOUT;
         loop {
             let cursors = highest_cursors(&agents);

@@ -91,7 +91,7 @@ impl Reader<'_> {
         let head = status.replica.as_ref().and_then(|replica| replica.head).filter(|_| status.is_active());
         let mut entries = agents::connect(self.cluster, &agent.pod).await?.entries(self.next).await?;
         while self.options.follow || head.is_none() || self.next < head {
-            let is_behind = status.position().is_some_and(|position| self.next <= Some(position));
+            let is_behind = status.furthest().is_some_and(|position| self.next <= Some(position));
             let limit = match (self.options.follow, is_behind) {
                 (true, _) => IDLE_TIMEOUT,
                 (false, true) => READ_TIMEOUT,

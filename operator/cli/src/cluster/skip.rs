@@ -121,7 +121,7 @@ async fn poison_command(
     let entry = timeout(READ_TIMEOUT, entries.next()).await.ok().transpose()?;
     let entry = entry.filter(|entry| entry.id.is_some() && entry.position == from);
     let entry = entry.with_context(|| format!("there is no command at position {from}"))?;
-    if let Some((name, _)) = statuses().find(|(_, status)| status.position() >= Some(from)) {
+    if let Some((name, _)) = statuses().find(|(_, status)| status.has_finished(from)) {
         bail!("pod {name} is already past position {from}, so the command cannot be skipped");
     }
     Ok(entry)

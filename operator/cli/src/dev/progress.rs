@@ -27,6 +27,11 @@ struct AgentProgress {
     /// The highest position in the latest run, and in any before it.
     reached: Option<u64>,
     reached_earlier: Option<u64>,
+    /// The commands that finished beyond each of those positions.
+    #[serde(default)]
+    beyond: BTreeSet<u64>,
+    #[serde(default)]
+    beyond_earlier: BTreeSet<u64>,
     /// The command that blocked the agent, until the agent passes it.
     blocked_at: Option<u64>,
     snapshot: Option<SnapshotReport>,
@@ -34,10 +39,22 @@ struct AgentProgress {
     origin: Option<Position>,
 }
 
+impl AgentProgress {
+    fn has_finished(&self, position: u64) -> bool {
+        self.reached >= Some(position) || self.beyond.contains(&position)
+    }
+
+    fn finished_in_earlier_run(&self, position: u64) -> bool {
+        self.reached_earlier >= Some(position) || self.beyond_earlier.contains(&position)
+    }
+}
+
 impl Progress {
     pub(super) fn start_run(&mut self) {
         for agent in self.agents.values_mut() {
             agent.reached_earlier = agent.reached_earlier.max(agent.reached.take());
+            agent.beyond_earlier.append(&mut agent.beyond);
+            agent.beyond_earlier.retain(|at| Some(*at) > agent.reached_earlier);
         }
     }
 
@@ -45,8 +62,9 @@ impl Progress {
         let agent = self.agents.entry(name.to_owned()).or_default();
         class.clone_into(&mut agent.class);
         agent.reached = agent.reached.max(status.position());
-        agent.blocked_at =
-            status.blocked_at().or(agent.blocked_at).filter(|at| Some(*at) > status.position());
+        agent.beyond.extend(status.finished_early());
+        agent.beyond.retain(|at| Some(*at) > agent.reached);
+        agent.blocked_at = status.blocked_at().or(agent.blocked_at).filter(|at| !status.has_finished(*at));
         agent.snapshot = status.newest_snapshot().or(agent.snapshot);
         agent.origin = agent.origin.max(status.rollout.as_ref().and_then(|report| report.active.origin));
         let blocking = self.blocking();
@@ -73,7 +91,7 @@ impl Progress {
         // A run may end before its replay does. A class that now fails at the command is like one with replaced pods.
         let applied = receivers.clone().filter(|(_, agent)| {
             let fails_now = self.of_class(&agent.class).any(|own| own.blocked_at == at);
-            agent.reached >= at || agent.reached_earlier >= at && !fails_now
+            agent.has_finished(position) || agent.finished_in_earlier_run(position) && !fails_now
         });
         let applied: Vec<_> = applied.map(|(name, _)| name.clone()).collect();
         let stranded = self.stranded(Position(position), is_imported);
@@ -90,7 +108,7 @@ impl Progress {
             };
             bail!("SkipRefused: {} {remedy}", refusal.explain(Position(position)));
         }
-        Ok(receivers.any(|(_, agent)| agent.reached_earlier >= at).then(|| {
+        Ok(receivers.any(|(_, agent)| agent.finished_in_earlier_run(position)).then(|| {
             format!("skipping the command at position {position}, which an earlier run applied; its effect is lost")
         }))
     }
@@ -163,6 +181,16 @@ mod tests {
             progress.unaffected.insert(7, vec!["a".into()]);
             assert_eq!(progress.permit_skip(7, 0, false).unwrap(), None);
         }
+    }
+
+    #[test]
+    fn a_command_that_finished_out_of_order_stays_but_one_that_was_only_overtaken_does_not() {
+        let early = |position: u64| json!({"replica": {"position": 4, "finishedEarly": [position]}});
+        let runs = [[early(7), blocked()], [at(2), blocked()]];
+        for progress in [after(&runs[..1]), after(&runs)] {
+            assert!(refusal(&progress).contains("a-0 already applied it"));
+        }
+        assert_eq!(after(&[[early(8), blocked()]]).permit_skip(7, 0, false).unwrap(), None);
     }
 
     #[test]

@@ -34,8 +34,8 @@ const SEVERAL_CLASSES_FORMAT: u32 = 2;
 const IMPORT_FORMAT: u32 = 3;
 const SAVED: &str = "decree.json";
 const PROGRESS: &str = "progress.json";
-/// Format 2 adds the origin of each agent's revision.
-const PROGRESS_FORMAT: u32 = 2;
+/// Format 2 adds the origin of each agent's revision, and 3 the commands that finished out of order.
+const PROGRESS_FORMAT: u32 = 3;
 const REVISION: &str = "revision.json";
 const REVISION_FORMAT: u32 = 1;
 const SPEC: &str = "spec.json";

@@ -47,6 +47,7 @@ pub(crate) struct Group {
 pub(crate) struct Replica {
     pub(crate) state: String,
     pub(crate) position: Option<u64>,
+    finished_early: Vec<u64>,
     pub(crate) head: Option<u64>,
     pub(crate) lag: Option<u64>,
     pub(crate) lag_ms: Option<u64>,
@@ -86,6 +87,20 @@ impl Status {
     /// The last position that the replica has processed.
     pub(crate) fn position(&self) -> Option<u64> {
         self.replica.as_ref()?.position
+    }
+
+    /// The applied commands beyond [`Self::position`], which only a class with keys has.
+    pub(crate) fn finished_early(&self) -> &[u64] {
+        self.replica.as_ref().map(|replica| replica.finished_early.as_slice()).unwrap_or_default()
+    }
+
+    pub(crate) fn has_finished(&self, position: u64) -> bool {
+        self.position() >= Some(position) || self.finished_early().contains(&position)
+    }
+
+    /// The highest position that the replica has finished, even if earlier commands are still running.
+    pub(crate) fn furthest(&self) -> Option<u64> {
+        self.position().max(self.finished_early().last().copied())
     }
 
     pub(crate) fn newest_snapshot(&self) -> Option<SnapshotReport> {

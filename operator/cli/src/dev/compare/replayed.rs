@@ -78,7 +78,7 @@ pub(in crate::dev) async fn check(class: &Class<'_>, start_timeout: Duration) ->
 /// Replaces `fresh`, which is the last agent. Returns the statuses once they can be compared.
 async fn replace(class: &Class<'_>, fresh: &Agent, patience: Duration) -> Result<Vec<Status>> {
     let (mut statuses, old_pid) = (class.statuses.subscribe(), fresh.sidecar_pid.get());
-    let end = statuses.borrow().iter().flatten().filter_map(Status::position).max();
+    let end = statuses.borrow().iter().flatten().filter_map(Status::furthest).max();
     fresh.replace.notify_one();
     let (mut deadline, mut reached, mut is_replaced) = (Instant::now() + patience, None, false);
     while let Ok(Ok(())) = timeout_at(deadline, statuses.changed()).await {
