@@ -52,7 +52,7 @@ mod upstream_flags;
 
 use agent::Agent;
 use class::Class;
-use configuration::Configuration;
+use configuration::{Configuration, Launch};
 use handover::Rollouts;
 use import::Export;
 pub(crate) use options::Options;
@@ -83,11 +83,15 @@ pub(crate) async fn run(options: Options) -> Result<()> {
         .prefix("decree-")
         .tempdir()
         .context("cannot create a temporary directory")?;
-    let agents = Agent::create_all(&state, sockets.path(), &mut ports)?;
+    let mut agents = Agent::create_all(&state, sockets.path(), &mut ports)?;
     let upstreams =
         options.run_upstream.iter().map(|flag| LocalUpstream::new(&flag.name, &flag.value, &mut ports));
     let upstreams = upstreams.collect::<Result<Vec<_>>>()?;
     let configuration = Configuration::render(&spec, &state.saved, &agents, &upstreams)?;
+    if !options.no_reorder {
+        let launches = configuration.launches.iter();
+        spec.notices.extend(launches.filter_map(|launch| enable_reordering(launch, &mut agents)));
+    }
     configuration.install(&agents)?;
     let hands_over = configuration.launches.iter().any(|launch| launch.rollout.is_some());
     let revision = hands_over.then(|| state.next_revision()).transpose()?;
@@ -167,6 +171,15 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     let (supervised, observed) =
         tokio::join!(Box::pin(supervise(&classes, &upstreams, &options, &stop)), Box::pin(observe));
     supervised.and(observed)
+}
+
+/// Makes the last copy of a class with keys reorder them, and returns a notice about that.
+fn enable_reordering(launch: &Launch, agents: &mut [Agent]) -> Option<String> {
+    let last = agents.iter_mut().rfind(|agent| agent.class == launch.class)?;
+    last.reorders = launch.has_keys() && launch.copies > 1;
+    last.reorders.then(|| {
+        format!("{} delays and reorders commands to check their keys; --no-reorder turns that off", last.name)
+    })
 }
 
 /// Checks one class at a time, so that the group keeps its quorum.

@@ -51,6 +51,9 @@ pub(super) struct Agent {
     /// Makes the supervisor replace both processes, as if the pod were deleted.
     #[serde(skip)]
     pub(super) replace: Notify,
+    /// The sidecar delays and reorders commands with different keys.
+    #[serde(skip)]
+    pub(super) reorders: bool,
     #[serde(skip)]
     root: PathBuf,
     #[serde(skip)]
@@ -82,6 +85,7 @@ impl Agent {
                 failure: RefCell::default(),
                 is_starting: Cell::new(true),
                 replace: Notify::new(),
+                reorders: false,
                 socket_dir: sockets.join(&name),
                 root: state.agent_dir(&name),
                 class: class.to_owned(),
@@ -117,6 +121,11 @@ impl Agent {
 
     pub(super) fn log_dir(&self) -> PathBuf {
         self.root.join("state")
+    }
+
+    /// Where a sidecar that reorders lists the commands as it delivers them.
+    pub(super) fn order_file(&self) -> Option<PathBuf> {
+        self.reorders.then(|| self.root.join("order.jsonl"))
     }
 
     /// The application's own directory.

@@ -41,7 +41,8 @@ impl<'a> Class<'a> {
             launch,
             agents,
             front,
-            router: Router::new(agents.iter().map(target)),
+            router: Router::new(agents.iter().map(target))
+                .avoiding(agents.iter().position(|agent| agent.reorders)),
             statuses: watch::Sender::new(vec![None; agents.len()]),
             ready_at: OnceCell::new(),
             is_only_class: agents.len() == all.len(),

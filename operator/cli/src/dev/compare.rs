@@ -25,6 +25,7 @@ mod report;
 pub(super) mod response;
 pub(super) mod sample;
 mod state;
+pub(super) mod swap;
 
 use report::Reports;
 
@@ -36,7 +37,7 @@ pub(super) async fn run(
     mut statuses: watch::Receiver<Statuses>,
 ) {
     drop(statuses.wait_for(|all| !sample::ready(agents, all).is_empty()).await);
-    let reports = Reports::new(agents, hook).await;
+    let reports = Reports::new(agents, class, hook).await;
     tokio::join!(
         commands::run(agents, class, statuses.clone(), &reports),
         reads::run(agents, class, queue, statuses.clone(), &reports),

@@ -70,6 +70,10 @@ pub(super) struct Launch {
 }
 
 impl Launch {
+    pub(super) fn has_keys(&self) -> bool {
+        self.settings.extensions.concurrency.is_some()
+    }
+
     pub(super) fn handover_timeout(&self) -> Duration {
         Duration::from_millis(self.rollout.as_ref().map_or(0, |rollout| rollout.timeout_ms))
     }
@@ -156,11 +160,15 @@ impl Configuration {
         if let Some((rollout, revision)) = extensions.rollouts.get_mut(&launch.class).zip(revision) {
             (rollout.wanted, rollout.generation) = (Some(revision.to_string()), revision);
         }
-        let whole: serde_json::Value = serde_json::from_slice(&extensions.encode_with(&self.document)?)?;
         agents.iter().try_for_each(|agent| {
-            write(&agent.config_dir(), document::FILE, &whole)
+            write(&agent.config_dir(), document::FILE, &self.for_agent(agent, extensions.clone())?)
                 .with_context(|| format!("cannot write the configuration of {}", agent.name))
         })
+    }
+
+    fn for_agent(&self, agent: &Agent, mut extensions: Extensions) -> Result<serde_json::Value> {
+        extensions.order_file = agent.order_file();
+        Ok(serde_json::from_slice(&extensions.encode_with(&self.document)?)?)
     }
 
     /// Replaces each agent's configuration directory.
@@ -178,8 +186,7 @@ impl Configuration {
             files.extend(
                 IDENTITY_FILES.map(String::from).into_iter().zip(authority.issue(&peer)?.map(Vec::from)),
             );
-            let whole: serde_json::Value =
-                serde_json::from_slice(&self.extensions.encode_with(&self.document)?)?;
+            let whole = self.for_agent(agent, self.extensions.clone())?;
             files.insert(document::FILE.into(), serde_json::to_vec_pretty(&whole)?);
             remove_dir(&directory)?;
             std::fs::create_dir(&directory)?;

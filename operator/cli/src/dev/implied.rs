@@ -45,6 +45,10 @@ fn set_rules(options: &Options, class: &mut Value) {
         class.as_object_mut().map(|fields| fields.remove("apply"));
         let mut replicate = class["replicate"].as_object().cloned().unwrap_or_default();
         replicate.insert("rules".into(), json!(options.replicate));
+        // It is invalid without the keys of the replaced rules.
+        if options.key.is_none() {
+            replicate.remove("concurrency");
+        }
         class["replicate"] = replicate.into();
     }
 }

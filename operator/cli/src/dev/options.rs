@@ -8,6 +8,7 @@ use std::str::FromStr;
 use decree_crds::engine::agents::Exception;
 use decree_wire::digest_ignore::is_pointer;
 use decree_wire::hook::Runtime;
+use decree_wire::key::{KeySource, MAX_CONCURRENCY};
 use http::HeaderName;
 use http::uri::PathAndQuery;
 use serde::Serialize;
@@ -70,6 +71,15 @@ pub(crate) struct Options {
     /// 'X-Mode=read'. Repeat it for several
     #[arg(long, value_name = "FIELD=VALUES", value_parser = parse_exception)]
     pub(super) except: Vec<Exception>,
+    /// Apply commands with different keys at the same time: segment:2, header:NAME or json:/pointer
+    #[arg(long, value_name = "SOURCE", value_parser = parse_key)]
+    pub(super) key: Option<KeySource>,
+    /// The most commands with different keys that run at once [default with --key: 64]
+    #[arg(long, value_name = "N", value_parser = parse_concurrency)]
+    pub(super) concurrency: Option<u32>,
+    /// Do not check keys by delaying and reordering commands in the last copy. Use it for benchmarks
+    #[arg(long)]
+    pub(super) no_reorder: bool,
     /// Compare the copies' responses to a GET of this path every second. It should return the whole state
     #[arg(long, value_name = "PATH", value_parser = parse_path)]
     pub(super) state_check: Option<String>,
@@ -235,6 +245,23 @@ pub(super) fn parse_rule(text: &str) -> Result<Rule, String> {
 fn parse_agents(text: &str) -> Result<ForClass<u8>, String> {
     let agents = text.parse::<ForClass<u8>>().ok().filter(|agents| (1..=MAX_AGENTS).contains(&agents.value));
     agents.ok_or(format!("expected a number from 1 to {MAX_AGENTS}"))
+}
+
+pub(super) fn parse_key(text: &str) -> Result<KeySource, &'static str> {
+    match text.split_once(':') {
+        Some(("segment", number)) => match number.parse::<u32>() {
+            Ok(number @ 1..) => Ok(KeySource::Segment(number)),
+            _ => Err("expected the number of a path segment: in /threads/ID, the ID is segment:2"),
+        },
+        Some(("header", name)) => parse_header(name).map(KeySource::Header),
+        Some(("json", pointer)) if is_pointer(pointer) => Ok(KeySource::Json(pointer.into())),
+        _ => Err("expected segment:NUMBER, header:NAME or json:/pointer"),
+    }
+}
+
+pub(super) fn parse_concurrency(text: &str) -> Result<u32, String> {
+    let limit = text.parse::<u32>().ok().filter(|limit| (1..=MAX_CONCURRENCY).contains(limit));
+    limit.ok_or(format!("expected a number from 1 to {MAX_CONCURRENCY}"))
 }
 
 fn parse_header(text: &str) -> Result<String, &'static str> {

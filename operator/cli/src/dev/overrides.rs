@@ -10,6 +10,8 @@ use super::options::Options;
 
 /// The shortest that the CRD allows, so that a report follows its cause closely.
 pub(super) const STATE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// For `--key`, unless the class or `--concurrency` has a value.
+const DEFAULT_CONCURRENCY: u32 = 64;
 
 /// Whether any of these flags is given.
 pub(super) fn are_set(options: &Options) -> bool {
@@ -18,6 +20,8 @@ pub(super) fn are_set(options: &Options) -> bool {
     deterministic.is_some()
         || state_check.is_some()
         || options.handover
+        || options.key.is_some()
+        || options.concurrency.is_some()
         || extends_lists
         || !options.state_check_ignore.is_empty()
 }
@@ -42,7 +46,15 @@ pub(super) fn apply(options: &Options, class: &mut Value) -> Result<()> {
         ensure!(class["app"].get("stateCheck").is_some(), "--state-check-ignore needs --state-check PATH");
         extend(&mut class["app"]["stateCheckIgnore"], &options.state_check_ignore);
     }
+    if let Some(limit) = options.concurrency {
+        let mode = if class["replicate"].is_object() { "replicate" } else { "apply" };
+        class[mode]["concurrency"] = json!(limit);
+    }
     let Some(replicate) = class.get_mut("replicate").filter(|replicate| replicate.is_object()) else {
+        ensure!(
+            options.key.is_none(),
+            "with apply, the key is the attribute partitionkey. Pass --concurrency without --key."
+        );
         for (flag, is_set) in [
             ("--store-header", !options.store_header.is_empty()),
             ("--digest-ignore", !options.digest_ignore.is_empty()),
@@ -53,9 +65,15 @@ pub(super) fn apply(options: &Options, class: &mut Value) -> Result<()> {
         return Ok(());
     };
     extend(&mut replicate["storeHeaders"], &options.store_header);
+    if options.key.is_some() && replicate["concurrency"].is_null() {
+        replicate["concurrency"] = json!(DEFAULT_CONCURRENCY);
+    }
     for rule in replicate["rules"].as_array_mut().into_iter().flatten() {
         extend(&mut rule["digestIgnore"], &options.digest_ignore);
         extend(&mut rule["except"], &options.except);
+        if let Some(key) = &options.key {
+            rule["key"] = json!(key);
+        }
     }
     Ok(())
 }
@@ -108,6 +126,22 @@ mod tests {
     }
 
     #[test]
+    fn a_key_replaces_that_of_every_rule_and_keeps_the_concurrency() {
+        let class = applied("--key segment:2", json!({"replicate": {"rules": [{}]}})).unwrap();
+        assert_eq!(class["replicate"]["concurrency"], DEFAULT_CONCURRENCY);
+        let class = applied("--key json:/id", applied("--concurrency 8", class).unwrap()).unwrap();
+        assert_eq!(class["replicate"]["concurrency"], 8);
+        assert_eq!(class["replicate"]["rules"][0]["key"], json!({"json": "/id"}));
+    }
+
+    #[test]
+    fn a_class_with_apply_takes_a_concurrency_but_no_key() {
+        let class = applied("--concurrency 8", json!({"apply": {}})).unwrap();
+        assert_eq!(class, json!({"apply": {"concurrency": 8}}));
+        assert!(applied("--key header:A", class).unwrap_err().to_string().contains("partitionkey"));
+    }
+
+    #[test]
     fn a_handover_needs_a_snapshot_source_and_keeps_the_timeout() {
         assert!(applied("--handover", json!({})).unwrap_err().to_string().contains("snapshot.http"));
         let class = json!({"snapshot": {"volume": {"name": "data"}}, "rollout": {"timeout": "9s"}});
@@ -121,6 +155,11 @@ mod tests {
     fn malformed_values_are_refused() {
         for flags in [
             "--deterministic=go",
+            "--key=2",
+            "--key=segment:0",
+            "--key=header:",
+            "--key=json:id",
+            "--concurrency=0",
             "--state-check=state",
             "--store-header=a:b",
             "--digest-ignore=elapsed",

@@ -25,6 +25,7 @@ mod queries;
 mod report;
 mod subject;
 
+use super::compare::swap::{Swap, count_overtaken};
 use super::console;
 use super::import::Export;
 use super::ports::Ports;
@@ -34,7 +35,7 @@ use crate::input::Input;
 use crate::output;
 use crate::signals::signaled;
 pub(crate) use options::Options;
-use report::Report;
+use report::{KeyCheck, Report};
 use subject::Subject;
 
 /// The exit status after an error, which a script must be able to tell from a difference.
@@ -64,9 +65,10 @@ pub(crate) async fn run(options: Options) -> ExitCode {
 /// Returns `None` after a signal.
 async fn replay(options: &Options) -> Result<Option<Report>> {
     let queries = options.queries.as_deref().map(queries::open).transpose()?;
+    let baseline = options.baseline().map(|program| ("baseline", program, false));
     let mut recorded = RecordedStatuses::default();
     let export = Export::open(&options.file, |entry| {
-        if options.baseline.is_none() {
+        if baseline.is_none() {
             recorded.observe(&entry);
         }
     })?;
@@ -75,8 +77,9 @@ async fn replay(options: &Options) -> Result<Option<Report>> {
 
     let (stop, signaled) = (CancellationToken::new(), signaled()?);
     let (mut ports, key, mut subjects) = (Ports::default(), EntropyKey::random(), Vec::new());
-    let baseline = options.baseline.clone().map(|program| ("baseline", program));
-    for program in [("program", Program(options.command.clone()))].into_iter().chain(baseline) {
+    for program in
+        [("program", Program(options.command.clone()), options.checks_keys())].into_iter().chain(baseline)
+    {
         subjects.push(Subject::prepare(
             program,
             (&mut local, &mut spec),
@@ -122,5 +125,15 @@ async fn compare(
         .filter_map(|subject| Some((subject.agent.name.clone(), subject.calls_made()?)))
         .collect();
     ensure!(!report.is_empty(), "there is nothing to compare. {}", report.caveats().join(" "));
+    if let Some(file) = subjects.iter().find_map(|subject| subject.agent.order_file()) {
+        let reordered = count_overtaken(&file);
+        ensure!(
+            reordered > 0 || report.differs(),
+            "the key was not checked, because no commands could be reordered. The history needs consecutive commands \
+             with different keys. Check that the rules and the key match its requests."
+        );
+        let swap = report.first_position().and_then(|position| Swap::find(&file, position));
+        report.keys = Some(KeyCheck { reordered, swap, compares_versions: options.compares_versions() });
+    }
     Ok(report)
 }

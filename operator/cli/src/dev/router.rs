@@ -21,6 +21,8 @@ struct Routes {
     targets: Vec<Target>,
     /// The agent that is being replaced.
     withdrawn: Option<usize>,
+    /// The agent that lags on purpose.
+    avoided: Option<usize>,
     holds: usize,
     longest_hold: Duration,
 }
@@ -50,7 +52,9 @@ impl Routes {
     /// All agents from the best to the worst, starting at `preferred` among equals.
     fn order(&self, preferred: usize) -> Vec<usize> {
         let mut order: Vec<_> = (preferred..self.targets.len()).chain(0..preferred).collect();
-        order.sort_by_key(|index| (!self.targets[*index].is_ready, self.withdrawn == Some(*index)));
+        order.sort_by_key(|index| {
+            (!self.targets[*index].is_ready, self.withdrawn == Some(*index), self.avoided == Some(*index))
+        });
         order
     }
 }
@@ -59,6 +63,12 @@ impl Router {
     pub(super) fn new(addresses: impl Iterator<Item = SocketAddr>) -> Self {
         let targets = addresses.map(|address| Target { address, is_ready: false, leases: 0 }).collect();
         Self(watch::Sender::new(Routes { targets, ..Routes::default() }))
+    }
+
+    /// Sends clients to this agent only if every other is unready or withdrawn.
+    pub(super) fn avoiding(self, index: Option<usize>) -> Self {
+        self.0.send_modify(|routes| routes.avoided = index);
+        self
     }
 
     pub(super) fn set_ready(&self, ready: impl Iterator<Item = bool>) {
@@ -162,6 +172,14 @@ mod tests {
         let router = Router::new((1..=3).map(|port| SocketAddr::from(([127, 0, 0, 1], port))));
         router.set_ready(ready.into_iter());
         router
+    }
+
+    #[tokio::test]
+    async fn an_avoided_agent_gets_clients_only_as_a_last_resort() {
+        let router = router([true, false, true]).avoiding(Some(2));
+        assert_eq!(router.lease(2).await.index, 0);
+        router.set_withdrawn(Some(0));
+        assert_eq!(router.lease(0).await.index, 2);
     }
 
     #[tokio::test]

@@ -15,6 +15,7 @@ mod dev_replay;
 mod dev_skip;
 mod export;
 mod export_bucket;
+mod keys;
 mod proxy;
 mod replay;
 mod replay_calls;

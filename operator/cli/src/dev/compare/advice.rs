@@ -102,6 +102,16 @@ pub(super) fn advise(source: Source, differences: &[Difference], hook: Hook) -> 
     }
 }
 
+/// Whether state that commands share could cause the difference.
+pub(super) fn may_depend_on_order(found: &Difference) -> bool {
+    !is_duration(found)
+}
+
+/// Whether that is also the likeliest cause, as for a small number.
+pub(super) fn suggests_shared_state(found: &Difference) -> bool {
+    may_depend_on_order(found) && !looks_generated(found)
+}
+
 fn about_durations(source: Source, ignore: Option<String>) -> String {
     let cause = "The application reports how long it took, which differs between copies.";
     // Earlier commands keep their settings, so their replay would differ again.
@@ -191,6 +201,13 @@ mod tests {
         {
             assert!(!looks_generated(&field("/a", values)), "{values:?}");
         }
+    }
+
+    #[test]
+    fn a_counter_suggests_shared_state_but_a_time_or_a_duration_does_not() {
+        assert!(suggests_shared_state(&field("/id", ["1", "2"])));
+        assert!(!suggests_shared_state(&field("/at", ["1790000000", "1790000001"])));
+        assert!(!suggests_shared_state(&field("/tookMs", ["1", "2"])));
     }
 
     #[test]

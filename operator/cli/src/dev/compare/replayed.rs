@@ -35,7 +35,7 @@ pub(in crate::dev) async fn check(class: &Class<'_>, start_timeout: Duration) ->
         agents.iter().all(|agent| *agent.revision.borrow() == revision),
         "the last handover did not complete, so a fresh copy would run other code than the live ones"
     );
-    let (name, reports) = (&fresh.name, Reports::new(agents, launch.hook).await);
+    let (name, reports) = (&fresh.name, Reports::new(agents, &launch.settings, launch.hook).await);
     announce(&format!("replaying the history into a fresh {name} (Ctrl-C to cancel)"));
     let settled = replace(class, fresh, start_timeout + STALL_TIMEOUT).await?;
     let own = settled.last().context("no agent runs")?;

@@ -2,12 +2,15 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use decree_wire::hook::Runtime;
+use decree_wire::settings::ClassSettings;
 
-use super::advice::{Hook, Source, advise};
+use super::advice::{Hook, Source, advise, may_depend_on_order, suggests_shared_state};
 use super::difference::{Difference, Place, with_wildcards};
 use super::response::{Response, excerpts, hide_credentials};
+use super::swap::{Swap, WRONG_KEY};
 use crate::dev::agent::Agent;
 use crate::dev::console::announce;
 use crate::dev::runtime;
@@ -59,6 +62,9 @@ pub(super) struct Finding<'a> {
 #[derive(Debug)]
 pub(super) struct Reports {
     hook: Hook,
+    has_keys: bool,
+    /// The agent that reorders commands, and its order file.
+    reordering: Option<(String, PathBuf)>,
     kinds: RefCell<BTreeSet<Kind>>,
     count: Cell<usize>,
     advice: RefCell<BTreeSet<String>>,
@@ -67,13 +73,22 @@ pub(super) struct Reports {
 
 impl Reports {
     /// `hook` is the one that is installed in `agents`.
-    pub(super) async fn new(agents: &[Agent], hook: Option<Runtime>) -> Self {
+    pub(super) async fn new(agents: &[Agent], class: &ClassSettings, hook: Option<Runtime>) -> Self {
         let hook = match hook {
             Some(_) => Hook::On,
             None => runtime::detect(agents).await.map_or(Hook::Unavailable, Hook::Off),
         };
         let (kinds, count, advice, notes) = Default::default();
-        Self { hook, kinds, count, advice, notes }
+        let reordering = agents.iter().find_map(|agent| Some((agent.name.clone(), agent.order_file()?)));
+        Self {
+            hook,
+            has_keys: class.extensions.concurrency.is_some(),
+            reordering,
+            kinds,
+            count,
+            advice,
+            notes,
+        }
     }
 
     pub(super) fn has_divergence(&self) -> bool {
@@ -116,12 +131,37 @@ impl Reports {
             return announce(&format!("more responses differ; only {MAX_REPORTS} kinds are shown"));
         }
         announce(&describe(subject, &finding));
+        if self.explain_by_key(&finding) {
+            return;
+        }
         let advice =
             advise(subject.source, &finding.differences, self.hook.for_server_of(&finding.responses));
         // The last line has the flags.
         if self.advice.borrow_mut().insert(advice.lines().last().unwrap_or_default().into()) {
             announce(&advice);
         }
+    }
+
+    /// Reports what points to a wrong key. Returns whether that is the likeliest cause.
+    fn explain_by_key(&self, Finding { position, differences, .. }: &Finding<'_>) -> bool {
+        if !self.has_keys || !differences.iter().any(may_depend_on_order) {
+            return false;
+        }
+        if let Some((name, file)) = &self.reordering
+            && let Some(swap) = Swap::find(file, *position)
+        {
+            announce(&format!("{name} {swap}"));
+            if differences.iter().any(suggests_shared_state) {
+                announce(&format!(
+                    "{WRONG_KEY}\nIf the copies also differ without keys, the application is not deterministic."
+                ));
+                return true;
+            }
+        }
+        self.note(
+            "If the copies are equal without keys, the key is wrong. Otherwise, see the advice below.".into(),
+        );
+        false
     }
 }
 

@@ -5,14 +5,16 @@ use std::path::PathBuf;
 
 use decree_sidecar::backup::Summary;
 use decree_wire::hook::Runtime;
+use decree_wire::key::KeySource;
 
 use crate::dev::options::{
-    Digest, Header, Named, Options as DevOptions, Rule, SigningScope, parse_pointer, parse_rule,
+    Digest, Header, Named, Options as DevOptions, Rule, SigningScope, parse_concurrency, parse_key,
+    parse_pointer, parse_rule,
 };
 use crate::dev::program::Program;
 use crate::output::Output;
 
-/// For an export without a spec. In a replay, rules only say which commands `--digest-ignore` applies to.
+/// For an export without a spec. In a replay, rules only say which commands `--digest-ignore` and `--key` apply to.
 const DEFAULT_RULE: &str = "POST,PUT,PATCH,DELETE /";
 const AFTER_HELP: &str = "\
 The commands get {port}, {dir}, {api} and {agent}, as with decree dev.
@@ -22,18 +24,26 @@ Exit status: 0 if nothing differs, 1 on a difference, 2 on an error.
 Examples:
   decree replay policy.decree -- python new.py
   decree replay policy.decree --baseline 'python old.py' --queries reads.jsonl -- python new.py
+  decree replay chat.decree --key segment:2 -- python app.py
   decree replay chat.decree --baseline 'python old.py' --upstream llm=http://127.0.0.1:8000/v1 -- python new.py";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
+#[command(group = clap::ArgGroup::new("reference").args(["baseline", "key", "concurrency"]).multiple(true))]
 pub(crate) struct Options {
     /// An export from decree export, or - for standard input
     pub(super) file: PathBuf,
     /// Compare statuses and bodies with this command line's, instead of with the recorded statuses
     #[arg(long, value_name = "COMMAND")]
-    pub(super) baseline: Option<Program>,
+    baseline: Option<Program>,
+    /// Check this key, by comparing a reordered replay with a serial one: segment:2, header:NAME or json:/pointer
+    #[arg(long, value_name = "SOURCE", value_parser = parse_key)]
+    key: Option<KeySource>,
+    /// Reorder up to this many commands at once. Without --key, it checks the class's own keys [default with --key: 64]
+    #[arg(long, value_name = "N", value_parser = parse_concurrency)]
+    concurrency: Option<u32>,
     /// Afterward, send the requests in this JSON Lines file to both programs, and compare the responses
-    #[arg(long, value_name = "FILE", requires = "baseline")]
+    #[arg(long, value_name = "FILE", requires = "reference")]
     pub(super) queries: Option<PathBuf>,
     /// Manifests with a DecisionEngine and its Secrets, in place of the export's description
     #[arg(short, long, value_name = "FILE", conflicts_with_all = ["replicate", "digest"])]
@@ -89,6 +99,20 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    pub(super) fn checks_keys(&self) -> bool {
+        self.key.is_some() || self.concurrency.is_some()
+    }
+
+    /// A check of keys needs bodies, so it defaults to the program itself.
+    pub(super) fn baseline(&self) -> Option<Program> {
+        self.baseline.clone().or_else(|| self.checks_keys().then(|| Program(self.command.clone())))
+    }
+
+    /// Whether a difference can come from the code.
+    pub(super) fn compares_versions(&self) -> bool {
+        self.baseline.is_some()
+    }
+
     /// The equivalent options of `decree dev`, without a state directory.
     pub(super) fn for_local_run(&self, export: &Summary) -> DevOptions {
         let mut local = DevOptions::for_one_agent();
@@ -102,6 +126,7 @@ impl Options {
         local.upstream_proxy.clone_from(&self.upstream_proxy);
         local.upstream_sigv4.clone_from(&self.upstream_sigv4);
         local.command.clone_from(&self.command);
+        (local.key, local.concurrency) = (self.key.clone(), self.concurrency);
         (local.digest, local.deterministic) = (self.digest, self.deterministic);
         (local.start_timeout, local.verbose) = (self.start_timeout, self.verbose);
         if self.filename.is_empty() && self.replicate.is_empty() && export.spec.is_none() {

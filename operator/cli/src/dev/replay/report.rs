@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use crate::dev::compare::difference::{Place, between, with_wildcards};
 use crate::dev::compare::response::{Response, excerpts, hide_credentials};
+use crate::dev::compare::swap::{Swap, WRONG_KEY};
 use crate::output::{excerpt, table};
 
 /// Further combinations of a route and a kind are counted together.
@@ -62,6 +63,19 @@ pub(super) struct Report {
     counts: Vec<Count>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     revisions: Vec<RevisionCount>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) keys: Option<KeyCheck>,
+}
+
+/// What `--key` or `--concurrency` found.
+#[derive(Debug, Serialize)]
+pub(super) struct KeyCheck {
+    /// The number of commands that a later one overtook.
+    pub(super) reordered: u64,
+    /// The likeliest cause of the first difference.
+    pub(super) swap: Option<Swap>,
+    #[serde(skip)]
+    pub(super) compares_versions: bool,
 }
 
 /// The differences among the commands that one revision had applied.
@@ -120,6 +134,16 @@ impl Report {
 
     pub(super) fn differs(&self) -> bool {
         self.differences > 0
+    }
+
+    /// The position of the first difference, unless that is a failure. A query comes after every position.
+    pub(super) fn first_position(&self) -> Option<u64> {
+        self.first.as_ref().filter(|first| matches!(first.detail, Detail::Responses { .. })).map(|first| {
+            match first.origin {
+                Origin::Position(position) => position.0,
+                Origin::Query(_) => u64::MAX,
+            }
+        })
     }
 
     pub(super) fn has_failure(&self) -> bool {
@@ -227,6 +251,16 @@ impl Report {
             }),
             (*commands == 0 && !self.has_failure()).then(|| "The export has no commands to replay.".into()),
             self.failure.as_ref().map(|_| "Nothing after the failure was compared.".into()),
+            self.keys.as_ref().map(|keys| {
+                format!(
+                    "The program applied {} out of order.",
+                    counted(keys.reordered, ["command", "commands"])
+                )
+            }),
+            (self.keys.is_some() && self.has_failure()).then(|| {
+                "The failure is shown at the oldest unfinished command. A later one may have caused it."
+                    .into()
+            }),
         ];
         let calls = self.calls.iter().map(|(name, count)| {
             format!("The {name} made {} that had no record.", counted(*count, ["call", "calls"]))
@@ -241,6 +275,14 @@ impl Report {
         };
         let mut text: String =
             self.first.iter().map(|first| first.describe("First difference", reference)).collect();
+        if let Some(KeyCheck { swap: Some(swap), compares_versions, .. }) = &self.keys {
+            let advice = if *compares_versions {
+                "To tell a wrong key from a change in the code, leave out --baseline."
+            } else {
+                WRONG_KEY
+            };
+            text += &format!("The program {swap}\n{advice}\n\n");
+        }
         if let Some(failure) = self.failure.as_ref().filter(|_| self.differences > 1) {
             text += &failure.describe("Failure", reference);
         }

@@ -62,7 +62,7 @@ pub(super) struct Subject {
 impl Subject {
     /// Creates the state directory and the sidecar's configuration. Sets that directory in `options`.
     pub(super) fn prepare(
-        (name, program): (&str, Program),
+        (name, program, reorders): (&str, Program, bool),
         (options, spec): (&mut Options, &mut LocalSpec),
         (export, key): (&Export, &EntropyKey),
         max_calls: u64,
@@ -80,7 +80,7 @@ impl Subject {
         state.saved.id = LOG_ID.into();
         spec.rename(&state.saved.id, &state.saved.engine, &state.saved.class);
         let mut agents = Agent::create_all(&state, directory.path(), ports)?;
-        agents.iter_mut().for_each(|agent| agent.name = name.into());
+        agents.iter_mut().for_each(|agent| (agent.name, agent.reorders) = (name.into(), reorders));
         let mut configuration = Configuration::render(spec, &state.saved, &agents, &[])?;
         let live_calls = (!options.upstream.is_empty()).then(|| {
             let mut live = LiveCalls::default();
@@ -130,6 +130,7 @@ impl Subject {
     pub(super) async fn replay(&self, export: &Export, command_timeout: Duration) -> Result<Option<String>> {
         export.upload(self.agent.api).await?;
         let (mut advanced, mut problem_since, mut has_delivered) = (Instant::now(), None, false);
+        let mut order_bytes = None;
         loop {
             sleep(POLL_INTERVAL).await;
             let status = async { Connection::to(self.agent.api).await?.status().await };
@@ -137,6 +138,11 @@ impl Subject {
             let progress = (status.position().max(self.position.get()), self.outcome_file.exists());
             if progress != (self.position.replace(progress.0), has_delivered) {
                 (advanced, has_delivered) = (Instant::now(), progress.1);
+            }
+            // The position stands still while later commands go first.
+            let bytes = self.agent.order_file().and_then(|file| Some(file.metadata().ok()?.len()));
+            if bytes > order_bytes {
+                (advanced, order_bytes) = (Instant::now(), bytes);
             }
             if let Some(failure) = self.exceeded_calls() {
                 ensure!(

@@ -1,0 +1,34 @@
+"""Counts the requests to /threads/ID. With the argument "shared", all threads use one counter."""
+import json
+import os
+import sys
+from collections import Counter
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+counts: Counter[str] = Counter()
+
+
+class Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def respond(self, body: object) -> None:
+        data = json.dumps(body, sort_keys=True).encode()
+        self.send_response(200)
+        self.send_header("Content-Length", str(len(data)))
+        self.end_headers()
+        self.wfile.write(data)
+
+    def do_GET(self) -> None:
+        self.respond(counts)
+
+    def do_POST(self) -> None:
+        self.rfile.read(int(self.headers.get("Content-Length", "0")))
+        counter = "all" if sys.argv[1] == "shared" else self.path
+        counts[counter] += 1
+        self.respond({"number": counts[counter]})
+
+    def log_message(self, format: str, *args: object) -> None:
+        pass
+
+
+ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
