@@ -11,7 +11,7 @@ use decree_crds::labels;
 use decree_wire::heartbeat::{CallsFor, Trouble};
 use decree_wire::position::{EngineName, Position};
 
-use crate::model::spec::Engine;
+use crate::model::spec::{Class, Engine};
 use crate::remediation::detector::suspect::{AgentView, View};
 
 /// A position is forgotten once no agent has been in doubt there for this long. A replacement pod may replay
@@ -129,7 +129,7 @@ impl Attempts {
         let poison = |delivery: &InDoubtDelivery| {
             let class = engine.classes.iter().find(|class| class.name == delivery.class)?;
             let times = highest.get(delivery).copied().unwrap_or_default();
-            (times >= class.settings.max_attempts.max(1)).then(|| trouble(&engine.name, delivery, times))
+            (times >= attempt_limit(class)).then(|| trouble(&engine.name, delivery, times))
         };
         deliveries.iter().filter_map(|(uid, delivery)| Some(((*uid).clone(), poison(delivery)?))).collect()
     }
@@ -139,6 +139,17 @@ impl Attempts {
         let Some(count) = self.counts.get_mut(delivery) else { return 1 };
         count.last = now;
         count.times + u32::from(!count.existing.contains(pod))
+    }
+}
+
+/// The number of successive pods that must be in doubt at one position before its command counts as poison.
+///
+/// With keys, the first pods report the oldest command in flight, which need not have caused the crash. Only their
+/// replacements deliver singly. An automatic skip begins one eviction before the limit, which is therefore at least 3.
+pub(crate) fn attempt_limit(class: &Class) -> u32 {
+    match class.settings.extensions.concurrency {
+        Some(_) => class.settings.max_attempts.max(2).saturating_add(1),
+        None => class.settings.max_attempts.max(1),
     }
 }
 
@@ -281,5 +292,16 @@ mod tests {
         assert_eq!(attempts.poisoned(&engine, &in_doubt, now + 2 * day).len(), 1);
         assert!(attempts.poisoned(&engine, &view(&[]), now + 4 * day).is_empty());
         assert!(attempts.poisoned(&engine, &in_doubt, now + 4 * day).is_empty(), "the count restarts");
+    }
+
+    #[test]
+    fn a_crash_among_overlapping_commands_is_not_an_attempt() {
+        let (mut engine, now, mut attempts) = (engine(2), Instant::now(), Attempts::default());
+        engine.classes[0].settings.extensions.concurrency = Some(decree_wire::key::Concurrency::new(8));
+        for pod in ["a", "b"] {
+            assert!(attempts.poisoned(&engine, &view(&[(pod, 7)]), now).is_empty());
+            attempts.record_eviction(&delivery(7), pod, &uids(&[pod]), now);
+        }
+        assert_eq!(names(&attempts.poisoned(&engine, &view(&[("c", 7)]), now)), ["c"]);
     }
 }

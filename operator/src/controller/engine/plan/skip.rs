@@ -150,7 +150,9 @@ pub fn next(engine: &Engine, fetched: &Fetched, stored: &Skips, log: Option<Log<
 
     let before = skips.withheld.take();
     if let Some(place) = wanted.map(|position| log.place(position)) {
-        let before = before.filter(|withheld| withheld.place == place);
+        // Agents refuse an automatic skip on the log's evidence alone, so a manual one needs a hold of its own.
+        let is_superseded = |hold: &Withheld| hold.of_itself && hold.released && manual_request.is_some();
+        let before = before.filter(|withheld| withheld.place == place && !is_superseded(withheld));
         match step(engine, fetched, log, before, &place, skips.skipped.len()) {
             Step::Hold(withheld, alert) => {
                 let automatic = withheld.of_itself || manual_request.is_none();
@@ -223,6 +225,14 @@ fn step(
     let alert = |refusal| with_remedy(refusal, position, &deletion_advice(engine, &responses));
     match (Refusal::find(skipped, &stranded, &responses.applied), is_held, responses.missing.as_slice()) {
         (Some(Refusal::Limit), ..) => Step::Drop(alert(Refusal::Limit)),
+        (Some(Refusal::Applied(_)), ..) if withheld.of_itself => {
+            let message = format!(
+                "The command at position {position} was not skipped automatically because an agent has applied it, \
+                 and a client may have its response. {}",
+                poison::remedy(&engine.name, position)
+            );
+            Step::Hold(Withheld { released: true, ..withheld }, refused(message))
+        }
         (Some(refusal), ..) => Step::Hold(Withheld { released: true, ..withheld }, alert(refusal)),
         (None, true, []) => Step::Skip,
         (None, true, missing) => Step::Hold(withheld, pending(position, missing)),
@@ -843,5 +853,45 @@ mod tests {
         assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipPending"], true));
         fixture.respond("b", true);
         assert_eq!((fixture.reconcile(), fixture.is_skipped()), (vec![], true));
+    }
+
+    #[test]
+    fn a_refused_automatic_skip_can_be_requested_manually() {
+        let mut fixture = Fixture::new(&["a"]);
+        fixture.engine.classes[0].skips = true;
+        fixture.reconcile();
+        fixture.respond("a", true);
+        for _ in 0..2 {
+            assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipRefused"], false));
+        }
+        fixture.annotate("7");
+        assert_eq!(fixture.reconcile(), ["SkipPending"]);
+        assert!(!fixture.stored.withheld.as_ref().unwrap().of_itself);
+        fixture.respond("a", false);
+        assert_eq!((fixture.reconcile(), fixture.is_skipped()), (vec![], true));
+    }
+
+    #[test]
+    fn with_keys_only_the_command_that_crashes_replacement_pods_is_skipped() {
+        let mut fixture = Fixture::new(&["a", "b"]);
+        let class = &mut fixture.engine.classes[0];
+        (class.skips, class.settings.max_attempts) = (true, 1);
+        class.settings.extensions.concurrency = Some(decree_wire::key::Concurrency::new(8));
+        for name in ["a", "b"] {
+            let crashed = fixture.heartbeat(name);
+            (crashed.poisoned, crashed.in_doubt) = (None, Some(Position(5)));
+            crashed.calls_for = Some(heartbeat::CallsFor::Eviction);
+        }
+        let evicted = |position, times| decree_crds::engine::status::AttemptsStatus {
+            class: "opa".into(),
+            log: "one".into(),
+            position,
+            times,
+        };
+        fixture.fetched.object.status.get_or_insert_default().attempts = vec![evicted(5, 1)];
+        assert!(fixture.reconcile().is_empty() && fixture.stored.is_empty(), "5 was only the oldest");
+        fixture.heartbeat("a").in_doubt = Some(POISON);
+        fixture.fetched.object.status.get_or_insert_default().attempts.push(evicted(7, 2));
+        assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipPending"], true));
     }
 }

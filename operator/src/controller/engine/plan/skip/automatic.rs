@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use decree_crds::engine::status::AttemptsStatus;
-use decree_wire::heartbeat::reason;
+use decree_wire::heartbeat::{CallsFor, reason};
 use decree_wire::position::{Incarnation, Position};
 
 use crate::controller::engine::observed::Fetched;
 use crate::model::spec::{Class, Engine};
 use crate::remediation::detector::suspect::{AgentView, Liveness};
+use crate::remediation::poison::attempt_limit;
 
 use super::log::Log;
 
@@ -39,12 +40,19 @@ pub(super) fn automatic_skip(
             && agents().filter(|agent| blocked_at(agent) == Some(*position)).all(skips)
     };
     let positions: BTreeSet<Position> = live().filter_map(blocked_at).collect();
+    // Such an agent names only the oldest command that was in flight. It cannot be replaced to find the right one,
+    // because the halted agents use up `maxUnavailable`.
+    let may_have_crashed_at = |agent: &AgentView, position: Position| {
+        let evicting = log.heartbeat_of(agent).filter(|own| own.calls_for == Some(CallsFor::Eviction));
+        class(agent).is_some_and(|class| class.settings.extensions.concurrency.is_some())
+            && evicting.and_then(|own| own.in_doubt).is_some_and(|oldest| oldest < position)
+    };
     let blocks_whole_classes = |position: &Position| {
         let matching = live().filter(|agent| blocked_at(agent) == Some(*position));
         let classes: BTreeSet<&str> = matching.map(|agent| agent.class.as_str()).collect();
-        live()
-            .filter(|agent| classes.contains(agent.class.as_str()))
-            .all(|agent| skips(agent) && blocked_at(agent) == Some(*position))
+        live().filter(|agent| classes.contains(agent.class.as_str())).all(|agent| {
+            skips(agent) && (blocked_at(agent) == Some(*position) || may_have_crashed_at(agent, *position))
+        })
     };
     held.filter(is_new)
         .filter(is_still_automatic)
@@ -60,7 +68,7 @@ fn blocking_command(
     attempts: &[AttemptsStatus],
 ) -> Option<Position> {
     let heartbeat = log.heartbeat_of(agent)?;
-    let max_attempts = i64::from(class.settings.max_attempts);
+    let max_attempts = i64::from(attempt_limit(class));
     let is_exhausted = |position: &Position| {
         let matching = |attempt: &&AttemptsStatus| {
             log.has_epoch(&Incarnation(attempt.log.clone()))
