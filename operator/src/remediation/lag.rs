@@ -7,7 +7,7 @@ use std::time::Duration;
 use decree_wire::heartbeat::{Heartbeat, reason};
 use decree_wire::settings::SNAPSHOT_LEVEL;
 
-use super::detector::lag_window::SustainedLag;
+use super::detector::lag_window::{SustainedLag, lag_of};
 use super::detector::suspect::{AgentView, Liveness, View};
 use super::evict::Cause;
 use crate::model::spec::{Class, Engine};
@@ -41,8 +41,8 @@ pub(crate) fn evictions(engine: &Engine, view: &View, backend_up: bool) -> BTree
 /// cause, and a restart would only remove capacity. This also protects the only active agent of a class.
 fn class_keeps_up(class: &Class, view: &View, max_lag: Duration) -> bool {
     let keeps_up = |agent: &&AgentView| {
-        let lag = agent.heartbeat.as_ref().and_then(|heartbeat| heartbeat.lag_ms);
-        agent.liveness == Liveness::Live && lag.is_some_and(|lag| Duration::from_millis(lag) <= max_lag)
+        let lag = agent.heartbeat.as_ref().and_then(lag_of);
+        agent.liveness == Liveness::Live && lag.is_some_and(|lag| lag <= max_lag)
     };
     let agents = || view.agents.values().filter(|agent| agent.class == class.name && agent.is_active());
     agents().filter(keeps_up).count() * 2 >= agents().count()
@@ -133,5 +133,19 @@ mod tests {
             evicts(&view)
         };
         assert!(beside_retired(&[Some(0)], None) && !beside_retired(&[], Some(0)));
+    }
+
+    #[test]
+    fn a_keyed_command_that_is_overdue_in_every_agent_restarts_none() {
+        let overdue = Trouble { reason: reason::APPLICATION_OVERDUE.into(), message: String::new() };
+        let hung = |uid| Heartbeat {
+            delivery_ms: Some(50_000),
+            troubles: vec![overdue.clone()],
+            ..agent(uid, Some(0))
+        };
+        let mut view = view(hung("a"), true, &[Some(0)]);
+        assert!(evicts(&view));
+        view.agents.get_mut("0").unwrap().heartbeat = Some(hung("0"));
+        assert!(!evicts(&view));
     }
 }

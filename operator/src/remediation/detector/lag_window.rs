@@ -20,6 +20,13 @@ pub struct SustainedLag {
     pub(crate) slow_delivery: bool,
 }
 
+/// The agent's lag, or the age of its overdue delivery if that is more. With keys, a command that hangs adds no lag.
+pub(crate) fn lag_of(heartbeat: &Heartbeat) -> Option<Duration> {
+    let is_overdue = heartbeat.troubles.iter().any(|trouble| trouble.reason == reason::APPLICATION_OVERDUE);
+    let overdue = heartbeat.delivery_ms.filter(|_| is_overdue).unwrap_or(0);
+    Some(Duration::from_millis(heartbeat.lag_ms?.max(overdue)))
+}
+
 /// An unbroken run of heartbeats whose lag is above `maxLag`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LagWindow {
@@ -40,7 +47,7 @@ impl LagWindow {
         let paused =
             heartbeat.snapshotting || heartbeat.rollout.as_ref().is_some_and(|report| report.step.is_some());
         let applying = heartbeat.state == State::Running && !paused && !held && !calling;
-        let lag = heartbeat.lag_ms.map(Duration::from_millis).filter(|lag| applying && *lag > max_lag);
+        let lag = lag_of(heartbeat).filter(|lag| applying && *lag > max_lag);
         let Some(lag) = lag else {
             *self = Self::default();
             return;
@@ -132,5 +139,13 @@ mod tests {
         };
         assert!(after(5, 35, heartbeat).unwrap().slow_delivery);
         assert!(!after(5, 36, heartbeat).unwrap().slow_delivery);
+    }
+
+    #[test]
+    fn a_command_that_holds_up_only_its_key_counts_once_it_is_overdue() {
+        let slow = |second: u64| Heartbeat { delivery_ms: Some(30_000 + second * 1000), ..lagging(0) };
+        let overdue = Trouble { reason: reason::APPLICATION_OVERDUE.into(), message: String::new() };
+        let hung = after(5, 15, |second| Heartbeat { troubles: vec![overdue.clone()], ..slow(second) });
+        assert_eq!((after(5, 15, slow), hung.unwrap().lag), (None, Duration::from_secs(45)));
     }
 }
