@@ -10,7 +10,7 @@ use super::detector::digests::Agreement;
 use super::detector::suspect::{AgentView, Liveness, View};
 use super::evict::Cause;
 use crate::model::conditions::Alert;
-use crate::model::spec::Engine;
+use crate::model::spec::{Class, Engine};
 use crate::model::validate::digest_generation;
 
 /// The agents to evict because they differ from a majority of their class, by pod UID.
@@ -41,6 +41,7 @@ pub(crate) fn advice(engine: &Engine, object: &DecisionEngine, view: &View) -> V
             format!("The annotation {key} is ignored. Set it to a whole number greater than its last value.");
         alerts.push(Alert { reason: "ResetRefused", message });
     }
+    alerts.extend(engine.classes.iter().filter_map(|class| wrong_key(class, view)));
     let reasons = [reason::STATE_CHANGED, reason::NOT_DETERMINISTIC];
     if view.agreement.values().any(|agreement| matches!(agreement, Agreement::Diverged { .. }))
         || view.agents.values().any(|agent| reports(agent, &reasons))
@@ -55,6 +56,27 @@ pub(crate) fn advice(engine: &Engine, object: &DecisionEngine, view: &View) -> V
         alerts.push(Alert { reason: "Diverged", message });
     }
     alerts
+}
+
+/// Suggests the likely cause if a class with keys differs between its agents, or from its own past.
+fn wrong_key(class: &Class, view: &View) -> Option<Alert> {
+    let (name, concurrency) = (&class.name, class.settings.extensions.concurrency.as_ref()?);
+    let agents = || view.agents.values().filter(|agent| agent.class == *name);
+    let reason = if matches!(view.agreement.get(name), Some(Agreement::Diverged { .. }))
+        || agents().any(|agent| reports(agent, &[reason::NOT_DETERMINISTIC]))
+    {
+        "Diverged"
+    } else if agents().any(|agent| agent.halted().is_some() && reports(agent, &[reason::HISTORY_MISMATCH])) {
+        "AgentHalted"
+    } else {
+        return None;
+    };
+    let source = if concurrency.rules.is_empty() { "partitionkey" } else { "replicate.rules[].key" };
+    let message = format!(
+        "The key is probably wrong: check {source} in class {name}. Commands with different keys must share no \
+         state, not even a counter."
+    );
+    Some(Alert { reason, message })
 }
 
 fn reports(agent: &AgentView, reasons: &[&str]) -> bool {

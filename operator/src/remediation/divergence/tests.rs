@@ -127,3 +127,29 @@ fn a_new_generation_clears_the_divergence_and_replays_of_older_ones_are_ignored(
     class.digest("b", 1, 8, "other");
     assert_eq!(class.found(), Some((8, Difference::Digest, 2)));
 }
+
+#[test]
+fn a_difference_in_a_class_with_keys_suggests_that_the_key_is_wrong() {
+    let object: DecisionEngine = serde_yaml::from_str("{metadata: {}, spec: {agents: []}}").unwrap();
+    let mut keyed = example();
+    keyed.classes[0].settings.extensions.concurrency = Some(decree_wire::key::Concurrency::new(8));
+    let suggestion = |engine: &Engine, class: &Class| {
+        let alerts = advice(engine, &object, &class.0.view(class.1));
+        alerts.iter().find(|alert| alert.message.contains("key is probably wrong")).map(|alert| alert.reason)
+    };
+    let mut class = Class::new();
+    for (reported, expected) in [
+        (reason::STATE_CHANGED, None),
+        (reason::NOT_DETERMINISTIC, Some("Diverged")),
+        (reason::HISTORY_MISMATCH, Some("AgentHalted")),
+    ] {
+        class.record_heartbeat("a", |heartbeat| {
+            heartbeat.state = decree_wire::heartbeat::State::Halted;
+            heartbeat.troubles = vec![Trouble { reason: reported.into(), message: String::new() }];
+        });
+        assert_eq!(suggestion(&keyed, &class), expected);
+    }
+    class.digest("a", 0, 7, "x");
+    class.digest("b", 0, 7, "y");
+    assert_eq!([suggestion(&keyed, &class), suggestion(&example(), &class)], [Some("Diverged"), None]);
+}
