@@ -4,14 +4,16 @@
 use std::time::Duration;
 
 use decree_sidecar::app::scripted::ScriptedResponse;
+use decree_sidecar::log::{Log, NewEntry};
 use decree_sidecar::replica::{ApplicationHealth, Progress, Resolution};
 use decree_wire::control::Control;
 use decree_wire::heartbeat::State;
+use decree_wire::key::{Concurrency, PARTITION_KEY};
 use decree_wire::position::Position;
-use decree_wire::settings::{ClassSettings, Settings};
+use decree_wire::settings::{CONCURRENCY_LEVEL, ClassSettings, Settings};
 use tokio::time::Instant;
 
-use crate::support::agent::{World, settings};
+use crate::support::agent::{World, command, settings};
 
 /// The maximum number of attempts per command in [`World::new`].
 const MAX_ATTEMPTS: u32 = 3;
@@ -223,4 +225,21 @@ async fn a_401_is_retried_while_the_application_may_not_have_the_credentials_yet
         "{resolution:?}"
     );
     assert!(started.elapsed() >= Duration::from_secs(180), "{:?}", started.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_401_from_a_new_instance_is_also_retried_for_a_command_with_a_key() {
+    let (world, mut settings) = (World::empty(), Settings { level: Some(CONCURRENCY_LEVEL), ..settings() });
+    settings.classes.get_mut("opa").unwrap().extensions.concurrency = Some(Concurrency::new(8));
+    world.control(Control::Settings(settings)).await;
+    world.app.enable_credentials();
+    world.app.then((0..3).map(|_| ScriptedResponse::Answer(401, "")));
+    let (agent, mut keyed) = (world.start(), command("a", "1"));
+    keyed.extensions.insert(PARTITION_KEY.into(), "k".into());
+    let position = world.log.append(&NewEntry::Command(keyed)).await.unwrap();
+    let resolution = agent.handle.resolved(position).await.unwrap();
+    assert!(
+        matches!(&resolution, Resolution::Applied { outcome } if outcome.status == 200),
+        "{resolution:?}"
+    );
 }
