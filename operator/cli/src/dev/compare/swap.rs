@@ -11,8 +11,8 @@ use serde::Serialize;
 use super::response::hide_credentials;
 use crate::output::excerpt;
 
-pub(crate) const WRONG_KEY: &str = "The key is probably wrong: commands with different keys must share no state, such as a \
-    counter or an auto-increment ID. Give such commands the same key, or none.";
+pub(crate) const WRONG_KEY: &str = "The key is probably wrong: commands with different keys must share no state, such \
+    as a counter or an auto-increment ID. Give such commands the same key, or none.";
 /// Commands that are further apart in the log are not examined.
 const MAX_DISTANCE: u64 = 16_384;
 const REQUEST_LENGTH: usize = 300;
