@@ -8,6 +8,7 @@
 //!                             └───────────────────── log ◀───────────────┘
 //! ```
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -23,7 +24,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::log::Log;
-use crate::log::note::CallId;
+use crate::log::note::{CallId, StreamStop};
 
 mod abort;
 mod backtest;
@@ -32,16 +33,18 @@ mod election;
 mod ledger;
 mod lookahead;
 mod message;
+mod records;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use backtest::CallBudget;
 pub(crate) use command::{AttemptCalls, CommandCalls, Error, FailedCall, Recording};
 use election::Candidate;
-pub(crate) use ledger::Responses;
-use ledger::{Ledger, Lookup};
 pub(crate) use lookahead::Lookahead;
+use lookahead::PinnedRecords;
 pub(crate) use message::{MAX_RESPONSE_BYTES, RecordedResponse, RequestHash};
+pub(crate) use records::Responses;
+use records::{CommandRecords, Lookup};
 
 /// A shorter wait is not reported.
 const REPORT_AFTER: Duration = Duration::from_secs(3);
@@ -53,7 +56,7 @@ const ORPHAN_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) struct Calls {
     agent: String,
     lookahead: Lookahead,
-    in_delivery: Mutex<Option<Arc<CommandCalls>>>,
+    in_delivery: Mutex<BTreeMap<Position, Arc<CommandCalls>>>,
     needs_level: AtomicBool,
     backtest: OnceLock<Arc<CallBudget>>,
 }
@@ -63,14 +66,15 @@ pub(crate) struct Calls {
 pub(crate) struct RecordedDelivery {
     calls: Arc<Calls>,
     pub(crate) command: Arc<CommandCalls>,
+    _records: Option<PinnedRecords>,
 }
 
 impl RecordedDelivery {
     /// Attributes calls to this command while `attempt` is pending.
     pub(crate) async fn attempt<T>(&self, attempt: impl Future<Output = T>) -> T {
-        *self.calls.in_delivery.lock() = Some(Arc::clone(&self.command));
+        self.calls.in_delivery.lock().insert(self.command.position, Arc::clone(&self.command));
         let result = attempt.await;
-        *self.calls.in_delivery.lock() = None;
+        self.calls.in_delivery.lock().remove(&self.command.position);
         result
     }
 
@@ -80,9 +84,8 @@ impl RecordedDelivery {
             return std::future::pending().await;
         }
         let position = self.command.position;
-        let find = |ledger: &Ledger| {
-            (ledger.claim(position, retry).is_some() || ledger.look_up(position, retry) != Lookup::Open)
-                .then_some(())
+        let find = |records: &CommandRecords| {
+            (records.claim(retry).is_some() || records.look_up(retry) != Lookup::Open).then_some(())
         };
         if self.command.stored.is_none() {
             self.calls.lookahead.read_until(position, find).await;
@@ -92,7 +95,7 @@ impl RecordedDelivery {
 
 impl Drop for RecordedDelivery {
     fn drop(&mut self) {
-        *self.calls.in_delivery.lock() = None;
+        self.calls.in_delivery.lock().remove(&self.command.position);
         self.command.ended.cancel();
     }
 }
@@ -124,25 +127,39 @@ impl Calls {
         place: Place<'_>,
         recording: Recording<'_>,
     ) -> Option<RecordedDelivery> {
-        let command = || Arc::new(CommandCalls::new(place, recording));
-        (!recording.upstreams.is_empty())
-            .then(|| RecordedDelivery { calls: Arc::clone(self), command: command() })
+        self.lookahead.set_has_keys(recording.requires_mark);
+        (!recording.upstreams.is_empty()).then(|| RecordedDelivery {
+            calls: Arc::clone(self),
+            command: Arc::new(CommandCalls::new(place, recording)),
+            _records: recording.stored.is_none().then(|| self.lookahead.pin(place.position)),
+        })
     }
 
     /// The command that a call to `upstream` belongs to, if the call is to be recorded. `mark` is the request's
     /// `decree-command` header.
     pub(crate) fn command(&self, upstream: &str, mark: Option<&[u8]>) -> Option<Arc<CommandCalls>> {
-        let is_marked =
-            |position: Position| mark.is_none_or(|mark| mark == position.0.to_string().as_bytes());
-        self.in_delivery
-            .lock()
-            .clone()
-            .filter(|command| command.records(upstream) && is_marked(command.position))
+        let in_delivery = self.in_delivery.lock();
+        let command = match mark {
+            Some(mark) => in_delivery.get(&Position(std::str::from_utf8(mark).ok()?.parse().ok()?)),
+            None => in_delivery.values().next().filter(|command| !command.requires_mark),
+        };
+        command.filter(|command| command.records(upstream)).cloned()
     }
 
-    /// When the command in delivery last waited for a call.
-    pub(crate) fn last_wait(&self) -> Option<Instant> {
-        self.in_delivery.lock().as_ref()?.last_wait()
+    /// Whether the commands in delivery require a call to `upstream` to have a mark.
+    pub(crate) fn requires_mark(&self, upstream: &str) -> bool {
+        self.in_delivery.lock().values().next().is_some_and(|own| own.requires_mark && own.records(upstream))
+    }
+
+    /// When the command at `position` last waited for a call. `None` stands for the only command in delivery.
+    pub(crate) fn last_wait(&self, position: Option<Position>) -> Option<Instant> {
+        let in_delivery = self.in_delivery.lock();
+        position.map_or(in_delivery.values().next(), |position| in_delivery.get(&position))?.last_wait()
+    }
+
+    /// See [`Lookahead::stream_stop`].
+    pub(crate) async fn stream_stop(&self, position: Position) -> Option<StreamStop> {
+        self.lookahead.stream_stop(position).await
     }
 
     /// Notes a call that [`NORMALIZED_CALLS_LEVEL`] would have treated differently.
@@ -163,13 +180,14 @@ message: format!(
 
     /// Reports a long wait, which explains this agent's lag.
     pub(crate) fn trouble(&self) -> Option<Trouble> {
-        let command = self.in_delivery.lock().clone()?;
+        let in_delivery = self.in_delivery.lock();
+        let command = in_delivery.values().find(|command| command.waiting_for() >= Some(REPORT_AFTER))?;
         let message = format!(
-            "The command at position {} is waiting for a recorded call. Later commands wait too.",
-            command.position
+            "The command at position {} is waiting for a recorded call. Later commands {}wait too.",
+            command.position,
+            if command.has_key { "with its key " } else { "" }
         );
-        (command.waiting_for()? >= REPORT_AFTER)
-            .then(|| Trouble { reason: reason::WAITING_FOR_CALL.into(), message })
+        Some(Trouble { reason: reason::WAITING_FOR_CALL.into(), message })
     }
 
     /// Whether the response with `status` that the application has just aborted is the outcome of the command at
@@ -223,7 +241,7 @@ message: format!(
         call_upstream: &mut Option<impl FnOnce(String) -> F>,
     ) -> Result<Bytes, Error> {
         let mut logged = pin!(self.logged_response(command, id));
-        let candidate = Candidate::new(&self.lookahead, &self.agent, command.position, id);
+        let candidate = Candidate::new(&self.lookahead, &self.agent, command, id);
         tokio::select! {
             biased;
             result = &mut logged => return result,
@@ -244,7 +262,7 @@ message: format!(
     }
 
     async fn logged_response(&self, command: &CommandCalls, id: &CallId) -> Result<Bytes, Error> {
-        let find = |ledger: &Ledger| match ledger.look_up(command.position, id) {
+        let find = |records: &CommandRecords| match records.look_up(id) {
             Lookup::Response(encoded) => Some(Ok(encoded)),
             Lookup::Finished => Some(Err(Error::NotRecorded)),
             Lookup::Open => None,

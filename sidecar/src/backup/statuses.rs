@@ -54,7 +54,7 @@ impl ClassStatuses {
         for (first, end, status) in record.runs().filter(|(.., status)| *status != 0) {
             self.fill(first, end, status);
         }
-        for (position, status) in &record.corrections {
+        for (position, status) in record.corrections.iter().filter(|(_, status)| *status != 0) {
             let known = self.corrections.entry(*position).or_insert(*status);
             // If clients saw both results, the success counts.
             if !(200..400).contains(&*known) {
@@ -101,5 +101,12 @@ mod tests {
         }
         let statuses: Vec<_> = (0..8).map(|position| class.get(Position(position)).unwrap_or(0)).collect();
         assert_eq!(statuses, [0, 201, 200, 201, 500, 204, 0, 0]);
+    }
+
+    #[test]
+    fn an_early_status_says_nothing_about_other_commands() {
+        let mut class = ClassStatuses::default();
+        class.add(&serde_json::from_value(json!({"corrections": [[2, 201], [3, 0]]})).unwrap());
+        assert_eq!([1, 2, 3].map(|position| class.get(Position(position))), [None, Some(201), None]);
     }
 }

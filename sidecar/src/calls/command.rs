@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::ledger::{MAX_COMMAND_BYTES, Responses};
 use super::message::{RecordedResponse, RequestHash};
+use super::records::{MAX_COMMAND_BYTES, Responses};
 use crate::log::note::CallId;
 
 /// Limit on the recorded calls in one attempt at a command.
@@ -37,6 +37,10 @@ pub(crate) struct Recording<'a> {
     pub(crate) upstreams: &'a [String],
     /// Whether calls follow redirects and ignore multipart boundaries.
     pub(crate) normalizes: bool,
+    /// The class has `concurrency`, so a call must name its command.
+    pub(crate) requires_mark: bool,
+    /// The command may overlap earlier ones.
+    pub(crate) has_key: bool,
     /// The responses in a snapshot. Otherwise they are in the log.
     pub(crate) stored: Option<&'a Responses>,
     /// In a snapshot, the status of the command's own response if the application aborted it.
@@ -50,6 +54,8 @@ pub(crate) struct CommandCalls {
     pub(super) stored: Option<Responses>,
     pub(super) ended: CancellationToken,
     pub(crate) normalizes: bool,
+    pub(super) requires_mark: bool,
+    pub(super) has_key: bool,
     upstreams: Vec<String>,
     state: Mutex<State>,
 }
@@ -114,7 +120,7 @@ pub(super) struct PendingCall<'a> {
 impl CommandCalls {
     pub(super) fn new(
         place: Place<'_>,
-        Recording { upstreams, stored, normalizes, .. }: Recording<'_>,
+        Recording { upstreams, stored, normalizes, requires_mark, has_key, .. }: Recording<'_>,
     ) -> Self {
         Self {
             epoch: place.incarnation.clone(),
@@ -122,6 +128,8 @@ impl CommandCalls {
             stored: stored.cloned(),
             ended: CancellationToken::new(),
             normalizes,
+            requires_mark,
+            has_key,
             upstreams: upstreams.to_vec(),
             state: Mutex::default(),
         }

@@ -1,18 +1,18 @@
 //! Elects the agent that makes a call, and appends its response.
 //!
 //! The first claim in the log wins, and the winner repeats it for as long as it works. After a silence, the others
-//! claim the call again. [`Ledger`](super::ledger::Ledger) decides when that is a takeover.
+//! claim the call again. [`CommandRecords`] decides when that is a takeover.
 
 use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use decree_wire::position::Position;
 use tokio::time::{sleep, timeout};
 
-use super::ledger::Ledger;
+use super::command::CommandCalls;
 use super::lookahead::Lookahead;
 use super::message::RecordedResponse;
+use super::records::CommandRecords;
 use crate::log::note::{CallId, CallNote, Content, ResponsePart};
 use crate::util::ambient::random_id;
 
@@ -28,30 +28,35 @@ pub(super) struct Candidate<'a> {
     lookahead: &'a Lookahead,
     agent: &'a str,
     claim: CallNote,
+    has_key: bool,
 }
 
 impl<'a> Candidate<'a> {
-    pub(super) fn new(lookahead: &'a Lookahead, agent: &'a str, position: Position, id: &CallId) -> Self {
+    pub(super) fn new(lookahead: &'a Lookahead, agent: &'a str, command: &CommandCalls, id: &CallId) -> Self {
         // Not the pod's name, because a restarted sidecar must not mistake an earlier claim for its own.
         let caller = random_id().simple().to_string();
-        Self { lookahead, agent, claim: CallNote { position, id: id.clone(), caller, part: None } }
+        let claim = CallNote { position: command.position, id: id.clone(), caller, part: None };
+        Self { lookahead, agent, claim, has_key: command.has_key }
     }
 
     /// Returns once the log shows that this candidate holds the claim. Something else must be reading the log.
     pub(super) async fn win(&self) {
         let CallNote { position, id, caller, .. } = &self.claim;
+        let pinned = self.lookahead.pin(*position);
         // A replay finds the response before the log's end, and appends nothing.
-        let _ = timeout(SILENCE, self.wait_for(|ledger| ledger.is_at_end)).await;
+        let _ = timeout(SILENCE, self.lookahead.reached_end(*position)).await;
         loop {
-            let claim = self.lookahead.ledger.borrow().claim(*position, id).cloned();
+            let claim = pinned.get(|records| records.claim(id).cloned());
             if claim.as_ref().is_some_and(|claim| claim.caller == *caller) {
                 return;
             }
             let renewed = claim.map(|claim| claim.renewed);
             let delay = if renewed.is_some() { SILENCE } else { Duration::ZERO };
+            let changed =
+                |own: &CommandRecords| (own.claim(id).map(|claim| claim.renewed) != renewed).then_some(());
             tokio::select! {
                 biased;
-                () = self.wait_for(|ledger| ledger.claim(*position, id).map(|claim| claim.renewed) != renewed) => {}
+                () = pinned.wait_for(changed) => {}
                 () = self.keep_claiming(delay, SILENCE) => {}
             }
         }
@@ -86,11 +91,8 @@ impl<'a> Candidate<'a> {
     }
 
     async fn append(&self, part: Option<ResponsePart>) {
-        self.lookahead.append(self.agent, Content::Call(CallNote { part, ..self.claim.clone() })).await;
-    }
-
-    async fn wait_for(&self, condition: impl FnMut(&Ledger) -> bool) {
-        // The sender outlives this candidate.
-        let _ = self.lookahead.ledger.subscribe().wait_for(condition).await.is_ok();
+        let note = CallNote { part, ..self.claim.clone() };
+        let content = if self.has_key { Content::KeyedCall(note) } else { Content::Call(note) };
+        self.lookahead.append(self.agent, content).await;
     }
 }

@@ -1,188 +1,208 @@
-//! What the log says about a class's commands in delivery: who makes each call, its response, and whether the
-//! application aborts its own response. No I/O.
+//! Sorts a class's notes into the records of its commands. No I/O.
 //!
-//! The result for a call depends only on the entries after its command, so it is the same in every replica and replay.
+//! A command's records depend only on the entries after it, so they are the same in every replica and replay. Those of
+//! a command in delivery are pinned. The others are a cache, and a miss makes the ledger read from that command again.
 
 use std::collections::BTreeMap;
+use std::ops::RangeBounds;
+use std::sync::Arc;
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
-use bytes::Bytes;
 use decree_wire::control::Control;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::position::Position;
 use decree_wire::snapshot::{SnapshotEntry, Step};
+use tokio::sync::Notify;
 
-use crate::log::note::{CallId, CallNote, Content, Note, ResponsePart};
+use super::records::CommandRecords;
+use crate::log::note::{CallNote, Content, HistoryRecord, Note};
 
-/// Limit on the encoded responses of one command. A replica holds them in memory together.
-pub(super) const MAX_COMMAND_BYTES: usize = 16 << 20;
-/// How much log time a caller has to answer a challenge. A single claim never takes a call over, because the caller
-/// cannot renew its own while the log is unavailable.
-const CHALLENGE_MS: i64 = 2500;
-
-/// The encoded responses to a command's calls. An empty one exceeded [`MAX_COMMAND_BYTES`].
-pub(crate) type Responses = BTreeMap<CallId, Bytes>;
-
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Lookup {
-    Response(Bytes),
-    /// An agent has finished the command without this call.
-    Finished,
-    Open,
-}
-
-/// The right to make a call.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Claim {
-    pub(super) caller: String,
-    /// The position of the caller's last claim.
-    pub(super) renewed: Position,
-    /// The log time of the first claim by anyone else since then.
-    challenged: Option<i64>,
-}
+/// Limit on the records that are not pinned. It is enforced whenever an eighth of it has been added.
+const CACHE_BYTES: usize = 8 << 20;
+/// What a command counts toward that limit, besides its responses.
+const COMMAND_BYTES: usize = 1 << 10;
 
 #[derive(Debug, Default)]
-struct CommandRecords {
-    claims: BTreeMap<CallId, Claim>,
-    /// The number of parts and their data, for each incomplete response and its caller.
-    parts: BTreeMap<(CallId, String), (u32, Vec<u8>)>,
-    responses: Responses,
-    bytes: usize,
-    /// The first attempt that was aborted with each status.
-    aborts: BTreeMap<u16, String>,
-    /// The first status with which a second attempt was aborted.
-    aborted_status: Option<u16>,
-}
-
-#[derive(Debug)]
 pub(super) struct Ledger {
-    /// The first command whose calls are kept.
-    pub(super) first: Position,
-    /// The first entry that has not been observed.
+    /// The entry to read next. All records reflect every entry between their command and this one.
     pub(super) next: Position,
-    /// The log had no further entries when it was last read.
-    pub(super) is_at_end: bool,
-    /// Some agent has finished every command before this position. Later notes about them are ignored.
-    unfinished: Position,
+    /// Whether commands may be pinned out of log order.
+    pub(super) has_keys: bool,
     commands: BTreeMap<Position, CommandRecords>,
+    /// The number of pins on each command, and what wakes those who wait for its records.
+    pins: BTreeMap<Position, (usize, Arc<Notify>)>,
+    last_pinned: Position,
+    /// The growth since the last eviction.
+    added_bytes: usize,
 }
 
 impl Ledger {
-    /// Starts at the entry after the command at `first`.
-    pub(super) fn new(first: Position) -> Self {
-        Self { first, next: first.next(), is_at_end: false, unfinished: first, commands: BTreeMap::new() }
+    /// Keeps a command's records until [`Self::unpin`]. This moves `next` back if they are missing.
+    pub(super) fn pin(&mut self, command: Position) -> Arc<Notify> {
+        if !self.commands.contains_key(&command) && command.next() < self.next {
+            self.commands.retain(|own, _| *own < command || self.pins.contains_key(own));
+            self.next = command.next();
+        }
+        self.commands.entry(command).or_default();
+        if !self.has_keys {
+            let oldest = self.pins.keys().next().map_or(command, |oldest| command.min(*oldest));
+            self.commands = self.commands.split_off(&oldest);
+        }
+        self.last_pinned = command;
+        let (count, changed) = self.pins.entry(command).or_default();
+        *count += 1;
+        Arc::clone(changed)
     }
 
-    /// Forgets the commands before `first`.
-    pub(super) fn advance(&mut self, first: Position) {
-        self.commands = self.commands.split_off(&first);
-        (self.first, self.unfinished) = (first, self.unfinished.max(first));
-        self.is_at_end &= self.next > first;
+    pub(super) fn unpin(&mut self, command: Position) {
+        let Some((count, _)) = self.pins.get_mut(&command) else { return };
+        *count -= 1;
+        if *count == 0 {
+            self.pins.remove(&command);
+            if self.has_keys || self.records(command).is_some_and(|records| records.is_trimmed) {
+                self.commands.remove(&command);
+            }
+        }
+    }
+
+    pub(super) fn records(&self, command: Position) -> Option<&CommandRecords> {
+        self.commands.get(&command)
+    }
+
+    /// The first unread entry that can concern a pinned command.
+    pub(super) fn first_needed(&self) -> Position {
+        let oldest = self.pins.keys().find(|own| self.records(**own).is_some_and(|own| !own.is_trimmed));
+        oldest.map_or(self.next, |oldest| self.next.max(oldest.next()))
+    }
+
+    /// Leaves out the entries before `next`, and gives up the commands that they may concern.
+    pub(super) fn skip_to(&mut self, next: Position) {
+        if next > self.next {
+            self.next = next;
+            self.commands.retain(|command, records| {
+                records.is_trimmed |= command.next() < next;
+                !records.is_trimmed || self.pins.contains_key(command)
+            });
+            self.wake(next);
+        }
+    }
+
+    /// Forgets everything that was read.
+    pub(super) fn restart(&mut self) {
+        self.commands = self.pins.keys().map(|command| (*command, CommandRecords::default())).collect();
+        self.next = self.pins.keys().next().map_or(Position(0), |oldest| oldest.next());
+    }
+
+    /// Wakes only those whose commands are concerned by an entry from `first` on, or are trimmed.
+    pub(super) fn wake(&self, first: Position) {
+        for (command, (_, changed)) in &self.pins {
+            if self.records(*command).is_some_and(|records| records.observed >= first || records.is_trimmed) {
+                changed.notify_waiters();
+            }
+        }
     }
 
     pub(super) fn observe(&mut self, entry: &Entry, class: &str) {
         // An entry can only be about earlier ones. Any other was meant for a log that has lost its end.
-        let is_earlier = |position: Position| position < entry.position;
-        let finished = match (&entry.body, Note::read(&entry.body, class).map(|note| note.content)) {
-            (_, Some(Content::Call(note))) if (self.unfinished..entry.position).contains(&note.position) => {
-                self.unfinished = note.position;
-                return self.commands.entry(note.position).or_default().observe(note, entry);
+        let at = entry.position;
+        match (&entry.body, Note::read(&entry.body, class).map(|note| note.content)) {
+            (Body::Command(_), _) => {
+                self.commands.entry(at).or_default();
+                self.added_bytes += COMMAND_BYTES;
             }
-            (_, Some(Content::Aborted { position, status, attempt }))
-                if (self.unfinished..entry.position).contains(&position) =>
-            {
-                return self.commands.entry(position).or_default().add_abort(status, &attempt);
+            (_, Some(Content::Call(note))) if note.position < at => {
+                self.concerned(..note.position, at).for_each(|(_, records)| records.is_finished = true);
+                self.add_call(note, entry);
             }
-            (_, Some(Content::History(record))) if record.first().is_some() => record.last,
-            (Body::Control(Control::Snapshot(SnapshotEntry { class: voter, step, .. })), _) => match step {
-                Step::Digest { round, .. } if voter == class => *round,
-                _ => return,
-            },
-            _ => return,
-        };
-        if is_earlier(finished) {
-            self.unfinished = self.unfinished.max(finished.next());
-        }
-    }
-
-    pub(super) fn look_up(&self, command: Position, id: &CallId) -> Lookup {
-        match self.commands.get(&command).and_then(|records| records.responses.get(id)) {
-            Some(response) => Lookup::Response(response.clone()),
-            None if command < self.unfinished => Lookup::Finished,
-            None => Lookup::Open,
-        }
-    }
-
-    pub(super) fn claim(&self, command: Position, id: &CallId) -> Option<&Claim> {
-        self.commands.get(&command)?.claims.get(id)
-    }
-
-    /// The status of the aborted response that is a command's outcome, or `Some(None)` once an agent has finished the
-    /// command without one.
-    pub(super) fn aborted_status(&self, command: Position) -> Option<Option<u16>> {
-        let status = self.commands.get(&command).and_then(|records| records.aborted_status);
-        (status.is_some() || command < self.unfinished).then_some(status)
-    }
-
-    /// All responses of a command, once it can get no more.
-    pub(super) fn responses(&self, command: Position) -> Option<Responses> {
-        let all = || self.commands.get(&command).map(|records| records.responses.clone()).unwrap_or_default();
-        (command < self.unfinished).then(all)
-    }
-}
-
-impl CommandRecords {
-    fn observe(&mut self, CallNote { id, caller, part, .. }: CallNote, entry: &Entry) {
-        match part {
-            _ if self.responses.contains_key(&id) => {}
-            Some(part) => self.add_part(id, caller, part),
-            None => match self.claims.get_mut(&id) {
-                Some(claim)
-                    if claim.caller != caller
-                        && claim
-                            .challenged
-                            .is_none_or(|at| entry.log_time.saturating_sub(at) < CHALLENGE_MS) =>
-                {
-                    claim.challenged.get_or_insert(entry.log_time);
+            (_, Some(Content::KeyedCall(note))) => self.add_call(note, entry),
+            (_, Some(Content::Aborted { position, status, attempt })) => {
+                self.concerned(position..=position, at).for_each(|(_, own)| own.add_abort(status, &attempt));
+            }
+            (_, Some(Content::StreamStop { position, stop })) => {
+                for (_, records) in self.concerned(position..=position, at) {
+                    records.stream_stop.get_or_insert(Some(stop));
                 }
-                _ => _ = self.claims.insert(id, Claim { caller, renewed: entry.position, challenged: None }),
+            }
+            (_, Some(Content::History(record))) => self.add_history(&record, at),
+            (Body::Control(Control::Snapshot(SnapshotEntry { class: voter, step, .. })), _) => match step {
+                Step::Digest { round, .. } if voter == class && *round < at => {
+                    self.concerned(..=*round, at).for_each(|(_, records)| records.is_finished = true);
+                }
+                _ => {}
             },
+            _ => {}
+        }
+        if self.added_bytes > CACHE_BYTES / 8 {
+            self.evict();
         }
     }
 
-    fn add_abort(&mut self, status: u16, attempt: &str) {
-        // A retried append can repeat a note.
-        if self.aborts.entry(status).or_insert_with(|| attempt.to_owned()) != attempt {
-            self.aborted_status.get_or_insert(status);
+    /// The records of those `commands` to which the entry `at` is new.
+    fn concerned(
+        &mut self,
+        commands: impl RangeBounds<Position>,
+        at: Position,
+    ) -> impl Iterator<Item = (Position, &mut CommandRecords)> {
+        self.commands.range_mut(commands).filter_map(move |(command, records)| {
+            if at <= records.observed.max(*command) || records.is_trimmed {
+                return None;
+            }
+            records.observed = at;
+            Some((*command, records))
+        })
+    }
+
+    fn add_call(&mut self, note: CallNote, entry: &Entry) {
+        self.added_bytes += note.part.as_ref().map_or(0, |part| part.data.len());
+        if let Some((_, records)) = self.concerned(note.position..=note.position, entry.position).next() {
+            records.add_call(note, entry);
         }
     }
 
-    fn add_part(&mut self, id: CallId, caller: String, ResponsePart { index, count, data }: ResponsePart) {
-        let key = (id, caller);
-        let (received, encoded) = self.parts.entry(key.clone()).or_default();
-        // A retried append can repeat a part.
-        let Some(data) = BASE64_STANDARD.decode(data).ok().filter(|_| index == *received) else { return };
-        self.bytes += data.len();
-        if self.bytes > MAX_COMMAND_BYTES {
-            encoded.clear();
-        } else {
-            encoded.extend(data);
-            *received += 1;
-            if *received < count {
-                return;
+    fn add_history(&mut self, record: &HistoryRecord, at: Position) {
+        for (command, _) in &record.corrections {
+            for (_, records) in self.concerned(*command..=*command, at) {
+                records.is_finished = true;
+                records.stream_stop.get_or_insert(None);
             }
         }
-        let response = self.parts.remove(&key).map(|(_, encoded)| encoded.into()).unwrap_or_default();
-        self.responses.insert(key.0, response);
+        if record.first().is_some() {
+            for (command, records) in self.concerned(..=record.last, at) {
+                records.is_finished |= record.last < at;
+                if record.covers(command) {
+                    records.stream_stop.get_or_insert(None);
+                }
+            }
+        }
+    }
+
+    /// Shrinks the cache to the commands nearest to the last pinned one.
+    fn evict(&mut self) {
+        let cached = self.commands.iter().filter(|(command, _)| !self.pins.contains_key(*command));
+        let mut cached: Vec<_> = cached.map(|(command, records)| (*command, records.bytes)).collect();
+        cached.sort_by_key(|(command, _)| command.0.abs_diff(self.last_pinned.0));
+        let mut total = 0;
+        for (command, bytes) in cached {
+            total += COMMAND_BYTES + bytes;
+            if total > CACHE_BYTES {
+                self.commands.remove(&command);
+            }
+        }
+        self.added_bytes = 0;
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine;
+    use base64::prelude::BASE64_STANDARD;
+    use bytes::Bytes;
+    use decree_wire::command::Command;
+    use futures::FutureExt;
+
     use super::*;
+    use crate::calls::records::{Lookup, MAX_COMMAND_BYTES};
     use crate::log::NewEntry;
-    use crate::log::note::HistoryRecord;
+    use crate::log::note::{CallId, ResponsePart, StreamStop};
 
     const COMMAND: Position = Position(10);
 
@@ -203,23 +223,42 @@ mod tests {
         Content::History(HistoryRecord { statuses: vec![(last, 200)], last, ..HistoryRecord::default() })
     }
 
-    fn ledger(notes: impl IntoIterator<Item = (i64, Content)>) -> Ledger {
-        let mut ledger = Ledger::new(COMMAND);
+    fn keyed(call: Content) -> Content {
+        let Content::Call(note) = call else { panic!("not a call") };
+        Content::KeyedCall(note)
+    }
+
+    fn early(position: Position) -> Content {
+        Content::History(HistoryRecord { corrections: vec![(position, 200)], ..HistoryRecord::default() })
+    }
+
+    fn records(notes: impl IntoIterator<Item = (i64, Content)>) -> CommandRecords {
+        let mut ledger = Ledger::default();
+        ledger.pin(COMMAND);
+        read(&mut ledger, notes);
+        ledger.commands.remove(&COMMAND).unwrap()
+    }
+
+    /// Reads ten commands, and then the notes.
+    fn read(ledger: &mut Ledger, notes: impl IntoIterator<Item = (i64, Content)>) {
+        for position in (COMMAND.0..20).map(Position) {
+            ledger.observe(&Entry { position, log_time: 0, body: Body::Command(Command::default()) }, "a");
+        }
         for (position, (log_time, content)) in (20..).map(Position).zip(notes) {
             let note = Note { agent: "a-0".into(), class: "a".into(), content };
             let NewEntry::Control(control) = note.entry() else { panic!("a note is a control entry") };
             ledger.observe(&Entry { position, log_time, body: Body::Control(control) }, "a");
+            ledger.next = position.next();
         }
-        ledger
     }
 
     fn caller(claims: &[(i64, &str)]) -> String {
-        let ledger = ledger(claims.iter().map(|(time, caller)| (*time, call(COMMAND, caller, None))));
-        ledger.claim(COMMAND, &id()).unwrap().caller.clone()
+        let records = records(claims.iter().map(|(time, caller)| (*time, call(COMMAND, caller, None))));
+        records.claim(&id()).unwrap().caller.clone()
     }
 
     fn result(notes: impl IntoIterator<Item = Content>) -> Lookup {
-        ledger(notes.into_iter().map(|note| (0, note))).look_up(COMMAND, &id())
+        records(notes.into_iter().map(|note| (0, note))).look_up(&id())
     }
 
     #[test]
@@ -242,7 +281,8 @@ mod tests {
     #[test]
     fn a_response_after_the_commands_outcome_is_ignored() {
         let response = call(COMMAND, "a", Some((0, 1, b"1")));
-        for finish in [history(COMMAND), history(Position(12)), call(Position(11), "b", None)] {
+        for finish in [early(COMMAND), history(COMMAND), history(Position(12)), call(Position(11), "b", None)]
+        {
             assert_eq!(result([finish.clone(), response.clone()]), Lookup::Finished);
             assert_eq!(result([response.clone(), finish]), Lookup::Response("1".into()));
         }
@@ -262,9 +302,51 @@ mod tests {
     fn an_abort_is_the_outcome_if_two_attempts_report_it_before_any_agent_has_finished() {
         let abort =
             |status, attempt: &str| Content::Aborted { position: COMMAND, status, attempt: attempt.into() };
-        let decided = |notes: [Content; 3]| ledger(notes.map(|note| (0, note))).aborted_status(COMMAND);
+        let decided = |notes: [Content; 3]| records(notes.map(|note| (0, note))).aborted_status();
         assert_eq!(decided([abort(200, "a"), abort(200, "a"), abort(500, "b")]), None);
         assert_eq!(decided([abort(200, "a"), abort(200, "b"), history(COMMAND)]), Some(Some(200)));
         assert_eq!(decided([abort(200, "a"), history(COMMAND), abort(200, "b")]), Some(None));
+        assert_eq!(decided([abort(200, "a"), early(COMMAND), abort(200, "b")]), Some(None));
+        assert_eq!(decided([abort(200, "a"), early(Position(11)), abort(200, "b")]), Some(Some(200)));
+    }
+
+    #[test]
+    fn notes_about_a_keyed_command_neither_close_nor_wake_an_earlier_one() {
+        let mut ledger = Ledger { has_keys: true, ..Ledger::default() };
+        let pins = [COMMAND, Position(11)].map(|command| ledger.pin(command));
+        let waits = pins.each_ref().map(|changed| changed.notified());
+        read(&mut ledger, [(0, keyed(call(Position(11), "a", None))), (0, early(Position(11)))]);
+        ledger.wake(COMMAND);
+        assert_eq!(waits.map(|wait| wait.now_or_never().is_some()), [false, true]);
+        assert_eq!(ledger.records(COMMAND).unwrap().look_up(&id()), Lookup::Open);
+    }
+
+    #[test]
+    fn a_stream_is_stopped_unless_its_own_status_comes_first() {
+        let stop = StreamStop { events: 2, idle: true };
+        let after =
+            |note| records([(0, note), (0, Content::StreamStop { position: COMMAND, stop })]).stream_stop;
+        assert_eq!([history(COMMAND), early(COMMAND)].map(after), [Some(None); 2]);
+        assert_eq!([history(Position(11)), early(Position(11))].map(after), [Some(Some(stop)); 2]);
+    }
+
+    #[test]
+    fn evicted_records_are_read_again_and_pinned_ones_count_each_note_once() {
+        let (mut ledger, data) = (Ledger { has_keys: true, ..Ledger::default() }, vec![0; CACHE_BYTES / 2]);
+        let claims = [(0, "a"), (3000, "b")].map(|(time, caller)| (time, keyed(call(COMMAND, caller, None))));
+        let responses = [11, 12].map(|at| (3000, keyed(call(Position(at), "a", Some((0, 1, &data))))));
+        ledger.pin(COMMAND);
+        read(&mut ledger, [claims.clone(), responses.clone()].concat());
+        assert_eq!([11, 12].map(|at| ledger.records(Position(at)).is_some()), [true, false]);
+        let claim = ledger.records(COMMAND).unwrap().claim(&id()).cloned();
+
+        ledger.pin(Position(12));
+        assert_eq!(ledger.next, Position(13));
+        read(&mut ledger, claims[..1].to_vec());
+        assert_eq!(ledger.records(COMMAND).unwrap().claim(&id()), claim.as_ref());
+        read(&mut ledger, [claims, responses].concat());
+        assert_eq!(ledger.records(Position(12)).unwrap().look_up(&id()), Lookup::Response(data.into()));
+        ledger.unpin(Position(12));
+        assert!(ledger.records(Position(12)).is_none());
     }
 }

@@ -1,16 +1,18 @@
-//! Keeps the ledger up to date. A call's notes lie ahead of the command in delivery, so this has its own reader.
+//! Keeps the ledger up to date. The notes about a command lie ahead of it, so this has its own reader.
 //!
-//! It reads only while a call is waiting, and stops at the command's outcome, which bounds the ledger's size.
+//! It reads only while something is waiting. One waiter reads for all, and the others sleep until their records change.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::position::Position;
-use tokio::sync::{Mutex, watch};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
-use super::ledger::{Ledger, Responses};
-use crate::log::note::{Content, Note};
+use super::ledger::Ledger;
+use super::records::{CommandRecords, Responses};
+use crate::log::note::{Content, Note, StreamStop};
 use crate::log::{self, Log, Reader};
 
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
@@ -18,18 +20,76 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// Reading this many entries to reach a command is cheaper than opening a new Kafka consumer there.
 const MAX_GAP: u64 = 2000;
 
+/// A reader and its next position.
+type OpenReader = (Box<dyn Reader>, Position);
+
 #[derive(Debug)]
 pub(crate) struct Lookahead {
     log: Arc<dyn Log>,
     class: String,
-    pub(super) ledger: watch::Sender<Ledger>,
-    /// The reader and its next position. The waiting call that holds the lock reads for all of them.
-    reader: Mutex<Option<(Box<dyn Reader>, Position)>>,
+    ledger: Arc<Mutex<Ledger>>,
+    /// The log's end, if the last read reached it.
+    end: watch::Sender<Option<Position>>,
+    /// Interrupts a read, because the ledger needs earlier entries.
+    rewound: Notify,
+    reader: tokio::sync::Mutex<Option<OpenReader>>,
+}
+
+/// Keeps a command's records in the ledger.
+#[derive(Debug)]
+pub(super) struct PinnedRecords {
+    ledger: Arc<Mutex<Ledger>>,
+    command: Position,
+    changed: Arc<Notify>,
+}
+
+impl PinnedRecords {
+    pub(super) fn get<T>(&self, find: impl Fn(&CommandRecords) -> Option<T>) -> Option<T> {
+        self.ledger.lock().records(self.command).and_then(find)
+    }
+
+    /// Waits until `find` returns a value. Something else must be reading the log.
+    pub(super) async fn wait_for<T>(&self, find: impl Fn(&CommandRecords) -> Option<T>) -> T {
+        loop {
+            let changed = self.changed.notified();
+            if let Some(found) = self.get(&find) {
+                return found;
+            }
+            changed.await;
+        }
+    }
+}
+
+impl Drop for PinnedRecords {
+    fn drop(&mut self) {
+        self.ledger.lock().unpin(self.command);
+    }
 }
 
 impl Lookahead {
     pub(crate) fn new(log: Arc<dyn Log>, class: String) -> Self {
-        Self { log, class, ledger: watch::Sender::new(Ledger::new(Position(0))), reader: Mutex::default() }
+        let (ledger, rewound, reader) = Default::default();
+        Self { log, class, ledger, end: watch::Sender::new(None), rewound, reader }
+    }
+
+    pub(super) fn set_has_keys(&self, has_keys: bool) {
+        self.ledger.lock().has_keys = has_keys;
+    }
+
+    pub(super) fn pin(&self, command: Position) -> PinnedRecords {
+        let mut ledger = self.ledger.lock();
+        let (next, changed) = (ledger.next, ledger.pin(command));
+        if ledger.next < next {
+            self.end.send_replace(None);
+            self.rewound.notify_waiters();
+        }
+        PinnedRecords { ledger: Arc::clone(&self.ledger), command, changed }
+    }
+
+    /// Waits until the log has been read from `command` to its end. Something else must be reading it.
+    pub(super) async fn reached_end(&self, command: Position) {
+        // The sender outlives this call.
+        let _ = self.end.subscribe().wait_for(|end| *end > Some(command)).await.is_ok();
     }
 
     pub(super) fn class(&self) -> &str {
@@ -48,93 +108,92 @@ impl Lookahead {
 
     /// All responses of a command that has been applied. `None` if that part of the log is gone.
     pub(crate) async fn responses(&self, command: Position) -> Option<Responses> {
-        self.read_until(command, |ledger| ledger.responses(command)).await
+        self.read_until(command, CommandRecords::responses).await
     }
 
     /// Waits until the log says whether the command's outcome is an aborted response, and returns its status if so.
     /// `None` if that part of the log is gone.
     pub(crate) async fn aborted_status(&self, command: Position) -> Option<Option<u16>> {
-        self.read_until(command, |ledger| ledger.aborted_status(command)).await
+        self.read_until(command, CommandRecords::aborted_status).await
+    }
+
+    /// Waits until the log says where to stop the command's response. Returns `None` if a replica has read it to its
+    /// end, which a history record shows by coming first, or if that part of the log is gone.
+    pub(crate) async fn stream_stop(&self, command: Position) -> Option<StreamStop> {
+        // Only streams that overlap are worth a reader that stays open.
+        let has_keys = self.ledger.lock().has_keys;
+        let temporary = (!has_keys).then(|| Self::new(Arc::clone(&self.log), self.class.clone()));
+        let find = |records: &CommandRecords| records.stream_stop;
+        temporary.as_ref().unwrap_or(self).read_until(command, find).await.flatten()
     }
 
     /// Reads the entries after `command` until `find` returns a value. `None` if they are gone.
     pub(super) async fn read_until<T>(
         &self,
         command: Position,
-        find: impl Fn(&Ledger) -> Option<T>,
+        find: impl Fn(&CommandRecords) -> Option<T>,
     ) -> Option<T> {
-        self.seek(command);
-        let mut changes = self.ledger.subscribe();
+        let pinned = self.pin(command);
+        let find = |records: &CommandRecords| find(records).map(Some).or(records.is_trimmed.then_some(None));
+        let mut reader = tokio::select! {
+            biased;
+            found = pinned.wait_for(find) => return found,
+            reader = self.reader.lock() => reader,
+        };
         loop {
-            let found = find(&changes.borrow_and_update());
-            if found.is_some() {
+            if let Some(found) = pinned.get(find) {
                 return found;
             }
             let read = tokio::select! {
                 biased;
-                _ = changes.changed() => continue,
-                read = self.read(command) => read,
+                () = self.rewound.notified() => continue,
+                read = self.read(&mut reader) => read,
             };
-            match read {
-                Ok(()) => {}
-                Err(log::Error::Trimmed { earliest, .. }) if earliest > command.next() => return None,
-                Err(log::Error::Trimmed { .. }) => _ = self.ledger.send_replace(Ledger::new(command)),
-                Err(error) => {
-                    tracing::debug!(%error, position = %command, "cannot read ahead in the log");
-                    if !error.retryable() {
-                        self.ledger.send_replace(Ledger::new(command));
-                    }
-                    sleep(RETRY_DELAY).await;
-                }
+            let Err(error) = read else { continue };
+            *reader = None;
+            if let log::Error::Trimmed { asked, earliest } = error
+                && asked < earliest
+            {
+                self.ledger.lock().skip_to(earliest);
+                continue;
             }
+            tracing::debug!(%error, position = %command, "cannot read ahead in the log");
+            if !error.retryable() {
+                self.end.send_replace(None);
+                self.ledger.lock().restart();
+            }
+            sleep(RETRY_DELAY).await;
         }
     }
 
-    fn seek(&self, command: Position) {
-        self.ledger.send_if_modified(|ledger| {
-            let is_elsewhere = ledger.first != command;
-            if (ledger.first.0..ledger.next.0.saturating_add(MAX_GAP)).contains(&command.0) {
-                ledger.advance(command);
-            } else {
-                *ledger = Ledger::new(command);
-            }
-            is_elsewhere
-        });
+    /// Returns the position to read next, and closes a reader that is elsewhere.
+    fn seek(&self, slot: &mut Option<OpenReader>) -> Position {
+        let mut ledger = self.ledger.lock();
+        let needed = ledger.first_needed();
+        if slot.as_ref().is_none_or(|(_, next)| *next != ledger.next || needed.0 - next.0 > MAX_GAP) {
+            ledger.skip_to(needed);
+            *slot = None;
+        }
+        ledger.next
     }
 
     /// Adds one batch to the ledger. Cancel safe.
-    async fn read(&self, command: Position) -> Result<(), log::Error> {
-        let mut slot = self.reader.lock().await;
-        let from = self.ledger.borrow().next;
+    async fn read(&self, slot: &mut Option<OpenReader>) -> Result<(), log::Error> {
+        let from = self.seek(slot);
         // A new reader returns at once, so that a call at the log's end is claimed without delay.
-        let (wait, (reader, next)) = match slot.take().filter(|(_, next)| *next == from) {
+        let (wait, (reader, next)) = match slot.take() {
             Some(open) => (READ_TIMEOUT, slot.insert(open)),
-            None => {
-                self.ledger.send_if_modified(|ledger| {
-                    ledger.next = ledger.next.max(command.next());
-                    false
-                });
-                let from = from.max(command.next());
-                (Duration::ZERO, slot.insert((self.log.read(from).await?, from)))
-            }
+            None => (Duration::ZERO, slot.insert((self.log.read(from).await?, from))),
         };
-        let from = *next;
-        let batch = match reader.next(wait).await {
-            Ok(batch) => batch,
-            Err(error) => {
-                *slot = None;
-                return Err(error);
-            }
-        };
+        let batch = reader.next(wait).await?;
         *next = batch.next.max(from);
-        self.ledger.send_if_modified(|ledger| {
-            let is_continued = ledger.next == from;
-            if is_continued {
-                batch.entries.iter().for_each(|stored| ledger.observe(&stored.entry, &self.class));
-                (ledger.next, ledger.is_at_end) = (*next, batch.end.is_some_and(|end| *next >= end));
-            }
-            is_continued
-        });
+        let mut ledger = self.ledger.lock();
+        if ledger.next == from {
+            batch.entries.iter().for_each(|stored| ledger.observe(&stored.entry, &self.class));
+            ledger.next = *next;
+            ledger.wake(from);
+            self.end.send_replace(batch.end.is_some_and(|end| *next >= end).then_some(*next));
+        }
         Ok(())
     }
 }

@@ -240,3 +240,70 @@ async fn an_abort_is_confirmed_by_a_second_one_but_never_by_a_crash() {
     );
     assert_eq!(fixture.log.head().await, head, "a replay appends nothing");
 }
+
+/// A new agent with these commands in delivery, each with its own key.
+fn keyed_agent(fixture: &Fixture, positions: &[Position]) -> Vec<RecordedDelivery> {
+    let calls = Calls::new(Arc::new(fixture.log.clone()), ("a-0".into(), "a".into()));
+    positions.iter().map(|position| begin_keyed(&calls, *position)).collect()
+}
+
+fn begin_keyed(calls: &Arc<Calls>, position: Position) -> RecordedDelivery {
+    let place = Place { incarnation: &Incarnation("i".into()), position, log_time: 0 };
+    let upstreams = ["llm".to_owned()];
+    let recording =
+        Recording { upstreams: &upstreams, requires_mark: true, has_key: true, ..Recording::default() };
+    calls.begin(place, recording).unwrap()
+}
+
+async fn append_commands(fixture: &Fixture, count: usize) -> Vec<Position> {
+    let command = NewEntry::Command(Command::default());
+    futures::future::try_join_all((0..count).map(|_| fixture.log.append(&command))).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn overlapping_commands_call_once_each_and_replay_in_any_order() {
+    let fixture = Fixture::new().await;
+    let positions = append_commands(&fixture, 16).await;
+    let agents = [(); 3].map(|()| keyed_agent(&fixture, &positions));
+    // The last command finishes first.
+    let calls = agents.iter().flatten().map(|own| fixture.call(own, "q", 20 - own.command.position.0));
+    let responses = futures::future::try_join_all(calls).await.unwrap();
+    assert!(responses.chunks(16).all(|own| own == &responses[..16]), "{responses:?}");
+    let head = fixture.log.head().await;
+
+    let replay = Arc::clone(&fixture.agent(None).calls);
+    for index in (0..16).rev().chain(0..16) {
+        let delivery = begin_keyed(&replay, positions[index]);
+        assert_eq!(fixture.call(&delivery, "q", 0).await.unwrap(), responses[index]);
+    }
+    assert_eq!((fixture.calls(), fixture.log.head().await), (16, head));
+}
+
+#[tokio::test(start_paused = true)]
+async fn overlapping_commands_need_marks_and_have_their_own_waits() {
+    let fixture = Fixture::new().await;
+    let agent = keyed_agent(&fixture, &append_commands(&fixture, 2).await);
+    let calls = &agent[0].calls;
+    let owner = |mark: Option<&str>| calls.command("llm", mark.map(str::as_bytes)).map(|own| own.position.0);
+    let both = async {
+        assert_eq!([None, Some("none"), Some("1"), Some("2")].map(owner), [None, None, Some(1), Some(2)]);
+        fixture.call(&agent[1], "q", 1).await.unwrap();
+        assert_eq!([1, 2].map(|at| calls.last_wait(Some(Position(at))).is_some()), [false, true]);
+    };
+    let first = async {
+        agent[1].attempt(Box::pin(both)).await;
+        assert_eq!([None, Some("1"), Some("2")].map(owner), [None, Some(1), None]);
+        assert!(calls.requires_mark("llm") && !calls.requires_mark("other"));
+    };
+    agent[0].attempt(Box::pin(first)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_trim_fails_only_the_calls_of_the_commands_before_it() {
+    let fixture = Fixture::new().await;
+    let positions = append_commands(&fixture, 3).await;
+    let agent = keyed_agent(&fixture, &positions);
+    fixture.log.trim(positions[2]).await.unwrap();
+    assert_eq!(fixture.call(&agent[2], "q", 1).await, Ok("q 1".into()));
+    assert_eq!(fixture.call(&agent[0], "q", 1).await, Err(Error::Trimmed));
+}

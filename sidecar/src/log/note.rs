@@ -38,7 +38,10 @@ pub(crate) enum Content {
         manifest: String,
         why: String,
     },
+    /// Also shows that every earlier command is finished.
     Call(CallNote),
+    /// A call of a command with a key, which shows nothing about other commands.
+    KeyedCall(CallNote),
     Handover(HandoverNote),
     /// An application aborted its response to the command at `position`, and kept listening.
     Aborted {
@@ -159,7 +162,8 @@ pub(crate) struct HistoryRecord {
     /// The number of skipped commands up to `last`. Digests with different numbers are not comparable.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) skips: usize,
-    /// Statuses that this agent returned to clients, where another agent recorded the opposite.
+    /// Statuses that this agent returned to clients, where another agent recorded the opposite, or while an earlier
+    /// command with another key kept them out of `statuses`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) corrections: Vec<(Position, u16)>,
 }
@@ -191,6 +195,11 @@ impl HistoryRecord {
 
     pub(crate) fn covers(&self, position: Position) -> bool {
         self.first().is_some_and(|first| (first..=self.last).contains(&position))
+    }
+
+    /// Whether it shows that an agent has finished the command at `position`, in order or early.
+    pub(crate) fn includes(&self, position: Position) -> bool {
+        self.covers(position) || self.corrections.iter().any(|(own, _)| *own == position)
     }
 }
 
@@ -242,15 +251,17 @@ mod tests {
         let record =
             HistoryRecord { statuses, last: Position(9), digest: Some(7), ..HistoryRecord::default() };
         let stop = Content::StreamStop { position: Position(4), stop: StreamStop { events: 2, idle: true } };
-        let call = Content::Call(CallNote {
+        let call = CallNote {
             position: Position(4),
             id: CallId { hash: "ab".into(), occurrence: 1 },
             caller: "c".into(),
             part: Some(ResponsePart { index: 0, count: 2, data: "AA==".into() }),
-        });
+        };
         let call_json = r#""call":{"position":4,"hash":"ab","occurrence":1,"caller":"c","part":{"index":0,"count":2,"data":"AA=="}}"#;
+        let keyed_json = call_json.replacen("call", "keyedCall", 1);
         for (content, json) in [
-            (call, call_json),
+            (Content::Call(call.clone()), call_json),
+            (Content::KeyedCall(call), keyed_json.as_str()),
             (Content::History(record), r#""history":{"statuses":[[3,200],[9,404]],"last":9,"digest":7}"#),
             (stop, r#""streamStop":{"position":4,"stop":{"events":2,"idle":true}}"#),
             (

@@ -252,7 +252,11 @@ impl Dispatcher {
                 return response;
             }
             // The application is not late while it waits for a recorded call.
-            since = self.calls.as_ref().and_then(|calls| calls.last_wait()).filter(|wait| *wait > start);
+            since = self
+                .calls
+                .as_ref()
+                .and_then(|calls| calls.last_wait(Some(position)))
+                .filter(|wait| *wait > start);
         }
         let overdue = diagnosis::overdue(position, overdue_after);
         self.set_problem(Some(Problem::Overdue(overdue)));

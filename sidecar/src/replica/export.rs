@@ -15,7 +15,6 @@ use super::core::restore::original_response;
 use super::journal;
 use super::journal::transfer::FrozenJournal;
 use super::snapshot::Values;
-use super::streams;
 use crate::app::Delivery;
 use crate::calls::Lookahead;
 use crate::events::Events;
@@ -146,7 +145,7 @@ impl ReplicaExport {
             log_time: place.log_time,
             identity: identity.clone(),
             succeeded: past.succeeded,
-            stream_stop: if is_stopped { self.stream_stop(place.position)? } else { None },
+            stream_stop: if is_stopped { stream_stop(place.position, lookahead)? } else { None },
             aborted_status,
             calls: stored_calls(entry, lookahead)?,
             response: past
@@ -155,14 +154,14 @@ impl ReplicaExport {
             command: command.clone(),
         }))
     }
+}
 
-    /// Where the response to the command at `position` was stopped. That note may lie after the snapshot.
-    fn stream_stop(&self, position: Position) -> Result<Option<StreamStop>, Error> {
-        let found = timeout(STALL_TIMEOUT, streams::find_stop(&*self.log, &self.role.class, position));
-        let missing =
-            || Error::Failed(format!("cannot find where the stream at position {position} was stopped"));
-        block_on(found).and_then(Result::ok).ok_or_else(missing)
-    }
+/// Where the response to the command at `position` was stopped. That note may lie after the snapshot.
+fn stream_stop(position: Position, lookahead: &Lookahead) -> Result<Option<StreamStop>, Error> {
+    let found = block_on(unconstrained(timeout(STALL_TIMEOUT, lookahead.stream_stop(position))));
+    let missing =
+        || Error::Failed(format!("cannot find where the stream at position {position} was stopped"));
+    found.and_then(Result::ok).ok_or_else(missing)
 }
 
 /// The recorded calls of a command. Their responses may lie after the snapshot, but not after the votes on it.

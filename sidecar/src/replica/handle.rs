@@ -141,6 +141,14 @@ impl Handle {
         self.settings()?.class.extensions.concurrency.as_ref()?.key_of_read(target, headers)
     }
 
+    /// Whether a call to `upstream` must name its command, at the replica's position.
+    pub(crate) fn requires_call_mark(&self, upstream: &str) -> bool {
+        self.has_keys()
+            && self
+                .settings()
+                .is_some_and(|own| own.class.extensions.recorded.iter().any(|name| name == upstream))
+    }
+
     async fn wait(&self, position: Position, until: Until) -> Result<Resolution, Error> {
         match self.state.status.waiters.wait(position, until) {
             Wait::Processed(watermarks) => {

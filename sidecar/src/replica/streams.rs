@@ -4,6 +4,7 @@
 //! same event. A replica that reaches a limit appends a note, and the first one wins. The note lies ahead of the
 //! command in delivery, so it is found with a second reader.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,10 +17,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::app::http::stream::StreamArbiter;
 use crate::calls::Calls;
+use crate::log::Log;
 use crate::log::note::{Content, Note, StreamStop};
-use crate::log::{self, Log};
 
-const READ_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// One agent's part in stopping streams.
@@ -37,8 +37,8 @@ pub(crate) struct Streams {
 struct Current {
     /// Set during a restore, to what the snapshot says about the command in delivery.
     from_snapshot: Option<Option<StreamStop>>,
-    /// The last stream that had a stop, and the number of events that were read.
-    ended: Option<(Position, StreamStop, u64)>,
+    /// The stop of each stream that had one, and the number of events that were read, until the checkpoint passes it.
+    ended: BTreeMap<Position, (StreamStop, u64)>,
 }
 
 impl Streams {
@@ -57,7 +57,7 @@ impl Streams {
 
     /// Makes the next deliveries stop at `stop`, because their part of the log may be gone.
     pub(super) fn follow_snapshot(&self, stop: Option<StreamStop>) {
-        self.current().from_snapshot = Some(stop);
+        *self.current() = Current { from_snapshot: Some(stop), ..Current::default() };
     }
 
     pub(super) fn follow_log(&self) {
@@ -66,7 +66,9 @@ impl Streams {
 
     /// The stop of the response to the command at `position`, if it had one, and the number of events that were read.
     pub(super) fn take_ended(&self, position: Position) -> Option<(Position, StreamStop, u64)> {
-        self.current().ended.take().filter(|(at, ..)| *at == position)
+        let ended = &mut self.current().ended;
+        *ended = ended.split_off(&position);
+        ended.remove(&position).map(|(stop, events)| (position, stop, events))
     }
 }
 
@@ -76,15 +78,15 @@ impl StreamArbiter for Streams {
         *self.limits.borrow()
     }
 
-    fn last_wait(&self) -> Option<Instant> {
-        self.calls.last_wait()
+    fn last_wait(&self, position: Option<Position>) -> Option<Instant> {
+        self.calls.last_wait(position)
     }
 
     async fn decision(&self, position: Position) -> Option<StreamStop> {
         let from_snapshot = self.current().from_snapshot;
         match from_snapshot {
             Some(stop) => stop,
-            None => find_stop(&*self.log, &self.class, position).await,
+            None => self.calls.stream_stop(position).await,
         }
     }
 
@@ -98,40 +100,30 @@ impl StreamArbiter for Streams {
     }
 
     fn ended(&self, position: Position, stop: StreamStop, events: u64) {
-        self.current().ended = Some((position, stop, events));
+        self.current().ended.insert(position, (stop, events));
     }
 }
 
-/// Waits until the log says where to stop the response to the command at `position`. Returns `None` if a replica has
-/// read it to its end, which a history record shows by coming first, or if that part of the log is gone.
-pub(super) async fn find_stop(log: &dyn Log, class: &str, position: Position) -> Option<StreamStop> {
-    let mut from = position.next();
-    loop {
-        match scan(log, class, position, &mut from).await {
-            Ok(stop) => return stop,
-            Err(log::Error::Trimmed { .. }) => return None,
-            Err(error) => tracing::debug!(%error, %position, "cannot read ahead in the log"),
-        }
-        sleep(RETRY_DELAY).await;
-    }
-}
+#[cfg(test)]
+mod tests {
+    use decree_wire::command::Command;
 
-async fn scan(
-    log: &dyn Log,
-    class: &str,
-    command: Position,
-    from: &mut Position,
-) -> Result<Option<StreamStop>, log::Error> {
-    let mut reader = log.read(*from).await?;
-    loop {
-        let batch = reader.next(READ_TIMEOUT).await?;
-        for note in batch.entries.iter().filter_map(|stored| Note::read(&stored.entry.body, class)) {
-            match note.content {
-                Content::StreamStop { position, stop } if position == command => return Ok(Some(stop)),
-                Content::History(record) if record.covers(command) => return Ok(None),
-                _ => {}
-            }
+    use super::*;
+    use crate::log::NewEntry;
+    use crate::log::memory::MemoryLog;
+
+    #[tokio::test(start_paused = true)]
+    async fn streams_that_end_out_of_order_keep_their_own_stops() {
+        let (log, names) = (Arc::new(MemoryLog::new()), ("a-0".to_owned(), "a".to_owned()));
+        let calls = Calls::new(log.clone(), names.clone());
+        let streams = Streams::new(log.clone(), names, watch::channel(StreamLimits::default()).1, calls);
+        let command = NewEntry::Command(Command::default());
+        let positions = [log.append(&command).await.unwrap(), log.append(&command).await.unwrap()];
+        let stop = |position: Position| StreamStop { events: position.0, idle: true };
+        for position in positions.into_iter().rev() {
+            streams.propose(position, stop(position)).await;
+            streams.ended(position, streams.decision(position).await.unwrap(), 7);
         }
-        *from = batch.next.max(*from);
+        assert_eq!(positions.map(|at| streams.take_ended(at)), positions.map(|at| Some((at, stop(at), 7))));
     }
 }

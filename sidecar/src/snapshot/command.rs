@@ -91,6 +91,7 @@ impl StoredCommand {
             normalizes: true,
             stored: Some(responses),
             aborted_status: self.aborted_status,
+            ..Recording::default()
         }
     }
 

@@ -86,7 +86,8 @@ impl Snapshots {
             Content::SnapshotRejected { manifest, why } if is_live => {
                 self.adopt_rejection(manifest.clone(), why.clone())
             }
-            Content::Call(CallNote { part: Some(part), .. }) => {
+            Content::Call(CallNote { part: Some(part), .. })
+            | Content::KeyedCall(CallNote { part: Some(part), .. }) => {
                 self.0.rounds.lock().unsaved.bytes += part.data.len() as u64;
             }
             _ => {}

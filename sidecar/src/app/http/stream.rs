@@ -32,8 +32,8 @@ const SETTLE_TIME: Duration = Duration::from_secs(1);
 pub(crate) trait StreamArbiter: Send + Sync + fmt::Debug {
     fn limits(&self) -> StreamLimits;
 
-    /// When the application last waited for a recorded call. That is not silence.
-    fn last_wait(&self) -> Option<Instant>;
+    /// When the command, or with `None` the batch, last waited for a recorded call. That is not silence.
+    fn last_wait(&self, position: Option<Position>) -> Option<Instant>;
 
     /// Waits for the decision. `None` means that the stream must be read to its end.
     async fn decision(&self, position: Position) -> Option<StreamStop>;
@@ -70,6 +70,7 @@ where
         sleep(LOOKAHEAD_DELAY).await;
         arbiter.decision(position?).await
     });
+    let last_wait = || arbiter.last_wait(position);
     let mut proposal: Option<BoxFuture<'_, ()>> = None;
     let (mut decision, mut started, mut active) =
         (None::<Option<StreamStop>>, Instant::now(), Instant::now());
@@ -94,7 +95,7 @@ where
             // Never completes.
             _ = OptionFuture::from(proposal.as_mut()), if is_proposing => {}
             () = sleep_until(deadline), if !is_proposing => match (decision, position) {
-                _ if deadline < total_at && let Some(wait) = arbiter.last_wait().filter(|wait| *wait > active) => {
+                _ if deadline < total_at && let Some(wait) = last_wait().filter(|wait| *wait > active) => {
                     active = wait;
                 }
                 (Some(Some(_)), _) => break true,

@@ -149,7 +149,7 @@ fn enables_compaction(record: &Bytes) -> bool {
     matches!(body, Body::Control(Control::Settings(_) | Control::Snapshot(_)))
         || matches!(
             Note::of_any_class(&body),
-            Some(Note { content: Content::Call(_) | Content::Handover(_), .. })
+            Some(Note { content: Content::Call(_) | Content::KeyedCall(_) | Content::Handover(_), .. })
         )
 }
 
@@ -184,12 +184,8 @@ mod tests {
             enables_compaction(&codec::encode_record(&entry.record().unwrap()))
         };
         let id = CallId { hash: "h".into(), occurrence: 0 };
-        assert!(is_admitted(Content::Call(CallNote {
-            position: Position(1),
-            id,
-            caller: "c".into(),
-            part: None
-        })));
+        let call = CallNote { position: Position(1), id, caller: "c".into(), part: None };
+        assert!(is_admitted(Content::Call(call.clone())) && is_admitted(Content::KeyedCall(call)));
         assert!(is_admitted(Content::Handover(HandoverNote::Saved { begin: Position(1) })));
         assert!(!is_admitted(Content::Behind {}));
     }

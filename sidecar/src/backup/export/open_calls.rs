@@ -1,11 +1,11 @@
 //! Waits until a command can make no more recorded calls, so that an export has all of its responses.
 //!
 //! A response to every call so far proves nothing, because the command may make another. A class has finished a command
-//! if the exporting replica has, or if the log has its history record, a later snapshot or a later command's call.
+//! if the exporting replica has, or if the log has its status, a later snapshot or a later unkeyed command's call.
 //! Duplicates and replays leave no such proof, and neither does a class that is halted or has no pods. A class that
 //! stays silent therefore counts as stopped, and does not keep the others' commands out of the export.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use decree_wire::control::Control;
@@ -39,14 +39,27 @@ pub(super) enum Calls {
 }
 
 /// What the log shows of a class's work.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 struct ClassProgress {
     /// Every command before this position is finished.
     unfinished: Position,
-    /// The last command that made a call.
-    calling: Option<Position>,
+    /// The later commands that have made a call and are not finished, and those that finished early.
+    calling: BTreeSet<Position>,
+    finished: BTreeSet<Position>,
     /// The time until which its last note shows it to be working.
     active_until: i64,
+}
+
+impl ClassProgress {
+    fn is_finished(&self, command: Position) -> bool {
+        command < self.unfinished || self.finished.contains(&command)
+    }
+
+    fn finish_before(&mut self, position: Position) {
+        self.unfinished = position;
+        (self.calling, self.finished) =
+            (self.calling.split_off(&position), self.finished.split_off(&position));
+    }
 }
 
 /// The state of the engine at one moment.
@@ -68,6 +81,8 @@ pub(super) struct OpenCalls {
     reader: Option<ExportReader>,
     /// The classes that record the current command's calls.
     recording: Vec<String>,
+    /// Whether any of them has `concurrency`.
+    pub(super) has_keys: bool,
     classes: BTreeMap<String, ClassProgress>,
     sample: Option<Sample>,
     /// When the export began. No selected command is newer, whatever the log's clock says.
@@ -91,6 +106,7 @@ impl OpenCalls {
             source,
             reader: None,
             recording: Vec::new(),
+            has_keys: false,
             classes: classes.collect(),
             sample: None,
             started: header.created,
@@ -105,6 +121,7 @@ impl OpenCalls {
     pub(super) fn adopt(&mut self, settings: &Settings) {
         let classes = settings.classes.iter().filter(|_| !settings.is_read_only());
         let recording = classes.filter(|(_, class)| !class.extensions.recorded.is_empty());
+        self.has_keys = recording.clone().any(|(_, class)| class.extensions.concurrency.is_some());
         self.recording = recording.map(|(name, _)| name.clone()).collect();
     }
 
@@ -138,8 +155,9 @@ impl OpenCalls {
 
     /// `sample` is `None` until the log has been read up to its head.
     fn state(&self, class: &str, (command, log_time): (Position, i64), sample: Option<Sample>) -> Calls {
-        let progress = self.classes.get(class).copied().unwrap_or_default();
-        if command < progress.unfinished {
+        let silent = ClassProgress::default();
+        let progress = self.classes.get(class).unwrap_or(&silent);
+        if progress.is_finished(command) {
             return Calls::Closed;
         }
         let Some(Sample { time, own: (reached, is_working), .. }) = sample else { return Calls::Open };
@@ -148,7 +166,7 @@ impl OpenCalls {
             Agents::Running { class: own, .. } if own == class && reached >= Some(command) => Calls::Closed,
             Agents::Running { class: own, .. } if own == class && is_working => Calls::Open,
             Agents::Running { .. } | Agents::Unknown if time < active_until => Calls::Open,
-            _ if progress.calling == Some(command) => Calls::Abandoned,
+            _ if progress.calling.contains(&command) => Calls::Abandoned,
             _ => Calls::Closed,
         }
     }
@@ -182,20 +200,31 @@ impl OpenCalls {
         let progress = self.classes.entry(class).or_default();
         // A note about a later position was meant for a log that has lost its end.
         let unfinished = progress.unfinished..entry.position;
-        let silence = match content {
-            Content::Call(call) if unfinished.contains(&call.position) => {
-                (progress.unfinished, progress.calling) = (call.position, Some(call.position));
+        let has_key = matches!(content, Content::KeyedCall(_));
+        match content {
+            Content::Call(call) | Content::KeyedCall(call)
+                if call.position < entry.position && !progress.is_finished(call.position) =>
+            {
+                if !has_key {
+                    progress.finish_before(call.position);
+                }
+                progress.calling.insert(call.position);
                 if entry.position >= self.limit {
                     self.overflowed = Some(call.position.min(self.overflowed.unwrap_or(call.position)));
                 }
-                SILENCE_AFTER_CALL_MS
             }
             Content::History(record) if record.first().is_some() && unfinished.contains(&record.last) => {
-                progress.unfinished = record.last.next();
-                SILENCE_MS
+                progress.finish_before(record.last.next());
+            }
+            Content::History(record) if record.corrections.iter().any(|(at, _)| unfinished.contains(at)) => {
+                for (command, _) in record.corrections.iter().filter(|(at, _)| unfinished.contains(at)) {
+                    progress.calling.remove(command);
+                    progress.finished.insert(*command);
+                }
             }
             _ => return,
-        };
+        }
+        let silence = if progress.calling.is_empty() { SILENCE_MS } else { SILENCE_AFTER_CALL_MS };
         progress.active_until = entry.log_time.min(now_ms()).saturating_add(silence);
     }
 }

@@ -1,7 +1,8 @@
 //! Selects the entries of an export: all up to the chosen point, and then the notes about those commands.
 //!
 //! Those include the steps of later handovers, because a command that waited for one belongs to the new revision.
-//! The export ends earlier, before a command whose recorded calls stay open.
+//! The export ends earlier, before a command whose recorded calls stay open. With keys it includes that command,
+//! because later ones may have been acknowledged.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -117,6 +118,9 @@ impl Selection {
                 match self.open_calls.wait(position, log_time).await? {
                     Calls::Closed => {}
                     Calls::Abandoned => _ = self.trailer.unfinished.get_or_insert(position),
+                    Calls::Open if self.open_calls.has_keys && !self.open_calls.is_read_only => {
+                        self.trailer.unfinished.get_or_insert(position);
+                    }
                     Calls::Open => self.end_before(position)?,
                 }
             }
@@ -208,6 +212,7 @@ impl Selection {
 fn limit_to(mut note: Note, last: Position) -> Option<Note> {
     let is_relevant = match &mut note.content {
         Content::Call(CallNote { position, .. })
+        | Content::KeyedCall(CallNote { position, .. })
         | Content::StreamStop { position, .. }
         | Content::Aborted { position, .. } => *position <= last,
         Content::History(record) => {

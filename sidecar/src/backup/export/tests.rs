@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use decree_wire::command::Command;
 use decree_wire::control::Control;
+use decree_wire::key::Concurrency;
 use decree_wire::position::Position;
 use decree_wire::settings::{Dedup, Settings};
 use parking_lot::Mutex;
@@ -103,7 +104,9 @@ impl Engine {
         let request = Request { until: until.map(Point::Position), ..Request::default() };
         let (mut selection, mut responses) = (Box::pin(Export::plan(source, request)).await?.selection, 0);
         while let Some(stored) = selection.next().await? {
-            if let Some(Note { content: Content::Call(call), .. }) = Note::of_any_class(&stored.entry.body) {
+            if let Some(Note { content: Content::Call(call) | Content::KeyedCall(call), .. }) =
+                Note::of_any_class(&stored.entry.body)
+            {
                 responses += usize::from(call.part.is_some());
             }
         }
@@ -198,4 +201,35 @@ async fn an_export_ends_before_a_command_whose_response_lies_beyond_the_new_engi
     };
     let (exported, ()) = tokio::join!(engine.export(None), work);
     assert_eq!(exported, Ok(Exported { commands: 0, responses: 0, unfinished: Some(command) }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_export_includes_a_command_that_finished_early_while_an_earlier_one_is_open() {
+    let (engine, mut keyed) = (Engine::new(&["a"]).await, settings(&["a"], false));
+    keyed.classes.get_mut("a").unwrap().extensions.concurrency = Some(Concurrency::new(8));
+    engine.configure(keyed).await;
+    let (slow, quick) = (engine.command().await, engine.command().await);
+    let call = async |command: Position, part: Value| {
+        let call = json!({"position": command, "hash": "h", "occurrence": 0, "caller": "pod", "part": part});
+        engine.note(json!({"class": "a", "keyedCall": call})).await;
+    };
+    let finish = async |command: Position| {
+        call(command, json!({"index": 0, "count": 1, "data": ""})).await;
+        engine.note(json!({"class": "a", "history": {"corrections": [[command, 200]]}})).await;
+    };
+    call(slow, Value::Null).await;
+    finish(quick).await;
+    let open = Ok(Exported { commands: 2, responses: 1, unfinished: Some(slow) });
+    assert_eq!(engine.export_with(Agents::Unknown, None).await, open);
+    assert_eq!(engine.export_with(Agents::Stopped, None).await, open);
+    assert_eq!(engine.export(None).await, open);
+
+    engine.configure(settings(&["a"], true)).await;
+    assert!(engine.export(None).await.unwrap_err().to_string().contains("may still make recorded calls"));
+    let work = async {
+        sleep(Duration::from_secs(30)).await;
+        finish(slow).await;
+    };
+    let (exported, ()) = tokio::join!(engine.export(None), work);
+    assert_eq!(exported, Ok(Exported { commands: 2, responses: 2, unfinished: None }));
 }

@@ -41,7 +41,7 @@ pub struct Summary {
     /// Whether the engine was read-only there.
     pub read_only: bool,
     /// A command that may not have made all its recorded calls. If it is after `last`, the export ends early because of
-    /// it. Otherwise a class had stopped at it.
+    /// it. Otherwise a class had stopped at it, or has keys and was still working on it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfinished: Option<Position>,
     /// For each class, the first position whose events were not emitted.

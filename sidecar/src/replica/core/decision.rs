@@ -176,6 +176,8 @@ impl Decided {
         Recording {
             upstreams: &self.settings.class.extensions.recorded,
             normalizes: self.settings.log.level() >= NORMALIZED_CALLS_LEVEL,
+            requires_mark: self.settings.class.extensions.concurrency.is_some(),
+            has_key: self.key.is_some(),
             ..Recording::default()
         }
     }

@@ -196,7 +196,11 @@ impl Installation<'_> {
                     .iter()
                     .for_each(|streams| streams.follow_snapshot(stored.stream_stop));
                 let (delivery, policy) = restore::delivery(&stored, self.lineage, &settings);
-                let outcome = dispatcher.deliver(&delivery, policy, stored.recording(), self.stop).await?;
+                let mut recording = stored.recording();
+                // A command with responses may predate `concurrency`, and have made its calls without marks.
+                recording.requires_mark =
+                    settings.class.extensions.concurrency.is_some() && stored.calls.responses.is_empty();
+                let outcome = dispatcher.deliver(&delivery, policy, recording, self.stop).await?;
                 // Until this is recorded, the open delivery intent marks the instance.
                 if let Some(instance) = dispatcher.connected().filter(|_| state.recorded().life.is_none()) {
                     dispatcher.mark_partly_restored(instance)?;

@@ -3,7 +3,8 @@
 use axum::extract::{Request, State};
 use axum::response::Response;
 use decree_wire::attributes::header::COMMAND;
-use http::HeaderValue;
+use decree_wire::shown::truncate;
+use http::{HeaderValue, StatusCode};
 
 use super::state::ApiState;
 use crate::server::hop_by_hop;
@@ -29,8 +30,22 @@ pub(super) async fn call(State(state): State<ApiState>, mut request: Request) ->
     let calls = state.agent.features().calls.get();
     let command =
         calls.and_then(|calls| calls.command(&destination.name, mark.as_ref().map(HeaderValue::as_bytes)));
+    let requires_mark = |name: &str| {
+        calls.is_some_and(|calls| calls.requires_mark(name))
+            || state.agent.engine().is_some_and(|engine| engine.replica.requires_call_mark(name))
+    };
     match calls.zip(command) {
         Some((calls, command)) => record::call(calls.clone(), command, destination, request).await,
+        None if mark.is_none() && requires_mark(&destination.name) => Err(not_marked(&destination.name)),
         None => destination.send(request).await.map_err(|error| destination.problem(&error)),
     }
+}
+
+fn not_marked(upstream: &str) -> Problem {
+    let detail = format!(
+        "the class has concurrency, so a call to the recorded upstream {} needs the header decree-command; use an \
+         HTTP client that the hook covers, or set the header to the command's position, or to none outside a command",
+        truncate(upstream)
+    );
+    Problem::new(StatusCode::BAD_REQUEST, "call-not-marked", "the call does not name its command", detail)
 }

@@ -18,7 +18,7 @@ impl StreamArbiter for Arbiter {
         StreamLimits::default()
     }
 
-    fn last_wait(&self) -> Option<Instant> {
+    fn last_wait(&self, _: Option<Position>) -> Option<Instant> {
         self.1.map(|end| end.min(Instant::now()))
     }
 
