@@ -2,7 +2,8 @@
 //!
 //! One agent appends a record about once a second. Another takes over when the records stop. An agent that disagrees
 //! with a record replies with its own digest, and then so does every other, which shows who is in a minority. Only the
-//! agent that responded to the client may correct a recorded status.
+//! agent that responded to the client may correct a recorded status. It also appends the status of a command that
+//! finished early, because a record has to wait for all earlier commands.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -15,8 +16,11 @@ use tokio::time::Instant;
 use super::recent::RecentResponses;
 use crate::log::note::HistoryRecord;
 
+mod early;
 #[cfg(test)]
 mod tests;
+
+use early::EarlyStatuses;
 
 /// How long the agent that appended the last record collects statuses for the next one.
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);
@@ -123,6 +127,7 @@ impl SharedHistory {
 #[derive(Debug, Default)]
 pub(super) struct History {
     commands: VecDeque<Applied>,
+    early: EarlyStatuses,
     /// The requests that failed in the replay.
     failed_requests: BTreeMap<Position, String>,
     /// The end of the furthest record.
@@ -176,11 +181,28 @@ impl History {
         });
     }
 
+    /// Adds a live command that has finished before an earlier one.
+    pub(super) fn push_early(&mut self, position: Position, status: u16) {
+        self.early.push(position, status);
+    }
+
+    /// Notes that the checkpoint has reached a command with a key. Call this after [`Self::push`].
+    pub(super) fn pass(&mut self, position: Position) {
+        if self.early.pass(position)
+            && let Some(command) = self.command_mut(position)
+        {
+            command.is_acknowledged = true;
+        }
+    }
+
     /// Notes that a client received the outcome of the command at `position` from this agent.
     pub(super) fn acknowledge(&mut self, position: Position) {
-        let Some(command) = self.command_mut(position) else { return };
-        command.is_acknowledged = true;
-        self.corrections_due |= command.needs_correction();
+        if let Some(command) = self.command_mut(position) {
+            command.is_acknowledged = true;
+            self.corrections_due |= command.needs_correction();
+        } else if !self.early.acknowledge(position) {
+            return;
+        }
         let newest = self.acknowledged.map_or(position, |(before, _)| before.max(position));
         self.acknowledged = Some((newest, Instant::now()));
     }
@@ -276,6 +298,7 @@ impl History {
 
     /// Moves past the commands whose statuses are in `record`.
     fn cover(&mut self, record: &HistoryRecord) {
+        self.early.cover(record);
         self.covered = self.covered.max(Some(record.last));
         let oldest = self.unrecorded.and_then(|(first, _)| self.commands.get(self.index(first)));
         if oldest.is_some_and(|oldest| record.covers(oldest.position)) {
@@ -296,6 +319,10 @@ impl History {
         if self.vote_due.is_some() || self.corrections_due {
             return Some(self.reply());
         }
+        self.early.due(schedule.is_draining).or_else(|| self.due_in_order(schedule))
+    }
+
+    fn due_in_order(&self, schedule: Schedule) -> Option<HistoryRecord> {
         let (first, since) = self.unrecorded?;
         let delay = match self.is_writer {
             _ if schedule.is_draining && self.awaits_record() => Duration::ZERO,
@@ -336,6 +363,7 @@ impl History {
         self.voted = self.voted.max(Some(record.last));
         self.vote_due.take_if(|due| *due <= record.last);
         for (position, status) in &record.corrections {
+            self.early.appended(*position);
             if let Some(command) = self.command_mut(*position) {
                 (command.recorded, command.is_corrected) = (*status, true);
             }
@@ -354,13 +382,14 @@ impl History {
 
     /// Whether [`Self::due`] returns nothing until the history changes.
     pub(super) fn is_idle(&self) -> bool {
-        self.unrecorded.is_none() && self.vote_due.is_none() && !self.corrections_due
+        self.unrecorded.is_none() && self.vote_due.is_none() && !self.corrections_due && self.early.is_idle()
     }
 
     /// Whether a shutdown should wait, because the log lacks what this agent has just told a client.
     pub(super) fn awaits_record(&self) -> bool {
         self.acknowledged.is_some_and(|(newest, at)| {
-            let is_unrecorded = self.unrecorded.is_some_and(|(first, _)| first <= newest);
+            let is_unrecorded =
+                self.unrecorded.is_some_and(|(first, _)| first <= newest) || !self.early.is_idle();
             at.elapsed() < FLUSH_TIMEOUT && (is_unrecorded || self.corrections_due || self.vote_due.is_some())
         })
     }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use decree_wire::document::skips;
 use decree_wire::heartbeat::Withheld;
 use decree_wire::position::Position;
 use tokio::time::Instant;
@@ -16,6 +17,10 @@ use super::state::ReplicaState;
 use super::status::{Checks, LogEnd, Status};
 use crate::app::{App, HealthError};
 use crate::log::Log;
+
+mod status_search;
+
+use status_search::StatusSearch;
 
 const TICK: Duration = Duration::from_secs(1);
 /// How long the log's end may go unreported before it is queried. A busy or disconnected reader does not
@@ -33,8 +38,11 @@ impl Monitor {
     /// Runs until dropped, on the apply loop's task.
     pub(super) async fn run(self, log: Arc<dyn Log>, end: Writer<LogEnd>) {
         let Self { state, app, checks } = &self;
+        let mut search = StatusSearch::default();
         loop {
-            match self.held_command() {
+            let held = state.skips.borrow().withheld.clone();
+            let is_finished = Box::pin(search.prevents_skip(&*log, held.as_ref())).await;
+            match self.held_command(held, is_finished) {
                 Ok(report) => checks.update(|checks| checks.withheld = report),
                 Err(error) => tracing::warn!(%error, "cannot determine whether the held command was applied"),
             }
@@ -56,10 +64,16 @@ impl Monitor {
     }
 
     /// Whether the held command has been applied, once that is settled. The apply loop cannot run during this call, and
-    /// does not deliver a held command afterward, so the report stays true.
-    fn held_command(&self) -> Result<Option<Withheld>, Error> {
-        let Some(held) = self.state.skips.borrow().withheld.clone() else { return Ok(None) };
-        let (position, applied) = (held.place.position, self.has_applied(held.place.position)?);
+    /// does not deliver a held command afterward, so the report stays true. `is_finished` is what the log says about it.
+    fn held_command(
+        &self,
+        held: Option<skips::Withheld>,
+        is_finished: Option<bool>,
+    ) -> Result<Option<Withheld>, Error> {
+        let is_current = held == self.state.skips.borrow().withheld;
+        let Some((held, is_finished)) = held.zip(is_finished).filter(|_| is_current) else { return Ok(None) };
+        let (position, applied) =
+            (held.place.position, is_finished || self.has_applied(held.place.position)?);
         let Status { delivery, catch_up, .. } = &*self.state.status.read();
         let is_in_flight = delivery.in_flight.as_ref().is_some_and(|positions| positions.contains(&position))
             || delivery.lanes.contains_key(&position)

@@ -49,7 +49,8 @@ pub struct Withheld {
     /// have.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub released: bool,
-    /// Set when the `onPoison` policy requested the skip, not an administrator. Agents ignore it.
+    /// Set when the `onPoison` policy requested the skip, not an administrator. Agents then also report the
+    /// command as applied if the log has its status.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub of_itself: bool,
 }

@@ -106,3 +106,38 @@ async fn records_and_memory_are_bounded() {
     }
     assert_eq!(history.commands.len(), RETAINED_COMMANDS);
 }
+
+/// An instance that still works on the first command, has finished the next two, and has acknowledged the second.
+fn with_early_statuses() -> History {
+    let mut history = History::default();
+    history.push_early(Position(2), 200);
+    history.push_early(Position(3), 200);
+    history.acknowledge(Position(2));
+    history
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_early_status_is_due_within_a_second_or_at_shutdown_and_replays_check_it() {
+    let mut history = with_early_statuses();
+    assert!(history.awaits_record() && !history.is_idle());
+    assert_eq!(history.due(Schedule::default()), None);
+    let record = history.due(Schedule { is_draining: true, ..Schedule::default() }).unwrap();
+    tokio::time::advance(Duration::from_millis(900)).await;
+    assert_eq!(history.due(Schedule { is_last_resort: true, ..Schedule::default() }).as_ref(), Some(&record));
+    history.appended(&record);
+    assert!(!history.awaits_record() && history.is_idle());
+    assert_eq!(instance(&[404; 3], 7, false).observe(&record, Some("a"), 0), [failed(2, 200, 404)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_briefly_early_status_needs_no_note_but_still_corrects_a_record() {
+    let mut history = with_early_statuses();
+    for position in (1..=3).map(Position) {
+        history.push((position, 200, 7), true, String::new);
+        history.pass(position);
+    }
+    let wrong = append(&mut instance(&[404; 3], 7, true)).await;
+    assert_eq!(history.due(Schedule::default()).unwrap().corrections, []);
+    history.observe(&wrong, Some("a"), 0);
+    assert_eq!(append(&mut history).await.corrections, [(Position(2), 200)]);
+}

@@ -11,10 +11,11 @@ use decree_wire::position::{EngineName, Position};
 use decree_wire::settings::DigestOf;
 use tokio::sync::watch;
 
+use crate::app::Outcome;
 use crate::log::note::{Content, HistoryRecord, Note};
 use crate::replica::config::Config;
 use crate::replica::core::applied::Applied;
-use crate::replica::core::decision::ActiveSettings;
+use crate::replica::core::decision::{ActiveSettings, Decided};
 use crate::replica::core::restore::CommandCheck;
 use crate::replica::diagnosis;
 use crate::replica::history::{Finding, ReportedMismatch, SharedHistory, UNCHECKED};
@@ -53,6 +54,14 @@ pub(crate) struct ReplayCheck {
 }
 
 impl Observer for ReplayCheck {
+    fn finished_early(&mut self, entry: &Decided, outcome: &Outcome, is_live: bool) {
+        let Some(command) = entry.command().filter(|_| is_live) else { return };
+        let is_compared = entry.settings.class.treatment(command).digest != DigestOf::None;
+        self.history
+            .write()
+            .push_early(entry.position(), if is_compared { outcome.status } else { UNCHECKED });
+    }
+
     fn applied(&mut self, applied: &Applied, is_live: bool) -> Result<(), Error> {
         let (entry, position) = (&applied.entry, applied.entry.position());
         entry.new_settings.iter().for_each(|settings| self.settings = Some(Arc::clone(settings)));
@@ -73,6 +82,9 @@ impl Observer for ReplayCheck {
             } else if !entry.settings.class.extensions.recorded.is_empty() {
                 // Its history record keeps a replay from making new calls.
                 add(UNCHECKED, &String::new);
+            }
+            if entry.key.is_some() {
+                self.history.write().pass(position);
             }
         } else if applied.result == Some(ApplyResult::Skipped) {
             add(UNCHECKED, &String::new);
