@@ -1,5 +1,7 @@
 //! The interface through which features follow the replica.
 
+use decree_wire::position::Position;
+
 use super::checkpointer::Current;
 use super::core::applied::Applied;
 use super::core::decision::Decided;
@@ -31,6 +33,9 @@ impl<'a> Reset<'a> {
 pub(super) trait Observer {
     /// The application is about to receive commands. There may be no result.
     fn delivering(&mut self) {}
+
+    /// Follows [`Self::delivering`] if those commands may overlap others. `last` is the furthest that has started.
+    fn overlapping(&mut self, _last: Position) {}
 
     /// A command's outcome is in the journal, although earlier entries have no result yet. Its client learns it next.
     /// [`Self::applied`] follows in log order.

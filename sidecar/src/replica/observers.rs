@@ -1,5 +1,7 @@
 //! The features that observe a replica.
 
+use decree_wire::position::Position;
+
 use super::core::applied::Applied;
 use super::core::decision::Decided;
 use super::journal::Error;
@@ -61,6 +63,10 @@ impl Observers {
 
     pub(super) fn delivering(&mut self) {
         self.all().into_iter().for_each(Observer::delivering);
+    }
+
+    pub(super) fn overlapping(&mut self, last: Position) {
+        self.all().into_iter().for_each(|observer| observer.overlapping(last));
     }
 
     pub(super) fn finished_early(&mut self, entry: &Decided, outcome: &Outcome, is_live: bool) {

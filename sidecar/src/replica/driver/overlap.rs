@@ -174,6 +174,7 @@ impl Driver<'_> {
 
     pub(super) fn start(&mut self, commands: Vec<Arc<Decided>>) -> Result<(), Halt> {
         self.context.observers.delivering();
+        self.context.observers.overlapping(self.core.furthest_started());
         for entry in commands {
             let Some(mut lane) = self.context.dispatcher.open_lane(&entry) else {
                 self.core.returned(entry);

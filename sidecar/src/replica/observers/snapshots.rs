@@ -1,5 +1,7 @@
 //! Reports entries to the snapshot scheduler, which follows the rounds and decides when a snapshot is due.
 
+use std::time::Duration;
+
 use decree_wire::control::Control;
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
@@ -18,6 +20,8 @@ pub(crate) struct SnapshotRounds {
     /// What the round that the last entry started requires of this replica.
     pub(crate) task: Option<Task>,
     delivery_started: Option<Instant>,
+    /// The furthest of the commands that overlap, until it is applied.
+    last_overlapping: Option<Position>,
 }
 
 impl SnapshotRounds {
@@ -25,17 +29,30 @@ impl SnapshotRounds {
     pub(crate) fn history_needed_from(&self) -> Option<Position> {
         self.access.as_ref()?.snapshots.history_needed_from()
     }
+
+    /// The delivery time that no command before `position` has accounted for. Time that commands share counts once.
+    fn take_delivery_time(&mut self, position: Position) -> Duration {
+        self.last_overlapping.take_if(|last| *last <= position);
+        let started =
+            std::mem::replace(&mut self.delivery_started, self.last_overlapping.map(|_| Instant::now()));
+        started.map(|started| started.elapsed()).unwrap_or_default()
+    }
 }
 
 impl Observer for SnapshotRounds {
     fn delivering(&mut self) {
-        self.delivery_started = Some(Instant::now());
+        if self.last_overlapping.is_none() {
+            self.delivery_started = Some(Instant::now());
+        }
+    }
+
+    fn overlapping(&mut self, last: Position) {
+        self.last_overlapping = Some(last);
     }
 
     fn applied(&mut self, Applied { entry, note, .. }: &Applied, is_live: bool) -> Result<(), Error> {
+        let took = entry.command().map_or(Duration::ZERO, |_| self.take_delivery_time(entry.position()));
         let Some(SnapshotAccess { snapshots, .. }) = &self.access else { return Ok(()) };
-        // The first entry of a batch accounts for all of it.
-        let took = self.delivery_started.take().map(|started| started.elapsed()).unwrap_or_default();
         match entry.body() {
             Body::Command(command) => snapshots.count(command.payload.len(), took),
             body if Note::is_in(body) => {
@@ -52,9 +69,32 @@ impl Observer for SnapshotRounds {
     }
 
     fn reset(&mut self, reset: Reset<'_>) {
-        self.delivery_started = None;
+        (self.delivery_started, self.last_overlapping) = (None, None);
         if let (Some(access), Reset::Empty | Reset::Restored(_)) = (&self.access, reset) {
             access.snapshots.restarts_from(reset.current().and_then(|current| current.checkpoint.position()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn overlapping_deliveries_count_their_time_once_and_idle_time_not_at_all() {
+        let (mut rounds, second) = (SnapshotRounds::default(), Duration::from_secs(1));
+        for positions in [[1, 2], [3, 4]].map(|own| own.map(Position)) {
+            for position in positions {
+                rounds.delivering();
+                rounds.overlapping(position);
+                advance(second).await;
+            }
+            assert_eq!(rounds.take_delivery_time(positions[0]), 2 * second);
+            advance(second).await;
+            assert_eq!(rounds.take_delivery_time(positions[1]), second);
+            advance(60 * second).await;
         }
     }
 }
