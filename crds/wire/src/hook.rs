@@ -21,10 +21,19 @@ pub const DIRECTORY: &str = "hook";
 /// The path of the request that checks whether the hook handles the application's requests.
 pub const PROBE_PATH: &str = "/.decree/hook";
 
-/// The newest generator that a log at this protocol `level` can use. Every earlier one stays valid.
+/// The newest generator that settings at this protocol `level` can name. Every earlier one stays valid.
 #[must_use]
 pub fn newest_generator(level: u32) -> u32 {
     if level >= GENERATOR_2_LEVEL { 2 } else { GENERATOR }
+}
+
+/// The generator of a command whose class has the `configured` one in its settings.
+///
+/// With keys, 3 replaces 2. It has the same values, but a hook does not assume that commands arrive one at a time.
+/// The choice depends only on the log, so a serial replay follows the same rules as an overlapping delivery.
+#[must_use]
+pub fn command_generator(configured: u32, has_keys: bool) -> u32 {
+    if has_keys && configured == 2 { 3 } else { configured }
 }
 
 /// The value of a command's [entropy attribute](crate::attributes::name::ENTROPY), which snapshots store:
@@ -122,11 +131,17 @@ mod tests {
 
     #[test]
     fn the_entropy_attribute_is_stable() {
-        for (generator, stored) in [(1, "ab"), (2, "2:ab")] {
+        for (generator, stored) in [(1, "ab"), (2, "2:ab"), (3, "3:ab")] {
             assert_eq!(encode_entropy(generator, "ab".into()), stored);
             assert_eq!(decode_entropy(stored), Some((generator, "ab")));
         }
         assert_eq!(decode_entropy("x:ab"), None);
+    }
+
+    #[test]
+    fn keys_replace_only_the_generator_with_the_same_values() {
+        assert_eq!([1, 2].map(|configured| command_generator(configured, false)), [1, 2]);
+        assert_eq!([1, 2].map(|configured| command_generator(configured, true)), [1, 3]);
     }
 
     #[test]

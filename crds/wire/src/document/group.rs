@@ -167,6 +167,12 @@ impl Group {
                 hooks.all(|hook| generators.contains(&hook.generator)),
                 "deterministic.generator must be 1, or 2 with group.fixed.settings.level 11",
             );
+            let keyed = settings.classes.values().filter(|class| class.extensions.concurrency.is_some());
+            let mut hooks = keyed.filter_map(|class| class.extensions.deterministic.as_ref());
+            check(
+                hooks.all(|hook| hook.generator != GENERATOR),
+                "concurrency requires deterministic.generator 2",
+            );
             check(
                 settings.level() >= READ_ONLY_LEVEL || !engine.read_only,
                 "readOnly requires group.fixed.settings.level 10",

@@ -3,7 +3,8 @@
 
 const { createHash } = require('node:crypto');
 
-const GENERATOR_VERSIONS = [1, 2];
+/** Version 3 has the values of version 2, for commands that may overlap. */
+const GENERATOR_VERSIONS = [1, 2, 3];
 const ENTROPY_BYTES = 32;
 const INTEGER_BYTES = 6;
 const INTEGER_RANGE = 2 ** (8 * INTEGER_BYTES);

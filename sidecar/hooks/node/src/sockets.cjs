@@ -3,11 +3,21 @@
 // Callback-based database clients call back from the `data` event, and pools lend a connection to one caller at a time.
 'use strict';
 
+const { subscribe } = require('node:diagnostics_channel');
 const { Socket } = require('node:net');
 const { patch } = require('./patch.cjs');
 const { currentContext, runIn } = require('./tracking.cjs');
 
+/**
+ * The context that created each undici request, and the same for the socket that carries it.
+ *
+ * @type {WeakMap<object, import('./command.cjs').Context | undefined>}
+ */
+const owners = new WeakMap();
+
 function hookSockets() {
+  subscribe('undici:request:create', (/** @type {any} */ { request }) => owners.set(request, currentContext()));
+  subscribe('undici:client:sendHeaders', assignSocket);
   patch(Socket.prototype, 'connect', (connect) => function (...args) {
     const result = Reflect.apply(connect, this, args);
     // Afterwards, because `connect` resets the socket's `write`.
@@ -16,12 +26,26 @@ function hookSockets() {
   });
 }
 
+/**
+ * undici writes a request that had to wait in the context of another one. Generator 3 follows its creator instead.
+ *
+ * @param {any} message
+ */
+function assignSocket({ request, socket }) {
+  if (!socket) return;
+  const owner = owners.get(request);
+  const version = (owner ?? currentContext())?.command.version ?? 0;
+  const leavesHttp = request.upgrade || request.method === 'CONNECT';
+  if (version >= 3 && !leavesHttp) owners.set(socket, owner);
+  else owners.delete(socket);
+}
+
 /** @param {any} socket */
 function followWriter(socket) {
   let writer = currentContext();
   /** @param {unknown[]} args */
   function write(...args) {
-    writer = currentContext();
+    writer = owners.has(socket) ? owners.get(socket) : currentContext();
     return Object.getPrototypeOf(socket).write.apply(socket, args);
   }
   /** @param {unknown[]} args */

@@ -18,6 +18,8 @@ const storage = new AsyncLocalStorage();
 let liveCommands = 0;
 /** @type {Command | undefined} */
 let latestCommand;
+/** @type {Set<Command>} */
+const commandsInFlight = new Set();
 /** @type {Command[]} */
 let expiryBatch = [];
 
@@ -76,6 +78,7 @@ function bind(callback) {
 function beginCommand(version, position, time, entropy) {
   liveCommands += 1;
   latestCommand = new Command(version, position, time, entropy);
+  commandsInFlight.add(latestCommand);
   return latestCommand;
 }
 
@@ -85,7 +88,7 @@ function beginCommand(version, position, time, entropy) {
  * @param {Command} command
  */
 function endCommand(command) {
-  if (command.respondedAt !== undefined) return;
+  if (!commandsInFlight.delete(command)) return;
   command.respondedAt = Math.max(command.context.clock.time, command.latestTime);
   if (expiryBatch.push(command) === 1) runIn(undefined, startTimer, undefined, [closeBatch, EXPIRY_BATCH_MS]);
 }
@@ -109,9 +112,9 @@ function startTimer(callback, delay) {
   setTimeout(callback, delay).unref();
 }
 
-/** Records that an ES module was loaded. A read may load the module that a concurrent command then evaluates. */
+/** Records that an ES module was loaded. One request may load the module that a concurrent command then evaluates. */
 function noteImport() {
-  for (const command of [latestCommand, storage.getStore()?.command]) {
+  for (const command of [...commandsInFlight, latestCommand, storage.getStore()?.command]) {
     if (command !== undefined) command.mayImport = true;
   }
 }

@@ -21,7 +21,7 @@ def _no_patch_fails():
     assert _problems == [""]
 
 
-@pytest.fixture(params=[1, 2])
+@pytest.fixture(params=[1, 2, 3])
 def generator(request, monkeypatch):
     """Runs a test with commands of each generator."""
     monkeypatch.setattr("support.GENERATOR", request.param)

@@ -130,7 +130,8 @@ def test_work_matches_the_vector(name, run):
         return [await start(), draw()]
 
     assert handle(handler, run, generator=1) == UUIDS
-    assert handle(handler, run) == ([expected(*path), UUIDS[0]] if path else UUIDS)
+    for generator in (2, 3):
+        assert handle(handler, run, generator=generator) == ([expected(*path), UUIDS[0]] if path else UUIDS)
 
 
 async def in_order(order, start):

@@ -86,15 +86,15 @@ def is_real(seen):
 
 def test_only_a_probe_with_the_token_is_answered(connection):
     response, body = send(connection, "/.decree/hook", ("decree-hook", f"{TOKEN} probe"))
-    assert (response.status, response.headers["decree-hook"], body) == (200, "1,2", b"")
+    assert (response.status, response.headers["decree-hook"], body) == (200, "1,2,3", b"")
     response, _ = send(connection, "/.decree/hook", ("decree-hook", f"{'0' * 64} probe"))
     assert "decree-hook" not in response.headers
 
 
 def test_commands_and_reads_alternate_on_one_connection(connection):
     expected = {"time": LOG_TIME, "uuid": UUIDS[0], "random": 0.26006957439645295, "weight": 0.35716608734977573}
-    for _ in range(2):
-        seen, headers = observe(connection, ("Decree-Hook", HEADER))
+    for header in (HEADER, HEADER.replace(" 2 ", " 3 "), HEADER):
+        seen, headers = observe(connection, ("Decree-Hook", header))
         assert seen == expected
         assert TOKEN not in headers
         assert is_real(observe(connection)[0])
@@ -104,7 +104,7 @@ def test_an_invalid_header_is_removed_and_ignored(connection):
     for value in (
         HEADER.replace(TOKEN, "0" * 64),
         HEADER.replace(TOKEN, "\xe9" * 64),
-        HEADER.replace(" 2 ", " 3 "),
+        HEADER.replace(" 2 ", " 4 "),
         HEADER[:-2],
         f"{TOKEN} 1 7 soon {ENTROPY}",
         TOKEN,

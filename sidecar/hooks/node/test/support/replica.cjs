@@ -31,8 +31,8 @@ function hookEnvironment(directory) {
   return { ...process.env, NODE_OPTIONS: `--require "${directory}/node/register.cjs"` };
 }
 
-function commandHeader({ token = TOKEN, version = GENERATOR, time = LOG_TIME, entropy = ENTROPY } = {}) {
-  return `${token} ${version} 7 ${time} ${entropy}`;
+function commandHeader({ token = TOKEN, version = GENERATOR, position = 7, time = LOG_TIME, entropy = ENTROPY } = {}) {
+  return `${token} ${version} ${position} ${time} ${entropy}`;
 }
 
 let sharedDirectory;

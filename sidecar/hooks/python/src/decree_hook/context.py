@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 GRACE_PERIOD = 10.0
 
 _NEVER = float("inf")
+# Numbers the beginnings and ends of commands. `next` is atomic.
+_events = iter(range(1 << 62))
 
 
 class Process:
@@ -32,6 +34,7 @@ class Process:
     serving = False
     # True once a tracer has been imported.
     traced = False
+    # The latest command, unless it may overlap with the next.
     latest_command: Request | None = None
 
 
@@ -42,13 +45,17 @@ class Request:
     """A request of any kind. Only a command has the attributes that `command` sets."""
 
     __slots__ = (
+        "began",
         "borrowed_from",
+        "ended",
         "entropy",
         "expires",
         "generator",
         "in_flight",
         "is_command",
+        "may_overlap",
         "position",
+        "responded",
         "time",
         "waits",
     )
@@ -62,21 +69,29 @@ class Request:
     waits: dict[int, tuple[int, int]]
     # The monotonic time at which the grace period ends.
     expires: float
+    # The numbers from `_events` at which the handler began and returned.
+    began: int
+    ended: float
 
     def __init__(self) -> None:
         process.serving = True
         self.is_command = False
         self.in_flight = True
-        # The IDs of the queues from which this request has taken something other than work.
-        self.borrowed_from: tuple[int, ...] = ()
+        # True for the commands of a class with keys, however this replica delivers them.
+        self.may_overlap = False
+        # True once the response is known to be complete. The handler may go on with background work.
+        self.responded = False
+        # Identifies the queues from which this request has taken something other than work.
+        self.borrowed_from: tuple[object, ...] = ()
 
     @classmethod
     def command(cls, generator: int, position: int, time: int, entropy: Entropy) -> Request:
         request = cls()
         request.is_command, request.entropy, request.expires = True, entropy, _NEVER
         request.generator, request.position, request.time, request.waits = generator, position, time, {}
-        # Commands arrive one at a time, so the previous one has its response even if its handler still runs.
-        previous, process.latest_command = process.latest_command, request
+        request.may_overlap, request.began, request.ended = generator >= 3, next(_events), _NEVER
+        # In a class without keys, the previous command has its response even if its handler still runs.
+        previous, process.latest_command = process.latest_command, (None if request.may_overlap else request)
         if previous is not None:
             previous.in_flight = False
         return request
@@ -85,7 +100,7 @@ class Request:
         """Records that the application has handled the request."""
         self.in_flight = False
         if self.is_command and self.expires == _NEVER:
-            self.expires = monotonic() + GRACE_PERIOD
+            self.expires, self.ended = monotonic() + GRACE_PERIOD, next(_events)
 
 
 class Scope:

@@ -2,7 +2,8 @@
 
 The generator is a stored format. A replay must give the same values years later, so neither `draw`, nor a
 stream name, nor the way in which a function uses its draws may change within a version. In version 1 all of a
-command's work shares its entropy. In version 2 concurrent work has forks of it.
+command's work shares its entropy. In version 2 concurrent work has forks of it. Version 3 has the values of
+version 2, for commands that may overlap.
 """
 
 from __future__ import annotations

@@ -7,6 +7,7 @@ Taking one of those must not move the taker to another request. `_sender` and `_
 from __future__ import annotations
 
 import sys
+from types import CoroutineType
 
 from .context import Scope, capture, current, end_job, stream
 from .forks import has_forks
@@ -48,10 +49,10 @@ def _sender(queue: object, item: object) -> Scope | None:
     creator = getattr(queue, "_decree_creator", "")
     if has_forks(scope) and creator is not None:
         scope.entropy = scope.entropy.fork(f"item/{creator}/{type(item).__name__}")
-    return None if id(queue) in scope.request.borrowed_from else scope
+    return None if _identity(queue, scope) in scope.request.borrowed_from else scope
 
 
-def _adopt(queue: object, sender: Scope | None) -> None:
+def _adopt(queue: object, sender: Scope | None, item: object) -> None:
     """Moves the caller to the sender's request, if the caller is a worker of this queue."""
     scope = current.get()
     if scope is not None and scope.source is NEW_THREAD:
@@ -61,16 +62,35 @@ def _adopt(queue: object, sender: Scope | None) -> None:
     elif scope is None or scope.source is queue:
         if sender is not scope:
             current.set(sender and sender.resumed(queue))
-    elif sender is not None and (scope.source is NEW_THREAD or not scope.request.in_flight):
+    elif sender is not None and _is_worker(queue, scope, sender, item):
         # A long-lived worker still has the scope of the request that happened to start it.
         current.set(sender.resumed(queue))
     else:
         _borrow(queue, scope)
 
 
+def _is_worker(queue: object, scope: Scope, sender: Scope, item: object) -> bool:
+    """Returns whether code in `scope` takes another request's item in order to work on it."""
+    own, other = scope.request, sender.request
+    if scope.source is NEW_THREAD or not own.in_flight:
+        return True
+    if not (own.may_overlap and other.is_command and other.ended > own.began):
+        return False
+    # In serial delivery, a worker is recognized by outliving its command. With overlap, that command may still run.
+    is_handler = scope.entropy is own.entropy and not own.responded
+    is_connection = type(item) is not CoroutineType and any(hasattr(type(item), name) for name in ("close", "aclose"))
+    return not (is_handler or is_connection or getattr(queue, "_decree_creator", "") is None)
+
+
+def _identity(queue: object, scope: Scope) -> object:
+    """Whether a new queue gets the address of a freed one depends on what overlapping commands allocate."""
+    return queue if scope.request.may_overlap else id(queue)
+
+
 def _borrow(queue: object, scope: Scope) -> None:
-    if id(queue) not in scope.request.borrowed_from:
-        scope.request.borrowed_from = (id(queue), *scope.request.borrowed_from[:15])
+    identity = _identity(queue, scope)
+    if identity not in scope.request.borrowed_from:
+        scope.request.borrowed_from = (identity, *scope.request.borrowed_from[:15])
 
 
 def _adopt_within_command(queue: object, scope: Scope, sender: Scope) -> None:
@@ -107,7 +127,7 @@ def _patch_storage(cls: Any) -> None:
     def get(self: Any) -> Any:
         item = real_get(self)
         waiting = self._decree_senders.pop(id(item), None) if self._decree_senders else None
-        _adopt(self, waiting.pop(0) if waiting else None)
+        _adopt(self, waiting.pop(0) if waiting else None, item)
         if waiting:
             self._decree_senders[id(item)] = waiting  # The same object is in the queue more than once.
         return item
@@ -129,9 +149,9 @@ def _wrap(queue: object, item: object) -> object:
 
 def _unwrap(queue: object, item: object) -> object:
     if type(item) is _Envelope:
-        _adopt(queue, item.sender)
+        _adopt(queue, item.sender, item.item)
         return item.item
-    _adopt(queue, None)
+    _adopt(queue, None, item)
     return item
 
 

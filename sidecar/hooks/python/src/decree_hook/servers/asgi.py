@@ -33,6 +33,17 @@ def _begin(connection: dict[str, Any]) -> Request | None:
     return begin(values, connection.get("method", ""), connection["path"])
 
 
+def _watch_response(request: Request, send: Application) -> Application:
+    """Frameworks run background tasks in the handler, after the last part of the body."""
+
+    async def watched(message: dict[str, Any]) -> Any:
+        if message.get("type") == "http.response.body" and not message.get("more_body"):
+            request.responded = True
+        return await send(message)
+
+    return watched
+
+
 async def _serve(application: Application, connection: dict[str, Any], receive: Any, send: Any, *extra: Any) -> Any:
     if connection["type"] not in ("http", "websocket"):
         return await application(connection, receive, send, *extra)
@@ -41,6 +52,8 @@ async def _serve(application: Application, connection: dict[str, Any], receive: 
         headers = [(_HEADER, SUPPORTED_VERSIONS.encode()), (b"content-length", b"0")]
         await send({"type": "http.response.start", "status": 200, "headers": headers})
         return await send({"type": "http.response.body", "body": b""})
+    if request.may_overlap:
+        send = _watch_response(request, send)
     # A read needs a scope too: its task can inherit the context of the previous request on the connection.
     token = current.set(Scope(request))
     try:

@@ -40,6 +40,7 @@ class _Body:
             current.reset(token)
 
     def close(self) -> None:
+        self._request.responded = True
         token = current.set(self._scope)
         try:
             if hasattr(self._body, "close"):
