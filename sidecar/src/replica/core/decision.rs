@@ -8,7 +8,7 @@ use decree_wire::command::{Command, Fingerprint, Identity};
 use decree_wire::delivery::Place;
 use decree_wire::document::skips::Skips;
 use decree_wire::entry::{Body, Entry};
-use decree_wire::hook::encode_entropy;
+use decree_wire::hook::{command_generator, encode_entropy};
 use decree_wire::key::{Concurrency, Key};
 use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::settings::{ClassSettings, EngineSettings, NORMALIZED_CALLS_LEVEL, Settings};
@@ -279,7 +279,9 @@ impl Decider {
         {
             // As part of the command it reaches a snapshot's stored commands, whose restore then needs no key.
             let entropy = key.entropy(original_epoch(&self.role.lineage, &settings, position), position);
-            command.extensions.insert(name::ENTROPY.to_owned(), encode_entropy(hook.generator, entropy));
+            let generator =
+                command_generator(hook.generator, settings.class.extensions.concurrency.is_some());
+            command.extensions.insert(name::ENTROPY.to_owned(), encode_entropy(generator, entropy));
         }
         if let (Action::Deliver, Body::Command(command)) = (&action, &mut input.entry.body)
             && settings.class.extensions.omit_invalid_attributes

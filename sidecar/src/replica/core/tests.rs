@@ -251,7 +251,7 @@ fn results_and_digests_do_not_depend_on_batches_or_on_when_entries_arrive() {
 fn extensions_entry(position: u64, extensions: serde_json::Value) -> StoredEntry {
     let rules = serde_json::json!([{"methods": ["POST"], "pathPrefix": "/"}]);
     let settings = serde_json::json!({
-        "engine": {"namespace": "shop", "name": "policy"}, "cluster": "c", "level": 11, "dedup": Dedup::default(),
+        "engine": {"namespace": "shop", "name": "policy"}, "cluster": "c", "level": 13, "dedup": Dedup::default(),
         "classes": {"a": {"digest": "Outcome", "maxAttempts": 8, "rules": rules, "extensions": extensions}},
     });
     entry(position, Body::Control(Control::decode("settings", settings.to_string().as_bytes())))
@@ -280,8 +280,12 @@ fn commands_have_entropy_only_between_the_settings_entries_that_turn_it_on_and_o
 #[test]
 fn a_command_has_the_generator_of_the_settings_before_it() {
     let mut decider = decider(Dedup::default(), Position(0));
-    for (position, generator) in [(0, 1_u32), (2, 2)] {
-        let hook = serde_json::json!({"deterministic": {"generator": generator, "key": "a".repeat(64)}});
+    let cases = [(0, 1, None, 1_u32), (2, 2, None, 2), (4, 2, Some(8), 3), (6, 2, None, 2)];
+    for (position, configured, limit, generator) in cases {
+        let hook = serde_json::json!({
+            "deterministic": {"generator": configured, "key": "a".repeat(64)},
+            "concurrency": limit.map(decree_wire::key::Concurrency::new),
+        });
         decider.decide(decider.identify(extensions_entry(position, hook)), None);
         let next = entry(position + 1, Body::Command(Command::default()));
         let decided = decider.decide(decider.identify(next), None);
