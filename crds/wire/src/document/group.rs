@@ -266,13 +266,16 @@ mod tests {
                                  "dedup":{"window":1,"outcomes":1,"outcomeBytes":1}}}}"#;
         let group: Group = serde_json::from_str(text).unwrap();
         assert_eq!(group.validation_errors(), Vec::<String>::new());
+        let keyed = r#"{"a":{"digest":"Outcome","maxAttempts":8,
+            "extensions":{"deterministic":{"generator":1},"concurrency":{"limit":8}}}}"#;
         let bad = text
             .replace("a-1", "a-0")
             .replace("h:2", "h")
             .replace("1000", "200")
+            .replace("{}", keyed)
             .replace("identity", "other");
         let errors = serde_json::from_str::<Group>(&bad).unwrap().validation_errors().join("; ");
-        for part in ["twice", "HOST:PORT", "electionTimeoutMs", "issuer"] {
+        for part in ["twice", "HOST:PORT", "electionTimeoutMs", "issuer", "generator 2"] {
             assert!(errors.contains(part), "{errors}");
         }
     }
