@@ -2,17 +2,21 @@
 
 It calls the tool `book` for each word of a user's message, all at once. To the results, it answers at random.
 GET /prompts returns the first message of each call, and any other GET the number of calls.
+PUT /pause with `true` holds back the answers, until another one with `false`.
 """
 
 import json
 import os
 import time
-from http.server import BaseHTTPRequestHandler, HTTPServer
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from secrets import token_hex
+from threading import Event
 from typing import Any
 
 Json = dict[str, Any]
 prompts: list[object] = []
+running = Event()
+running.set()
 
 
 def tool_calls(message: Json) -> list[Json]:
@@ -41,8 +45,16 @@ class Handler(BaseHTTPRequestHandler):
         request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         build, field = (response, "input") if self.path.endswith("/responses") else (completion, "messages")
         prompts.append(request[field][0].get("content"))
+        running.wait(timeout=300)
         body = build(tool_calls(request[field][-1]), f"Booked as {token_hex(4)}.")
         self.reply({"id": token_hex(8), "model": request["model"], **body})
+
+    def do_PUT(self) -> None:
+        if paused := json.loads(self.rfile.read(int(self.headers["Content-Length"]))):
+            running.clear()
+        else:
+            running.set()
+        self.reply(paused)
 
     def do_GET(self) -> None:
         self.reply(prompts if self.path == "/prompts" else len(prompts))
@@ -54,4 +66,8 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(json.dumps(value).encode())
 
 
-HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
+class Server(ThreadingHTTPServer):
+    request_queue_size = 256
+
+
+Server(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()

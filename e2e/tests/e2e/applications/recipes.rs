@@ -1,5 +1,7 @@
 //! The recipes for agent frameworks and Drools, started with the commands in their README.
 
+mod conversations;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
@@ -85,9 +87,13 @@ impl Recipes {
     }
 
     fn ask_model(&self, path: &str) -> Result<Value> {
+        Ok(client().get(format!("{}{path}", self.model_url()?)).call()?.body_mut().read_json()?)
+    }
+
+    fn model_url(&self) -> Result<String> {
         let upstreams: Value = serde_json::from_str(&self.read(".decree/upstreams.json")?)?;
         let address = upstreams[0]["address"].as_str().context("find the model")?;
-        Ok(client().get(format!("http://{address}{path}")).call()?.body_mut().read_json()?)
+        Ok(format!("http://{address}"))
     }
 
     /// Takes an agent through parallel tools, a replay, a restart, a snapshot restore, and a restart from the snapshot.
