@@ -11,6 +11,7 @@
 //!
 //! - `?hold-until=MILLISECONDS` (Unix time) on an increment applies it, then delays the response until that
 //!   time.
+//! - `?second-in=POD` makes an increment wait in that pod until the count is above zero.
 //! - `POST /fail` returns 500, and `POST` under `/refuse` returns 429.
 //! - `POST /die` exits without responding, unless `--mended` is set.
 //! - `POST /garble` increments, and sends a malformed response the first time.
@@ -21,7 +22,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, anyhow};
 use clap::Parser;
@@ -35,6 +36,7 @@ use tiny_http::{Header, Method, Request, Response, Server};
 const WORKERS: usize = 8;
 const MAX_BODY_BYTES: u64 = 1 << 20;
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(40);
+const OVERTAKE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Counts POST requests.
 #[derive(Debug, Parser)]
@@ -52,7 +54,7 @@ struct Arguments {
 #[derive(Debug)]
 struct Counter {
     tokens: Mutex<Tokens>,
-    /// Increments that are applied but whose response is still delayed.
+    /// Increments whose response is still delayed.
     delayed: AtomicUsize,
     largest_batch: AtomicUsize,
     /// Whether the malformed response has been sent.
@@ -175,6 +177,12 @@ impl Counter {
         if token.contains(['\n', '\r']) {
             return (400, json!({"error": "a token is one line"}));
         }
+        if query
+            .strip_prefix("second-in=")
+            .is_some_and(|pod| std::env::var("HOSTNAME").is_ok_and(|own| own == pod))
+        {
+            self.wait_for_an_increment();
+        }
         let count = self.tokens.lock().add(token);
         self.delay(query);
         match count {
@@ -193,6 +201,15 @@ impl Counter {
             outcomes.push(json!({"status": 200, "data": {"count": count}}));
         }
         Ok((200, outcomes.into()))
+    }
+
+    fn wait_for_an_increment(&self) {
+        self.delayed.fetch_add(1, Ordering::SeqCst);
+        let started = Instant::now();
+        while self.tokens().is_empty() && started.elapsed() < OVERTAKE_TIMEOUT {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        self.delayed.fetch_sub(1, Ordering::SeqCst);
     }
 
     fn delay(&self, query: &str) {

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 use decree_e2e::client::{Client, Reply, Request};
 use decree_e2e::fixtures::agents::{Agent, status_of};
 use decree_e2e::fixtures::guides::Backend;
-use decree_e2e::fixtures::manifests::{self, OPA_PORT};
+use decree_e2e::fixtures::manifests::{self, COUNTER_PORT, OPA_PORT};
 use decree_e2e::{Namespace, TestCluster};
 use serde_json::json;
 
@@ -26,6 +26,39 @@ fn a_divergence_is_located_cleared_and_repaired_with_raft() -> Result<()> {
 #[ignore = "needs a cluster: cargo verify"]
 fn a_divergence_is_located_cleared_and_repaired_with_kafka() -> Result<()> {
     TestCluster::of_test()?.in_namespace("divergence-kafka", |namespace| run(namespace, Backend::Kafka))
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify --full"]
+fn a_counter_that_two_keys_share_is_reported_as_a_wrong_key() -> Result<()> {
+    TestCluster::of_test()?.in_namespace("wrong-key", |namespace| {
+        let mut engine = manifests::grouped_counter_engine(namespace.cluster(), ENGINE);
+        let replicate = &mut engine["spec"]["agents"][0]["replicate"];
+        replicate["concurrency"] = json!(2);
+        replicate["rules"][0]["key"] = json!({"header": "X-Account"});
+        namespace.apply_on(engine, Backend::Raft)?;
+        namespace.apply(&manifests::counters(ENGINE, 3).to_string())?;
+        let agents = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
+        let (proxy, slow) = (agents[0].replicated(), &agents[1]);
+        let increment = |path: &str, account: &str| {
+            let headers = vec![("x-account", account.to_owned())];
+            proxy.send_acknowledged(&Request { headers, ..Request::post_token(path, account) }, TIMEOUT)
+        };
+
+        let position = increment(&format!("/increment?second-in={}", slow.pod), "ann")?.position()?;
+        let direct = Client::new(format!("http://{}:{COUNTER_PORT}", slow.address));
+        namespace.wait("the slow pod to hold the command", TIMEOUT, || {
+            Ok((direct.get_json("/health")?["holding"] == 1).then_some(()))
+        })?;
+        increment("/increment", "bob")?;
+
+        let command = format!("different bodies for the command at position {position} (POST /increment)");
+        let words = [command.as_str(), slow.pod.as_str(), "The key is probably wrong"];
+        println!("{}", namespace.wait_engine_message(ENGINE, "Diverged", &words, TIMEOUT)?);
+        let tokens = direct.get_json("/tokens")?;
+        ensure!(tokens == json!(["bob", "ann"]), "{tokens}");
+        Ok(())
+    })
 }
 
 fn run(namespace: &Namespace, backend: Backend) -> Result<()> {

@@ -1,7 +1,7 @@
-//! Two applications on the Raft backend, each with sixteen clients, under random faults. Every replica has
+//! Applications on the Raft backend, each with sixteen clients, under random faults. Every replica has
 //! each acknowledged command once and in the same order, and reads are linearizable.
 //!
-//! The test runs for three minutes, or thirty with `DECREE_LONG=1`.
+//! Each test injects every kind of fault, and runs for thirty minutes with `DECREE_LONG=1`.
 
 mod application;
 mod clients;
@@ -19,7 +19,6 @@ use application::Application;
 use clients::{Load, Observation};
 use injector::Injector;
 
-const BOTH: [Application; 2] = [Application::Opa, Application::Counter];
 const SHORT: Duration = Duration::from_secs(180);
 const LONG: Duration = Duration::from_secs(1800);
 /// Responses required from an application between the end of one fault and a fault that destroys a disk.
@@ -29,14 +28,26 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn groups_survive_random_faults_and_stay_linearizable() -> Result<()> {
-    repair::in_namespace("faults", |namespace| {
-        let (seed, time) = (seed(), short_or_long(SHORT, LONG));
+    run("faults", &[Application::Opa, Application::Counter], SHORT)
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify --full"]
+fn a_group_with_keys_survives_random_faults_and_stays_linearizable() -> Result<()> {
+    run("keyed-faults", &[Application::KeyedOpa], SHORT / 3)
+}
+
+fn run(prefix: &str, applications: &[Application], short: Duration) -> Result<()> {
+    repair::in_namespace(prefix, |namespace| {
+        let (seed, time) = (seed(), short_or_long(short, LONG));
         println!("seed {seed}: {} s of faults", time.as_secs());
-        let services = Application::start_all(&BOTH, namespace)?;
-        let loads =
-            BOTH.iter().zip(&services).map(|(application, service)| Load::new(*application, service, seed));
+        let services = Application::start_all(applications, namespace)?;
+        let loads = applications
+            .iter()
+            .zip(&services)
+            .map(|(application, service)| Load::new(*application, service, seed));
         let loads: Vec<Load<'_>> = loads.collect();
-        let targets = BOTH.map(Application::target);
+        let targets: Vec<_> = applications.iter().copied().map(Application::target).collect();
         let mut injector = Injector::new(namespace, &targets, SeededRng::new(seed));
         let kinds = injector.kinds();
 

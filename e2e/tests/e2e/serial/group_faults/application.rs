@@ -1,4 +1,4 @@
-//! The two applications under test, and how to write and read their state.
+//! The applications under test, and how to write and read their state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Reply, Request};
 use decree_e2e::fixtures::agents::Agent;
 use decree_e2e::fixtures::manifests;
+use decree_wire::settings::CONCURRENCY_LEVEL;
 use serde_json::{Value, json};
 
 use super::injector::{AGENTS, Target};
@@ -21,6 +22,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Application {
     Opa,
+    /// Each value has its own key. The list of tokens has none.
+    KeyedOpa,
     Counter,
 }
 
@@ -42,7 +45,7 @@ impl Application {
             each.target().wait_recovered(namespace)?;
             let service = format!("http://{}", namespace.service_address(each.name())?);
             let service = Client::with_timeout(service, ATTEMPT_TIMEOUT);
-            if *each == Self::Opa {
+            if *each != Self::Counter {
                 let path = "/v1/data/tokens".to_owned();
                 let request = Request { method: "PUT", path, ..json_of("list", "[]".to_owned()) };
                 let outcome = service.send_with_retries(&request, TIMEOUT);
@@ -51,6 +54,13 @@ impl Application {
                     "create the token list: {:?}",
                     outcome.last
                 );
+            }
+            if *each == Self::KeyedOpa {
+                namespace.wait("the keys to be in the log", TIMEOUT, || {
+                    let engine = namespace.get_json("decisionengine", each.name())?;
+                    let level = engine["status"]["log"]["settings"]["level"].as_u64();
+                    Ok((level >= Some(u64::from(CONCURRENCY_LEVEL))).then_some(()))
+                })?;
             }
             Ok(service)
         };
@@ -64,14 +74,23 @@ impl Application {
     fn apply_manifests(self, namespace: &Namespace) -> Result<()> {
         let (cluster, name) = (namespace.cluster(), self.name());
         let (engine, pods) = match self {
-            Self::Opa => (manifests::opa_engine(cluster, name), manifests::opa(name, AGENTS)),
+            Self::Opa | Self::KeyedOpa => {
+                (manifests::opa_engine(cluster, name), manifests::opa(name, AGENTS))
+            }
             Self::Counter => (manifests::counter_engine(cluster, name), manifests::counters(name, AGENTS)),
         };
         let mut engine = manifests::grouped(engine);
-        // One group takes frequent snapshots, which only its members hold, and the other keeps its whole log.
-        if self == Self::Opa {
+        // OPA takes frequent snapshots, which only its members hold, and the counter keeps its whole log.
+        if self != Self::Counter {
             engine["spec"]["snapshots"] = json!({"everyCommands": 300});
             engine["spec"]["agents"][0]["replicate"]["rules"][0]["compact"] = json!(true);
+        }
+        if self == Self::KeyedOpa {
+            let replicate = &mut engine["spec"]["agents"][0]["replicate"];
+            let mut keyed = replicate["rules"][0].clone();
+            (keyed["pathPrefix"], keyed["key"]) = (json!("/v1/data/kept/"), json!({"segment": 4}));
+            replicate["rules"] = json!([keyed, replicate["rules"][0]]);
+            replicate["concurrency"] = json!(8);
         }
         // The disk-full fault uses a memory-backed disk, which counts toward the sidecar's limit.
         engine["spec"]["sidecar"] = json!({"resources": {"limits": {"memory": "512Mi"}}});
@@ -83,14 +102,14 @@ impl Application {
 
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Self::Opa => "policy",
+            Self::Opa | Self::KeyedOpa => "policy",
             Self::Counter => "tally",
         }
     }
 
     fn container(self) -> &'static str {
         match self {
-            Self::Opa => "opa",
+            Self::Opa | Self::KeyedOpa => "opa",
             Self::Counter => "counter",
         }
     }
@@ -107,7 +126,7 @@ impl Application {
                 Request { method: "PUT", path, ..json_of(id, value.to_string()) }
             }
             ClientOperation::Get { key } => get(format!("/v1/data/kept/{key}")),
-            ClientOperation::Append { token } if self == Self::Opa => {
+            ClientOperation::Append { token } if self != Self::Counter => {
                 let patch = json!([{"op": "add", "path": "/-", "value": token}]).to_string();
                 let headers = vec![("content-type", "application/json-patch+json".to_owned())];
                 let path = "/v1/data/tokens".to_owned();
@@ -128,7 +147,7 @@ impl Application {
         }
         let body: Value =
             serde_json::from_str(&reply.body).with_context(|| format!("parse {:?}", reply.body))?;
-        let field = if self == Self::Opa { "result" } else { "count" };
+        let field = if self == Self::Counter { "count" } else { "result" };
         Ok(body[field].as_u64())
     }
 
@@ -136,7 +155,7 @@ impl Application {
     pub(crate) fn tokens(self, agent: &Agent) -> Result<Vec<String>> {
         let client = self.direct_client(agent);
         let tokens = match self {
-            Self::Opa => client.get_json("/v1/data/tokens")?["result"].take(),
+            Self::Opa | Self::KeyedOpa => client.get_json("/v1/data/tokens")?["result"].take(),
             Self::Counter => client.get_json("/tokens")?,
         };
         serde_json::from_value(tokens).with_context(|| format!("read the tokens of {}", agent.pod))
@@ -152,7 +171,7 @@ impl Application {
     }
 
     fn direct_client(self, agent: &Agent) -> Client {
-        let port = if self == Self::Opa { manifests::OPA_PORT } else { manifests::COUNTER_PORT };
+        let port = if self == Self::Counter { manifests::COUNTER_PORT } else { manifests::OPA_PORT };
         Client::new(format!("http://{}:{port}", agent.address))
     }
 }

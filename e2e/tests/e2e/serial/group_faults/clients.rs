@@ -94,7 +94,12 @@ impl<'a> Load<'a> {
             let number = self.next_number.fetch_add(1, Ordering::SeqCst);
             let mut rng = SeededRng::new(self.seed ^ (number << 8));
             observations.push(self.execute(number, self.operation(number, &mut rng)));
-            std::thread::sleep(Duration::from_millis(rng.below(2 * PACE_MS)));
+            let pause = match self.application {
+                // OPA responds so quickly that commands overlap only if the clients send at the same moment.
+                Application::KeyedOpa => PACE_MS - u64::from(self.now().subsec_millis()) % PACE_MS,
+                Application::Opa | Application::Counter => rng.below(2 * PACE_MS),
+            };
+            std::thread::sleep(Duration::from_millis(pause));
         }
         observations
     }
@@ -103,8 +108,10 @@ impl<'a> Load<'a> {
         let generation = number / (KEYS * OPERATIONS_PER_KEY);
         let mut key = || format!("k{}", generation * KEYS + rng.below(KEYS));
         match (self.application, number % 8) {
-            (Application::Opa, 0..3) => ClientOperation::Put { key: key(), value: number + 1 },
-            (Application::Opa, 3..6) => ClientOperation::Get { key: key() },
+            (Application::Opa, 0..3) | (Application::KeyedOpa, 0..4) => {
+                ClientOperation::Put { key: key(), value: number + 1 }
+            }
+            (Application::Opa, 3..6) | (Application::KeyedOpa, 4..7) => ClientOperation::Get { key: key() },
             (Application::Counter, 4..) => ClientOperation::Count,
             _ => ClientOperation::Append { token: format!("{:x}-{number}", self.seed) },
         }

@@ -31,7 +31,9 @@ pub(crate) fn verify(namespace: &Namespace, load: &Load<'_>, observations: Vec<O
     println!("{name}: {} tokens and {} keys, the same in {} pods", tokens.len(), values.len(), agents.len());
     let now = load.now();
     let checked = match load.application {
-        Application::Opa => register::ensure(register_calls(observations, values, now)),
+        Application::Opa | Application::KeyedOpa => {
+            register::ensure(register_calls(observations, values, now))
+        }
         Application::Counter => linearizable::ensure(counter_calls(observations, &tokens, now)?),
     };
     let checked = checked.with_context(|| format!("check the responses of {name}"))?;
