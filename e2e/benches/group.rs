@@ -7,6 +7,7 @@
 //! `-- --optional-features` measures counters, tracing and idle memory instead, and needs `redis-server`.
 //! `-- --applied` measures queries, applied writes, replay and batches instead, and needs `nginx`.
 //! Add `--beside b4f0fd5` to compare the queries, writes and replay with those of another build.
+//! `-- --applied keys` measures the writes and their replay with and without a key for each document.
 //! `-- --growth` measures ten times the agents and ten times the payload.
 
 #[path = "snapshots/agents.rs"]

@@ -3,6 +3,7 @@
 //! `cargo bench -p decree-e2e --bench models` builds a release sidecar, and prints the rate of commands with and
 //! without `enrich`, and the latency of a call with and without `record`.
 //! Pass `-- --seconds 3` for shorter measurements, or `-- --sidecar PATH` for another binary.
+//! `-- --keys` measures concurrent conversations, and quick commands beside a slow one, instead.
 
 #[path = "group/ca.rs"]
 mod ca;
@@ -12,6 +13,8 @@ mod config;
 mod enrich;
 #[path = "order/http.rs"]
 mod http;
+#[path = "models/keys.rs"]
+mod keys;
 #[path = "models/model.rs"]
 mod model;
 #[path = "order/numbers.rs"]
@@ -50,6 +53,9 @@ struct Arguments {
     /// The time that the model takes to respond, in milliseconds
     #[arg(long, default_value_t = 50)]
     model_ms: u64,
+    /// Measure commands with keys instead
+    #[arg(long, conflicts_with_all = ["clients", "model_ms"])]
+    keys: bool,
     /// Use this sidecar binary instead of building one
     #[arg(long)]
     sidecar: Option<PathBuf>,
@@ -70,6 +76,9 @@ fn main() -> Result<()> {
     };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let seconds = Duration::from_secs(arguments.seconds);
+    if arguments.keys {
+        return runtime.block_on(keys::run(&sidecar, seconds));
+    }
     runtime.block_on(async {
         let model = model::Model::start(Duration::from_millis(arguments.model_ms)).await?;
         enrich::run(&sidecar, &model, seconds, &arguments.clients).await?;

@@ -11,6 +11,7 @@ use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use decree_e2e::parts::Parts;
 use decree_e2e::util::usage::Usage;
+use decree_wire::settings::CONCURRENCY_LEVEL;
 use http_body_util::Full;
 use hyper::Request;
 use hyper::http::request::Builder;
@@ -79,6 +80,8 @@ pub(crate) enum Part {
     Queries,
     /// Writes, and then their replay.
     Writes,
+    /// The same, beside a group with a key for each document.
+    Keys,
     Batches,
 }
 
@@ -95,7 +98,7 @@ pub(crate) async fn run(
     for part in selected {
         match part {
             Part::Queries => queries(builds, clients, round).await?,
-            Part::Writes => writes(builds, &etcd, clients, round).await?,
+            Part::Writes | Part::Keys => writes(builds, *part, &etcd, clients, round).await?,
             Part::Batches => batches(&builds[0].sidecar, &etcd, clients, round).await?,
         }
     }
@@ -133,14 +136,31 @@ async fn queries(builds: &[Programs], clients: &[usize], round: Duration) -> Res
     Ok(())
 }
 
-async fn writes(builds: &[Programs], etcd: &etcd::Cluster, clients: &[usize], round: Duration) -> Result<()> {
+fn add_keys(settings: &mut Value) {
+    let rule = json!({"methods": ["PUT"], "pathPrefix": "/v1/data/keys/", "key": {"segment": 4}});
+    settings["level"] = json!(CONCURRENCY_LEVEL);
+    settings["classes"]["bench"]["extensions"] = json!({"concurrency": {"limit": 64, "rules": [rule]}});
+}
+
+async fn writes(
+    builds: &[Programs],
+    part: Part,
+    etcd: &etcd::Cluster,
+    clients: &[usize],
+    round: Duration,
+) -> Result<()> {
     let (mut groups, mut commands) = (start_groups(builds)?, Vec::new());
+    let mut names: Vec<String> = builds.iter().map(|build| build.name.clone()).collect();
+    if part == Part::Keys {
+        groups.push(block_in_place(|| Agents::start_with(&builds[0], MEMBERS, Value::Null, add_keys))?);
+        names.push(format!("{}, with keys", builds[0].name));
+    }
     for agents in &groups {
         commands.push(write(agents, 1, round).await?.0.latencies.len());
     }
     for &clients in clients {
         let mut etcd_rounds = Vec::new();
-        let mut results: Vec<Vec<(Round, [f64; 2])>> = builds.iter().map(|_| Vec::new()).collect();
+        let mut results: Vec<Vec<(Round, [f64; 2])>> = groups.iter().map(|_| Vec::new()).collect();
         for _ in 0..ROUNDS {
             etcd_rounds.push(etcd.round(clients, round).await?);
             for (n, agents) in groups.iter().enumerate() {
@@ -149,24 +169,24 @@ async fn writes(builds: &[Programs], etcd: &etcd::Cluster, clients: &[usize], ro
                 results[n].push((writes, cost));
             }
         }
-        for (build, results) in builds.iter().zip(results) {
+        for (name, results) in names.iter().zip(results) {
             let (rounds, costs): (Vec<_>, Vec<_>) = results.into_iter().unzip();
             let [leader, follower] = [0, 1].map(|role| median(costs.iter().map(|cost| cost[role]).collect()));
-            let system = format!("{} (CPU: leader {leader:.0} µs, follower {follower:.0} µs)", build.name);
+            let system = format!("{name} (CPU: leader {leader:.0} µs, follower {follower:.0} µs)");
             print_row("Applied PUT", clients, &system, rounds);
         }
         print_row("Applied PUT", clients, "etcd", etcd_rounds);
     }
     let opa = block_in_place(|| Server::opa(&builds[0].opa))?;
-    let (mut direct, mut replays) = (Vec::new(), vec![Vec::new(); builds.len()]);
+    let (mut direct, mut replays) = (Vec::new(), vec![Vec::new(); groups.len()]);
     for _ in 0..ROUNDS {
         direct.push(Work::Write.round(&[opa.address], 1, round).await?);
         for (agents, rates) in groups.iter_mut().zip(&mut replays) {
             rates.push(block_in_place(|| replay_rate(agents))?);
         }
     }
-    for ((build, commands), rates) in builds.iter().zip(commands).zip(replays) {
-        println!("| Replay of {commands} PUTs | | {} | {:.0} | |", build.name, median(rates));
+    for ((name, commands), rates) in names.iter().zip(commands).zip(replays) {
+        println!("| Replay of {commands} PUTs | | {name} | {:.0} | |", median(rates));
     }
     print_row("PUT", 1, "OPA alone", direct);
     Ok(())

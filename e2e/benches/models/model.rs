@@ -15,7 +15,7 @@ use tokio::net::TcpListener;
 
 /// Listens on loopback until the process exits.
 pub(crate) struct Model {
-    address: SocketAddr,
+    pub(crate) address: SocketAddr,
     pub(crate) delay: Duration,
 }
 

@@ -76,6 +76,16 @@ pub(crate) fn opa_command(program: &Path, port: u16) -> Command {
 impl<'a> Agents<'a> {
     /// `snapshots` is that section of the sidecar configuration, or null.
     pub(crate) fn start(programs: &'a Programs, count: usize, snapshots: Value) -> Result<Self> {
+        Self::start_with(programs, count, snapshots, |_| {})
+    }
+
+    /// Like [`Self::start`], and lets `edit` change the log's settings.
+    pub(crate) fn start_with(
+        programs: &'a Programs,
+        count: usize,
+        snapshots: Value,
+        edit: fn(&mut Value),
+    ) -> Result<Self> {
         let agent = |_| {
             Ok(Agent { processes: Vec::new(), ports: (0..5).map(|_| free_port()).collect::<Result<_>>()? })
         };
@@ -96,6 +106,7 @@ impl<'a> Agents<'a> {
                 (config["snapshots"], config["group"]["fixed"]["settings"]["level"]) =
                     (snapshots.clone(), json!(4));
             }
+            edit(&mut config["group"]["fixed"]["settings"]);
             install(&agents.directory(n), &config, &authority, &peer(n))?;
             std::fs::create_dir(agents.volume(n))?;
             agents.spawn(n)?;

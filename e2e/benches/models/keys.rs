@@ -1,0 +1,163 @@
+//! Commands with keys: many conversations that each wait for a model, and quick commands beside a slow one.
+
+use std::cell::Cell;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use decree_wire::settings::CONCURRENCY_LEVEL;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::http::request::Builder;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
+use serde_json::json;
+use tokio::net::TcpListener;
+use tokio::time::sleep;
+
+use crate::http::HttpConnection;
+use crate::model::Model;
+use crate::numbers::{median, ms, percentile};
+use crate::rounds::{MEMBERS, ROUNDS, run_clients};
+use crate::sidecars::Group;
+
+const CONVERSATIONS: usize = 64;
+const MODEL_TIME: Duration = Duration::from_secs(1);
+const SLOW_TIME: Duration = Duration::from_secs(30);
+/// Keeps the quick commands within the distance that delivery may run ahead of the slow one.
+const QUICK_PAUSE: Duration = Duration::from_millis(10);
+
+// The bodies of the commands.
+const CHAT: &[u8] = b"chat";
+const SLOW: &[u8] = b"slow";
+const QUICK: &[u8] = b"quick";
+
+/// Where an application sends its model calls.
+type Upstream = Arc<OnceLock<SocketAddr>>;
+
+pub(crate) async fn run(sidecar: &Path, seconds: Duration) -> Result<()> {
+    let model = Model::start(MODEL_TIME).await?;
+    let alone = serve(Arc::new(OnceLock::from(model.address))).await?;
+    let (_group, apis) = start(sidecar, &model).await?;
+    let (mut direct, mut keyed) = (Vec::new(), Vec::new());
+    for _ in 0..ROUNDS {
+        direct.push(conversation_rate(&[alone], seconds / ROUNDS).await?);
+        keyed.push(conversation_rate(&apis, seconds / ROUNDS).await?);
+    }
+    let [direct, keyed] = [direct, keyed].map(median);
+    println!("\n| Work | With keys | Baseline |\n| --- | --- | --- |");
+    println!(
+        "| {CONVERSATIONS} conversations, a call of {MODEL_TIME:?} each | {keyed:.1}/s, {:.2} of the baseline \
+         | Without Decree: {direct:.1}/s |",
+        keyed / direct
+    );
+
+    let idle = quick_latency(apis[0], seconds).await?;
+    let slow = command("slow").header("prefer", "respond-async").body(Full::from(SLOW))?;
+    let status = HttpConnection::connect(apis[0]).await?.send(slow).await?;
+    ensure!(status == 202, "the slow command returned status {status}");
+    let beside = quick_latency(apis[0], SLOW_TIME - Duration::from_secs(1)).await?;
+    println!("| A quick command beside one of {SLOW_TIME:?} | {beside} | Without the slow one: {idle} |");
+    Ok(())
+}
+
+async fn conversation_rate(servers: &[SocketAddr], round: Duration) -> Result<f64> {
+    let clients = (0..CONVERSATIONS)
+        .map(|user| repeat(servers[user % servers.len()], format!("user{user}"), CHAT, round))
+        .collect();
+    // The last commands end well after the round.
+    let started = Instant::now();
+    let commands = run_clients(&[], round, clients).await?.latencies.len();
+    Ok(commands as f64 / started.elapsed().as_secs_f64())
+}
+
+async fn quick_latency(api: SocketAddr, round: Duration) -> Result<String> {
+    let mut latencies = repeat(api, "quick".to_owned(), QUICK, round).await?;
+    let [p50, p99] = [0.5, 0.99].map(|share| ms(percentile(&mut latencies, share)));
+    Ok(format!("p50 {p50} ms, p99 {p99} ms"))
+}
+
+/// Sends one command after another until the round ends, and returns their latencies.
+async fn repeat(
+    server: SocketAddr,
+    key: String,
+    body: &'static [u8],
+    round: Duration,
+) -> Result<Vec<Duration>> {
+    let mut connection = HttpConnection::connect(server).await?;
+    let (mut latencies, started) = (Vec::new(), Instant::now());
+    while started.elapsed() < round {
+        let (request, sent) = (command(&key).body(Full::from(body))?, Instant::now());
+        let status = connection.send(request).await?;
+        ensure!(status == 200, "a command returned status {status}");
+        latencies.push(sent.elapsed());
+        if body == QUICK {
+            sleep(QUICK_PAUSE).await;
+        }
+    }
+    Ok(latencies)
+}
+
+fn command(key: &str) -> Builder {
+    let request = Request::post("/v1/commands").header("host", "bench");
+    request.header("content-type", "text/plain").header("ce-partitionkey", key)
+}
+
+/// Returns the group and its members' local APIs.
+async fn start(sidecar: &Path, model: &Model) -> Result<(Group, Vec<SocketAddr>)> {
+    let (upstreams, mut ports) = (<[Upstream; MEMBERS]>::default(), Vec::new());
+    for upstream in &upstreams {
+        ports.push(serve(Arc::clone(upstream)).await?.port());
+    }
+    let next = Cell::new(0);
+    let group = Group::start_with(sidecar, MEMBERS, |mut config| {
+        config["classes"][0]["port"] = json!(ports[next.replace(next.get() + 1)]);
+        config["upstreams"] = json!([model.upstream()]);
+        let settings = &mut config["group"]["fixed"]["settings"];
+        settings["level"] = json!(CONCURRENCY_LEVEL);
+        settings["classes"]["bench"]["extensions"] =
+            json!({"recorded": ["model"], "concurrency": {"limit": CONVERSATIONS}});
+        config
+    });
+    let (group, mut apis) = (group.await?, Vec::new());
+    for (number, upstream) in upstreams.iter().enumerate() {
+        let api = group.api(number).context("find the sidecar")?;
+        apis.push(*upstream.get_or_init(|| api));
+    }
+    Ok((group, apis))
+}
+
+async fn serve(upstream: Upstream) -> Result<SocketAddr> {
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let address = listener.local_addr()?;
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let (upstream, _) = (Arc::clone(&upstream), stream.set_nodelay(true));
+            let service = service_fn(move |request| apply(upstream.get().copied(), request));
+            tokio::spawn(
+                hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service),
+            );
+        }
+    });
+    Ok(address)
+}
+
+async fn apply(upstream: Option<SocketAddr>, request: Request<Incoming>) -> Result<Response<Full<Bytes>>> {
+    let position = request.headers().get("decree-position").cloned();
+    let body = request.into_body().collect().await?.to_bytes();
+    if body == SLOW {
+        sleep(SLOW_TIME).await;
+    } else if body == CHAT {
+        let mut call = Request::post("/v1/upstreams/model").header("host", "bench").body(Full::new(body))?;
+        if let Some(position) = position {
+            call.headers_mut().insert("decree-command", position);
+        }
+        let status = HttpConnection::connect(upstream.context("find the model")?).await?.send(call).await?;
+        ensure!(status == 200, "a call returned status {status}");
+    }
+    Ok(Response::default())
+}
