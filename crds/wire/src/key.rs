@@ -22,7 +22,7 @@ use crate::pattern::surely_matches;
 pub const PARTITION_KEY: &str = "partitionkey";
 const PARTITION_KEY_HEADER: &str = "ce-partitionkey";
 /// The highest [`Concurrency::limit`].
-pub const MAX_CONCURRENCY: u32 = 256;
+pub const MAX_CONCURRENCY: u32 = 128;
 
 /// A hash of a key's canonical spelling. A collision merges two keys, which is harmless.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -97,7 +97,7 @@ mod tests {
             rule("/b/{id}/c", Some(KeySource::Header("cookie".into()))),
         ];
         assert_eq!(settings.unwrap().unwrap().rules, expected);
-        assert_eq!(convert("apply: {path: /, concurrency: 256}"), Ok(Some(Concurrency::new(256))));
+        assert_eq!(convert("apply: {path: /, concurrency: 128}"), Ok(Some(Concurrency::new(128))));
         assert_eq!(convert("apply: {path: /, batch: {}}"), Ok(None));
         assert_eq!(convert(&replicate("reads: Local", "/", "null")), Ok(None));
     }
@@ -106,7 +106,7 @@ mod tests {
     fn settings_that_could_not_take_effect_are_rejected() {
         let key = |key| replicate("concurrency: 8", "/", key);
         for (mode, expected) in [
-            ("apply: {path: /, concurrency: 0}".to_owned(), "apply.concurrency must be from 1 to 256"),
+            ("apply: {path: /, concurrency: 0}".to_owned(), "apply.concurrency must be from 1 to 128"),
             ("apply: {path: /, concurrency: 257}".to_owned(), "apply.concurrency must be"),
             ("apply: {path: /, concurrency: 2, batch: {}}".to_owned(), "combined with apply.batch"),
             (replicate("reads: Local", "/", "{segment: 1}"), "replicate.concurrency is required"),
