@@ -291,6 +291,17 @@ spec:
                               nullable: true
                               type: integer
                           type: object
+                        concurrency:
+                          description: |-
+                            Maximum number of commands that are applied at the same time. It declares that commands with different values
+                            of the CloudEvents attribute `partitionkey` share no state. A command without one runs alone. Cannot be combined
+                            with `batch`. Changes are recorded in the log and apply from that position. Range: 1 to 128. Default: one command
+                            at a time.
+                          format: int32
+                          maximum: 128.0
+                          minimum: 1.0
+                          nullable: true
+                          type: integer
                         enrich:
                           description: |-
                             Up to 16 values that are put into the JSON payload of each command that this class proposes over HTTP, before it
@@ -479,6 +490,16 @@ spec:
                           x-kubernetes-validations:
                           - message: exactly one of authorize.path and authorize.url must be set. Use path for the application itself, or url for another service.
                             rule: has(self.path) != has(self.url)
+                        concurrency:
+                          description: |-
+                            Maximum number of commands with different keys that are applied at the same time. Set it if and only if a rule
+                            has a `key`. Changes are recorded in the log and apply from that position. Range: 1 to 128. Default: one command
+                            at a time.
+                          format: int32
+                          maximum: 128.0
+                          minimum: 1.0
+                          nullable: true
+                          type: integer
                         isolate:
                           description: |-
                             Creates a NetworkPolicy that blocks the application's port from outside the pod, so that requests
@@ -638,6 +659,36 @@ spec:
                                   restarting and rebuilding the application. Changes are recorded in the log and apply from that
                                   position. Default: false.
                                 type: boolean
+                              key:
+                                description: |-
+                                  Declares that matching requests with different keys share no state, not even a counter, and says where the key
+                                  is. Requires `concurrency`. The first matching rule decides. Changes are recorded in the log and apply from that
+                                  position. Default: no key, so each matching request runs alone.
+                                nullable: true
+                                properties:
+                                  header:
+                                    description: Name of a request header, such as `Mcp-Session-Id`.
+                                    maxLength: 256
+                                    minLength: 1
+                                    nullable: true
+                                    type: string
+                                  json:
+                                    description: JSON pointer to a string or number in the request's body, such as `/thread_id`.
+                                    maxLength: 256
+                                    minLength: 1
+                                    nullable: true
+                                    pattern: ^/
+                                    type: string
+                                  segment:
+                                    description: |-
+                                      Number of a path segment: 2 selects ID in `/threads/ID`. Range: 1 to 32. Set exactly one of `segment`, `header`
+                                      and `json`.
+                                    format: int32
+                                    maximum: 32.0
+                                    minimum: 1.0
+                                    nullable: true
+                                    type: integer
+                                type: object
                               methods:
                                 description: HTTP methods to match, for example PUT. Case is ignored. 1 to 8 entries.
                                 items:
