@@ -17,10 +17,12 @@ use super::recent::RecentResponses;
 use crate::log::note::HistoryRecord;
 
 mod early;
+mod limits;
 #[cfg(test)]
 mod tests;
 
 use early::EarlyStatuses;
+use limits::{MAX_COMMANDS, MAX_ITEMS};
 
 /// How long the agent that appended the last record collects statuses for the next one.
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,10 +36,6 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Recorded commands that are kept for late corrections.
 const RETAINED_COMMANDS: usize = 8192;
-/// A command is not checked if this many more are applied before its record is read.
-const MAX_COMMANDS: usize = 1 << 17;
-/// Limit on the runs and on the corrections in a record, and on the descriptions in memory.
-const MAX_ITEMS: usize = 2048;
 /// The number of positions at which the agents' digests are kept.
 const KEPT_POLLS: usize = 4;
 

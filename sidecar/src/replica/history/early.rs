@@ -6,7 +6,7 @@ use std::time::Duration;
 use decree_wire::position::Position;
 use tokio::time::Instant;
 
-use super::{MAX_COMMANDS, MAX_ITEMS};
+use super::limits::{MAX_COMMANDS, MAX_ITEMS};
 use crate::log::note::HistoryRecord;
 
 /// How long statuses are collected. The rest of a second is for the writer's poll and the append.
