@@ -299,8 +299,8 @@ impl Proposer {
                 if self.replica.is_read_only() {
                     return Err(Error::NotFollowing(write_gate::read_only()).into());
                 }
-                if self.events.outbox().has_backlog() {
-                    return Err(Error::Busy { what: "too many events are waiting for Kafka" }.into());
+                if let Some(what) = self.events.backpressure() {
+                    return Err(Error::Busy { what }.into());
                 }
                 self.quota.admit(&command)?;
                 if let Some(enrich) = enrich {

@@ -148,6 +148,7 @@ impl Replica {
             settings: ActiveSettings::new(settings, &config.class),
             totals: Arc::new(recovered.totals),
             schedules: Arc::new(recovered.schedules),
+            subscriptions: recovered.subscriptions,
         });
         current.iter().for_each(|current| observers.reset(Reset::Resumed(current)));
         let max_attempts = current.as_ref().map(|current| current.settings.class.max_attempts);

@@ -39,6 +39,8 @@ pub mod name {
     /// An enriched command's fingerprint as the client sent it, in hexadecimal (extension). It lacks the
     /// [reserved](RESERVED) prefix, because an older sidecar would void the command.
     pub const ENRICHED: &str = "enrichedbydecree";
+    /// In a command from a subscription: the number of subscriptions since a client's command (extension).
+    pub const HOPS: &str = "decreehops";
     /// Prefix reserved for Decree's extensions.
     pub const RESERVED: &str = "decree";
 }
@@ -60,6 +62,10 @@ pub const TYPE_COMMAND: &str = "dev.decree.command";
 pub const TYPE_TOTALS: &str = "dev.decree.totals";
 /// The `ce_type` of a schedule's trigger, and of the command that replaces it. See [`crate::schedule`].
 pub const TYPE_SCHEDULE: &str = "dev.decree.schedule";
+/// The `ce_type` of a record with a [subscription's](crate::subscription) events or progress.
+pub const TYPE_SUBSCRIPTION: &str = "dev.decree.subscription";
+/// The `ce_type` of the event for a command's outcome.
+pub const TYPE_OUTCOME: &str = "dev.decree.outcome";
 /// Type of a record that holds one frame of an imported export.
 pub const TYPE_IMPORT: &str = "dev.decree.import";
 /// Prefix of a control entry's `ce_type`, followed by its kind.

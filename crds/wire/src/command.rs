@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::attributes::{TYPE_IMPORT, TYPE_SCHEDULE, TYPE_TOTALS, name};
+use crate::attributes::{TYPE_IMPORT, TYPE_SCHEDULE, TYPE_SUBSCRIPTION, TYPE_TOTALS, name};
 use crate::position::{EngineName, Incarnation, Position};
 
 /// A proposed command. Only [enrichment](crate::document::enrich) modifies the payload.
@@ -17,8 +17,8 @@ pub struct Command {
     pub id: Option<String>,
     /// The client's `ce_source`. Defaults to the engine.
     pub source: Option<String>,
-    /// The client's `ce_type`. The only reserved types that appear here are [`TYPE_TOTALS`], [`TYPE_SCHEDULE`] and
-    /// [`TYPE_IMPORT`].
+    /// The client's `ce_type`. The only reserved types that appear in the log are [`TYPE_TOTALS`], [`TYPE_SCHEDULE`],
+    /// [`TYPE_SUBSCRIPTION`] and [`TYPE_IMPORT`].
     pub kind: Option<String>,
     /// The client's `ce_time`. Forwarded but not interpreted.
     pub time: Option<String>,
@@ -138,6 +138,12 @@ impl Command {
     #[must_use]
     pub fn is_trigger(&self) -> bool {
         self.kind.as_deref() == Some(TYPE_SCHEDULE)
+    }
+
+    /// Returns whether this record of the log has a subscription's events or progress.
+    #[must_use]
+    pub fn is_subscription_record(&self) -> bool {
+        self.kind.as_deref() == Some(TYPE_SUBSCRIPTION)
     }
 
     /// Returns whether this record of the log is part of an import.

@@ -79,6 +79,12 @@ pub fn replicate_headers(command: &Command, identity: &Identity, place: Place<'_
     out
 }
 
+/// Encodes the value of a CloudEvents attribute for an HTTP header.
+#[must_use]
+pub fn encode_attribute(value: &str) -> Cow<'_, str> {
+    utf8_percent_encode(value, PERCENT_ENCODED).into()
+}
+
 /// Formats log time as RFC 3339 in UTC, with milliseconds.
 #[must_use]
 pub fn format_time(milliseconds: i64) -> String {
@@ -125,8 +131,7 @@ fn extension(out: &mut HeaderMap, attribute: &str, value: &str) {
 }
 
 fn insert_encoded(out: &mut HeaderMap, header: &HeaderName, value: &str) {
-    // `Cow` avoids a copy in the common case where nothing needs encoding.
-    insert_plain(out, header, &Cow::from(utf8_percent_encode(value, PERCENT_ENCODED)));
+    insert_plain(out, header, &encode_attribute(value));
 }
 
 fn insert_plain(out: &mut HeaderMap, header: &HeaderName, value: &str) {

@@ -5,13 +5,14 @@ use http::{HeaderName, HeaderValue, Method};
 
 use crate::attributes::{
     CONTENT_TYPE, RECORD_PREFIX, REQUEST_HEADER_PREFIX, SPEC_VERSION, TRACEPARENT, TRACESTATE, TYPE_COMMAND,
-    TYPE_CONTROL_PREFIX, TYPE_HTTP, TYPE_IMPORT, TYPE_RESERVED, TYPE_SCHEDULE, TYPE_TOTALS, header, name,
+    TYPE_CONTROL_PREFIX, TYPE_HTTP, TYPE_IMPORT, TYPE_RESERVED, TYPE_SCHEDULE, TYPE_SUBSCRIPTION,
+    TYPE_TOTALS, header, name,
 };
 use crate::command::{Command, Request};
 use crate::control::Control;
 use crate::entry::Body;
 use crate::position::Position;
-use crate::settings::{IMPORT_LEVEL, SCHEDULES_LEVEL, TOTALS_LEVEL};
+use crate::settings::{IMPORT_LEVEL, SCHEDULES_LEVEL, SUBSCRIPTIONS_LEVEL, TOTALS_LEVEL};
 use crate::shown::truncate;
 
 #[doc(hidden)]
@@ -30,6 +31,14 @@ pub const MAX_OWN_HEADER_BYTES: usize = 24 << 10;
 pub const MAX_ID: usize = 1024;
 /// Maximum size of a replicated request's path and query in bytes.
 pub const MAX_TARGET: usize = 8 << 10;
+
+/// The types of Decree's own records, and the protocol levels that add them.
+const OWN_TYPES: [(&str, u32); 4] = [
+    (TYPE_TOTALS, TOTALS_LEVEL),
+    (TYPE_SCHEDULE, SCHEDULES_LEVEL),
+    (TYPE_IMPORT, IMPORT_LEVEL),
+    (TYPE_SUBSCRIPTION, SUBSCRIPTIONS_LEVEL),
+];
 
 /// A record's headers, in order. Values are optional and names may repeat.
 pub type Headers = Vec<(String, Option<Bytes>)>;
@@ -147,14 +156,10 @@ pub fn decode(record: &Record) -> Body {
 /// A sidecar voids reserved types and attributes that it does not know. Newer sidecars must do the same until
 /// the log's settings raise the level, or the replicas would diverge.
 pub fn restrict_to_level(body: &mut Body, level: u32) {
-    if level < TOTALS_LEVEL && matches!(body, Body::Command(command) if command.is_totals()) {
-        *body = Body::Void(reserved_type(TYPE_TOTALS));
-    }
-    if level < SCHEDULES_LEVEL && matches!(body, Body::Command(command) if command.is_trigger()) {
-        *body = Body::Void(reserved_type(TYPE_SCHEDULE));
-    }
-    if level < IMPORT_LEVEL && matches!(body, Body::Command(command) if command.is_import()) {
-        *body = Body::Void(reserved_type(TYPE_IMPORT));
+    if let Body::Command(Command { kind: Some(kind), .. }) = body
+        && OWN_TYPES.iter().any(|(own, since)| own == kind && level < *since)
+    {
+        *body = Body::Void(reserved_type(kind));
     }
 }
 
@@ -247,7 +252,7 @@ fn read(record: &Record) -> Result<Body, String> {
             if let Some(control) = kind.strip_prefix(TYPE_CONTROL_PREFIX) {
                 return Ok(Body::Control(Control::decode(control, &command.payload)));
             }
-            if kind.starts_with(TYPE_RESERVED) && ![TYPE_TOTALS, TYPE_SCHEDULE, TYPE_IMPORT].contains(&kind) {
+            if kind.starts_with(TYPE_RESERVED) && OWN_TYPES.iter().all(|(own, _)| *own != kind) {
                 return Err(reserved_type(kind));
             }
             command.kind = Some(kind.to_owned());

@@ -10,6 +10,7 @@ use crate::key::Concurrency;
 use crate::origin::Origin;
 use crate::position::{EngineName, Position};
 use crate::schedule::Schedule;
+use crate::subscription::Subscription;
 
 /// Minimum [`crate::PROTOCOL_LEVEL`] that a sidecar needs to read [`Settings::version`].
 pub const VERSION_LEVEL: u32 = 2;
@@ -50,6 +51,8 @@ pub const NORMALIZED_CALLS_LEVEL: u32 = 11;
 pub const HANDOVER_LEVEL: u32 = 12;
 /// The protocol level that adds [`ClassExtensions::concurrency`].
 pub const CONCURRENCY_LEVEL: u32 = 13;
+/// The protocol level that adds [`ClassExtensions::subscriptions`] and their records.
+pub const SUBSCRIPTIONS_LEVEL: u32 = 14;
 
 /// The value of a `settings` control entry.
 ///
@@ -338,6 +341,9 @@ pub struct ClassExtensions {
     /// Set if commands with different [keys](crate::key) overlap. Needs [`CONCURRENCY_LEVEL`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency: Option<Concurrency>,
+    /// The subscriptions to this class's events, by name. Needs [`SUBSCRIPTIONS_LEVEL`].
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub subscriptions: BTreeMap<String, Subscription>,
     /// See [`EngineSettings`]. Needs [`IMPORT_MARK_LEVEL`].
     #[serde(skip_serializing_if = "is_false")]
     pub imports: bool,
@@ -381,6 +387,9 @@ impl ClassSettings {
         self.extensions.ignore_field_order &= level >= FIELD_ORDER_LEVEL;
         self.extensions.imports &= level >= IMPORT_MARK_LEVEL;
         self.extensions.handover &= level >= HANDOVER_LEVEL;
+        if level < SUBSCRIPTIONS_LEVEL {
+            self.extensions.subscriptions.clear();
+        }
         if level < CONCURRENCY_LEVEL {
             self.extensions.concurrency = None;
         }

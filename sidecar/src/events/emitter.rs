@@ -6,7 +6,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use decree_kafka::{Connection, Guarantee, Mirror, NewRecord, Reader, ReaderSettings};
+use decree_kafka::{Connection, Guarantee, Header, Mirror, NewRecord, Reader, ReaderSettings};
 use decree_wire::document::features;
 use decree_wire::heartbeat::State;
 use decree_wire::position::{EngineName, Position};
@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Events;
+use super::cloud_event::CloudEvent;
 use super::cursor::{CursorRecord, Meaning, Step};
 pub(crate) use super::records::Origin;
 use super::records::has_invalid_attribute;
@@ -98,6 +99,16 @@ pub(crate) async fn run(
 ) {
     let emitter = Emitter { events, destination, lineage, replica, claims: watch::Sender::default() };
     tokio::join!(emitter.keep_following(), Box::pin(emitter.keep_emitting()));
+}
+
+fn kafka_record(class: &str, CloudEvent { headers, data }: CloudEvent) -> NewRecord {
+    NewRecord {
+        key: Some(class.to_owned().into()),
+        headers: headers.into_iter().map(|header| Header::new(header.name, header.value)).collect(),
+        // CloudEvents SDKs read a null value as "no data", but try to parse an empty one.
+        value: Some(data).filter(|data| !data.is_empty()),
+        ..NewRecord::default()
+    }
 }
 
 impl Drop for Emitter<'_> {
@@ -245,8 +256,8 @@ impl Emitter<'_> {
             if own.iter().any(has_invalid_attribute) {
                 self.events.invalid_attributes().record_event();
             }
-            bytes += own.iter().map(NewRecord::size).sum::<usize>();
-            records.extend(own);
+            bytes += own.iter().map(CloudEvent::size).sum::<usize>();
+            records.extend(own.into_iter().map(|event| kafka_record(&self.destination.origin.class, event)));
         }
         Some((records, cursor, outcomes.len() < MAX_RECORDS))
     }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use decree_wire::attributes::header;
 use decree_wire::command::{Command, Identity};
 use decree_wire::position::Position;
 use decree_wire::settings::EventSettings;
@@ -13,9 +14,9 @@ use crate::app::Outcome;
 use crate::snapshot::manifest::Lineage;
 
 /// Proposals are rejected above this size.
-const BACKLOG_BYTES: u64 = 16 << 20;
+pub(super) const BACKLOG_BYTES: u64 = 16 << 20;
 /// The replica waits above this size. Only commands from Kafka clients get it there.
-const CAPACITY_BYTES: u64 = 2 * BACKLOG_BYTES;
+pub(super) const CAPACITY_BYTES: u64 = 2 * BACKLOG_BYTES;
 /// Memory for one outcome, apart from its strings and body.
 const OVERHEAD_BYTES: u64 = 384;
 
@@ -42,7 +43,8 @@ impl AppliedCommand {
         command: &Command,
         Outcome { status, headers, body, omitted }: &Outcome,
     ) -> Self {
-        let describes_body = |name: &str| matches!(name, "content-type" | "content-encoding");
+        let describes_body =
+            |name: &str| matches!(name, "content-type" | "content-encoding" | header::ABORTED);
         let headers = headers.iter().filter(|(name, _)| describes_body(name)).cloned().collect();
         Self {
             position,

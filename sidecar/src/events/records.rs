@@ -1,12 +1,13 @@
-//! Turns an outcome into Kafka records, in the binary mode of the CloudEvents binding. No I/O.
+//! Turns an outcome into events. No I/O.
 
 use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use decree_kafka::{Header, NewRecord};
-use decree_wire::attributes::{CONTENT_TYPE, RECORD_PREFIX, SPEC_VERSION, TRACEPARENT, TRACESTATE, name};
+use decree_wire::attributes::{
+    CONTENT_TYPE, RECORD_PREFIX, SPEC_VERSION, TRACEPARENT, TRACESTATE, TYPE_OUTCOME, name,
+};
 use decree_wire::command::engine_source;
 use decree_wire::delivery::format_time;
 use decree_wire::position::EngineName;
@@ -17,11 +18,11 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
+use super::cloud_event::{CloudEvent, Header};
 use super::outbox::AppliedCommand;
 use crate::app::Omitted;
 use crate::app::http::is_json;
 
-const OUTCOME_TYPE: &str = "dev.decree.outcome";
 const BATCH_MEDIA_TYPE: &str = "application/cloudevents-batch+json";
 /// The largest record. It fits Kafka's default `max.message.bytes`.
 const MAX_RECORD_BYTES: usize = 1_000_000;
@@ -43,7 +44,7 @@ impl Origin {
     }
 
     /// The application's own events, or else one event for the outcome.
-    pub(super) fn records(&self, applied: &AppliedCommand) -> Vec<NewRecord> {
+    pub(super) fn records(&self, applied: &AppliedCommand) -> Vec<CloudEvent> {
         if applied.outcome.is_aborted() {
             return vec![self.outcome(applied, None)];
         }
@@ -58,7 +59,7 @@ impl Origin {
         }
     }
 
-    fn outcome(&self, applied: &AppliedCommand, batch_error: Option<String>) -> NewRecord {
+    fn outcome(&self, applied: &AppliedCommand, batch_error: Option<String>) -> CloudEvent {
         let AppliedCommand { identity, subject, outcome, log_time, .. } = applied;
         // An ID is unique only within its source, so the command's source is part of the event's.
         let mut source = self.source();
@@ -69,7 +70,7 @@ impl Origin {
             attribute(name::SPECVERSION, SPEC_VERSION),
             attribute(name::ID, identity.id.clone()),
             attribute(name::SOURCE, source),
-            attribute(name::TYPE, OUTCOME_TYPE),
+            attribute(name::TYPE, TYPE_OUTCOME),
             attribute(name::TIME, format_time(*log_time)),
         ];
         headers.extend(subject.clone().map(|subject| attribute("subject", subject)));
@@ -93,7 +94,7 @@ impl Origin {
         self.record(applied, headers, outcome.omitted.map_or(Ok(outcome.body.clone()), Err))
     }
 
-    fn own_events(&self, applied: &AppliedCommand) -> Result<Vec<NewRecord>, String> {
+    fn own_events(&self, applied: &AppliedCommand) -> Result<Vec<CloudEvent>, String> {
         if applied.outcome.omitted.is_some() {
             return Err("the batch is too large".into());
         }
@@ -108,7 +109,7 @@ impl Origin {
                 .map_err(|why| format!("event {index}: {why}"))?;
             headers.push(attribute("decreecommandid", applied.identity.id.clone()));
             let record = self.record(applied, headers, Ok(data));
-            bytes += record.size();
+            bytes += self.class.len() + record.size();
             if bytes > MAX_BATCH_BYTES {
                 return Err("the batch is too large".into());
             }
@@ -123,18 +124,17 @@ impl Origin {
         applied: &AppliedCommand,
         mut headers: Vec<Header>,
         data: Result<Bytes, Omitted>,
-    ) -> NewRecord {
+    ) -> CloudEvent {
         headers.push(attribute("decreeposition", applied.position.to_string()));
         headers.push(attribute("decreeclass", self.class.clone()));
         headers.push(attribute("decreestatus", applied.outcome.status.to_string()));
         for (name, value) in [(TRACEPARENT, &applied.traceparent), (TRACESTATE, &applied.tracestate)] {
             headers.extend(value.clone().map(|value| Header::new(name, value)));
         }
-        let mut record = NewRecord { key: Some(self.class.clone().into()), headers, ..NewRecord::default() };
+        let mut record = CloudEvent { headers, data: Bytes::new() };
         let omitted = match data {
-            Ok(data) if record.size() + data.len() <= MAX_RECORD_BYTES => {
-                // CloudEvents SDKs read a null value as "no data", but try to parse an empty one.
-                record.value = Some(data).filter(|data| !data.is_empty());
+            Ok(data) if self.class.len() + record.size() + data.len() <= MAX_RECORD_BYTES => {
+                record.data = data;
                 return record;
             }
             Ok(data) => Omitted { bytes: data.len() as u64, sha256: Sha256::digest(&data).into() },
@@ -150,9 +150,9 @@ impl Origin {
 }
 
 /// Whether `record` has an attribute that is left out from [`ATTRIBUTES_LEVEL`] on.
-pub(super) fn has_invalid_attribute(record: &NewRecord) -> bool {
+pub(super) fn has_invalid_attribute(record: &CloudEvent) -> bool {
     record.headers.iter().any(|header| {
-        let value = String::from_utf8_lossy(header.value.as_deref().unwrap_or_default());
+        let value = String::from_utf8_lossy(&header.value);
         header.name.strip_prefix(RECORD_PREFIX).is_some_and(|name| !validity::is_valid(name, &value))
     })
 }
@@ -229,9 +229,15 @@ mod tests {
     fn records(applied: &AppliedCommand) -> Vec<BTreeMap<String, String>> {
         let engine = EngineName { namespace: "shop".into(), name: "policy".into() };
         let text = |bytes: Bytes| String::from_utf8(bytes.into()).unwrap();
-        let fields = |record: NewRecord| {
-            let headers = record.headers.into_iter().map(|header| (header.name, text(header.value.unwrap())));
-            headers.chain(record.value.map(|value| ("value".into(), text(value)))).collect()
+        let fields = |record: CloudEvent| {
+            let headers = record.headers.into_iter().map(|header| (header.name, text(header.value)));
+            headers
+                .chain(
+                    Some(record.data)
+                        .filter(|data| !data.is_empty())
+                        .map(|value| ("value".into(), text(value))),
+                )
+                .collect()
         };
         Origin { engine, class: "opa".into() }.records(applied).into_iter().map(fields).collect()
     }
@@ -327,6 +333,13 @@ mod tests {
     fn an_aborted_response_is_one_event_with_an_error_and_no_data() {
         let mut applied = applied(7, BATCH_MEDIA_TYPE, json!([event(&json!({}))]).to_string());
         applied.outcome.headers.push(("decree-aborted".into(), "true".into()));
+        let applied = AppliedCommand::new(
+            (applied.position, 0),
+            10,
+            applied.identity,
+            &Default::default(),
+            &applied.outcome,
+        );
         let [event] = &records(&applied)[..] else { panic!("expected one event") };
         assert!(event["ce_decreeerror"].contains("aborted") && !event.contains_key("value"), "{event:?}");
     }

@@ -43,6 +43,7 @@ pub(crate) enum Content {
     /// A call of a command with a key, which shows nothing about other commands.
     KeyedCall(CallNote),
     Handover(HandoverNote),
+    Ballot(Ballot),
     /// An application aborted its response to the command at `position`, and kept listening.
     Aborted {
         position: Position,
@@ -50,6 +51,28 @@ pub(crate) enum Content {
         /// A random ID of the delivery.
         attempt: String,
     },
+}
+
+/// What an active agent says while its class's subscriptions have work.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ballot {
+    /// Random. It tells the agent's ballots from those that its pod appended before a restart.
+    pub(crate) session: u32,
+    /// `None` while the agent catches up.
+    pub(crate) vote: Option<DigestVote>,
+    /// The other agents must show that they are present.
+    pub(crate) asks: bool,
+    /// The highest term of a sender that the agent knows.
+    pub(crate) term: u64,
+    /// The agent is the sender in that term, or claims to be.
+    pub(crate) sends: bool,
+}
+
+/// The first four bytes of the digest of the entries before `next`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DigestVote {
+    pub(crate) next: Position,
+    pub(crate) digest: u32,
 }
 
 /// A step of the protocol in [`crate::revisions`]. `begin` is the position of the [`Self::Begin`] that it belongs to.
@@ -227,6 +250,15 @@ impl Note {
         let Body::Control(Control::Barrier(barrier)) = body else { return None };
         match barrier.agent.contains("\"handover\":").then(|| Self::read(body, class))?? {
             Self { agent, content: Content::Handover(step), .. } => Some((agent, step)),
+            _ => None,
+        }
+    }
+
+    /// The agent and its ballot, if the entry is one for `class`. It parses no other note.
+    pub(crate) fn ballot(body: &Body, class: &str) -> Option<(String, Ballot)> {
+        let Body::Control(Control::Barrier(barrier)) = body else { return None };
+        match barrier.agent.contains("\"ballot\":").then(|| Self::read(body, class))?? {
+            Self { agent, content: Content::Ballot(ballot), .. } => Some((agent, ballot)),
             _ => None,
         }
     }

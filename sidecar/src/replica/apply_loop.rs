@@ -94,6 +94,11 @@ impl ApplyLoop {
         context.set_lineage(&log.lineage)?;
         context.check_past_skips()?;
         context.observers.events.outbox().set_lineage(log.lineage.clone());
+        context
+            .observers
+            .events
+            .subscriptions()
+            .change(|state| state.set_log(&context.config.class, &log.lineage.incarnation));
         if context.checkpointer.current().is_none() {
             find_settings(context, log, stop).await?;
             log = open(context, stop).await?;

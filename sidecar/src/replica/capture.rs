@@ -120,7 +120,7 @@ impl<'a> Round<'a> {
         if context.state.status.read().findings.has_warning(reason::STATE_CHANGED) {
             return Err(Error::failed("the application's state changed without a command"));
         }
-        let Current { checkpoint, settings, totals, schedules } =
+        let Current { checkpoint, settings, totals, schedules, subscriptions } =
             context.checkpointer.current().ok_or_else(unprocessed)?;
         let Checkpoint { log_time, chain, floor, swept, kept, .. } = checkpoint.clone();
         let (settings, totals, schedules) = (settings.log.clone(), (**totals).clone(), (**schedules).clone());
@@ -134,6 +134,7 @@ impl<'a> Round<'a> {
                 settings,
                 totals,
                 schedules,
+                subscriptions: subscriptions.clone(),
                 state_hash,
             },
             journal: context.state.journal.freeze(),

@@ -26,25 +26,41 @@ use super::state::ReplicaState;
 use super::status::{CatchUp, Digests, StartHead};
 use super::waiters::Watermarks;
 use crate::app::instance::InstanceId;
+use crate::events::subscriptions::ledger::Ledger;
 use crate::snapshot::manifest::Lineage;
 
-/// The checkpoint, and the settings, totals and schedules in effect there.
+/// The checkpoint, and the settings, totals, schedules and subscriptions in effect there.
 #[derive(Debug)]
 pub(super) struct Current {
     pub(super) checkpoint: Checkpoint,
     pub(super) settings: Arc<ActiveSettings>,
     pub(super) totals: Arc<AppliedTotals>,
     pub(super) schedules: Arc<ActiveSchedules>,
+    pub(super) subscriptions: Ledger,
 }
 
 impl Current {
     /// A core that continues from here.
     pub(super) fn core(&self, role: Role) -> Core {
-        let Self { checkpoint: Checkpoint { last, log_time, chain, floor, .. }, settings, totals, schedules } =
-            self;
+        let Self {
+            checkpoint: Checkpoint { last, log_time, chain, floor, .. },
+            settings,
+            totals,
+            schedules,
+            subscriptions,
+        } = self;
         let (settings, totals, schedules) = (Arc::clone(settings), Arc::clone(totals), Arc::clone(schedules));
-        let decider =
-            Decider::new(role, LogState { log_time: *log_time, floor: *floor, settings, totals, schedules });
+        let decider = Decider::new(
+            role,
+            LogState {
+                log_time: *log_time,
+                floor: *floor,
+                settings,
+                totals,
+                schedules,
+                subscriptions: subscriptions.clone(),
+            },
+        );
         Core::new(decider, *last, chain.clone())
     }
 }
@@ -135,6 +151,7 @@ impl Checkpointer {
             settings,
             totals: Arc::default(),
             schedules: Arc::default(),
+            subscriptions: Ledger::default(),
         }))
     }
 
@@ -145,7 +162,8 @@ impl Checkpointer {
         (config, lineage): (&Config, &Lineage),
         attempts: &Attempts,
     ) -> Result<&Current, Error> {
-        let LogState { log_time, floor, settings, totals, schedules } = values.log_state(&config.class);
+        let LogState { log_time, floor, settings, totals, schedules, subscriptions } =
+            values.log_state(&config.class);
         let mut checkpoint = Checkpoint {
             last: Some(values.last),
             log_time,
@@ -161,7 +179,7 @@ impl Checkpointer {
             self.clear_replay_target()?;
         }
         self.state.journal.finish_restore(&mut checkpoint, values, attempts)?;
-        Ok(self.current.insert(Current { checkpoint, settings, totals, schedules }))
+        Ok(self.current.insert(Current { checkpoint, settings, totals, schedules, subscriptions }))
     }
 
     /// Makes the current position the target of the next replay, unless an earlier instance got further.
@@ -202,7 +220,8 @@ impl Checkpointer {
         dispatcher: &Dispatcher,
         history_from: Option<Position>,
     ) -> Result<(usize, Option<DigestMismatch>), Error> {
-        let Some(Current { checkpoint, settings, totals, schedules }) = &mut self.current else {
+        let Some(Current { checkpoint, settings, totals, schedules, subscriptions }) = &mut self.current
+        else {
             return Err(Error { attempt: "write", detail: "there is no checkpoint".into() });
         };
         if let Some(instance) = dispatcher.connected().filter(|_| !dispatcher.is_overlapping())
@@ -230,6 +249,7 @@ impl Checkpointer {
             entry.new_settings.iter().for_each(|new| *settings = Arc::clone(new));
             entry.totals.iter().for_each(|new| *totals = Arc::clone(new));
             entry.schedules.iter().for_each(|new| *schedules = Arc::clone(new));
+            entry.subscriptions.iter().for_each(|new| subscriptions.clone_from(new));
         }
         let passed = self.replay_target.take_if(|target| Some(target.last.position) <= checkpoint.position());
         Ok((count, mismatch.filter(|_| passed.is_some())))

@@ -162,7 +162,7 @@ impl Context {
 
     /// Waits until the outbox of downstream events can take more outcomes.
     pub(super) async fn wait_for_outbox(&self, stop: &CancellationToken) -> Result<(), Halt> {
-        while self.observers.events.outbox().is_full() {
+        while self.observers.events.is_full() {
             self.check_instance()?;
             self.check_outcomes_needed()?;
             sleep_or_stop(stop, OUTBOX_POLL_INTERVAL).await?;
@@ -172,7 +172,7 @@ impl Context {
 
     /// Starts a rebuild if this agent must emit outcomes that it no longer has.
     pub(super) fn check_outcomes_needed(&self) -> Result<(), Halt> {
-        if self.observers.events.outbox().wants_rebuild() {
+        if self.observers.events.wants_rebuild() {
             let why = "only a replay can produce the events that were not emitted";
             return Err(self.dispatcher.invalidate_state(why));
         }

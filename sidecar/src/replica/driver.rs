@@ -88,7 +88,7 @@ impl<'a> Driver<'a> {
                 return Err(Halt::Stopped);
             }
             self.context.checkpointer.set_log_time(next.append_time());
-            if next.settings.log.events.is_some() {
+            if next.settings.log.events.is_some() || next.settings.has_subscriptions() {
                 self.context.wait_for_outbox(self.stop).await?;
             }
             if self.core.has_keys() {

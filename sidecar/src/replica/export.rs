@@ -59,6 +59,7 @@ impl Export for ReplicaExport {
 
     fn has_unemitted_events(&self) -> bool {
         self.values.settings.events.is_some() && !self.events.outbox().has_emitted(self.values.last.position)
+            || !self.events.subscriptions().state().has_appended(self.values.last.position)
     }
 
     fn floor(&self) -> Position {

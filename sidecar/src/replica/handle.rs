@@ -1,5 +1,6 @@
 //! The interface through which the rest of the sidecar queries a replica.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ use super::traffic::PassThroughGuard;
 use super::waiters::{Until, Wait, Watermarks};
 use crate::app::instance::verdict::{Observation, RecordedState, Verdict, verdict};
 use crate::app::instance::{InstanceDetector, InstanceId};
+use crate::events::subscriptions::AgentFacts;
 use crate::handover::ReplicaFacts;
 use crate::util::ambient::spawn_blocking;
 
@@ -289,6 +291,31 @@ impl Handle {
     /// Whether the outcomes differ from those of a majority of the class, or from the history.
     pub(crate) fn has_wrong_outcomes(&self) -> bool {
         self.state.history.read().is_outvoted() || self.state.status.read().findings.contradiction.is_some()
+    }
+
+    /// The replica's part of what its subscriptions need to know.
+    pub(crate) fn subscription_facts(&self) -> AgentFacts {
+        let held = self
+            .state
+            .skips
+            .borrow()
+            .withheld
+            .as_ref()
+            .filter(|held| !held.released)
+            .map(|held| held.place.position);
+        AgentFacts {
+            is_inactive: false,
+            can_vote: self.state.reached() || self.handover_facts().blocked_at.is_some(),
+            is_wrong: self.has_wrong_outcomes(),
+            held,
+        }
+    }
+
+    /// Whether a command at one of these processed positions was delivered, or that is no longer known.
+    pub(crate) fn may_have_delivered(&self, positions: Range<Position>) -> bool {
+        let is_delivered = |position| self.state.journal.is_in_window(Position(position)).unwrap_or(true);
+        positions.start < self.state.status.waiters.watermarks().floor
+            || (positions.start.0..positions.end.0).any(is_delivered)
     }
 
     /// Fingerprints of the responses within the last `window`.

@@ -58,6 +58,7 @@ const SURVIVOR: &str = "survivor";
 const TOTALS: &str = "totals";
 /// Empty until the log is at protocol level 9, at which older sidecars halt.
 const SCHEDULES: &str = "schedules";
+const SUBSCRIPTIONS: &str = "subscriptions";
 /// Written only once the log is at protocol level 12, at which older sidecars halt.
 const REVISIONS: &str = "revisions";
 /// The instance that is receiving a snapshot.
@@ -122,7 +123,9 @@ impl Journal {
         self.rewinds.send_replace(());
         *self.identities.lock() = IdentityIndex::default();
         self.write(|batch| {
-            for row in [CHECKPOINT, SETTINGS, TOTALS, SCHEDULES, RESTORING, SURVIVOR, CONTRADICTIONS] {
+            for row in
+                [CHECKPOINT, SETTINGS, TOTALS, SCHEDULES, SUBSCRIPTIONS, RESTORING, SURVIVOR, CONTRADICTIONS]
+            {
                 batch.remove(row);
             }
             self.remove_markers(batch, Position(u64::MAX));

@@ -14,6 +14,7 @@ use super::core::schedules::ActiveSchedules;
 use super::core::totals::AppliedTotals;
 use super::schema::{Chain, LastEntry, Retained};
 use super::state_endpoints::StateEndpoints;
+use crate::events::subscriptions::ledger::Ledger;
 use crate::log::StoredEntry;
 use crate::snapshot::Snapshots;
 use crate::snapshot::error::Error;
@@ -41,6 +42,8 @@ pub(crate) struct Values {
     pub(super) totals: AppliedTotals,
     #[serde(default, skip_serializing_if = "ActiveSchedules::is_empty")]
     pub(super) schedules: ActiveSchedules,
+    #[serde(default, skip_serializing_if = "Ledger::is_empty")]
+    pub(crate) subscriptions: Ledger,
     /// The result of `app.stateCheck` at the snapshot's position, on which a majority agreed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) state_hash: Option<StateHash>,
@@ -58,6 +61,7 @@ impl Values {
             settings,
             totals: AppliedTotals::default(),
             schedules: ActiveSchedules::default(),
+            subscriptions: Ledger::default(),
             state_hash: None,
         }
     }
@@ -71,6 +75,7 @@ impl Values {
             settings,
             totals: Arc::new(self.totals.clone()),
             schedules: Arc::new(self.schedules.clone()),
+            subscriptions: self.subscriptions.clone(),
         }
     }
 

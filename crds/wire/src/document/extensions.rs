@@ -18,6 +18,7 @@ use super::{Document, Error, enrich};
 use crate::position::Position;
 use crate::rollout::Rollout;
 use crate::settings::IMPORT_LEVEL;
+use crate::subscription::Webhook;
 
 /// The additional keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +46,9 @@ pub struct Extensions {
     /// The proxy and signature settings, by upstream name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub upstream_egress: BTreeMap<String, Egress>,
+    /// The endpoints of subscriptions, by subscription name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub webhooks: BTreeMap<String, Webhook>,
     /// Set if the engine starts from an export. It must never be added or removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub import: Option<Import>,
@@ -194,7 +198,8 @@ impl Extensions {
     pub fn files(&self) -> impl Iterator<Item = &String> {
         let buckets = self.previous_buckets.iter().chain(self.import.iter().flat_map(|import| &import.s3));
         let keys = self.upstream_egress.values().filter_map(Egress::access_key);
-        buckets.flat_map(S3::files).chain(self.upstream_headers.values()).chain(keys)
+        let secrets = self.webhooks.values().flat_map(|webhook| &webhook.signing_secret);
+        buckets.flat_map(S3::files).chain(self.upstream_headers.values()).chain(keys).chain(secrets)
     }
 }
 

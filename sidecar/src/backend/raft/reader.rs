@@ -200,6 +200,9 @@ fn proposed(from: &Ingested, body: Body) -> Body {
         Body::Command(command) if command.is_trigger() => {
             Body::Void("a schedule's triggers are not accepted from the proposals topic".into())
         }
+        Body::Command(command) if command.is_subscription_record() => {
+            Body::Void("a subscription's records are not accepted from the proposals topic".into())
+        }
         Body::Command(command) if command.is_import() => {
             Body::Void("the records of an import are not accepted from the proposals topic".into())
         }
@@ -214,7 +217,7 @@ fn proposed(from: &Ingested, body: Body) -> Body {
 
 #[cfg(test)]
 mod tests {
-    use decree_wire::attributes::{TYPE_SCHEDULE, TYPE_TOTALS};
+    use decree_wire::attributes::{TYPE_SCHEDULE, TYPE_SUBSCRIPTION, TYPE_TOTALS};
     use decree_wire::control::{Barrier, Control};
 
     use super::*;
@@ -231,7 +234,7 @@ mod tests {
         assert_eq!(identity(named), ("own".into(), None));
         let control = Control::Barrier(Barrier { agent: "a".into() });
         assert!(matches!(proposed(&from, Body::Control(control)), Body::Void(_)));
-        for kind in [TYPE_TOTALS, TYPE_SCHEDULE] {
+        for kind in [TYPE_TOTALS, TYPE_SCHEDULE, TYPE_SUBSCRIPTION] {
             let reserved = Command { kind: Some(kind.into()), ..Command::default() };
             assert!(matches!(proposed(&from, Body::Command(reserved)), Body::Void(_)));
         }

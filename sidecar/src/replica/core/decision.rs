@@ -20,6 +20,7 @@ use super::step::{self, Action, Context};
 use super::totals::{self, AppliedTotals};
 use crate::app::Delivery;
 use crate::calls::Recording;
+use crate::events::subscriptions::ledger::Ledger;
 use crate::log::{EntryFingerprint, StoredEntry};
 use crate::replica::schema::LastEntry;
 use crate::snapshot::manifest::Lineage;
@@ -60,6 +61,11 @@ impl ActiveSettings {
         Arc::new(Self { engine: log.engine_settings(), class, log })
     }
 
+    /// Whether any subscription selects from the class's events.
+    pub(crate) fn has_subscriptions(&self) -> bool {
+        !self.class.extensions.subscriptions.is_empty()
+    }
+
     /// The number of skipped commands up to `last`, including imported ones.
     pub(crate) fn skips_up_to(&self, skips: &Skips, last: Position) -> usize {
         let imported = self.engine.origin.iter().flat_map(|origin| &origin.skipped);
@@ -77,12 +83,20 @@ pub(crate) struct LogState {
     pub(crate) settings: Arc<ActiveSettings>,
     pub(crate) totals: Arc<AppliedTotals>,
     pub(crate) schedules: Arc<ActiveSchedules>,
+    pub(crate) subscriptions: Ledger,
 }
 
 impl LogState {
     /// The state before the first entry. The log's first settings apply from its start.
     pub(crate) fn initial(settings: Arc<ActiveSettings>) -> Self {
-        Self { log_time: 0, floor: Position(0), settings, totals: Arc::default(), schedules: Arc::default() }
+        Self {
+            log_time: 0,
+            floor: Position(0),
+            settings,
+            totals: Arc::default(),
+            schedules: Arc::default(),
+            subscriptions: Ledger::default(),
+        }
     }
 }
 
@@ -105,9 +119,9 @@ impl Input {
 /// An entry, and what every replica of the class does with it.
 #[derive(Debug)]
 pub(crate) struct Decided {
-    /// A command is as this class receives it: a totals record or a trigger is replaced, and entropy is added.
+    /// A command is as this class receives it: Decree's own records are replaced, and entropy is added.
     input: Input,
-    pub(super) role: Arc<Role>,
+    pub(crate) role: Arc<Role>,
     pub(super) action: Action,
     /// Set if it is delivered, and may overlap commands with other keys.
     pub(crate) key: Option<Key>,
@@ -123,6 +137,8 @@ pub(crate) struct Decided {
     pub(crate) totals: Option<Arc<AppliedTotals>>,
     /// The schedules, if the entry changes them. They too advance even if the command is skipped.
     pub(crate) schedules: Option<Arc<ActiveSchedules>>,
+    /// The same for the subscriptions.
+    pub(crate) subscriptions: Option<Ledger>,
 }
 
 impl Decided {
@@ -272,6 +288,7 @@ impl Decider {
         self.state.floor = self.state.floor.max(settings.log.window_start(position));
         let earlier_schedules = Arc::clone(&self.state.schedules);
         let action = self.fire_schedule(&mut input).unwrap_or(action);
+        let (action, subscriptions) = self.follow_subscriptions(action, &mut input);
         let (action, totals) = self.merge_totals(action, &mut input.entry.body);
         if let (Action::Deliver, Body::Command(command)) = (&action, &mut input.entry.body)
             && let Some(hook) = &settings.class.extensions.deterministic
@@ -313,6 +330,7 @@ impl Decider {
             settings,
             new_settings,
             totals,
+            subscriptions,
             schedules: (self.state.schedules != earlier_schedules).then(|| Arc::clone(&self.state.schedules)),
         }
     }
@@ -338,6 +356,37 @@ impl Decider {
             Ok(None) => Action::Pass,
             Err(why) => Action::Void(why),
         })
+    }
+
+    /// Decides the entry if it is a subscription's record, and replaces one for this class with its event. That is delivered
+    /// even in a read-only log. Also returns the ledger, if the entry changes it.
+    fn follow_subscriptions(
+        &mut self,
+        action: Action,
+        Input { entry, identity: slot, .. }: &mut Input,
+    ) -> (Action, Option<Ledger>) {
+        let change = self.state.subscriptions.observe(entry);
+        let ledger = change.as_ref().map(|_| self.state.subscriptions.clone());
+        let record = match &mut entry.body {
+            Body::Command(record) if record.is_subscription_record() => record,
+            _ => return (action, ledger),
+        };
+        let action =
+            match change.and_then(|change| change.delivery).filter(|(class, _)| *class == self.role.class) {
+                None => Action::Pass,
+                Some((_, command)) if self.role.replicates && command.request.is_none() => {
+                    Action::Void("the subscription has no path, which this class requires".into())
+                }
+                Some((_, command)) => {
+                    let key = IdentityKey::of_event(entry.position);
+                    *slot = command
+                        .proposed_identity(&self.role.engine)
+                        .map(|identity| (identity, key, command.fingerprint()));
+                    *record = Command { version: self.state.settings.log.version, ..command };
+                    Action::Deliver
+                }
+            };
+        (action, ledger)
     }
 
     /// If the entry is a new totals record, merges it and replaces it with the command that this class receives.

@@ -1,6 +1,7 @@
 //! The key under which a command is found in the deduplication window.
 
 use decree_wire::command::Identity;
+use decree_wire::position::Position;
 use sha2::{Digest, Sha256};
 
 /// The SHA-256 of an identity.
@@ -15,6 +16,11 @@ impl IdentityKey {
         hash.update(&identity.source);
         hash.update(&identity.id);
         Self(hash.finalize().into())
+    }
+
+    /// The key of a subscription's event, which its cursor deduplicates. No client's command can have it either.
+    pub(super) fn of_event(position: Position) -> Self {
+        Self::of(&Identity { source: String::new(), id: position.to_string() })
     }
 
     /// The key of a scheduled command. No record has an empty source, so no client's command can have this key.

@@ -118,7 +118,7 @@ impl Driver<'_> {
     /// Records what has ended, and starts what may follow.
     pub(super) async fn advance_overlap(&mut self, may_start: bool) -> Result<(), Halt> {
         let halt = self.running.halt.take().or(self.stop.is_cancelled().then_some(Halt::Stopped));
-        let may_start = may_start && halt.is_none() && !self.context.observers.events.outbox().is_full();
+        let may_start = may_start && halt.is_none() && !self.context.observers.events.is_full();
         self.step(|core, conditions| _ = core.step_overlapping(conditions), may_start);
         let performed = self.perform_effects().await;
         if matches!(performed, Err(Halt::Failed(_))) {

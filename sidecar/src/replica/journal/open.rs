@@ -12,9 +12,10 @@ use super::store::{Batch, Store};
 use super::window::Window;
 use super::{
     ATTEMPTS, CHECKPOINT, CONTRADICTIONS, ENDED, Error, Journal, LEGACY_INTENT, MISMATCH, REBOOTED,
-    REPLAY_TARGET, RESTORING, REVISIONS, SCHEDULES, SETTINGS, SURVIVOR, TOTALS, format, put,
+    REPLAY_TARGET, RESTORING, REVISIONS, SCHEDULES, SETTINGS, SUBSCRIPTIONS, SURVIVOR, TOTALS, format, put,
 };
 use crate::app::instance::InstanceId;
+use crate::events::subscriptions::ledger::Ledger;
 use crate::replica::core::schedules::ActiveSchedules;
 use crate::replica::core::totals::AppliedTotals;
 use crate::replica::schema::{
@@ -42,6 +43,7 @@ pub(crate) struct Recovered {
     pub(crate) survivor: Option<InstanceId>,
     pub(crate) totals: AppliedTotals,
     pub(crate) schedules: ActiveSchedules,
+    pub(crate) subscriptions: Ledger,
     pub(crate) revisions: Option<StoredRevisions>,
     /// The instance that received part of a snapshot, if a restore was interrupted.
     pub(crate) restoring: Option<InstanceId>,
@@ -131,6 +133,7 @@ impl Journal {
             survivor: journal.row(SURVIVOR)?,
             totals: journal.row(TOTALS)?.unwrap_or_default(),
             schedules: journal.row(SCHEDULES)?.unwrap_or_default(),
+            subscriptions: journal.row(SUBSCRIPTIONS)?.unwrap_or_default(),
             revisions: journal.row(REVISIONS)?,
             restoring: journal.row(RESTORING)?,
         };

@@ -5,7 +5,9 @@ use decree_wire::settings::Dedup;
 
 use super::store::Batch;
 use super::window::WindowRow;
-use super::{ATTEMPTS, Error, Journal, MISMATCH, SCHEDULES, SETTINGS, TOTALS, put, put_checkpoint};
+use super::{
+    ATTEMPTS, Error, Journal, MISMATCH, SCHEDULES, SETTINGS, SUBSCRIPTIONS, TOTALS, put, put_checkpoint,
+};
 use crate::replica::core::applied::Applied;
 use crate::replica::schema::{ApplyResult, Attempts, Checkpoint, DeliveryFlags, DigestMismatch, Retained};
 
@@ -62,6 +64,9 @@ impl Journal {
                 self.expire_results(&mut batch, &mut checkpoint.kept, entry.position(), bounds);
                 break;
             }
+        }
+        if let Some(ledger) = entries[..count].iter().rev().find_map(|own| own.entry.subscriptions.as_ref()) {
+            put(&mut batch, SUBSCRIPTIONS, ledger)?;
         }
         let Some(last) = entries[..count].last() else { return Ok(0) };
         (checkpoint.last, checkpoint.log_time) = (Some(last.entry.last()), last.entry.log_time);

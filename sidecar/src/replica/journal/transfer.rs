@@ -13,7 +13,9 @@ use tokio::sync::watch;
 
 use super::store::{Batch, Rows};
 use super::window::{CHUNK_SLOTS, Segments, WindowRow};
-use super::{ATTEMPTS, Error, Journal, RESTORING, SCHEDULES, SETTINGS, TOTALS, put, put_checkpoint};
+use super::{
+    ATTEMPTS, Error, Journal, RESTORING, SCHEDULES, SETTINGS, SUBSCRIPTIONS, TOTALS, put, put_checkpoint,
+};
 use crate::app::instance::InstanceId;
 use crate::replica::schema::{ApplyResult, Attempts, Checkpoint, DeliveryFlags};
 use crate::replica::snapshot::Values;
@@ -129,6 +131,7 @@ impl Journal {
             put(batch, SETTINGS, &values.settings)?;
             put(batch, TOTALS, &values.totals)?;
             put(batch, SCHEDULES, &values.schedules)?;
+            put(batch, SUBSCRIPTIONS, &values.subscriptions)?;
             put(batch, ATTEMPTS, attempts)
         })
     }

@@ -9,8 +9,11 @@ use crate::replica::core::applied::Applied;
 use crate::replica::journal::Error;
 use crate::replica::observer::{Observer, Reset};
 
+mod subscriptions;
+
 impl Observer for Events {
     fn applied(&mut self, applied: &Applied, _is_live: bool) -> Result<(), Error> {
+        subscriptions::applied(self.subscriptions(), applied);
         let entry = &applied.entry;
         let level = entry.settings_after().log.level();
         self.invalid_attributes().observe(level, entry.command());
@@ -32,6 +35,7 @@ impl Observer for Events {
     }
 
     fn reset(&mut self, reset: Reset<'_>) {
+        subscriptions::reset(self.subscriptions(), reset);
         if let Some(current) = reset.current() {
             self.invalid_attributes().observe(current.settings.log.level(), None);
         }

@@ -1,0 +1,58 @@
+//! An event in the binary mode of the CloudEvents Kafka binding, and its form in HTTP. No I/O.
+
+use bytes::Bytes;
+use decree_wire::attributes::{HTTP_PREFIX, RECORD_PREFIX};
+use decree_wire::delivery::encode_attribute;
+use serde::{Deserialize, Serialize};
+
+/// The log stores this with postcard, so the fields are a format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CloudEvent {
+    pub(crate) headers: Vec<Header>,
+    pub(crate) data: Bytes,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Header {
+    pub(crate) name: String,
+    pub(crate) value: Bytes,
+}
+
+impl Header {
+    pub(super) fn new(name: impl Into<String>, value: impl Into<Bytes>) -> Self {
+        Self { name: name.into(), value: value.into() }
+    }
+}
+
+impl CloudEvent {
+    pub(crate) fn size(&self) -> usize {
+        self.data.len()
+            + self.headers.iter().map(|header| header.name.len() + header.value.len()).sum::<usize>()
+    }
+
+    pub(crate) fn attributes(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.headers
+            .iter()
+            .filter_map(|own| own.name.strip_prefix(RECORD_PREFIX).zip(str::from_utf8(&own.value).ok()))
+    }
+
+    pub(crate) fn attribute(&self, name: &str) -> Option<&str> {
+        self.attributes().find(|(own, _)| *own == name).map(|(_, value)| value)
+    }
+
+    /// A header that is not an attribute, if HTTP can carry its value.
+    pub(crate) fn plain_header(&self, name: &str) -> Option<&str> {
+        let value = &self.headers.iter().find(|header| header.name == name)?.value;
+        str::from_utf8(value).ok().filter(|text| text.bytes().all(|byte| matches!(byte, b' '..=b'~')))
+    }
+
+    /// The headers of the HTTP binding. Every name and value is valid in HTTP.
+    pub(crate) fn http_headers(&self) -> impl Iterator<Item = (String, String)> {
+        let attributes = self.attributes().map(|(name, value)| ([HTTP_PREFIX, name].concat(), value));
+        let encoding = self.attribute("decreeencoding").map(|value| ("content-encoding".to_owned(), value));
+        let others = self.headers.iter().filter(|header| !header.name.starts_with(RECORD_PREFIX));
+        (attributes.chain(encoding).map(|(name, value)| (name, encode_attribute(value).into_owned()))).chain(
+            others.filter_map(|own| Some((own.name.clone(), self.plain_header(&own.name)?.to_owned()))),
+        )
+    }
+}

@@ -1,0 +1,53 @@
+//! Turns an event into the command that a class receives. No I/O.
+
+use std::collections::BTreeMap;
+
+use decree_wire::attributes::{
+    CONTENT_TYPE, RECORD_PREFIX, TRACEPARENT, TRACESTATE, TYPE_OUTCOME, TYPE_RESERVED, name,
+};
+use decree_wire::command::{Command, Request};
+use decree_wire::record::{self, MAX_ID};
+use decree_wire::subscription::{LOOP_STATUS, MAX_HOPS};
+
+use super::record::Event;
+use crate::events::cloud_event::Header;
+
+const INVALID_STATUS: u16 = 400;
+
+/// `path` is set for a `replicate` class. Fails with the status of the refusal.
+pub(super) fn from_event(Event { hops, mut content, .. }: Event, path: Option<&str>) -> Result<Command, u16> {
+    if hops > MAX_HOPS {
+        return Err(LOOP_STATUS);
+    }
+    content.headers.push(Header::new([RECORD_PREFIX, name::HOPS].concat(), hops.to_string()));
+    let mut extensions: BTreeMap<_, _> =
+        content.attributes().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let [_, id, source, kind, time] = [name::SPECVERSION, name::ID, name::SOURCE, name::TYPE, name::TIME]
+        .map(|name| extensions.remove(name));
+    let [content_type, traceparent, tracestate] =
+        [CONTENT_TYPE, TRACEPARENT, TRACESTATE].map(|name| content.plain_header(name).map(str::to_owned));
+    let is_valid = kind.as_ref().is_some_and(|kind| kind == TYPE_OUTCOME || !kind.starts_with(TYPE_RESERVED))
+        && [&id, &source].iter().all(|text| text.as_ref().is_some_and(|text| text.len() <= MAX_ID));
+    let payload = content.data.clone();
+    let command = Command {
+        id,
+        source,
+        kind,
+        time,
+        content_type,
+        traceparent,
+        tracestate,
+        extensions,
+        payload,
+        ..Command::default()
+    };
+    if !is_valid || record::check_limits(&record::encode_command(&command)).is_err() {
+        return Err(INVALID_STATUS);
+    }
+    let request = path.map(|path| Request {
+        method: "POST".into(),
+        target: path.into(),
+        headers: content.http_headers().map(|(name, value)| (name, value.into())).collect(),
+    });
+    Ok(Command { request, ..command })
+}
