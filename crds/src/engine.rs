@@ -17,6 +17,7 @@ pub mod schedules;
 pub mod sidecar;
 pub mod snapshots;
 pub mod status;
+pub mod subscriptions;
 pub mod telemetry;
 pub mod tls;
 pub mod upstreams;
@@ -37,6 +38,7 @@ use schedules::Schedule;
 use sidecar::Sidecar;
 use snapshots::Snapshots;
 use status::DecisionEngineStatus;
+use subscriptions::Subscription;
 use telemetry::Telemetry;
 use upstreams::Upstream;
 
@@ -156,6 +158,11 @@ pub struct DecisionEngineSpec {
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub schedules: Vec<Schedule>,
+    /// Sends the events of a class to another class or to an HTTP endpoint, on any backend. At most 16.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
+    pub subscriptions: Vec<Subscription>,
     /// Starts the engine from an export. It accepts no write until the import is complete. Cannot be added or removed
     /// after creation.
     #[serde(skip_serializing_if = "Option::is_none")]

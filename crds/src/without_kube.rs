@@ -14,7 +14,7 @@ use serde_json::Value;
 // Each segment of a path such as `api::core::v1::Secret` leads back here.
 pub use crate::without_kube::{
     self as api, self as apimachinery, self as apis, self as core, self as meta, self as pkg,
-    self as resource, self as v1,
+    self as resource, self as v1, self as util, self as intstr,
 };
 
 pub type Condition = Value;
@@ -52,6 +52,13 @@ pub trait CustomResourceExt {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Quantity(pub String);
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum IntOrString {
+    Int(i32),
+    String(String),
+}
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ResourceRequirements {

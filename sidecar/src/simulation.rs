@@ -297,6 +297,7 @@ impl Sidecar {
             comparison: Comparison::default(),
             needs_rules: false,
             rollout: self.handover.report().map(Box::new),
+            subscriptions: Vec::new(),
         }
     }
 

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rollout::RolloutStatus;
+use super::subscriptions::SubscriptionStatus;
 
 /// Observed state of an engine.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -65,6 +66,9 @@ pub struct DecisionEngineStatus {
     /// The revisions of each class that uses handovers, or has had one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rollouts: Vec<RolloutStatus>,
+    /// The progress of each subscription, as last reported by the agents.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub subscriptions: Vec<SubscriptionStatus>,
 }
 
 /// The newest snapshot of a class.

@@ -6,6 +6,7 @@ use crate::comparison::Comparison;
 use crate::position::{Incarnation, Position};
 use crate::rollout::{MAX_REVISION, Role, RolloutReport};
 use crate::snapshot::SnapshotReport;
+use crate::subscription::SubscriptionReport;
 
 #[doc(hidden)]
 pub use crate::compat::in_heartbeat::*;
@@ -91,6 +92,9 @@ pub struct Heartbeat {
     /// Set if the class uses handovers, or has had one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Box<RolloutReport>>,
+    /// The subscriptions to the events of the agent's class. They are read after `position`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub subscriptions: Vec<SubscriptionReport>,
 }
 
 /// A command to which a healthy application keeps responding with a status that is retried.
@@ -144,6 +148,9 @@ impl Heartbeat {
         heartbeat.troubles.truncate(MAX_TROUBLES);
         heartbeat.troubles.iter_mut().for_each(Trouble::truncate_to_limits);
         heartbeat.comparison.truncate_to_limits();
+        for problem in heartbeat.subscriptions.iter_mut().flat_map(|report| &mut report.problem) {
+            truncate(problem, MAX_MESSAGE);
+        }
         if let Some(RolloutReport { revision, active, incoming, failure, .. }) =
             heartbeat.rollout.as_deref_mut()
         {
@@ -386,6 +393,7 @@ mod tests {
             comparison: Default::default(),
             needs_rules: false,
             rollout: None,
+            subscriptions: vec![],
         }
     }
 

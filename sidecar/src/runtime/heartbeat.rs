@@ -68,6 +68,7 @@ pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
         comparison,
         needs_rules: agent.features().traffic.needs_rules(),
         rollout: agent.features().rollout.report().map(Box::new),
+        subscriptions: Vec::new(),
     }
 }
 

@@ -514,6 +514,7 @@ pub(crate) fn example(uid: &str) -> Heartbeat {
         comparison: Default::default(),
         needs_rules: false,
         rollout: None,
+        subscriptions: vec![],
         level: 1,
         pod: format!("pod-{uid}"),
         uid: uid.into(),
