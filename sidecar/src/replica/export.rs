@@ -23,6 +23,7 @@ use crate::log::{self, Log, StoredEntry};
 use crate::snapshot::capture::{Export, RecordVisitor, Visitor};
 use crate::snapshot::command::{StoredCalls, StoredCommand};
 use crate::snapshot::error::Error;
+use crate::snapshot::manifest::LoggedEvents;
 use crate::snapshot::part::PartWriter;
 use crate::util::ambient::block_on;
 
@@ -60,6 +61,13 @@ impl Export for ReplicaExport {
     fn has_unemitted_events(&self) -> bool {
         self.values.settings.events.is_some() && !self.events.outbox().has_emitted(self.values.last.position)
             || !self.events.subscriptions().state().has_appended(self.values.last.position)
+    }
+
+    fn logged_events(&self) -> LoggedEvents {
+        let ledger = &self.values.subscriptions;
+        let is_source = ledger.iter().any(|(_, active)| active.source == self.role.class);
+        let appended_by = self.events.subscriptions().state().last_read().filter(|_| is_source);
+        LoggedEvents { unsent_from: ledger.unsent_from(), appended_by }
     }
 
     fn floor(&self) -> Position {

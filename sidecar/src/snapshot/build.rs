@@ -84,6 +84,7 @@ pub(super) async fn build(
     store: &dyn Store,
     (agent, time): (String, i64),
 ) -> Result<Manifest, Error> {
+    let events = capture.export.logged_events();
     let state = match &capture.state {
         CapturedState::Copied(state) => state.clone(),
         CapturedState::Commands(rules) => {
@@ -106,6 +107,7 @@ pub(super) async fn build(
             agent,
             skips: capture.skips.clone(),
             revisions: capture.revisions.clone(),
+            events,
             values,
             outcomes,
             window,

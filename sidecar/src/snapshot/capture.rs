@@ -8,7 +8,7 @@ use decree_wire::position::Position;
 
 use super::command::StoredCommand;
 use super::error::Error;
-use super::manifest::{AppState, SnapshotId};
+use super::manifest::{AppState, LoggedEvents, SnapshotId};
 use super::part::PartWriter;
 use super::staging::Staging;
 use super::vote::Vote;
@@ -46,8 +46,11 @@ pub(crate) trait Export: Send + Sync + fmt::Debug {
 
     fn outcomes(&self, out: &mut PartWriter) -> Result<(), Error>;
 
-    /// Whether any event up to the snapshot's position is not in Kafka yet.
+    /// Whether any event up to the snapshot's position is not in Kafka or the log yet.
     fn has_unemitted_events(&self) -> bool;
+
+    /// Call this once no event is unemitted.
+    fn logged_events(&self) -> LoggedEvents;
 
     /// The start of the deduplication window.
     fn floor(&self) -> Position;

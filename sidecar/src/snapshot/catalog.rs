@@ -46,6 +46,11 @@ impl Catalog {
             };
             match checked_json::decode::<Manifest>(&name, &content) {
                 Ok(manifest) if manifest.name() == name && catalog.is_complete(&manifest) => {
+                    if manifest.events.are_lost(&catalog.lineage) {
+                        let why =
+                            "the recovered log lacks its last events, which only a replay can produce again";
+                        catalog.rejected.insert(name.clone(), why.into());
+                    }
                     catalog.snapshots.push(manifest);
                     let marker = format!("{name}{REJECTED_SUFFIX}");
                     if catalog.files.contains_key(&marker) {
@@ -140,8 +145,9 @@ impl Catalog {
         // A group that recovers from the log archive cannot use snapshots beyond its end.
         let archive = self.files.keys().filter(|name| name.starts_with(ARCHIVE_FOLDER));
         let archived = archive.filter_map(|name| self.lineage.position_of(name)).max();
-        let beyond =
-            self.trusted_of(class).filter(|manifest| archived.is_some_and(|end| manifest.id.position > end));
+        let beyond = self
+            .trusted_of(class)
+            .filter(|manifest| archived.is_some_and(|end| manifest.needed_until() > end));
         let first =
             self.trusted_of(class).rev().nth(keep.max(beyond.count() + 1) - 1).map(|first| first.id.position);
         let mut kept: Vec<&Manifest> =
@@ -180,7 +186,7 @@ pub(crate) fn trim_bound<'a>(
 ) -> Option<Position> {
     let oldest = |class: &String| {
         let own = snapshots.clone().filter(|manifest| manifest.id.class == *class);
-        own.clone().map(|manifest| manifest.id.position).min().filter(|_| own.count() >= copies)
+        own.clone().map(Manifest::needed_from).min().filter(|_| own.count() >= copies)
     };
     // `None` sorts first.
     classes.into_iter().map(oldest).min().flatten()

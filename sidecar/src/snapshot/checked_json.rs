@@ -9,6 +9,8 @@ use super::error::Error;
 
 /// The version of the snapshot format, which covers these documents and the parts that they reference.
 const FORMAT: u32 = 1;
+/// The version of a manifest with `events`. A sidecar that ignored them would purge unsent events.
+pub(super) const EVENTS_FORMAT: u32 = 2;
 
 #[derive(Serialize, Deserialize)]
 struct Versioned<T> {
@@ -17,7 +19,11 @@ struct Versioned<T> {
 }
 
 pub(crate) fn encode<T: Serialize>(content: &T) -> Result<Bytes, Error> {
-    let json = serde_json::to_string(&Versioned { format: FORMAT, content }).map_err(Error::failed)?;
+    encode_as(FORMAT, content)
+}
+
+pub(super) fn encode_as<T: Serialize>(format: u32, content: &T) -> Result<Bytes, Error> {
+    let json = serde_json::to_string(&Versioned { format, content }).map_err(Error::failed)?;
     Ok(format!("{json}\n{:x}\n", Sha256::digest(&json)).into())
 }
 
@@ -29,7 +35,7 @@ pub(crate) fn decode<T: DeserializeOwned>(name: &str, bytes: &[u8]) -> Result<T,
     let unreadable = |error: serde_json::Error| Error::Failed(format!("cannot parse {name}: {error}"));
     let Versioned::<serde_json::Value> { format, content } =
         serde_json::from_str(json).map_err(unreadable)?;
-    if format != FORMAT {
+    if !(FORMAT..=EVENTS_FORMAT).contains(&format) {
         return Err(Error::Failed(format!("{name} has snapshot format {format}; upgrade this sidecar")));
     }
     serde_json::from_value(content).map_err(unreadable)
@@ -48,8 +54,8 @@ mod tests {
             flipped[at] ^= 1;
             assert_eq!(decode::<Vec<String>>("m", &flipped), Err(Error::Damaged("m".into())));
         }
-        let json = r#"{"format":2,"content":[]}"#;
+        let json = r#"{"format":3,"content":[]}"#;
         let newer = decode::<Vec<String>>("m", format!("{json}\n{:x}\n", Sha256::digest(json)).as_bytes());
-        assert_eq!(newer, Err(Error::Failed("m has snapshot format 2; upgrade this sidecar".into())));
+        assert_eq!(newer, Err(Error::Failed("m has snapshot format 3; upgrade this sidecar".into())));
     }
 }

@@ -21,7 +21,7 @@ pub fn manifest(bytes: &[u8]) -> Option<(impl Debug + PartialEq + use<>, Vec<u8>
     let lineage = Lineage { incarnation: manifest.id.log.clone(), ancestors: Vec::new() };
     black_box((manifest.name(), manifest.bytes(), manifest.respects(&manifest.skips, &lineage)));
     black_box(manifest.parts().filter_map(|part| lineage.position_of(&part.name)).max());
-    let encoded = checked_json::encode(&manifest).expect("encode the manifest");
+    let encoded = manifest.encode().expect("encode the manifest");
     Some((manifest, encoded.into()))
 }
 

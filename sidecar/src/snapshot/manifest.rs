@@ -8,12 +8,15 @@
 //!   _log/POSITION-LOG.entries-RANDOM.zst         a Raft group's entries up to that position
 //! ```
 
+use bytes::Bytes;
 use decree_wire::ancestor::{self, Ancestor};
-use decree_wire::document::skips::Skips;
+use decree_wire::document::skips::{Place, Skips};
 use decree_wire::position::{Incarnation, Position};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::checked_json;
+use super::error::Error;
 use super::part::Part;
 use crate::revisions::StoredRevisions;
 use crate::util::ambient::random_id;
@@ -47,6 +50,31 @@ pub(crate) struct Manifest {
     /// Set if the class has used handovers. Sidecars that predate it halt at the log's protocol level.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) revisions: Option<Box<StoredRevisions>>,
+    #[serde(default, skip_serializing_if = "LoggedEvents::is_empty")]
+    pub(crate) events: LoggedEvents,
+}
+
+/// Where the log has subscriptions' events that a replica cannot produce again from the snapshot.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct LoggedEvents {
+    /// The first entry that any subscription still had to send at the snapshot's position.
+    pub(crate) unsent_from: Option<Position>,
+    /// The events of the snapshot's commands lie at or before this entry. `None` if the class has no subscriptions.
+    pub(crate) appended_by: Option<Place>,
+}
+
+impl LoggedEvents {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Whether a recovery has cut the log before the last of them.
+    pub(super) fn are_lost(&self, lineage: &Lineage) -> bool {
+        self.appended_by.as_ref().is_some_and(|Place { log, position }| {
+            lineage.ancestors.iter().any(|epoch| epoch.incarnation == *log && epoch.fork < Some(*position))
+        })
+    }
 }
 
 /// Identifies a snapshot.
@@ -83,6 +111,28 @@ pub(crate) struct Segment {
 impl Manifest {
     pub(crate) fn name(&self) -> String {
         format!("{}{MANIFEST_SUFFIX}", self.id.stem())
+    }
+
+    pub(crate) fn encode(&self) -> Result<Bytes, Error> {
+        match self.events.is_empty() {
+            true => checked_json::encode(self),
+            false => checked_json::encode_as(checked_json::EVENTS_FORMAT, self),
+        }
+    }
+
+    /// The snapshot replaces the entries before this position.
+    pub(crate) fn needed_from(&self) -> Position {
+        self.events.unsent_from.unwrap_or(self.id.position)
+    }
+
+    /// The first entry that an agent reads after it has restored the snapshot.
+    pub(crate) fn first_read(&self) -> Position {
+        self.events.unsent_from.unwrap_or(self.id.position.next())
+    }
+
+    /// A log that continues the snapshot must reach this position.
+    pub(crate) fn needed_until(&self) -> Position {
+        self.events.appended_by.iter().map(|place| place.position).fold(self.id.position, Position::max)
     }
 
     pub(crate) fn parts(&self) -> impl Iterator<Item = &Part> {
@@ -197,9 +247,7 @@ pub(crate) fn take_mergeable<S>(
 }
 
 #[cfg(test)]
-pub(super) mod tests {
-    use decree_wire::document::skips::Place;
-
+pub(crate) mod tests {
     use super::*;
 
     pub(crate) fn lineage() -> Lineage {
@@ -214,6 +262,7 @@ pub(super) mod tests {
         let part = |kind| Part { name: id.part_name(kind), bytes: 1, sha256: String::new() };
         Manifest {
             revisions: None,
+            events: LoggedEvents::default(),
             time: 0,
             agent: "a".into(),
             skips: Skips::default(),

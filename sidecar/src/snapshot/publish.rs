@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering;
 
 use decree_wire::position::Position;
 
+use super::Snapshots;
 use super::build::{self, Base};
 use super::capture::Capture;
 use super::catalog::Catalog;
 use super::error::Error;
 use super::manifest::{Manifest, SnapshotId};
 use super::settings::Settings;
-use super::{Snapshots, checked_json};
 use crate::util::ambient::now_ms;
 
 #[cfg(test)]
@@ -52,7 +52,7 @@ impl Snapshots {
             store.upload(&part.name, &capture.staging.path(&part.name)).await?;
         }
         drop(capture);
-        store.write(&manifest.name(), checked_json::encode(&manifest)?).await?;
+        store.write(&manifest.name(), manifest.encode()?).await?;
         let after = self.refresh().await?;
         if !after.snapshots.contains(&manifest) && has_overtaken(&manifest.id, &before, &after) {
             return Ok(Published::Lost);

@@ -41,7 +41,7 @@ impl Snapshots {
     pub(crate) fn retained(&self, settings: &Settings, mut trusted: Vec<&Manifest>) -> Vec<Position> {
         // A snapshot on a member's volume is useless once that member has purged the entries after it.
         let start = self.log_start().filter(|_| !settings.has_bucket()).unwrap_or_default();
-        trusted.retain(|manifest| manifest.id.position.next() >= start);
+        trusted.retain(|manifest| manifest.first_read() >= start);
         settings.retention.map(|retention| retention.select(&trusted)).unwrap_or_default()
     }
 
@@ -49,7 +49,7 @@ impl Snapshots {
     /// an unknown time.
     pub(super) fn restorable_from(&self, settings: &Settings, catalog: &Catalog) -> Option<Option<i64>> {
         let start = self.log_start()?;
-        let oldest = catalog.trusted_of(&settings.class).find(|own| own.id.position.next() >= start);
+        let oldest = catalog.trusted_of(&settings.class).find(|own| own.first_read() >= start);
         match start {
             // An imported snapshot is the start of the history.
             Position(0) => {

@@ -53,7 +53,7 @@ impl Retention {
     pub(crate) fn bound(self, classes: &[String], trusted: &[&Manifest]) -> Position {
         let of_class = |class: &String| {
             let own: Vec<&Manifest> = trusted.iter().copied().filter(|own| own.id.class == *class).collect();
-            self.anchor(&own).map_or(Position(0), |_| own[0].id.position)
+            self.anchor(&own).map_or(Position(0), |_| own[0].needed_from())
         };
         classes.iter().map(of_class).min().unwrap_or_default()
     }

@@ -45,6 +45,10 @@ impl Snapshots {
         }
         let mut trim_before =
             catalog::trim_bound([&settings.class], trusted.iter().copied(), settings.copies());
+        // A member keeps the unsent events by itself, so they need not hide the oldest snapshot.
+        if settings.stores_log {
+            trim_before = trim_before.and(trusted.first().map(|oldest| oldest.id.position));
+        }
         // Retention keeps a topic's start only if it is still there. Nothing is reported until that is known.
         if let Some(retention) = settings.retention
             && !settings.stores_log
@@ -59,6 +63,13 @@ impl Snapshots {
             time: newest.time,
             trim_before,
         })
+    }
+
+    /// The class's oldest snapshot, if unsent events keep the reported `trim_before` below it.
+    pub(crate) fn oldest_after_backlog(&self) -> Option<Position> {
+        let (active, catalog) = (self.active()?, self.catalog()?);
+        let oldest = catalog.trusted_of(&active.settings.class).next()?;
+        (oldest.events.unsent_from? == self.newest()?.trim_before?).then_some(oldest.id.position)
     }
 
     /// Returns `None` if snapshots are off.

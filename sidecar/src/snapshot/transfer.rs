@@ -6,11 +6,11 @@ use bytes::Bytes;
 use decree_wire::position::Position;
 use tokio::sync::watch;
 
+use super::Snapshots;
 use super::catalog::Catalog;
 use super::error::Error;
 use super::manifest::{DAMAGED_SUFFIX, Manifest};
 use super::store::{self, Files, Store};
-use super::{Snapshots, checked_json};
 use crate::util::ambient;
 
 impl Snapshots {
@@ -33,7 +33,7 @@ impl Snapshots {
             store.upload(&part.name, &staging.path(&part.name)).await?;
             repaired(&part.name).await?;
         }
-        store.write(&manifest.name(), checked_json::encode(manifest)?).await?;
+        store.write(&manifest.name(), manifest.encode()?).await?;
         repaired(&manifest.name()).await?;
         self.prune(&*self.refresh().await?, &manifest.id.class).await
     }

@@ -48,6 +48,8 @@ pub(crate) struct Consumers {
     pub(crate) publishes: bool,
     /// The snapshot that the local replica needs to take its class over.
     pub(crate) awaited: Option<Position>,
+    /// The first entry that a subscription still has to send. Purges rely on the snapshots' record of it instead.
+    pub(crate) unsent_from: Option<Position>,
 }
 
 #[derive(Debug)]
@@ -69,7 +71,7 @@ impl Compaction {
         loop {
             self.snapshots.enabled().await;
             let settled = Box::pin(self.round(consumers())).await;
-            full_since = self.renew_snapshots_if_full(full_since, consumers().replica);
+            full_since = self.renew_snapshots_if_full(full_since, consumers());
             sleep(RETRY_INTERVAL).await;
             let delay = backoff.next().filter(|_| !settled).unwrap_or(IDLE_INTERVAL);
             tokio::select! {
@@ -81,17 +83,20 @@ impl Compaction {
         }
     }
 
-    /// Replaces each kept snapshot once while the disk is full. The log reaches back to the oldest of them, and no
-    /// command can arrive to make another one due. Returns the position since which the disk has been full.
-    fn renew_snapshots_if_full(&self, since: Option<Position>, replica: Position) -> Option<Position> {
+    /// Replaces each kept snapshot while the disk is full: once, and again as a backlog of events is sent. The log reaches
+    /// back to the oldest of them, and no command can arrive to make another one due. Returns the position since which
+    /// the disk has been full.
+    fn renew_snapshots_if_full(&self, since: Option<Position>, consumers: Consumers) -> Option<Position> {
         if self.log.node.room.for_proposals().is_ok() {
             return None;
         }
         let (settings, catalog) = (self.snapshots.settings()?, self.snapshots.catalog()?);
-        let stored = || catalog.of(&settings.class).map(|manifest| manifest.id.position);
-        let next = stored().max().unwrap_or_default().next();
-        let since = since.unwrap_or(next.max(replica));
-        if stored().filter(|position| *position >= since).count() < settings.configured.keep as usize {
+        let stored = || catalog.of(&settings.class);
+        let next = stored().map(|manifest| manifest.id.position).max().unwrap_or_default().next();
+        let since = since.unwrap_or(next.max(consumers.replica));
+        let renewed =
+            stored().filter(|own| own.id.position >= since && !keeps_sent_events(own, consumers.unsent_from));
+        if renewed.count() < settings.configured.keep as usize {
             self.snapshots.want(next);
         }
         Some(since)
@@ -340,5 +345,28 @@ impl Compaction {
             .iter()
             .filter(|(_, (_, inventory))| own.iter().all(|own| covers(inventory, &own.id.class)));
         (!own.is_empty()).then(|| complete.map(|(id, _)| *id).collect())
+    }
+}
+
+/// Whether over half of the entries that a snapshot keeps for unsent events are no longer needed. Renewing it sooner would
+/// take one snapshot after another for as long as a slow endpoint catches up.
+fn keeps_sent_events(manifest: &Manifest, unsent_from: Option<Position>) -> bool {
+    let middle = manifest.events.unsent_from.map(|first| Position(first.0.midpoint(manifest.id.position.0)));
+    middle.is_some_and(|middle| unsent_from.is_none_or(|now| now > middle))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::snapshot::manifest::tests::manifest;
+
+    #[test]
+    fn a_full_disk_renews_a_snapshot_once_half_of_its_backlog_is_sent() {
+        let mut stored = manifest("a", 100);
+        assert!(!keeps_sent_events(&stored, None));
+        stored.events.unsent_from = Some(Position(20));
+        let renews =
+            [Some(20), Some(60), Some(61), None].map(|now| keeps_sent_events(&stored, now.map(Position)));
+        assert_eq!(renews, [false, false, true, true]);
     }
 }

@@ -16,7 +16,7 @@ use crate::backup::format::header::{Content, Header};
 use crate::replica::Values;
 use crate::snapshot::Snapshots;
 use crate::snapshot::error::Error as SnapshotError;
-use crate::snapshot::manifest::{AppState, Lineage, Manifest, SnapshotId};
+use crate::snapshot::manifest::{AppState, Lineage, LoggedEvents, Manifest, SnapshotId};
 use crate::snapshot::part::{Part, PartReader, PartWriter};
 use crate::snapshot::staging::Staging;
 use crate::snapshot::store::Files;
@@ -95,6 +95,7 @@ fn adapt_all(
         if adapter.own.classes.contains_key(&id.class) {
             let mut values = Values::read(PartReader::open(staging, &original.values)?)?;
             adapter.settings(&mut values.settings);
+            values.subscriptions.rename_classes(|class| adapter.class(class));
             let values = write_values(&values, staging)?;
             manifests
                 .push(rename(Manifest { id, values, skips: Skips::default(), ..original.clone() }, staging)?);
@@ -109,6 +110,7 @@ fn adapt_all(
         let state = state.take_if(|_| seeded.as_ref().is_none_or(|seeded| seeded == class));
         let manifest = Manifest {
             revisions: None,
+            events: LoggedEvents::default(),
             id: id(class.clone(), Position(0)),
             time: header.created,
             agent: String::new(),

@@ -125,6 +125,7 @@ impl Engine {
             values: values.finish().unwrap(),
             outcomes: PartWriter::create(&staging, id.part_name("outcomes")).unwrap().finish().unwrap(),
             window: Vec::new(),
+            events: Default::default(),
             state: AppState::Commands { segments: Vec::new() },
             revisions: Some(Box::new(StoredRevisions {
                 format: Format::V1,

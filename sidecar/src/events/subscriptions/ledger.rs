@@ -66,6 +66,17 @@ impl Ledger {
         self.0.iter()
     }
 
+    /// The first entry that any subscription still has to send.
+    pub(crate) fn unsent_from(&self) -> Option<Position> {
+        self.0.values().filter_map(|active| active.unsent_from).min()
+    }
+
+    pub(crate) fn rename_classes(&mut self, rename: impl Fn(&str) -> String) {
+        for active in Arc::make_mut(&mut self.0).values_mut() {
+            (active.source, active.class) = (rename(&active.source), active.class.as_deref().map(&rename));
+        }
+    }
+
     /// Takes the log's next entry. Returns `None` if it changes nothing.
     pub(crate) fn observe(&mut self, entry: &Entry) -> Option<Change> {
         if let Body::Control(Control::Settings(settings)) = &entry.body {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use decree_wire::attributes::name;
 use decree_wire::command::Command;
+use decree_wire::document::skips::Place;
 use decree_wire::entry::Entry;
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::subscription::{Subscription, SubscriptionReport};
@@ -106,6 +107,11 @@ impl State {
             active.cursor.cause > position
                 || self.pending.next > position && self.pending.is_drained(name, active.cursor)
         })
+    }
+
+    /// The last entry that the ledger includes.
+    pub(crate) fn last_read(&self) -> Option<Place> {
+        Some(Place { log: self.log.clone()?, position: Position(self.next.0.checked_sub(1)?) })
     }
 
     pub(crate) fn wants_rebuild(&self) -> bool {

@@ -2,7 +2,10 @@
 
 use std::path::PathBuf;
 
+use decree_wire::ancestor::Ancestor;
+use decree_wire::document::skips::Place;
 use decree_wire::position::EngineName;
+use decree_wire::position::Incarnation;
 use tempfile::TempDir;
 
 use super::*;
@@ -10,7 +13,9 @@ use crate::log::Log;
 use crate::log::memory::MemoryLog;
 use crate::log::note::{Content, Note};
 use crate::snapshot::capture::{CapturedState, Export, RecordVisitor, Visitor};
+use crate::snapshot::catalog::trim_bound;
 use crate::snapshot::command::StoredCommand;
+use crate::snapshot::manifest::{Lineage, LoggedEvents, archive_part_name};
 use crate::snapshot::part::PartWriter;
 use crate::snapshot::retention::Retention;
 use crate::snapshot::vote::Vote;
@@ -22,6 +27,7 @@ struct Replica {
     /// The files that another agent deletes during the build.
     pruned: Vec<PathBuf>,
     fails: bool,
+    events: LoggedEvents,
 }
 
 impl Export for Replica {
@@ -35,6 +41,10 @@ impl Export for Replica {
 
     fn has_unemitted_events(&self) -> bool {
         false
+    }
+
+    fn logged_events(&self) -> LoggedEvents {
+        self.events.clone()
     }
 
     fn floor(&self) -> Position {
@@ -115,7 +125,10 @@ async fn a_round_is_lost_if_its_base_is_pruned_whether_or_not_the_build_notices(
         let base = agent.snapshots.catalog().unwrap().snapshots[0].clone();
         let names = base.parts().map(|part| part.name.clone()).chain([base.name()]);
         let pruned = names.map(|name| agent.folder.path().join("snapshots").join(name)).collect();
-        assert_eq!(agent.publish(Replica { last: 120, pruned, fails }, 0).await, Ok(Published::Lost));
+        assert_eq!(
+            agent.publish(Replica { last: 120, pruned, fails, ..Replica::default() }, 0).await,
+            Ok(Published::Lost)
+        );
         assert_eq!(agent.stored(), [110]);
     }
 }
@@ -131,4 +144,46 @@ async fn a_failed_build_is_a_lost_round_only_after_a_later_snapshot_or_a_trim() 
     agent.log.trim(Position(1)).await.unwrap();
     assert_eq!(agent.publish(failing(30), 0).await, Ok(Published::Lost));
     assert_eq!(agent.publish(failing(30), 1).await, failure, "the next round starts after the trim");
+}
+
+#[tokio::test]
+async fn unsent_events_bound_every_trim_and_do_not_hide_the_oldest_snapshot() {
+    let (agent, unsent_from) = (Agent::with_snapshots(&[]).await, Some(Position(4)));
+    for last in [10, 20] {
+        let events = LoggedEvents { unsent_from, appended_by: None };
+        agent.publish(Replica { last, events, ..Replica::default() }, 0).await.unwrap();
+    }
+    let (snapshots, classes) = (&agent.snapshots, ["a".to_owned()]);
+    let catalog = snapshots.catalog().unwrap();
+    assert!(catalog.snapshots[0].encode().unwrap().starts_with(br#"{"format":2,"#));
+    assert_eq!([1, 2].map(|copies| trim_bound(&classes, catalog.snapshots.iter(), copies)), [unsent_from; 2]);
+    assert_eq!(Retention::from_millis(0).bound(&classes, &catalog.trusted()), Position(4));
+
+    snapshots.set_log_start(Position(1));
+    let reported = || (snapshots.newest().unwrap().trim_before, snapshots.oldest_after_backlog());
+    assert_eq!(reported(), (unsent_from, Some(Position(10))));
+    snapshots.configure(Some(Settings { stores_log: true, ..snapshots.settings().unwrap() }));
+    snapshots.refresh().await.unwrap();
+    assert_eq!(reported(), (Some(Position(10)), None));
+}
+
+#[tokio::test]
+async fn a_recovery_that_loses_a_snapshots_events_falls_back_to_the_one_before() {
+    let agent = Agent::with_snapshots(&[10]).await;
+    let log = agent.log.incarnation().await.unwrap();
+    let events = LoggedEvents {
+        unsent_from: None,
+        appended_by: Some(Place { log: log.clone(), position: Position(25) }),
+    };
+    agent.publish(Replica { last: 20, events, ..Replica::default() }, 0).await.unwrap();
+    for (end, usable) in [(Position(24), 10), (Position(25), 20)] {
+        let mut archived = Catalog::clone(&agent.snapshots.catalog().unwrap());
+        archived.files.insert(archive_part_name(&log, end), 1);
+        assert_eq!(archived.garbage("a", 1, &[], false).is_empty(), usable == 10);
+
+        let ancestors = vec![Ancestor { incarnation: log.clone(), base: Position(0), fork: Some(end) }];
+        let lineage = Lineage { incarnation: Incarnation("next".into()), ancestors };
+        let recovered = Catalog::load(&*agent.snapshots.store().unwrap(), lineage).await.unwrap();
+        assert_eq!(recovered.trusted().last().unwrap().id.position, Position(usable));
+    }
 }

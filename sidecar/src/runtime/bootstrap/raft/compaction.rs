@@ -22,9 +22,11 @@ pub(super) async fn run(
 ) {
     let snapshots = agent.features().snapshots.clone();
     let compaction = Compaction { log: log.clone(), snapshots: snapshots.clone(), client };
+    let unsent_from = || agent.features().events.subscriptions().state().ledger.unsent_from();
     let consumers = || Consumers {
         replica: needed_from(&agent),
         awaited: agent.features().rollout.with_view(awaited_snapshot).flatten(),
+        unsent_from: unsent_from(),
         publishes: agent
             .document()
             .is_some_and(|config| config.group.iter().any(|group| group.publish.is_some())),
