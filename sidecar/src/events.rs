@@ -27,6 +27,8 @@ pub(crate) mod cloud_event;
 mod cursor;
 #[cfg(feature = "kafka")]
 pub(crate) mod emitter;
+#[cfg(test)]
+pub(crate) mod fixtures;
 mod invalid_attributes;
 pub(crate) mod outbox;
 pub(crate) mod records;

@@ -59,7 +59,8 @@ impl Export {
                 "position {until} does not exist yet; the log's next position is {head}"
             )));
         }
-        let Base { snapshots, settings, start } = Base::choose(&source, &request, &lineage, head).await?;
+        let Base { snapshots, settings, subscriptions, start } =
+            Base::choose(&source, &request, &lineage, head).await?;
         let first_position = Position(head.0.saturating_add(MARGIN).next_multiple_of(ROUNDING));
         let history = History {
             engine: source.engine.clone(),
@@ -78,7 +79,9 @@ impl Export {
             )),
             Some(_) | None => None,
         };
-        let selection = Selection::open(source, &header, (start, &settings), (request.until, head)).await?;
+        let selection =
+            Selection::open(source, &header, (start, &settings, subscriptions), (request.until, head))
+                .await?;
         Ok(Self { header, selection, may_cross_handovers: request.since.is_some(), staged })
     }
 

@@ -10,10 +10,12 @@ use decree_wire::position::Position;
 use decree_wire::settings::Settings;
 use tokio::time::timeout;
 
+use super::reader::ExportReader;
 use super::request::{Point, Request, is_within};
 use super::source::Source;
 use crate::backup::error::Error;
 use crate::backup::format::header::Trailer;
+use crate::events::subscriptions::ledger::Ledger;
 use crate::log::{self, Log};
 use crate::replica::Values;
 use crate::snapshot::catalog::Catalog;
@@ -32,6 +34,7 @@ pub(super) struct Base {
     pub(super) snapshots: Vec<Manifest>,
     /// The settings at the start.
     pub(super) settings: Settings,
+    pub(super) subscriptions: Ledger,
     /// The export's end if no entry follows.
     pub(super) start: Trailer,
 }
@@ -58,7 +61,7 @@ impl Base {
         }
         let earliest = Self::of_snapshots(source, trusted.iter(), [None, None]).await?;
         let earliest =
-            earliest.and_then(|base| base.snapshots.iter().map(|own| (own.id.position, own.time)).max());
+            earliest.and_then(|base| base.snapshots.iter().map(|own| (own.needed_until(), own.time)).max());
         Err(Error::Refused(match earliest {
             Some((position, time)) => format!(
                 "the history was trimmed, and the earliest point that can be exported is position {position} at {}; \
@@ -73,7 +76,7 @@ impl Base {
     async fn of_snapshots<'a>(
         source: &Source,
         candidates: impl Iterator<Item = &'a Manifest>,
-        limits: [Option<Point>; 2],
+        limits @ [until, _]: [Option<Point>; 2],
     ) -> Result<Option<Self>, Error> {
         let mut chosen = BTreeMap::new();
         for manifest in candidates {
@@ -85,7 +88,8 @@ impl Base {
                 && fits(if manifest.revisions.is_some() { i64::MIN } else { manifest.time })
                 && let Some(values) =
                     read_values(source, manifest).await?.filter(|values| fits(values.log_time))
-                && is_readable(&*source.log, position.next()).await?
+                && is_readable(&*source.log, manifest.first_read()).await?
+                && includes_events(&*source.log, manifest, until).await?
             {
                 chosen.insert(class, (manifest, values));
             }
@@ -93,10 +97,11 @@ impl Base {
         let Some((first, values)) = chosen.values().min_by_key(|(manifest, _)| manifest.id.position) else {
             return Ok(None);
         };
-        let Values { log_time, settings, .. } = values;
+        let Values { log_time, settings, subscriptions, .. } = values;
         Ok(settings.classes.keys().all(|class| chosen.contains_key(class)).then(|| Self {
             snapshots: chosen.values().map(|(manifest, _)| (*manifest).clone()).collect(),
             settings: settings.clone(),
+            subscriptions: subscriptions.clone(),
             start: Trailer {
                 last: first.id.position,
                 time: *log_time,
@@ -126,7 +131,12 @@ impl Base {
                 format_time(time)
             )));
         }
-        Ok(Self { snapshots: Vec::new(), settings, start: Trailer::default() })
+        Ok(Self {
+            snapshots: Vec::new(),
+            settings,
+            subscriptions: Ledger::default(),
+            start: Trailer::default(),
+        })
     }
 }
 
@@ -142,7 +152,7 @@ async fn trusted_snapshots(
     let trusted = catalog
         .snapshots
         .iter()
-        .filter(|manifest| manifest.id.position < head && catalog.is_trusted(manifest));
+        .filter(|manifest| manifest.needed_until() < head && catalog.is_trusted(manifest));
     Ok(trusted.cloned().collect())
 }
 
@@ -155,6 +165,21 @@ async fn read_values(source: &Source, manifest: &Manifest) -> Result<Option<Valu
         Err(SnapshotError::Missing(_) | SnapshotError::Damaged(_)) => Ok(None),
         Err(error) => Err(error.into()),
     }
+}
+
+/// Whether an export up to `until` has the events of a snapshot's commands. Otherwise a restore must replay those commands.
+async fn includes_events(log: &dyn Log, manifest: &Manifest, until: Option<Point>) -> Result<bool, Error> {
+    let last = manifest.needed_until();
+    if until.is_none() || last == manifest.id.position {
+        return Ok(true);
+    }
+    let mut reader = ExportReader::open(log, last).await?;
+    while reader.next <= last {
+        if let Some(stored) = reader.read(last.next()).await?.first() {
+            return Ok(is_within(until, last, stored.entry.log_time));
+        }
+    }
+    Ok(false)
 }
 
 /// Only a read reveals whether a position was trimmed.

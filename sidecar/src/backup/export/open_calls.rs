@@ -83,6 +83,8 @@ pub(super) struct OpenCalls {
     recording: Vec<String>,
     /// Whether any of them has `concurrency`.
     pub(super) has_keys: bool,
+    /// Whether the current command is void, unless it is an event.
+    voids_commands: bool,
     classes: BTreeMap<String, ClassProgress>,
     sample: Option<Sample>,
     /// When the export began. No selected command is newer, whatever the log's clock says.
@@ -107,6 +109,7 @@ impl OpenCalls {
             reader: None,
             recording: Vec::new(),
             has_keys: false,
+            voids_commands: false,
             classes: classes.collect(),
             sample: None,
             started: header.created,
@@ -119,8 +122,11 @@ impl OpenCalls {
 
     /// Applies `settings` to the commands that follow.
     pub(super) fn adopt(&mut self, settings: &Settings) {
-        let classes = settings.classes.iter().filter(|_| !settings.is_read_only());
-        let recording = classes.filter(|(_, class)| !class.extensions.recorded.is_empty());
+        self.voids_commands = settings.is_read_only();
+        if self.reader.is_none() {
+            self.is_read_only = self.voids_commands;
+        }
+        let recording = settings.classes.iter().filter(|(_, class)| !class.extensions.recorded.is_empty());
         self.has_keys = recording.clone().any(|(_, class)| class.extensions.concurrency.is_some());
         self.recording = recording.map(|(name, _)| name.clone()).collect();
     }
@@ -130,14 +136,25 @@ impl OpenCalls {
         self.reader.as_ref().map(|reader| reader.next).unwrap_or_default()
     }
 
-    /// Returns [`Calls::Open`] only if waiting longer is not possible. Positions must increase.
-    pub(super) async fn wait(&mut self, command: Position, log_time: i64) -> Result<Calls, Error> {
+    /// Returns [`Calls::Open`] only if waiting longer is not possible. Positions must increase. `receiver` is set if
+    /// the command is an event for that class.
+    pub(super) async fn wait(
+        &mut self,
+        command: Position,
+        log_time: i64,
+        receiver: Option<&String>,
+    ) -> Result<Calls, Error> {
         loop {
             if self.overflowed.is_some_and(|first| first <= command) {
                 return Ok(Calls::Open);
             }
             let reached = self.sample.filter(|sample| self.end() >= sample.head);
-            let states = self.recording.iter().map(|class| self.state(class, (command, log_time), reached));
+            let receives = |class: &&String| receiver.map_or(!self.voids_commands, |own| own == *class);
+            let states = self
+                .recording
+                .iter()
+                .filter(receives)
+                .map(|class| self.state(class, (command, log_time), reached));
             let calls = states.max().unwrap_or(Calls::Closed);
             if calls != Calls::Open || reached.is_some_and(|sample| sample.is_final) {
                 return Ok(calls);

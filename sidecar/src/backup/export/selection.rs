@@ -21,6 +21,7 @@ use super::source::Source;
 use crate::backup::error::Error;
 use crate::backup::format::header::{Header, Trailer};
 use crate::backup::format::revisions::RevisionTracker;
+use crate::events::subscriptions::ledger::Ledger;
 use crate::log::note::{CallNote, Content, Note};
 use crate::log::{NewEntry, StoredEntry};
 
@@ -37,8 +38,10 @@ pub(super) struct Selection {
     revisions: RevisionTracker,
     /// The classes in the last selected settings.
     classes: Vec<String>,
-    /// The position of the export's newest snapshot, before which it cannot end.
-    newest_snapshot: Option<Position>,
+    subscriptions: Ledger,
+    /// See [`Header::start`] and [`Header::earliest_end`].
+    start: Position,
+    earliest_end: Option<Position>,
     until: Option<Point>,
     /// From the log's head at the start of the export to the first position of a new engine.
     margin: Range<Position>,
@@ -48,6 +51,8 @@ pub(super) struct Selection {
     is_past_end: bool,
     trailer: Trailer,
     last_command: Option<Position>,
+    /// For each class, the last event that became its command.
+    last_events: BTreeMap<String, Position>,
     /// For each class, the end of its last history record.
     recorded: BTreeMap<String, Option<Position>>,
     /// The log time at which all selected commands had their records.
@@ -55,14 +60,14 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    /// `start` and `settings` are those at the header's start, and `head` is the log's.
+    /// `start`, `settings` and `subscriptions` are those at the header's start, and `head` is the log's.
     pub(super) async fn open(
         source: Source,
         header: &Header,
-        (start, settings): (Trailer, &Settings),
+        (start, settings, subscriptions): (Trailer, &Settings, Ledger),
         (until, head): (Option<Point>, Position),
     ) -> Result<Self, Error> {
-        let reader = ExportReader::open(&*source.log, header.start()).await?;
+        let reader = ExportReader::open(&*source.log, header.backlog_start()).await?;
         let mut selection = Self {
             reader,
             ready: VecDeque::new(),
@@ -70,13 +75,16 @@ impl Selection {
             open_calls: OpenCalls::new(source, header),
             revisions: RevisionTracker::at_start(header),
             classes: Vec::new(),
-            newest_snapshot: header.snapshots().iter().map(|manifest| manifest.id.position).max(),
+            subscriptions,
+            start: header.start(),
+            earliest_end: header.earliest_end(),
             until,
             margin: head..header.first_position,
             reached_head: None,
             is_past_end: false,
             trailer: start,
             last_command: None,
+            last_events: BTreeMap::new(),
             recorded: BTreeMap::new(),
             recorded_at: None,
         };
@@ -104,8 +112,7 @@ impl Selection {
     /// The next entry of the export. After the last one, it keeps returning `None`.
     pub(super) async fn next(&mut self) -> Result<Option<StoredEntry>, Error> {
         loop {
-            let Some(&StoredEntry { entry: Entry { position, log_time, ref body }, .. }) = self.ready.front()
-            else {
+            let Some(StoredEntry { entry, .. }) = self.ready.front() else {
                 if self.is_at_end() {
                     return Ok(None);
                 }
@@ -113,15 +120,19 @@ impl Selection {
                 self.ready.extend(entries);
                 continue;
             };
+            let (position, log_time) = (entry.position, entry.log_time);
+            let is_record = matches!(&entry.body, Body::Command(record) if record.is_subscription_record());
+            if position < self.start {
+                match self.ready.pop_front().filter(|_| is_record) {
+                    None => continue,
+                    record => return Ok(record),
+                }
+            }
             self.is_past_end |= position >= self.margin.start || !is_within(self.until, position, log_time);
-            if !self.is_past_end && matches!(body, Body::Command(_)) {
-                match self.open_calls.wait(position, log_time).await? {
-                    Calls::Closed => {}
-                    Calls::Abandoned => _ = self.trailer.unfinished.get_or_insert(position),
-                    Calls::Open if self.open_calls.has_keys && !self.open_calls.is_read_only => {
-                        self.trailer.unfinished.get_or_insert(position);
-                    }
-                    Calls::Open => self.end_before(position)?,
+            if !self.is_past_end {
+                let receiver = self.subscriptions.observe(entry).and_then(|change| Some(change.delivery?.0));
+                if receiver.is_some() || !is_record && matches!(entry.body, Body::Command(_)) {
+                    self.add_command((position, log_time), receiver).await?;
                 }
             }
             if self.is_past_end && self.is_recorded() {
@@ -138,9 +149,32 @@ impl Selection {
         }
     }
 
+    /// Waits for a command's recorded calls, and counts it unless the export must end before it. `receiver` is set if it is
+    /// an event for that class.
+    async fn add_command(
+        &mut self,
+        (position, log_time): (Position, i64),
+        receiver: Option<String>,
+    ) -> Result<(), Error> {
+        match self.open_calls.wait(position, log_time, receiver.as_ref()).await? {
+            Calls::Closed => {}
+            Calls::Abandoned => _ = self.trailer.unfinished.get_or_insert(position),
+            Calls::Open if self.open_calls.has_keys && !self.open_calls.is_read_only => {
+                self.trailer.unfinished.get_or_insert(position);
+            }
+            Calls::Open => return self.end_before(position),
+        }
+        self.trailer.commands += 1;
+        match receiver {
+            Some(class) => _ = self.last_events.insert(class, position),
+            None => self.last_command = Some(position),
+        }
+        Ok(())
+    }
+
     /// Fails for a read-only engine, because a migration would lose the commands that only waited for the commit.
     fn end_before(&mut self, command: Position) -> Result<(), Error> {
-        if self.open_calls.is_read_only || self.newest_snapshot >= Some(command) {
+        if self.open_calls.is_read_only || self.earliest_end >= Some(command) {
             return Err(Error::Unavailable(format!(
                 "the command at position {command} may still make recorded calls; export again once it is finished, or \
                  pass --until {}",
@@ -178,20 +212,17 @@ impl Selection {
             return Some(stored);
         }
         (self.trailer.last, self.trailer.time) = (*position, self.trailer.time.max(*log_time));
-        match body {
-            Body::Command(_) => {
-                self.trailer.commands += 1;
-                self.last_command = Some(*position);
-            }
-            Body::Control(Control::Settings(settings)) => self.adopt(settings),
-            Body::Control(_) | Body::Void(_) => {}
+        if let Body::Control(Control::Settings(settings)) = body {
+            self.adopt(settings);
         }
         Some(stored)
     }
 
     /// Whether every class has finished every selected command. No further call is then recorded for them.
     fn is_recorded(&self) -> bool {
-        self.recorded.values().all(|recorded| *recorded >= self.last_command)
+        self.recorded
+            .iter()
+            .all(|(class, recorded)| *recorded >= self.last_command.max(self.last_events.get(class).copied()))
     }
 
     fn is_at_end(&mut self) -> bool {
@@ -224,6 +255,7 @@ fn limit_to(mut note: Note, last: Position) -> Option<Note> {
             record.digest.is_some() || !record.statuses.is_empty() || !record.corrections.is_empty()
         }
         Content::Behind {}
+        | Content::Ballot(_)
         | Content::KeepsUp(_)
         | Content::SnapshotRejected { .. }
         | Content::Handover(_) => false,

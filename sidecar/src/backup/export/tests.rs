@@ -16,6 +16,7 @@ use super::Export;
 use super::request::{Point, Request};
 use super::source::{Agents, OwnReplica, Source};
 use crate::backup::error::Error;
+use crate::events::fixtures::event_record;
 use crate::log::memory::MemoryLog;
 use crate::log::note::{Content, Note};
 use crate::log::{Log, NewEntry};
@@ -232,4 +233,23 @@ async fn an_export_includes_a_command_that_finished_early_while_an_earlier_one_i
     };
     let (exported, ()) = tokio::join!(engine.export(None), work);
     assert_eq!(exported, Ok(Exported { commands: 2, responses: 2, unfinished: None }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_export_counts_an_event_once_and_waits_for_its_calls_even_in_a_read_only_log() {
+    let (engine, mut subscribed) = (Engine::new(&["a", "b"]).await, settings(&["a", "b"], true));
+    subscribed.level = Some(decree_wire::PROTOCOL_LEVEL);
+    subscribed.classes.get_mut("a").unwrap().extensions.subscriptions =
+        serde_json::from_value(json!({"learn": {"class": "b"}, "pay": {}})).unwrap();
+    let since = engine.log.head().await.unwrap();
+    engine.configure(subscribed).await;
+    for name in ["learn", "learn", "pay"] {
+        engine.log.append(&event_record(name, (since, 0), since)).await.unwrap();
+    }
+    let work = async {
+        engine.call("b", since.next(), 8).await;
+        engine.record("b", since.next()).await;
+    };
+    let (exported, ()) = tokio::join!(engine.export(None), work);
+    assert_eq!(exported, Ok(Exported { commands: 1, responses: 1, unfinished: None }));
 }

@@ -117,6 +117,16 @@ impl Header {
         }
     }
 
+    /// From here to the start, the export has only the subscriptions' records, because some of their events are unsent.
+    pub(crate) fn backlog_start(&self) -> Position {
+        self.snapshots().iter().map(Manifest::first_read).fold(self.start(), Position::min)
+    }
+
+    /// The position before which the export cannot end, if it has snapshots.
+    pub(crate) fn earliest_end(&self) -> Option<Position> {
+        self.snapshots().iter().map(Manifest::needed_until).max()
+    }
+
     /// The parts, in the order of the file.
     pub(crate) fn parts(&self) -> Vec<(&Part, PartKind)> {
         let mut parts = Vec::new();

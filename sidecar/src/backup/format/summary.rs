@@ -32,7 +32,7 @@ pub struct Summary {
     /// The revisions of each class that has used handovers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub revisions: BTreeMap<String, ClassRevisions>,
-    /// The number of commands among the entries, including duplicates.
+    /// The number of commands among the entries, including duplicates and the events that a class receives.
     pub commands: u64,
     /// The position up to which the history was exported.
     pub last: Position,

@@ -63,7 +63,7 @@ pub(crate) fn verify_rest(
         Sections { frames, forward, data: Bytes::new(), boundary: None, failure: None, hash: Sha256::new() };
     let mut entries = EntryCheck {
         header,
-        next: header.start(),
+        next: header.backlog_start(),
         has_settings: false,
         last_effect: None,
         classes: Classes::at_start(header),
@@ -234,7 +234,9 @@ impl EntryCheck<'_> {
         let (mut records, mut record, mut first) = (decompress(from)?, Vec::new(), Some(first));
         while copy_record(&mut records, &mut record)? {
             let entry = entry::decode(std::mem::take(&mut record).into()).map_err(io::Error::other)?.entry;
-            let is_in_order = (self.next..self.header.first_position).contains(&entry.position);
+            let is_record = matches!(&entry.body, Body::Command(record) if record.is_subscription_record());
+            let is_in_order = (self.next..self.header.first_position).contains(&entry.position)
+                && (is_record || entry.position >= self.header.start());
             if !is_in_order || first.take().is_some_and(|first| first != entry.position) {
                 return Err(io::Error::other(format!(
                     "the entry at position {} is out of order",
@@ -255,7 +257,7 @@ impl EntryCheck<'_> {
 
     fn finish(&self, Trailer { last, .. }: Trailer) -> Result<(), &'static str> {
         let snapshots = self.header.snapshots();
-        let needed = snapshots.iter().map(|manifest| manifest.id.position).chain(self.last_effect).max();
+        let needed = self.header.earliest_end().max(self.last_effect);
         if Some(last) < needed || last >= self.header.first_position {
             return Err("its end is out of range");
         }

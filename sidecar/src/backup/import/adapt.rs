@@ -48,6 +48,10 @@ impl Adapter {
         (settings.engine, settings.cluster) = (self.own.engine.clone(), self.own.cluster.clone());
         let classes = std::mem::take(&mut settings.classes);
         settings.classes = classes.into_iter().map(|(name, class)| (self.class(&name), class)).collect();
+        for own in settings.classes.values_mut().flat_map(|class| class.extensions.subscriptions.values_mut())
+        {
+            own.class = own.class.as_deref().map(|class| self.class(class));
+        }
         settings.set_origin(self.origin.clone());
     }
 
@@ -68,7 +72,8 @@ impl Adapter {
     /// The entry at position 0 of a seed that was created at `log_time`, and the settings in it.
     pub(super) fn seed_settings(&self, log_time: i64) -> (StoredEntry, Settings) {
         let mut settings = self.own.clone();
-        // Schedules start with the engine, and the seed's requests must not be void.
+        // Schedules and subscriptions start with the engine, and the seed's requests must not be void.
+        settings.classes.values_mut().for_each(|class| class.extensions.subscriptions.clear());
         settings
             .change_engine_settings(|engine| (engine.schedules, engine.read_only) = (BTreeMap::new(), false));
         self.settings(&mut settings);

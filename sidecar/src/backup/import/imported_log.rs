@@ -33,7 +33,7 @@ impl Log for ImportedLog {
         match self.0.need() {
             State::Unneeded | State::Scanning(_) => Err(self.0.pending()),
             State::Trimmed => Err(Error::Trimmed { asked: from, earliest: log.earliest().await? }),
-            State::Complete(content) if from < content.header.start() => {
+            State::Complete(content) if from < content.header.backlog_start() => {
                 Err(Error::Trimmed { asked: from, earliest: content.header.start() })
             }
             State::Complete(content) => {

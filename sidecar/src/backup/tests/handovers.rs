@@ -1,64 +1,13 @@
 //! Tests of exports and imports of a class that has changed its revision.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use decree_wire::command::Command;
-use decree_wire::control::Control;
 use decree_wire::position::Position;
-use decree_wire::settings::{ClassSettings, Dedup, Settings};
-use futures::{StreamExt, stream};
-use serde_json::json;
-use tempfile::TempDir;
-use tokio::time::{sleep, timeout};
 
-use crate::backup::error::{Error, blocking};
-use crate::backup::export::Export;
-use crate::backup::export::request::{Point, Request};
-use crate::backup::export::source::{Agents, Source};
+use super::engine::{BEFORE_STORED, Engine, at};
+use crate::backup::export::request::Point;
 use crate::backup::format::verify::verify;
-use crate::backup::import::{self, Import, Target};
-use crate::log::memory::MemoryLog;
 use crate::log::note::{self, Content, HandoverNote, Note};
-use crate::log::{Log, NewEntry, StoredEntry};
-use crate::replica::Values;
-use crate::revisions::{Format, Revisions, StoredRevisions};
-use crate::snapshot::manifest::{AppState, Manifest, SnapshotId};
-use crate::snapshot::part::PartWriter;
-use crate::snapshot::staging::StagingArea;
-use crate::snapshot::{Snapshots, checked_json};
-
-/// Later than every entry, but earlier than the time at which any snapshot is stored.
-const BEFORE_STORED: i64 = 1 << 45;
-
-/// An engine with one class, whose agents the test plays.
-struct Engine {
-    class: &'static str,
-    settings: Settings,
-    log: Arc<dyn Log>,
-    snapshots: Snapshots,
-    revisions: Revisions,
-    area: StagingArea,
-    _folder: TempDir,
-}
 
 impl Engine {
-    async fn new(class: &'static str) -> Self {
-        let (name, level) = (json!({"namespace": "n", "name": class}), decree_wire::PROTOCOL_LEVEL);
-        let settings =
-            json!({"engine": name, "cluster": "c", "level": level, "dedup": Dedup::default(), "classes": {}});
-        let (settings, folder) =
-            (serde_json::from_value::<Settings>(settings).unwrap(), TempDir::new().unwrap());
-        let area = StagingArea::new(folder.path(), None);
-        let snapshots = Snapshots::temporary(settings.engine.clone(), &folder.path().join("store"), &area);
-        let log: Arc<dyn Log> = Arc::new(MemoryLog::new());
-        snapshots.attach(Arc::clone(&log));
-        let mut engine =
-            Self { class, settings, log, snapshots, revisions: Revisions::default(), area, _folder: folder };
-        engine.set_handover(true).await;
-        engine
-    }
-
     /// Revision `v1` is active from position 1. Commands are at 2, 3 and 5, and a handover to `v2` begins at 4.
     async fn handing_over(voters: usize) -> Self {
         let mut engine = Self::new("a").await;
@@ -81,80 +30,9 @@ impl Engine {
         (engine, name)
     }
 
-    async fn read(&self, position: Position) -> StoredEntry {
-        self.log.read(position).await.unwrap().next(Duration::ZERO).await.unwrap().entries.remove(0)
-    }
-
-    async fn append(&mut self, entry: &NewEntry) -> Position {
-        let position = self.log.append(entry).await.unwrap();
-        let stored = self.read(position).await;
-        self.revisions.observe(&stored.entry, self.class);
-        position
-    }
-
-    async fn set_handover(&mut self, is_enabled: bool) {
-        let mut class = ClassSettings::default();
-        class.extensions.handover = is_enabled;
-        self.settings.classes.insert(self.class.into(), class);
-        let entry = NewEntry::Control(Control::Settings(self.settings.clone()));
-        self.append(&entry).await;
-    }
-
-    async fn command(&mut self) {
-        self.append(&NewEntry::Command(Command::default())).await;
-    }
-
     async fn note(&mut self, step: HandoverNote) -> Position {
         let note = Note { agent: "pod".into(), class: self.class.into(), content: Content::Handover(step) };
         self.append(&note.entry()).await
-    }
-
-    /// Stores a snapshot of `v1`, by an agent that has read ahead to the log's end.
-    async fn snapshot(&self, position: Position) -> String {
-        let (store, staging) = (self.snapshots.store().unwrap(), self.area.create().unwrap());
-        let log = self.log.incarnation().await.unwrap();
-        let id = SnapshotId { class: self.class.into(), log: log.clone(), position };
-        let content = Values::initial(&self.read(position).await, self.settings.clone());
-        let mut values = PartWriter::create(&staging, id.part_name("values")).unwrap();
-        serde_json::to_writer(&mut values, &content).unwrap();
-        let (revisions, revision) = (self.revisions.clone(), "v1".into());
-        let manifest = Manifest {
-            time: BEFORE_STORED + 1,
-            agent: "pod".into(),
-            skips: Default::default(),
-            values: values.finish().unwrap(),
-            outcomes: PartWriter::create(&staging, id.part_name("outcomes")).unwrap().finish().unwrap(),
-            window: Vec::new(),
-            events: Default::default(),
-            state: AppState::Commands { segments: Vec::new() },
-            revisions: Some(Box::new(StoredRevisions {
-                format: Format::V1,
-                revisions,
-                log,
-                revision,
-                began: None,
-            })),
-            id,
-        };
-        for part in manifest.parts() {
-            store.upload(&part.name, &staging.path(&part.name)).await.unwrap();
-        }
-        store.write(&manifest.name(), checked_json::encode(&manifest).unwrap()).await.unwrap();
-        manifest.name()
-    }
-
-    async fn export(&self, since: Option<Point>, until: Option<Point>) -> Result<Vec<u8>, Error> {
-        let source = Source {
-            engine: self.settings.engine.clone(),
-            log: Arc::clone(&self.log),
-            snapshots: Some((self.snapshots.store()?, self.area.clone())),
-            skips: Default::default(),
-            accepted_replay: None,
-            agents: Agents::Stopped,
-        };
-        let request = Request { since, until, ..Request::default() };
-        let (export, mut file) = (Box::pin(Export::plan(source, request)).await?, Vec::new());
-        blocking(move || export.write(&mut file).map(|()| file)).await
     }
 
     /// An export's revisions as `RANGES, then ACTIVE`, and the handover that it crosses.
@@ -167,36 +45,6 @@ impl Engine {
         parts.extend(own.crossed_handover.map(|position| format!("crosses {position}")));
         parts.join(", ")
     }
-
-    async fn import(&mut self, file: &[u8], accepted: Option<u64>) -> Result<(), Error> {
-        let import = Import::new(Target {
-            engine: self.settings.engine.clone(),
-            agent: "pod".into(),
-            class: self.class.into(),
-            backend: Arc::clone(&self.log),
-            starts_at_zero: true,
-            snapshots: self.snapshots.clone(),
-            events: Default::default(),
-        });
-        let (first_position, accepted_replay) = (Some(verify(file)?.first_position), accepted.map(Position));
-        import.configure(import::Settings { first_position, object: None, accepted_replay });
-        self.log = import.log();
-        let work = async {
-            import.upload(stream::iter([Ok(file.to_vec().into())]).boxed()).await?;
-            while self.log.read(Position(0)).await.is_err_and(|error| error.import_message().is_some()) {
-                sleep(Duration::from_millis(10)).await;
-            }
-            Ok::<_, Error>(())
-        };
-        tokio::select! {
-            result = timeout(Duration::from_secs(60), work) => result.unwrap(),
-            () = Box::pin(import.run()) => panic!("the import has stopped"),
-        }
-    }
-}
-
-fn at(position: u64) -> Option<Point> {
-    Some(Point::Position(Position(position)))
 }
 
 #[tokio::test]
