@@ -9,6 +9,7 @@ use decree_wire::pod::{env, path, port, state_share};
 use decree_wire::probe::{Liveness, Restart};
 
 pub mod credentials;
+pub(crate) mod signing_key;
 pub mod watcher;
 
 #[doc(hidden)]

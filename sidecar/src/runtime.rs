@@ -42,6 +42,7 @@ mod lag;
 pub mod process;
 mod proxy_threads;
 mod rollout;
+mod subscriptions;
 
 use proxy_threads::ProxyThreads;
 
@@ -203,9 +204,12 @@ async fn supervise(tasks: &mut Tasks, agent: &Agent, flushed: &CancellationToken
         let votes = agent.member().is_some_and(LocalMember::needs_replacement);
         let quiet = idle && agent.features().rollout.relayed_writes.is_empty();
         let inputs = StepInputs { quiet, ended: engine_stopped, votes, alone: agent.application_exited() };
-        if !has_left && agent.phase() <= Phase::Draining && agent.features().rollout.is_used() {
+        let must_leave = agent.features().rollout.is_used() || subscriptions::are_used(agent);
+        if !has_left && agent.phase() <= Phase::Draining && must_leave {
             has_left = agent.shutdown().current().ends_drain(inputs, Instant::now());
             if has_left {
+                // First, because the agent is inactive after a final snapshot.
+                subscriptions::flush(agent).await;
                 rollout::leave(agent).await;
             }
         } else {

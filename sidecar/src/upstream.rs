@@ -1,4 +1,4 @@
-//! Calls from the application to named upstreams, each behind a circuit breaker.
+//! Calls from the application to named upstreams, each behind a circuit breaker, and the POSTs of subscriptions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +23,7 @@ mod error;
 mod guard;
 #[cfg(not(decree_quickstart))]
 mod sigv4;
+mod webhooks;
 #[cfg(decree_quickstart)]
 mod without_sigv4;
 
@@ -30,6 +31,7 @@ use breaker::State;
 use client::{Config, Upstream};
 pub(crate) use error::Error;
 pub(crate) use guard::UpstreamStatus;
+pub(crate) use webhooks::Webhooks;
 #[cfg(decree_quickstart)]
 use without_sigv4 as sigv4;
 
@@ -93,10 +95,16 @@ impl Upstreams {
         url: Uri,
         mut request: Request<Body>,
     ) -> Result<Response<Body>, Error> {
-        let (upstream, headers) = self.0.read().get(name).cloned().ok_or(Error::Unknown)?;
-        // They replace the placeholder key that a client library insists on.
-        request.headers_mut().extend(headers);
+        let upstream = self.add_headers(name, request.headers_mut())?;
         upstream.send(url, request).await
+    }
+
+    /// Adds the configured headers of upstream `name`, and returns that upstream.
+    fn add_headers(&self, name: &str, headers: &mut HeaderMap) -> Result<Arc<Upstream>, Error> {
+        let (upstream, configured) = self.0.read().get(name).cloned().ok_or(Error::Unknown)?;
+        // They replace the placeholder key that a client library insists on.
+        headers.extend(configured);
+        Ok(upstream)
     }
 
     /// The time limit of upstream `name`, if it is configured.

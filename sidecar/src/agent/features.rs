@@ -6,6 +6,7 @@ use std::time::Duration;
 use decree_wire::document::Document;
 use decree_wire::document::proxy_extensions::ProxyExtensions;
 use decree_wire::heartbeat::{Trouble, reason};
+use decree_wire::subscription::SubscriptionReport;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -24,7 +25,7 @@ use crate::proposal::{RateLimit, WriteGate};
 use crate::snapshot::retention::Retention;
 use crate::snapshot::{self, Snapshots};
 use crate::telemetry::trace::{self, Environment, Tracing};
-use crate::upstream::Upstreams;
+use crate::upstream::{Upstreams, Webhooks};
 
 /// Each feature is off, and has no thread, connection or file, until it is configured.
 #[derive(Debug, Default)]
@@ -32,6 +33,7 @@ pub(crate) struct Features {
     pub(crate) crdts: Crdts,
     pub(crate) events: Events,
     pub(crate) upstreams: Upstreams,
+    pub(crate) webhooks: Webhooks,
     /// Set once the log is open.
     pub(crate) calls: OnceLock<Arc<Calls>>,
     /// Set once the log is open, if the engine starts from an export.
@@ -65,6 +67,10 @@ impl Features {
         self.extensions.get().is_some_and(|updates| updates.borrow().extensions.backtest.is_some())
     }
 
+    pub(crate) fn subscription_reports(&self) -> Vec<SubscriptionReport> {
+        self.events.subscriptions().state().reports()
+    }
+
     pub(crate) fn max_lag(&self) -> Option<Duration> {
         self.extensions.get()?.borrow().extensions.max_lag_ms.filter(|ms| *ms > 0).map(Duration::from_millis)
     }
@@ -79,6 +85,7 @@ impl Features {
         self.quota.configure(features.quota.unwrap_or_default());
         self.configure_snapshots(pod, document, credentials);
         self.upstreams.configure(&features.upstreams, &credentials.upstream_tls, self.extensions());
+        self.webhooks.configure(self.extensions());
         self.crdts.configure(features.conflict_free.clone().map(|configured| crdt::Settings {
             engine: document.engine.clone(),
             configured,

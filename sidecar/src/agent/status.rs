@@ -6,6 +6,7 @@ use decree_wire::heartbeat::{CallsFor, Digest, Rebuild, Refused, State, Trouble}
 use decree_wire::member::Role;
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::rollout::RolloutReport;
+use decree_wire::subscription::SubscriptionReport;
 use serde::Serialize;
 
 use crate::agent::shutdown::Phase;
@@ -52,6 +53,8 @@ pub struct Status {
     snapshots: Option<SnapshotStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
     events: Option<EventsStatus>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    subscriptions: Vec<SubscriptionReport>,
     #[serde(skip_serializing_if = "Option::is_none")]
     rollout: Option<RolloutReport>,
 }
@@ -195,6 +198,7 @@ pub fn status(agent: &Agent) -> Status {
         quota: config_updates.current.as_ref().and_then(|document| document.features.quota),
         snapshots: agent.features().snapshots.status(),
         events: agent.features().events.status(),
+        subscriptions: agent.features().subscription_reports(),
         rollout: agent.features().rollout.report(),
     }
 }

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::credentials::{self, Credentials};
+use super::signing_key::SigningKey;
 use crate::backup::import;
 use crate::snapshot::settings::Bucket;
 
@@ -44,6 +45,8 @@ pub(crate) struct LoadedExtensions {
     pub(crate) upstream_headers: BTreeMap<String, HeaderMap>,
     /// The access keys that [`Extensions::upstream_egress`] names.
     pub(crate) upstream_keys: BTreeMap<String, AccessKey>,
+    /// The valid secrets of [`Extensions::webhooks`], by subscription. An invalid one stalls only its subscription.
+    pub(crate) signing_keys: BTreeMap<String, SigningKey>,
     /// [`Extensions::import`], with its credentials.
     pub(crate) import: import::Settings,
     /// This class's entry in [`Extensions::proxies`], shared with the requests that use it.
@@ -153,6 +156,10 @@ fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials, L
             upstream_keys.insert(upstream.clone(), credentials::load_access_key(file, &text)?);
         }
     }
+    let signing_keys = extensions.webhooks.iter().filter_map(|(name, webhook)| {
+        Some((name.clone(), SigningKey::parse(&text(webhook.signing_secret.as_ref()?).ok()?)?))
+    });
+    let signing_keys = signing_keys.collect();
     let proxy = document.class(class).and_then(|class| extensions.proxies.get(&class.name));
     let proxy = Arc::new(proxy.cloned().unwrap_or_default());
     let configured = extensions.import.clone().unwrap_or_default();
@@ -165,7 +172,15 @@ fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials, L
     Ok((
         document,
         credentials,
-        LoadedExtensions { extensions, previous_buckets, upstream_headers, upstream_keys, import, proxy },
+        LoadedExtensions {
+            extensions,
+            previous_buckets,
+            upstream_headers,
+            upstream_keys,
+            signing_keys,
+            import,
+            proxy,
+        },
     ))
 }
 

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, LocalPoolHandle};
 
 use super::lag::LagCheck;
-use super::{features, rollout};
+use super::{features, rollout, subscriptions};
 use crate::agent::shutdown::Phase;
 use crate::agent::{Agent, Engine};
 use crate::app::App;
@@ -196,6 +196,7 @@ pub async fn run(
             stop.run_until_cancelled(Box::pin(lag_check.run())),
             stop.run_until_cancelled(Box::pin(scheduler.run())),
             stop.run_until_cancelled(Box::pin(rollout::run(&agent, &engine))),
+            stop.run_until_cancelled(Box::pin(subscriptions::run(&agent, &engine))),
             emitting
         );
         Ok(())

@@ -38,6 +38,8 @@ pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
         // Read after the progress, so that no response of an earlier generation is included.
         responses: agent.engine().and_then(|engine| engine.replica.recent_responses(window)),
     };
+    // Read after the progress, so that `drained` covers every command up to the reported position.
+    let subscriptions = agent.features().subscription_reports();
     Heartbeat {
         level: decree_wire::PROTOCOL_LEVEL,
         pod: agent.pod().name.clone(),
@@ -68,7 +70,7 @@ pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
         comparison,
         needs_rules: agent.features().traffic.needs_rules(),
         rollout: agent.features().rollout.report().map(Box::new),
-        subscriptions: Vec::new(),
+        subscriptions,
     }
 }
 

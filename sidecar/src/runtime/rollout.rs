@@ -80,7 +80,8 @@ async fn find_active_agents(agent: &Agent, handover: &Handover) {
 pub(super) async fn leave(agent: &Agent) {
     let (handover, deadline) =
         (agent.features().rollout.handover.get(), agent.shutdown().current().flush_deadline());
-    let Some((handover, deadline)) = handover.zip(deadline).filter(|_| !agent.application_exited()) else {
+    let can_save = agent.features().rollout.is_used() && !agent.application_exited();
+    let Some((handover, deadline)) = handover.zip(deadline).filter(|_| can_save) else {
         return;
     };
     if timeout_at(deadline, Box::pin(handover.leave())).await.is_err() {

@@ -18,7 +18,7 @@ use crate::agent::shutdown::Phase;
 use crate::agent::status::{self, Status};
 use crate::backend::raft::member::LocalMember;
 use crate::server::problem::Problem;
-use crate::telemetry::metrics::register_in_flight;
+use crate::telemetry::metrics::{register_in_flight, register_subscriptions};
 
 mod startup_probe;
 
@@ -87,6 +87,7 @@ async fn metrics(State(agent): State<Agent>) -> impl IntoResponse {
             agent.engine().iter().for_each(|engine| register_in_flight(registry, &engine.replica));
             agent.features().crdts.register_metrics(registry);
             agent.features().events.register_metrics(registry);
+            register_subscriptions(registry, &agent.features().subscription_reports());
             agent.features().snapshots.register_metrics(registry);
             agent.features().upstreams.register_metrics(registry);
             agent.features().rollout.register_metrics(registry);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use decree_wire::heartbeat::State;
 use decree_wire::member::Role;
+use decree_wire::subscription::SubscriptionReport;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
@@ -231,6 +232,24 @@ fn one_hot<T: PartialEq>(
 pub(crate) fn register_in_flight(registry: &mut Registry, replica: &replica::Handle) {
     let gauge = unsigned_gauge(replica.commands_in_flight() as u64);
     registry.register("decree_commands_in_flight", "Commands that are being delivered", gauge);
+}
+
+pub(crate) fn register_subscriptions(registry: &mut Registry, reports: &[SubscriptionReport]) {
+    if reports.is_empty() {
+        return;
+    }
+    type BySubscription<M> = Family<[(&'static str, String); 1], M>;
+    let backlog = BySubscription::<Gauge>::default();
+    let [events, refused] = <[BySubscription<Counter>; 2]>::default();
+    for report in reports {
+        let labels = [("subscription", report.name.clone())];
+        backlog.get_or_create(&labels).set(i64::try_from(report.backlog).unwrap_or(i64::MAX));
+        events.get_or_create(&labels).inc_by(report.events);
+        refused.get_or_create(&labels).inc_by(report.refused);
+    }
+    registry.register("decree_subscription_backlog", "Events that wait for the endpoint", backlog);
+    registry.register("decree_subscription_events", "Events that were appended to the log", events);
+    registry.register("decree_subscription_refused", "Events that were refused and passed over", refused);
 }
 
 /// Registers the replica's metrics. Unknown values are omitted, not reported as zero.

@@ -7,12 +7,13 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::BoxError;
-use axum::body::Body;
+use axum::body::{Body, to_bytes};
 use bytes::Bytes;
 use decree_kafka::Tls;
 use decree_wire::document::egress::Egress;
 use decree_wire::document::features::Upstream as Settings;
 use decree_wire::document::snapshots::AccessKey;
+use http::response::Parts;
 use http::{Request, Response, Uri, Version, header};
 use http_body_util::BodyExt;
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
@@ -23,6 +24,10 @@ use super::error::Error;
 use super::guard::{Call, Guard};
 use super::sigv4::Signer;
 use crate::util::https::{self, HttpsClient};
+
+/// Limits on a response body that is read only to keep its connection.
+const DISCARD_BYTES: usize = 64 << 10;
+const DISCARD_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Everything whose change replaces an upstream.
 #[derive(Debug, PartialEq)]
@@ -65,6 +70,22 @@ impl Upstream {
         // upstream's would keep the breaker from ever seeing a failure.
         let call = tokio::spawn(exchange(client, self.signer.clone(), request, limit, self.guard.admit()?));
         call.await.map_err(|error| Error::Failed(error.to_string()))?
+    }
+
+    /// Sends an event, and discards the response's body.
+    ///
+    /// It bypasses the breaker. The sender has its own backoff, and its retries must not block the application's calls.
+    pub(super) async fn send_event(&self, target: &str, mut request: Request<Body>) -> Result<Parts, Error> {
+        *request.uri_mut() = resolve(&self.config.settings.url, target)?;
+        let client = self.client.as_ref().map_err(|why| Error::Failed(why.clone()))?;
+        let limit = Duration::from_millis(self.config.settings.timeout_ms);
+        if let Some(signer) = &self.signer {
+            request = signer.sign(request, limit).await?;
+        }
+        let response = timeout(limit, client.request(request)).await.map_err(|_| Error::Timeout(limit))?;
+        let (head, body) = response.map_err(|error| Error::Failed(https::describe(&error)))?.into_parts();
+        let _ = timeout(DISCARD_TIMEOUT, to_bytes(Body::new(body), DISCARD_BYTES)).await;
+        Ok(head)
     }
 }
 

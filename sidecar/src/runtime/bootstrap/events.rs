@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use decree_wire::rollout::Role;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::agent::Agent;
 use crate::events::emitter::{self, Destination, Origin, ReplicaView};
+use crate::events::subscriptions::AgentFacts;
+use crate::runtime::subscriptions::facts;
 use crate::snapshot::manifest::Lineage;
 
 /// Interval between checks of the configuration and the log's epoch.
@@ -36,9 +37,7 @@ pub(super) async fn run(agent: &Agent, stop: CancellationToken) {
 async fn emit_as_configured(agent: &Agent) {
     let replica = || {
         let Some(engine) = agent.engine() else { return ReplicaView::default() };
-        let is_wrong = engine.replica.has_wrong_outcomes() || agent.features().snapshots.is_outvoted();
-        let is_inactive =
-            agent.features().rollout.with_view(|view| view.role() != Role::Active) == Some(true);
+        let AgentFacts { is_wrong, is_inactive, .. } = facts(agent, &engine);
         ReplicaView {
             state: Some(engine.replica.with_progress(|progress| progress.state)),
             is_wrong,
