@@ -6,14 +6,16 @@
 use std::hint::black_box;
 
 use bytes::Bytes;
-use decree_wire::attributes::header;
+use decree_sidecar::fuzz;
+use decree_wire::attributes::{TYPE_SUBSCRIPTION, header};
 use decree_wire::command::Command;
 use decree_wire::control::Control;
 use decree_wire::delivery::{Place, apply_headers, replicate_headers};
-use decree_wire::entry::Body;
+use decree_wire::entry::{Body, Entry};
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::record::{self, Record};
 use decree_wire::settings::BASE_LEVEL;
+use decree_wire::subscription::Subscription;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::samples;
@@ -22,7 +24,10 @@ use crate::target::{Format, Target};
 /// The `kafka_record` target.
 pub const TARGET: Target = Target {
     name: "kafka_record",
-    formats: &[Format { name: "record", check, seeds: || samples::records().iter().map(to_input).collect() }],
+    formats: &[
+        Format { name: "record", check, seeds: || samples::records().iter().map(to_input).collect() },
+        Format { name: "subscription", check: check_subscription, seeds: || vec![subscription_record()] },
+    ],
 };
 
 // Neither separator occurs in UTF-8.
@@ -53,6 +58,36 @@ fn check(input: &[u8]) -> bool {
     }
     record::restrict_to_level(&mut body, BASE_LEVEL);
     true
+}
+
+/// Here the input is only the value.
+fn check_subscription(input: &[u8]) -> bool {
+    let (mut settings, mut subscription) = (samples::settings(), Subscription::default());
+    (subscription.class, subscription.path) = (Some("other".into()), Some("/events".into()));
+    settings
+        .classes
+        .entry("app".into())
+        .or_default()
+        .extensions
+        .subscriptions
+        .insert("s".into(), subscription);
+    let record = Command {
+        kind: Some(TYPE_SUBSCRIPTION.into()),
+        payload: input.to_vec().into(),
+        ..Command::default()
+    };
+    let entries = [(0, Body::Control(Control::Settings(settings))), (2, Body::Command(record))]
+        .map(|(position, body)| Entry { position: Position(position), log_time: 0, body });
+    fuzz::subscription_command(&entries).inspect(|command| check_delivery(command, xxh3_64(input))).is_some()
+}
+
+/// A record of format 1 that appends the event of the command at position 1.
+fn subscription_record() -> Vec<u8> {
+    let cursor = |cause: u64| (cause, 0_u32);
+    let headers =
+        vec![("ce_id", "1"), ("ce_source", "/app"), ("ce_type", "paid"), ("content-type", "text/plain")];
+    let append = (cursor(0), cursor(2), 0_u64, vec![(cursor(1), 1_u32, headers, "data")]);
+    postcard::to_stdvec(&(1_u8, "s", "app-0", 0_u32, append)).expect("encode the record")
 }
 
 /// Asserts that a record can neither suppress nor add to the headers that Decree sets.

@@ -36,7 +36,7 @@ pub(crate) fn commands() -> [Command; 3] {
     [Command::default(), Command { request: Some(request), ..Command::default() }, event]
 }
 
-fn settings() -> Settings {
+pub(crate) fn settings() -> Settings {
     let rule = IdempotentRule { methods: vec!["PUT".into()], path_prefix: "/a".into(), idempotent: true };
     let class = ClassSettings { idempotent_rules: vec![rule], ..ClassSettings::default() };
     Settings {

@@ -37,6 +37,11 @@ impl Snapshots {
         unsaved.delivery_time += delivery_time;
     }
 
+    /// Counts an entry that takes space in the log, but is no command.
+    pub(crate) fn count_bytes(&self, bytes: usize) {
+        self.0.rounds.lock().unsaved.bytes += bytes as u64;
+    }
+
     /// Processes a snapshot entry at a position and log time. It is not live during a replay.
     pub(crate) fn observe(
         &self,
@@ -88,7 +93,7 @@ impl Snapshots {
             }
             Content::Call(CallNote { part: Some(part), .. })
             | Content::KeyedCall(CallNote { part: Some(part), .. }) => {
-                self.0.rounds.lock().unsaved.bytes += part.data.len() as u64;
+                self.count_bytes(part.data.len());
             }
             _ => {}
         }

@@ -145,11 +145,16 @@ fn enables_compaction(record: &Bytes) -> bool {
     let Ok(DecodedPayload::Record(record)) = codec::decode(record.clone()) else { return false };
     let body = record::decode(&record);
     // A replica cannot reach the snapshot's entry while an earlier command waits for a recorded call, or while
-    // its class is paused for a handover.
+    // its class is paused for a handover. A snapshot also waits for the events of subscriptions, and a purge for
+    // their progress.
     matches!(body, Body::Control(Control::Settings(_) | Control::Snapshot(_)))
+        || matches!(&body, Body::Command(command) if command.is_subscription_record())
         || matches!(
             Note::of_any_class(&body),
-            Some(Note { content: Content::Call(_) | Content::KeyedCall(_) | Content::Handover(_), .. })
+            Some(Note {
+                content: Content::Call(_) | Content::KeyedCall(_) | Content::Handover(_) | Content::Ballot(_),
+                ..
+            })
         )
 }
 
@@ -172,13 +177,15 @@ fn next_log_time(now: i64, assigned: i64, in_log: i64) -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use decree_wire::attributes::TYPE_SUBSCRIPTION;
+    use decree_wire::command::Command;
     use decree_wire::position::Position;
 
     use super::*;
-    use crate::log::note::{CallId, CallNote, HandoverNote};
+    use crate::log::note::{Ballot, CallId, CallNote, HandoverNote};
 
     #[test]
-    fn a_nearly_full_disk_admits_the_notes_of_recorded_calls_and_handovers_and_no_others() {
+    fn a_nearly_full_disk_admits_only_what_a_snapshot_or_a_purge_waits_for() {
         let is_admitted = |content| {
             let entry = Note { agent: "a-0".into(), class: "a".into(), content }.entry();
             enables_compaction(&codec::encode_record(&entry.record().unwrap()))
@@ -187,7 +194,12 @@ mod tests {
         let call = CallNote { position: Position(1), id, caller: "c".into(), part: None };
         assert!(is_admitted(Content::Call(call.clone())) && is_admitted(Content::KeyedCall(call)));
         assert!(is_admitted(Content::Handover(HandoverNote::Saved { begin: Position(1) })));
+        assert!(is_admitted(Content::Ballot(Ballot::default())));
         assert!(!is_admitted(Content::Behind {}));
+        for kind in [TYPE_SUBSCRIPTION, "order"] {
+            let command = record::encode_command(&Command { kind: Some(kind.into()), ..Command::default() });
+            assert_eq!(enables_compaction(&codec::encode_record(&command)), kind == TYPE_SUBSCRIPTION);
+        }
     }
 
     #[test]

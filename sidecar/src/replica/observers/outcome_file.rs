@@ -43,7 +43,7 @@ impl Observer for OutcomeFile {
         let (entry, position) = (&applied.entry, applied.entry.position());
         let Body::Command(command) = entry.body() else { return Ok(()) };
         // An outcome after a refused call says nothing about the program.
-        if Some(position) <= self.last || budget.is_exceeded() {
+        if Some(position) <= self.last || budget.is_exceeded() || command.is_subscription_record() {
             return Ok(());
         }
         self.last = Some(position);

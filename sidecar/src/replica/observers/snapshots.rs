@@ -54,6 +54,9 @@ impl Observer for SnapshotRounds {
         let took = entry.command().map_or(Duration::ZERO, |_| self.take_delivery_time(entry.position()));
         let Some(SnapshotAccess { snapshots, .. }) = &self.access else { return Ok(()) };
         match entry.body() {
+            Body::Command(record) if record.is_subscription_record() => {
+                snapshots.count_bytes(record.payload.len())
+            }
             Body::Command(command) => snapshots.count(command.payload.len(), took),
             body if Note::is_in(body) => {
                 note.iter().for_each(|note| snapshots.observe_note(note, entry.log_time, is_live));
