@@ -37,6 +37,7 @@ mod schedules;
 mod sigkill;
 mod sigkill_both;
 mod snapshots;
+mod subscriptions;
 mod traces;
 mod upstream_egress;
 mod upstreams;

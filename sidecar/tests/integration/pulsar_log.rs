@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use decree_pulsar::{Admin, Connection, Index, LogTopic, Producer, Retention, Token, index_topic};
+use decree_pulsar::{Admin, Connection, Index, LogTopic, Producer, Retention, Token};
 use decree_sidecar::backend::pulsar::PulsarLog;
 use decree_sidecar::log::conformance::{self, Factory};
 use decree_sidecar::log::{Error, Log, NewEntry, StoredEntry};
@@ -20,7 +20,7 @@ use pulsar::{ProducerOptions, Pulsar, TokioExecutor};
 use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep};
 
-use crate::support::pulsar::{Broker, ENTRIES_PER_LEDGER};
+use crate::support::pulsar::{Broker, ENTRIES_PER_LEDGER, start_log};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -49,18 +49,7 @@ impl Topics {
     }
 
     async fn start_log(&self) -> Arc<dyn Log> {
-        // A broker that has just started fails requests until it has loaded the topic policies. The operator
-        // retries too.
-        let start = || async {
-            self.admin.provision(&self.topic(), Retention::Unlimited).await?;
-            LogTopic::start(&self.connection, &self.topic()).await
-        };
-        let deadline = Instant::now() + TIMEOUT;
-        while let Err(error) = start().await {
-            assert!(Instant::now() < deadline, "{error}");
-            sleep(Duration::from_millis(500)).await;
-        }
-        self.admin.provision(&index_topic(&self.topic()), Retention::Unlimited).await.unwrap();
+        start_log(&self.admin, &self.connection, &self.topic()).await;
         self.log()
     }
 

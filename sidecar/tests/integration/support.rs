@@ -9,6 +9,7 @@ pub(crate) mod corpus;
 pub(crate) mod exports;
 pub(crate) mod insecure_client;
 pub(crate) mod issuer;
+pub(crate) mod kafka;
 pub(crate) mod member;
 pub(crate) mod model;
 pub(crate) mod operator;

@@ -153,6 +153,7 @@ fn fetch_parts(
         "serial::backup::",
         "serial::pulsar::",
         "serial::recorded_calls::the_replicas_stay_equal_on_pulsar",
+        "subscriptions::faults::ten_thousand_commands_on_pulsar",
     ]
     .into_iter()
     .any(selected)

@@ -51,6 +51,8 @@ const SLOW_LOCAL: &[&str] = &[
     "applications::pouchdb::the_copies_stay_identical",
     // The default tier runs the first 200.
     "a_thousand_seeds_keep_every_invariant",
+    // The simulation has the same faults.
+    "subscriptions::faults::",
 ];
 
 /// Local tests that listen on `::1`. They are marked `#[ignore]`, because a test cannot report itself as skipped.

@@ -5,19 +5,14 @@ use std::io::Read;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::Duration;
 
-use decree_kafka::{
-    Admin, Connection, Header, NewRecord, NewTopic, Producer, ProducerSettings, PropagationWaiter,
-};
-use decree_wire::control::Control;
 use decree_wire::document::{Document, Mode};
 use decree_wire::pod::env;
-use decree_wire::record::encode_control;
 
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
 use crate::support::client::{TestResponse, request, until};
+use crate::support::kafka::provision;
 use crate::support::ports::free_port;
 use crate::support::settings::{document, kafka, log_settings};
 
@@ -42,7 +37,7 @@ impl Pod {
     pub(crate) fn new(test: &str, application: u16) -> Self {
         let brokers = std::env::var("DECREE_KAFKA").unwrap_or_else(|_| "127.0.0.1:19092".into());
         let topic = format!("process.{test}.{}", uuid::Uuid::now_v7().simple());
-        let topic_id = provision(&brokers, &topic);
+        let topic_id = provision(&brokers, &topic, log_settings());
         Self::with_topic(application, brokers, topic, topic_id)
     }
 
@@ -227,34 +222,4 @@ impl Pod {
         let line = status.lines().find(|candidate| candidate.starts_with(line)).unwrap();
         line.split_whitespace().nth(1).unwrap().parse().unwrap()
     }
-}
-
-/// Creates single-partition topics and writes the settings entry, as the operator does.
-fn provision(brokers: &str, topic: &str) -> String {
-    let record = encode_control(&Control::Settings(log_settings())).unwrap();
-    let headers = record.headers.into_iter();
-    let record = NewRecord {
-        value: record.value,
-        headers: headers.map(|(name, value)| Header { name, value }).collect(),
-        ..NewRecord::default()
-    };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async {
-        let connection = Connection::plain(brokers.split(','), "process-test");
-        let admin = Admin::open(&connection, Duration::from_secs(10)).unwrap();
-        let propagation = PropagationWaiter::open(&connection, Duration::from_secs(30)).unwrap();
-        for name in [topic.to_owned(), format!("{topic}.heartbeats")] {
-            let config = [
-                ("message.timestamp.type", "LogAppendTime"),
-                ("max.message.bytes", "20971520"),
-                ("compression.type", "uncompressed"),
-            ];
-            let config = config.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-            admin.create_topic(&name, &NewTopic { partitions: 1, replication: 1, config }).await.unwrap();
-            propagation.wait_created(&name).await.unwrap();
-        }
-        let producer = Producer::open(&connection, &ProducerSettings::default()).unwrap();
-        producer.send(topic, &record).await.unwrap();
-        propagation.wait_created(topic).await.unwrap()
-    })
 }

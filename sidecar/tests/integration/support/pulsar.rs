@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-use decree_pulsar::{Connection, Token};
+use decree_pulsar::{Admin, Connection, LogTopic, Retention, Token, index_topic};
 
 use super::client::request;
 use super::ports::free_port;
@@ -13,6 +13,22 @@ use super::ports::free_port;
 const START_TIMEOUT: Duration = Duration::from_secs(240);
 /// Small, so that every test crosses ledger rollovers.
 pub(crate) const ENTRIES_PER_LEDGER: u64 = 16;
+
+/// Creates the topics of a log and starts it, as the operator does.
+pub(crate) async fn start_log(admin: &Admin, connection: &Connection, topic: &str) {
+    // A broker that has just started fails requests until it has loaded the topic policies. The operator
+    // retries too.
+    let start = || async {
+        admin.provision(topic, Retention::Unlimited).await?;
+        LogTopic::start(connection, topic).await
+    };
+    let deadline = Instant::now() + START_TIMEOUT;
+    while let Err(error) = start().await {
+        assert!(Instant::now() < deadline, "{error}");
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+    admin.provision(&index_topic(topic), Retention::Unlimited).await.unwrap();
+}
 
 /// Killed on drop.
 pub(crate) struct Broker {
@@ -25,13 +41,17 @@ pub(crate) struct Broker {
 
 impl Broker {
     pub(crate) fn start() -> Self {
+        Self::with_ledger_size(ENTRIES_PER_LEDGER)
+    }
+
+    pub(crate) fn with_ledger_size(entries: u64) -> Self {
         let jars = PathBuf::from(std::env::var("DECREE_PULSAR").expect("DECREE_PULSAR names Pulsar's jars"));
         let (folder, ports) = (tempfile::tempdir().unwrap(), std::array::from_fn(|_| free_port()));
         // Without `allowEphemeralPorts`, the bookie ignores its port and picks one that may be taken at the restart.
         let settings = format!(
             "{}\nbindAddress=127.0.0.1\nadvertisedAddress=127.0.0.1\nlisteningInterface=lo\n\
              brokerServicePort={}\nwebServicePort={}\nallowEphemeralPorts=true\n\
-             managedLedgerMaxEntriesPerLedger={ENTRIES_PER_LEDGER}\nmanagedLedgerMinLedgerRolloverTimeMinutes=0\n",
+             managedLedgerMaxEntriesPerLedger={entries}\nmanagedLedgerMinLedgerRolloverTimeMinutes=0\n",
             fs::read_to_string(jars.join("standalone.conf")).unwrap(),
             ports[0],
             ports[1],

@@ -1,0 +1,40 @@
+//! An engine's topics on the test brokers.
+
+use std::time::Duration;
+
+use decree_kafka::{
+    Admin, Connection, Header, NewRecord, NewTopic, Producer, ProducerSettings, PropagationWaiter,
+};
+use decree_wire::control::Control;
+use decree_wire::record::encode_control;
+use decree_wire::settings::Settings;
+
+/// Creates single-partition topics and writes the settings entry, as the operator does. Returns the topic ID.
+pub(crate) fn provision(brokers: &str, topic: &str, settings: Settings) -> String {
+    let record = encode_control(&Control::Settings(settings)).unwrap();
+    let headers = record.headers.into_iter();
+    let record = NewRecord {
+        value: record.value,
+        headers: headers.map(|(name, value)| Header { name, value }).collect(),
+        ..NewRecord::default()
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let connection = Connection::plain(brokers.split(','), "process-test");
+        let admin = Admin::open(&connection, Duration::from_secs(10)).unwrap();
+        let propagation = PropagationWaiter::open(&connection, Duration::from_secs(30)).unwrap();
+        for name in [topic.to_owned(), format!("{topic}.heartbeats")] {
+            let config = [
+                ("message.timestamp.type", "LogAppendTime"),
+                ("max.message.bytes", "20971520"),
+                ("compression.type", "uncompressed"),
+            ];
+            let config = config.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+            admin.create_topic(&name, &NewTopic { partitions: 1, replication: 1, config }).await.unwrap();
+            propagation.wait_created(&name).await.unwrap();
+        }
+        let producer = Producer::open(&connection, &ProducerSettings::default()).unwrap();
+        producer.send(topic, &record).await.unwrap();
+        propagation.wait_created(topic).await.unwrap()
+    })
+}
