@@ -19,4 +19,5 @@ mod rules;
 pub mod sidecar_config;
 pub mod skip;
 pub mod spec;
+pub mod subscriptions;
 pub mod validate;

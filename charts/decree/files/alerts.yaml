@@ -54,6 +54,15 @@ groups:
       summary: The replicas of engine {{ $labels.engine }} responded differently to the same commands.
       runbook: docs/troubleshooting.md#diverged
 
+  - alert: DecreeSubscriptionFailing
+    expr: max by (engine) (decree_operator_condition{type="Subscriptions"})
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: A subscription of engine {{ $labels.engine }} cannot send its events, or has passed over one.
+      runbook: docs/troubleshooting.md#subscriptions
+
   - alert: DecreeLogVolumeFilling
     expr: max by (engine) (decree_operator_condition{type=~"VolumeNearlyFull|VolumeFull"})
     for: 5m

@@ -17,6 +17,10 @@ data:
     for _, condition in ipairs(status.conditions or {}) do
       if condition.type == "Ready" then
         ready = condition
+      elseif condition.type == "Subscriptions" then
+        if condition.status ~= "True" then
+          table.insert(warnings, condition.type)
+        end
       elseif condition.status == "True" then
         active[condition.type] = condition
         table.insert(warnings, condition.type)

@@ -1,9 +1,13 @@
 //! Subscriptions, which send a class's events to another class or to an HTTP endpoint.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use http::uri::PathAndQuery;
 use serde::{Deserialize, Serialize};
 
+use crate::attributes::{TYPE_OUTCOME, TYPE_RESERVED};
 use crate::command::Command;
-use crate::pattern::surely_matches;
+use crate::pattern::{can_surely_match, surely_matches};
 use crate::position::Position;
 
 /// The longest chain of commands that one client's command can cause.
@@ -51,6 +55,56 @@ impl Subscription {
             && (self.statuses.is_empty()
                 || self.statuses.iter().any(|(first, last)| (*first..=*last).contains(&status)))
     }
+
+    /// Returns a message for each filter that cannot match. It begins with the field's name.
+    #[must_use]
+    pub fn filter_errors(&self) -> Vec<&'static str> {
+        let prefix = self.path_prefix.as_deref().unwrap_or("/");
+        let checks = [
+            (
+                self.methods.iter().all(|method| http::Method::from_bytes(method.as_bytes()).is_ok()),
+                "methods must be HTTP methods, such as POST",
+            ),
+            (
+                prefix.starts_with('/') && !prefix.contains(['?', '#', ' ']) && prefix.is_ascii(),
+                "pathPrefix must be a percent-encoded path that begins with /, without ? or #",
+            ),
+            (
+                can_surely_match(prefix),
+                "pathPrefix may only have wildcards for one whole segment, as in /users/*/orders",
+            ),
+            (
+                self.statuses.iter().all(|(first, last)| (200..=*last).contains(first) && *last < 600),
+                "statuses must be from 200 to 599, or one of 2xx, 3xx, 4xx and 5xx",
+            ),
+            (
+                self.types.iter().all(|kind| !kind.is_empty() && !kind.contains('*')),
+                "types must be exact CloudEvents types, without wildcards",
+            ),
+            (
+                self.types.iter().all(|kind| kind == TYPE_OUTCOME || !kind.starts_with(TYPE_RESERVED)),
+                "types selects events, not commands, and Decree's only event type is dev.decree.outcome",
+            ),
+        ];
+        checks.into_iter().filter(|(is_valid, _)| !is_valid).map(|(_, error)| error).collect()
+    }
+}
+
+/// Why events cannot be posted to `path`, if they cannot.
+#[must_use]
+pub fn path_error(path: &str) -> Option<&'static str> {
+    let is_valid = path.starts_with('/')
+        && path.is_ascii()
+        && !path.contains('#')
+        && path.parse::<PathAndQuery>().is_ok();
+    (!is_valid).then_some("path must be a percent-encoded path and query that begins with /")
+}
+
+/// Decodes a Standard Webhooks secret: base64, usually after `whsec_`.
+#[must_use]
+pub fn signing_key(secret: &str) -> Option<Vec<u8>> {
+    let secret = secret.trim().trim_end_matches('=');
+    STANDARD_NO_PAD.decode(secret.strip_prefix("whsec_").unwrap_or(secret)).ok().filter(|key| !key.is_empty())
 }
 
 /// A subscription's HTTP endpoint. It is in the sidecar configuration, so a correction also applies to the backlog.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use decree_crds::{ConsensusGroup, DecisionEngine, DecisionEngineSpec};
-use decree_operator::model::validate::{schedule_warnings, validate};
+use decree_operator::model::validate::{schedule_warnings, subscription_warning, validate};
 use kube::core::{CustomResourceExt, ObjectMeta};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -61,6 +61,11 @@ pub(crate) fn warnings(spec: &DecisionEngineSpec) -> Vec<String> {
         let found = method::warning(&schedule.request.method);
         warnings
             .extend(found.map(|text| format!("spec.schedules[{}].request.method: {text}", schedule.name)));
+    }
+    warnings.extend(subscription_warning(spec));
+    for own in &spec.subscriptions {
+        let found = own.from.methods.iter().filter_map(|name| method::warning(name));
+        warnings.extend(found.map(|text| format!("spec.subscriptions[{}].from.methods: {text}", own.name)));
     }
     for agent in &spec.agents {
         let rules = agent.replicate.iter().flat_map(|replicate| &replicate.rules);

@@ -238,6 +238,7 @@ async fn write(
     if let Some(rollouts) = &outcome.rollouts {
         status::rollouts::set_wanted(&mut status.rollouts, &rollouts.classes);
     }
+    status::subscriptions::update(&mut status, &fetched.object, &fetched.view, progress_due, now);
     let transient = is_transient(fetched, outcome, previous, &status);
     let suppressed = context.engine_cache().suppresses_status(name, transient, Instant::now());
     if previous != Some(&status) && !suppressed {

@@ -284,7 +284,7 @@ fn absent(secret: &str, field: &str) -> Problem {
     )
 }
 
-fn invalid(secret: &str, key: &str, why: &str) -> Problem {
+pub(crate) fn invalid(secret: &str, key: &str, why: &str) -> Problem {
     Problem::needs_action("SecretInvalid", format!("Key {key} of Secret {secret} {why}. Correct the Secret."))
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use decree_crds::engine::DecisionEngineSpec;
 use decree_crds::engine::agents::{Agent, App};
+use decree_crds::engine::subscriptions::Subscription;
 use decree_crds::engine::upstreams::Upstream;
 use decree_crds::{DecisionEngine, labels};
 use decree_wire::document::egress::Egress;
@@ -14,11 +15,12 @@ use decree_wire::document::snapshots::{S3, Snapshots};
 use decree_wire::document::{ClientCertificate, FILE, Tls};
 use decree_wire::position::Position;
 use decree_wire::rollout::Rollout;
+use decree_wire::subscription::Webhook;
 use serde::Deserialize;
 
 use crate::model::credentials::Data;
 use crate::model::feature_files::{self, Server};
-use crate::model::rules;
+use crate::model::{rules, subscriptions};
 
 /// A longer list means that most of these buckets never worked. The oldest one is kept, because it did.
 const MAX_PREVIOUS_BUCKETS: usize = 4;
@@ -38,6 +40,8 @@ pub fn render(object: &DecisionEngine) -> Extensions {
     }
     let upstreams = object.spec.upstreams.iter().map(|upstream| (upstream.name.clone(), egress(upstream)));
     extensions.upstream_egress = upstreams.filter(|(_, egress)| *egress != Egress::default()).collect();
+    extensions.webhooks =
+        object.spec.subscriptions.iter().filter_map(|own| webhook(&object.spec, own)).collect();
     extensions.rollouts = object.spec.agents.iter().filter_map(rollout).collect();
     extensions.accept_replay = accepted_replay(object).and_then(Result::ok);
     extensions.import = import(&object.spec);
@@ -57,6 +61,15 @@ pub(crate) fn rollout(agent: &Agent) -> Option<(String, Rollout)> {
     let mut rollout = Rollout::default();
     rollout.timeout_ms = agent.handover()?.timeout.map_or(rollout.timeout_ms, milliseconds);
     Some((agent.class.clone(), rollout))
+}
+
+fn webhook(spec: &DecisionEngineSpec, subscription: &Subscription) -> Option<(String, Webhook)> {
+    let Subscription { name, to, .. } = subscription;
+    let mut webhook = Webhook::default();
+    (webhook.upstream, webhook.path) = (to.upstream.clone()?, to.path.clone().unwrap_or_default());
+    webhook.paused = subscriptions::is_paused(spec, subscription);
+    webhook.signing_secret = to.signing_secret.as_ref().map(|_| feature_files::signing_secret(name));
+    Some((name.clone(), webhook))
 }
 
 pub(crate) fn egress(upstream: &Upstream) -> Egress {

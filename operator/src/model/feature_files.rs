@@ -1,5 +1,5 @@
-//! Copies the Secrets of Redis, S3, upstreams, the trace collector and forward-auth endpoints into files next to
-//! the sidecar configuration. No I/O.
+//! Copies the Secrets of Redis, S3, upstreams, subscriptions, the trace collector and forward-auth endpoints into files
+//! next to the sidecar configuration. No I/O.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +9,7 @@ use decree_crds::engine::tls::ClientTls;
 use decree_wire::document::features::Login;
 use decree_wire::document::snapshots::AccessKey;
 use decree_wire::document::{ClientCertificate, Tls};
+use decree_wire::subscription::signing_key;
 
 use crate::model::conditions::Problem;
 use crate::model::credentials::{self, Credentials, Secrets};
@@ -27,6 +28,11 @@ pub(crate) fn upstream_headers(upstream: &str) -> String {
 /// The name of the file with the key that signs an upstream's calls.
 pub(crate) fn upstream_access_key(upstream: &str) -> String {
     format!("upstream-{upstream}-access-key.json")
+}
+
+/// The name of the file with the secret that signs a subscription's requests.
+pub(crate) fn signing_secret(subscription: &str) -> String {
+    format!("subscription-{subscription}-signing-secret")
 }
 
 /// A server that the sidecar can reach over TLS.
@@ -83,6 +89,7 @@ struct Source<'a> {
 enum Content<'a> {
     Pem { key: &'a str },
     Login { password_key: &'a str },
+    SigningSecret { key: &'a str },
     Headers,
     AccessKey,
 }
@@ -125,6 +132,14 @@ fn sources(spec: &DecisionEngineSpec) -> Vec<Source<'_>> {
             content: Content::AccessKey,
         }));
         add_tls(&mut sources, Server::Upstream(&upstream.name), upstream.tls.as_ref());
+    }
+    for subscription in &spec.subscriptions {
+        sources.extend(subscription.to.signing_secret.as_ref().map(|secret| Source {
+            file: signing_secret(&subscription.name),
+            field: format!("spec.subscriptions[{}].to.signingSecret", subscription.name),
+            secret: &secret.name,
+            content: Content::SigningSecret { key: &secret.key },
+        }));
     }
     for agent in &spec.agents {
         let tls = agent.replicate.as_ref().and_then(|replicate| replicate.authorize.as_ref()?.tls.as_ref());
@@ -191,6 +206,11 @@ fn read(Source { field, secret, content, .. }: &Source<'_>, secrets: &Secrets) -
     let line = |key: &str| credentials::line(secret, key, text(key)?);
     match content {
         Content::Pem { key } => Ok(credentials::pem(secret, key, text(key)?)?.into_bytes()),
+        Content::SigningSecret { key } => {
+            let text = text(key)?;
+            let file = signing_key(&text).map(|_| text.trim().as_bytes().to_vec());
+            file.ok_or_else(|| credentials::invalid(secret, key, "is not whsec_ followed by a key in base64"))
+        }
         Content::Headers => credentials::headers(secret, field, secrets),
         Content::Login { password_key } => {
             let username = text("username").is_ok().then(|| line("username")).transpose()?;

@@ -23,8 +23,10 @@ mod keys;
 pub(crate) mod pod;
 mod schedules;
 mod snapshots;
+mod subscriptions;
 
 pub use schedules::schedule_warnings;
+pub use subscriptions::subscription_warning;
 
 /// Kafka's maximum topic name length.
 const MAX_TOPIC_NAME_LENGTH: usize = 249;
@@ -55,6 +57,8 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
     let services = classes.iter().filter_map(|class| class.service.as_ref()).map(|service| &service.name);
     unique(services, "spec.agents[].replicate.service.name", &mut errors);
     unique(spec.schedules.iter().map(|schedule| &schedule.name), "spec.schedules[].name", &mut errors);
+    unique(spec.subscriptions.iter().map(|own| &own.name), "spec.subscriptions[].name", &mut errors);
+    subscriptions::add(spec, &mut classes, &mut errors);
     let mut shared = EngineSettings::default();
     shared.schedules = schedules::schedules(spec, &mut errors);
     (shared.read_only, shared.imports) = (spec.read_only, spec.import.is_some());
@@ -231,7 +235,10 @@ fn unique<'a>(names: impl Iterator<Item = &'a String>, field: &str, errors: &mut
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::model::{extensions, feature_files};
 
     fn object(spec: &str) -> DecisionEngine {
         let spec: serde_json::Value = serde_yaml::from_str(spec).unwrap();
@@ -268,6 +275,89 @@ agents:
         let log = valid(&format!("{both}, topic: {{name: t}}}}")).unwrap_err();
         assert!(log.message.contains("spec.kafka.topic must not be set"), "{}", log.message);
         assert!(valid("").unwrap_err().message.contains("a backend is required"));
+    }
+
+    const SUBSCRIBED: &str = "
+consensusGroup: {name: g}
+upstreams: [{name: bank, url: 'https://bank.example'}]
+agents:
+- {class: a, app: {port: 80}, replicate: {rules: [{methods: [POST], pathPrefix: /}]}}
+- {class: b, app: {port: 80}, apply: {path: /}}
+subscriptions:
+- name: pay
+  from: {class: a, methods: [post], pathPrefix: /pay/*/now, statuses: [2xx, 404, '409']}
+  to: {upstream: bank, path: /hook, signingSecret: {name: keys, key: pay}}
+- {name: learn, from: {class: a}, to: {class: b}}
+- {name: teach, from: {class: b, types: [learned]}, to: {class: a, path: /model}}
+";
+
+    #[test]
+    fn subscriptions_become_settings_webhooks_and_files() {
+        let object = object(SUBSCRIBED);
+        let settings = validate(&object).unwrap().settings_at("c", Some(14));
+        let stored = |class: &str| json!(settings.classes[class].extensions.subscriptions);
+        let pay = json!({
+            "methods": ["POST"], "pathPrefix": "/pay/*/now", "statuses": [[200, 299], [404, 404], [409, 409]],
+            "maxBacklog": 1_000_000,
+        });
+        assert_eq!(stored("a"), json!({"pay": pay, "learn": {"class": "b"}}));
+        assert_eq!(stored("b"), json!({"teach": {"types": ["learned"], "class": "a", "path": "/model"}}));
+
+        let file = "subscription-pay-signing-secret";
+        let webhooks = extensions::render(&object).webhooks;
+        assert_eq!(
+            json!(webhooks),
+            json!({"pay": {"upstream": "bank", "path": "/hook", "signingSecret": file}})
+        );
+        let resolve = |text: &str| {
+            let data = credentials::Data::from([("pay".into(), text.into())]);
+            let secrets = credentials::Secrets::from([("keys".into(), Some(data))]);
+            let mut resolved = credentials::resolve(&object.spec, &secrets);
+            feature_files::resolve(&object.spec, &secrets, &mut resolved);
+            resolved
+        };
+        assert_eq!(resolve("whsec_a2V5cw==\n").files[file], b"whsec_a2V5cw==");
+        for invalid in ["whsec_", "whsk_a2V5", "my password"] {
+            assert_eq!(resolve(invalid).problems[0].reason, "SecretInvalid", "{invalid}");
+        }
+    }
+
+    #[test]
+    fn each_mistake_in_subscriptions_names_its_field() {
+        for (right, wrong, expected) in [
+            ("name: teach", "name: pay", "but pay is repeated"),
+            ("{class: a}", "{class: c}", "[learn].from.class c is not in spec.agents, which has a, b"),
+            ("{class: b}", "{class: c}", "[learn].to.class c is not"),
+            ("{class: b}", "{}", "[learn].to must have exactly one"),
+            ("{class: b}", "{class: b, upstream: bank}", "[learn].to must have exactly one"),
+            ("{class: b}", "{class: b, path: /x}", "[learn].to.path must be removed"),
+            ("{class: b}", "{class: b}, paused: true", "[learn].paused applies only"),
+            ("{class: b}", "{class: b}, maxBacklog: 1", "[learn].maxBacklog applies only"),
+            ("{class: b}", "{upstream: bank}, maxBacklog: 0", "[learn].maxBacklog must be"),
+            (", path: /model", "", "[teach].to.path is required"),
+            ("upstream: bank", "upstream: bnak", "[pay].to.upstream bnak is not"),
+            ("upstream: bank", "class: a", "[pay].to.signingSecret applies only"),
+            ("/hook", "'/a b'", "[pay].to.path must be"),
+            ("[post]", "[a b]", "[pay].from.methods"),
+            ("/pay/*", "pay", "[pay].from.pathPrefix must"),
+            ("/pay/*", "/pay/**", "[pay].from.pathPrefix may only"),
+            ("2xx", "20x", "[pay].from.statuses"),
+            ("2xx", "600", "[pay].from.statuses"),
+            ("learned", "com.*", "[teach].from.types must"),
+            ("learned", "dev.decree.schedule", "[teach].from.types selects"),
+        ] {
+            let message = validate(&object(&SUBSCRIBED.replace(right, wrong))).unwrap_err().message;
+            assert!(message.contains(expected), "{expected} in {message}");
+        }
+    }
+
+    #[test]
+    fn only_subscriptions_in_an_unfiltered_cycle_get_a_warning() {
+        let warning =
+            |old: &str, new: &str| subscription_warning(&object(&SUBSCRIBED.replace(old, new)).spec);
+        assert_eq!(subscription_warning(&object(SUBSCRIBED).spec), None);
+        assert!(warning("learned", "").unwrap().contains("(learn, teach)"));
+        assert!(warning("{class: b}", "{class: a}").unwrap().contains("(learn)"));
     }
 
     #[test]

@@ -13,6 +13,8 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
+use crate::model::subscriptions;
+
 /// These say nothing that another condition does not, or are true while all is well.
 const SUMMARIES: [&str; 4] = ["Ready", "Quorum", "Reconciling", "Stalled"];
 
@@ -25,8 +27,10 @@ impl Conditions {
         let mut current = BTreeSet::new();
         let mut add = |namespace: Option<String>, name: &str, conditions: &[Condition]| {
             let engine = format!("{}/{name}", namespace.unwrap_or_default());
-            let present =
-                conditions.iter().filter(|c| c.status == "True" && !SUMMARIES.contains(&c.type_.as_str()));
+            let present = conditions.iter().filter(|c| match c.type_.as_str() {
+                subscriptions::CONDITION => c.status == "False" && c.reason != subscriptions::PAUSED,
+                type_ => c.status == "True" && !SUMMARIES.contains(&type_),
+            });
             current.extend(present.map(|condition| (engine.clone(), condition.type_.clone())));
         };
         let Some((engines, groups)) = self.0.get() else { return current };
@@ -80,12 +84,19 @@ mod tests {
             let text = metrics.text().unwrap();
             text.lines().filter_map(|line| line.strip_prefix("decree_operator_condition")).collect::<String>()
         };
-        let engine: DecisionEngine = object("policy", &["Ready", "Diverged", "QuorumLost"]);
+        let mut engine: DecisionEngine =
+            object("policy", &["Subscriptions", "Ready", "Diverged", "QuorumLost"]);
         let group: ConsensusGroup = object("raft", &["Stalled", "QuorumLost"]);
         engine_writer.apply_watcher_event(&Event::Apply(engine.clone()));
         group_writer.apply_watcher_event(&Event::Apply(group));
         let lost = r#"{engine="shop/policy",type="QuorumLost"} 1"#;
         assert_eq!(series(), format!(r#"{{engine="shop/policy",type="Diverged"}} 1{lost}"#));
+        for (reason, is_problem) in [("Paused", false), ("Stalled", true)] {
+            let condition = &mut engine.status.as_mut().unwrap().conditions[0];
+            (condition.status, condition.reason) = ("False".into(), reason.into());
+            engine_writer.apply_watcher_event(&Event::Apply(engine.clone()));
+            assert_eq!(series().contains("Subscriptions"), is_problem);
+        }
         engine_writer.apply_watcher_event(&Event::Delete(engine));
         assert_eq!(series(), lost);
     }

@@ -18,7 +18,7 @@ use super::{Document, Error, enrich};
 use crate::position::Position;
 use crate::rollout::Rollout;
 use crate::settings::IMPORT_LEVEL;
-use crate::subscription::Webhook;
+use crate::subscription::{Webhook, path_error};
 
 /// The additional keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,6 +158,12 @@ impl Extensions {
             let found = [proxy.validation_errors(), proxy.enrichment_errors(&upstreams)].concat();
             errors.extend(found.iter().map(|error| format!("proxies.{class}.{error}")));
         }
+        for (name, Webhook { upstream, path, .. }) in &extensions.webhooks {
+            let unknown =
+                (!upstreams.contains(&upstream.as_str())).then_some("upstream must be in upstreams");
+            let found = unknown.into_iter().chain(path_error(path).filter(|_| !path.is_empty()));
+            errors.extend(found.map(|error| format!("webhooks.{name}.{error}")));
+        }
         if !extensions.streams.values().all(StreamLimits::is_valid) {
             errors.push("the limits in streams must be from 1000 to 86400000".into());
         }
@@ -208,6 +214,19 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_webhook_needs_its_upstream_and_a_valid_path() {
+        let read = |webhook: serde_json::Value| {
+            let upstreams = json!([{"name": "bank", "url": "http://bank", "timeoutMs": 1}]);
+            Extensions::read(
+                json!({"upstreams": upstreams, "webhooks": {"pay": webhook}}).to_string().as_bytes(),
+            )
+        };
+        read(json!({"upstream": "bank"})).unwrap();
+        let error = read(json!({"upstream": "bnak", "path": "hooks"})).unwrap_err().to_string();
+        assert!(error.contains("webhooks.pay.upstream") && error.contains("webhooks.pay.path"), "{error}");
+    }
 
     #[test]
     fn enrichment_raises_the_level_and_needs_its_upstream() {

@@ -7,8 +7,10 @@ use crate::hook::{GENERATOR, newest_generator};
 use crate::position::Incarnation;
 use crate::settings::{
     ATTRIBUTES_LEVEL, CONCURRENCY_LEVEL, DETERMINISTIC_LEVEL, EngineSettings, FIELD_ORDER_LEVEL,
-    HANDOVER_LEVEL, READ_ONLY_LEVEL, RECORDING_LEVEL, SCHEDULES_LEVEL, STATE_IGNORE_LEVEL, Settings,
+    HANDOVER_LEVEL, READ_ONLY_LEVEL, RECORDING_LEVEL, SCHEDULES_LEVEL, STATE_IGNORE_LEVEL,
+    SUBSCRIPTIONS_LEVEL, Settings,
 };
+use crate::subscription::path_error;
 
 /// Configuration of the Raft group formed by the engine's sidecars.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -155,6 +157,7 @@ impl Group {
                     check(false, &format!("schedule {name}: {error}"));
                 }
             }
+            subscription_errors(settings).iter().for_each(|error| check(false, error));
             let has_extensions = settings.classes.values().any(|class| !class.extensions.is_empty());
             check(
                 !has_extensions || settings.level() >= DETERMINISTIC_LEVEL,
@@ -253,6 +256,28 @@ impl Group {
     }
 }
 
+fn subscription_errors(settings: &Settings) -> Vec<String> {
+    let all = || settings.classes.values().flat_map(|class| &class.extensions.subscriptions);
+    let errors = all().flat_map(|(name, own)| {
+        let is_unknown = own.class.as_ref().is_some_and(|class| !settings.classes.contains_key(class));
+        let found = [
+            (settings.level() < SUBSCRIPTIONS_LEVEL)
+                .then_some("group.fixed.settings.level must be at least 14"),
+            (all().filter(|(other, _)| *other == name).count() > 1)
+                .then_some("several classes use this name"),
+            is_unknown.then_some("class must be in group.fixed.settings.classes"),
+            (own.max_backlog == Some(0)).then_some("maxBacklog must be at least 1"),
+            own.path.as_deref().and_then(path_error),
+        ];
+        found
+            .into_iter()
+            .flatten()
+            .chain(own.filter_errors())
+            .map(move |error| format!("subscription {name}: {error}"))
+    });
+    errors.collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -267,7 +292,8 @@ mod tests {
         let group: Group = serde_json::from_str(text).unwrap();
         assert_eq!(group.validation_errors(), Vec::<String>::new());
         let keyed = r#"{"a":{"digest":"Outcome","maxAttempts":8,
-            "extensions":{"deterministic":{"generator":1},"concurrency":{"limit":8}}}}"#;
+            "extensions":{"deterministic":{"generator":1},"concurrency":{"limit":8},
+                          "subscriptions":{"s":{"class":"b","statuses":[[299,200]]}}}}}"#;
         let bad = text
             .replace("a-1", "a-0")
             .replace("h:2", "h")
@@ -275,7 +301,16 @@ mod tests {
             .replace("{}", keyed)
             .replace("identity", "other");
         let errors = serde_json::from_str::<Group>(&bad).unwrap().validation_errors().join("; ");
-        for part in ["twice", "HOST:PORT", "electionTimeoutMs", "issuer", "generator 2"] {
+        for part in [
+            "twice",
+            "HOST:PORT",
+            "electionTimeoutMs",
+            "issuer",
+            "generator 2",
+            "at least 14",
+            "s: class must",
+            "s: statuses",
+        ] {
             assert!(errors.contains(part), "{errors}");
         }
     }

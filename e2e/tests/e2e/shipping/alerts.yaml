@@ -317,6 +317,21 @@ tests:
         runbook: docs/troubleshooting.md#snapshotfailed
   - {alertname: DecreeSnapshotsFailing, eval_time: 32m, exp_alerts: []}
 
+- name: a short outage of a subscription's endpoint is quiet
+  interval: 1m
+  input_series:
+  - series: decree_operator_condition{engine="shop/policy", type="Subscriptions"}
+    values: 1x10
+  alert_rule_test:
+  - {alertname: DecreeSubscriptionFailing, eval_time: 3m, exp_alerts: []}
+  - alertname: DecreeSubscriptionFailing
+    eval_time: 6m
+    exp_alerts:
+    - exp_labels: {severity: warning, engine: shop/policy}
+      exp_annotations:
+        summary: A subscription of engine shop/policy cannot send its events, or has passed over one.
+        runbook: docs/troubleshooting.md#subscriptions
+
 - name: one agent without Redis is enough
   interval: 1m
   input_series:

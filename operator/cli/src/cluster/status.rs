@@ -7,6 +7,8 @@ use std::time::Duration;
 use anyhow::Result;
 use decree_crds::DecisionEngine;
 use decree_crds::engine::status::Digests;
+use decree_crds::engine::subscriptions::SubscriptionStatus;
+use decree_operator::model::subscriptions;
 use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::rollout::RolloutReport;
 use jiff::Timestamp;
@@ -45,7 +47,8 @@ struct Report {
     /// The earliest time that every agent can export. `None` if none has reported a limit.
     restorable_from: Option<Timestamp>,
     read_only: bool,
-    /// The engine's conditions that explain why it refuses writes.
+    subscriptions: Vec<SubscriptionStatus>,
+    /// The engine's conditions that explain why it refuses writes or does not send events.
     conditions: Vec<Trouble>,
 }
 
@@ -123,15 +126,17 @@ async fn fetch(cluster: &Cluster, name: &str) -> Result<Report> {
             .max()
             .and_then(|time| Timestamp::from_millisecond(time).ok()),
         read_only: client::message(engine_conditions(&engine), reason::READ_ONLY).is_some(),
-        conditions: write_conditions(&engine),
+        subscriptions: engine.status.iter().flat_map(|status| status.subscriptions.clone()).collect(),
+        conditions: shown_conditions(&engine),
     })
 }
 
-fn write_conditions(engine: &DecisionEngine) -> Vec<Trouble> {
+fn shown_conditions(engine: &DecisionEngine) -> Vec<Trouble> {
     let shown = engine_conditions(engine).iter().filter(|condition| match condition.type_.as_str() {
         reason::IMPORT_PENDING | reason::IMPORT_FAILED => condition.status == "True",
         // It is false while the operator waits for the agents.
         reason::READ_ONLY => true,
+        subscriptions::CONDITION => condition.status == "False",
         _ => false,
     });
     shown
@@ -194,6 +199,9 @@ fn describe(report: &Report) -> String {
         text += "Restorable from: the log's start\n";
     }
     text += &describe_rollouts(agents);
+    for SubscriptionStatus { name, events, backlog, refused, .. } in &report.subscriptions {
+        text += &format!("Subscription {name}: {events} events, {backlog} unsent, {refused} refused\n");
+    }
     for Trouble { reason, message } in &report.conditions {
         text += &format!("{reason}: {message}\n");
     }

@@ -17,6 +17,7 @@ use super::observed::agents;
 use crate::controller::conditions::{READY, RECONCILING, STALLED, is_true};
 use crate::controller::events::EventType::{Normal, Warning};
 use crate::kubernetes::events::PendingEvent;
+use crate::model::subscriptions;
 use crate::remediation::detector::suspect::{AgentView, View};
 
 /// How long an agent may take to send its first heartbeat.
@@ -24,7 +25,7 @@ const FIRST_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Troubles that are normal during a restore or an import. An application with a snapshot volume starts only afterward.
 const EXPECTED_WHILE_RESTORING: [&str; 3] = [RESTORING, IMPORT_PENDING, "ApplicationUnreachable"];
 
-/// Events for conditions that became true and for newly skipped commands.
+/// Events for conditions that became true, for a new state of the subscriptions and for newly skipped commands.
 #[must_use]
 pub fn changes(
     object: &DecisionEngine,
@@ -33,10 +34,16 @@ pub fn changes(
 ) -> Vec<PendingEvent> {
     let (conditions, skipped) =
         previous.map_or((&[][..], &[][..]), |previous| (&previous.conditions, &previous.skipped));
-    let new = status.conditions.iter().filter(|c| c.status == "True" && !is_true(conditions, &c.type_));
+    let new = status.conditions.iter().filter(|c| match c.type_.as_str() {
+        subscriptions::CONDITION => {
+            !conditions.iter().any(|old| old.type_ == c.type_ && old.reason == c.reason)
+        }
+        type_ => c.status == "True" && !is_true(conditions, type_),
+    });
     let of_conditions = new.filter_map(|condition| {
         let type_ = match condition.type_.as_str() {
             READY | READ_ONLY | IMPORT_PENDING => Normal,
+            subscriptions::CONDITION if condition.status == "True" => Normal,
             RECONCILING | STALLED => return None,
             _ => Warning,
         };
@@ -176,6 +183,16 @@ mod tests {
         assert!(changes(&engine(), Some(&after), &after).is_empty());
         let recovered = changes(&engine(), Some(&after), &before);
         assert!(matches!(recovered.as_slice(), [event] if !event.warning && event.reason == "ReadyTrue"));
+    }
+
+    #[test]
+    fn subscriptions_raise_one_event_for_each_new_reason() {
+        let [active, stalled] = ["True", "False"].map(|value| status(&[("Subscriptions", value)]));
+        let mut full = stalled.clone();
+        full.conditions[0].reason = "BacklogFull".into();
+        let history = [active.clone(), stalled.clone(), stalled, full, active];
+        let events = history.windows(2).flat_map(|pair| changes(&engine(), Some(&pair[0]), &pair[1]));
+        assert_eq!(events.map(|event| event.warning).collect::<Vec<_>>(), [true, true, false]);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 mod agents;
 pub(super) mod rollouts;
 mod snapshots;
+pub(super) mod subscriptions;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

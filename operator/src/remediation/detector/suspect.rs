@@ -153,6 +153,8 @@ pub struct Summary {
     /// The protocol levels that agents report, which decide when the log's level can be raised.
     levels: BTreeSet<u32>,
     rollouts: BTreeMap<String, RolloutReport>,
+    /// Each reported subscription, and whether it is full, is stalled and has had a refusal.
+    subscriptions: BTreeSet<(String, [bool; 3])>,
     lasting: BTreeSet<(String, String)>,
     agreement: BTreeMap<String, Agreement>,
 }
@@ -494,6 +496,10 @@ impl View {
                 summary.writes_stopped.insert(uid.clone());
             }
             summary.rollouts.extend(agent.rollout().map(|report| (uid.clone(), report.clone())));
+            for report in agent.heartbeat.iter().flat_map(|heartbeat| &heartbeat.subscriptions) {
+                let state = [report.full, report.problem.is_some(), report.refused > 0];
+                summary.subscriptions.insert((report.name.clone(), state));
+            }
             summary.levels.extend(agent.heartbeat.as_ref().map(|heartbeat| heartbeat.level));
             let lasting = agent.lasting.iter().map(|trouble| (uid.clone(), trouble.reason.clone()));
             summary.lasting.extend(lasting);

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use decree_crds::{ConsensusGroup, DecisionEngine, labels};
-use decree_operator::model::{credentials, feature_files};
+use decree_operator::model::{credentials, feature_files, subscriptions};
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
@@ -216,6 +216,12 @@ impl Subject {
             );
             return Some(Finding::warning(reason, message, fix));
         }
+        if type_ == subscriptions::CONDITION {
+            let is_blocked = [subscriptions::BACKLOG_FULL, subscriptions::STALLED].contains(&reason.as_str());
+            let level = if is_blocked { Level::Failure } else { Level::Warning };
+            return (status != "True")
+                .then(|| Finding { level, ..Finding::failure(type_, message, manual(type_)) });
+        }
         let is_problem = match type_.as_str() {
             // These repeat other conditions.
             "Stalled" | "Reconciling" => false,
@@ -319,6 +325,17 @@ mod tests {
         };
         assert_eq!(diagnosed(&lost("It resumes by itself."), false), ["Warning ScaledToZero"]);
         assert_eq!(diagnosed(&lost("decree.dev/recover=one --overwrite"), false)[0], "Failure QuorumLost");
+    }
+
+    #[test]
+    fn subscriptions_fail_the_check_only_while_they_are_blocked() {
+        for (status, reason, first) in [
+            ("True", "Active", "Warning NoAgents"),
+            ("False", "Paused", "Warning Subscriptions"),
+            ("False", "Stalled", "Failure Subscriptions"),
+        ] {
+            assert_eq!(diagnosed(&[condition("Subscriptions", status, reason, "")], false)[0], first);
+        }
     }
 
     #[test]

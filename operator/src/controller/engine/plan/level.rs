@@ -6,8 +6,8 @@ use decree_wire::schedule::INTERVAL_LEVEL;
 use decree_wire::settings::{
     ATTRIBUTES_LEVEL, BASE_LEVEL, CONCURRENCY_LEVEL, ClassSettings, DETERMINISTIC_LEVEL, EVENTS_LEVEL,
     FIELD_ORDER_LEVEL, HANDOVER_LEVEL, IMPORT_LEVEL, NORMALIZED_CALLS_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL,
-    RECORDING_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL, SNAPSHOT_LEVEL, STATE_IGNORE_LEVEL, Settings,
-    TOTALS_LEVEL,
+    RECORDING_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL, SNAPSHOT_LEVEL, STATE_IGNORE_LEVEL, SUBSCRIPTIONS_LEVEL,
+    Settings, TOTALS_LEVEL,
 };
 
 use super::read_only;
@@ -32,6 +32,7 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
     // The engine's own image may be an older release, and the spec works without the levels that depend on this.
     let has_default_image = fetched.object.spec.sidecar.image.as_deref().is_none_or(str::is_empty);
     let needed = [
+        has_subscriptions(engine).then_some(SUBSCRIPTIONS_LEVEL),
         has_keys(engine).then_some(CONCURRENCY_LEVEL),
         hands_over(engine).then_some(HANDOVER_LEVEL),
         ignores_state(engine).then_some(STATE_IGNORE_LEVEL),
@@ -85,6 +86,10 @@ fn hands_over(engine: &Engine) -> bool {
 
 fn has_keys(engine: &Engine) -> bool {
     engine.classes.iter().any(|class| class.settings.extensions.concurrency.is_some())
+}
+
+fn has_subscriptions(engine: &Engine) -> bool {
+    engine.classes.iter().any(|class| !class.settings.extensions.subscriptions.is_empty())
 }
 
 fn has_schedules(engine: &Engine) -> bool {
@@ -161,6 +166,7 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
         (ignores_state(engine), STATE_IGNORE_LEVEL, "app.stateCheckIgnore does not take effect"),
         (hands_over(engine), HANDOVER_LEVEL, "rollout.strategy Handover does not take effect"),
         (has_keys(engine), CONCURRENCY_LEVEL, "concurrency does not take effect"),
+        (has_subscriptions(engine), SUBSCRIPTIONS_LEVEL, "Commands have no events for spec.subscriptions"),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
     let (mut level, mut messages) = (known, Vec::new());
@@ -355,6 +361,18 @@ mod tests {
             let hook = settings.classes["opa"].extensions.deterministic.as_ref();
             assert_eq!(hook.unwrap().generator, generator);
         }
+    }
+
+    #[test]
+    fn subscriptions_wait_for_their_own_level() {
+        let mut engine = example();
+        engine.classes[0].settings.extensions.subscriptions.insert("pay".into(), Default::default());
+        assert_eq!(next(&engine, &agents(&[14, 14]), None), (Some(14), None));
+        let (level, alert) = next(&engine, &agents(&[14, 13]), None);
+        assert!(level.is_none() && alert.unwrap().message.contains("spec.subscriptions"));
+        let first =
+            |levels| first_settings(&engine, &agents(levels)).classes["opa"].extensions.subscriptions.len();
+        assert_eq!((first(&[]), first(&[13])), (1, 0));
     }
 
     #[test]

@@ -3,6 +3,9 @@
 //! A client that waits only for the commit could be acknowledged for a command that the settings make void. They are
 //! therefore appended only after every agent has stopped its writes. The condition becomes true once the agents have
 //! reached them, because until then an earlier command may still record a call.
+//!
+//! Subscriptions go on turning events into commands after those settings. No more can follow once every class has
+//! applied the last such command that anyone reports, and has its own events in the log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,9 +53,15 @@ pub(super) fn await_agents(
 fn await_commands(fetched: &Fetched, effective_at: u64) -> Alert {
     let spec = &fetched.object.spec;
     let shift = import::first_position(spec).filter(|_| spec.consensus_group.is_none()).unwrap_or_default();
-    let end = Position(effective_at.saturating_add(shift.0));
     let agents = || running(fetched).filter_map(|pod| agent_of(fetched, pod));
-    let is_finished = |agent: &AgentView| agent.heartbeat.as_ref().and_then(|own| own.position) >= Some(end);
+    let reports = agents().flat_map(|agent| &agent.heartbeat).flat_map(|own| &own.subscriptions);
+    let last_commands = reports.filter_map(|report| report.last_command);
+    let end = last_commands.fold(Position(effective_at.saturating_add(shift.0)), Ord::max);
+    let is_finished = |agent: &AgentView| {
+        agent.heartbeat.as_ref().is_some_and(|own| {
+            own.position >= Some(end) && own.subscriptions.iter().all(|report| report.drained)
+        })
+    };
     let is_class_finished = |class: &str| agents().any(|agent| agent.class == class && is_finished(agent));
     // An agent that starts or rebuilds gets the responses that another one of its class has recorded.
     let is_awaited = |agent: &AgentView| {
@@ -66,9 +75,12 @@ fn await_commands(fetched: &Fetched, effective_at: u64) -> Alert {
             && (is_running || !is_class_finished(&agent.class))
     };
     if let Some(names) = pod_names(fetched, is_awaited).filter(|_| !was_in_effect(fetched)) {
+        let work = match spec.subscriptions.is_empty() {
+            true => format!("the commands before position {end}"),
+            false => "their commands and append their events".into(),
+        };
         return pending(Some(format!(
-            "Waiting for {names} to finish the commands before position {end}. If this persists, check these pods and \
-             the other conditions."
+            "Waiting for {names} to finish {work}. If this persists, check these pods and the other conditions."
         )));
     }
     let halted = agents().filter(|agent| agent.halted().is_some() && !is_class_finished(&agent.class));
@@ -248,6 +260,23 @@ mod tests {
         {
             let state = finishing([("opa", State::Running, 5), other]);
             assert_eq!(condition(plan(&engine(), &state), &state), in_effect(), "{other:?}");
+        }
+    }
+
+    #[test]
+    fn the_condition_waits_for_subscriptions_to_drain_but_not_for_an_endpoint() {
+        for (report, receiver_at, expected) in [
+            ("{drained: false}", 9, "Waiting for a to"),
+            ("{drained: true, lastCommand: 9}", 8, "Waiting for b to"),
+            ("{drained: true, lastCommand: 10}", 10, "Waiting for a to"),
+            ("{drained: true, lastCommand: 9}", 9, "The log accepts no"),
+            ("{drained: true, backlog: 7, full: true}", 5, "The log accepts no"),
+        ] {
+            let mut state = finishing([("opa", State::Running, 9), ("audit", State::Running, receiver_at)]);
+            let source = state.view.agents.get_mut("uid-a").unwrap().heartbeat.as_mut().unwrap();
+            source.subscriptions = vec![serde_yaml::from_str(report).unwrap()];
+            let message = await_commands(&state, 5).message;
+            assert!(message.starts_with(expected), "{report}: {message}");
         }
     }
 

@@ -81,13 +81,14 @@ pub(super) fn plan(
         Some(_) | None => {
             plan.actions.extend(env_defaults(engine, fetched));
             plan.actions.push(Action::ApplySecret(Box::new(desired)));
-            // Agents are blocked until they see these changes, or accept writes that they should refuse.
+            // Agents are blocked until they see these changes, or go on with writes or events that should stop.
             let stored = fetched.stored_extensions().unwrap_or_default();
             let is_urgent = document.skips != stored_skips
                 || extensions.accept_replay != stored.accept_replay
                 || extensions.import != stored.import
                 || extensions.read_only != stored.read_only
                 || extensions.rollouts != stored.rollouts
+                || extensions.webhooks != stored.webhooks
                 || backend.needs_refresh(&document, fetched.secret.as_ref());
             plan.actions.extend(is_urgent.then_some(Action::Hurry));
         }
