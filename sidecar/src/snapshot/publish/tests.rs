@@ -4,8 +4,7 @@ use std::path::PathBuf;
 
 use decree_wire::ancestor::Ancestor;
 use decree_wire::document::skips::Place;
-use decree_wire::position::EngineName;
-use decree_wire::position::Incarnation;
+use decree_wire::position::{EngineName, Incarnation};
 use tempfile::TempDir;
 
 use super::*;
