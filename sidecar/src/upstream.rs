@@ -23,7 +23,7 @@ mod error;
 mod guard;
 #[cfg(not(decree_quickstart))]
 mod sigv4;
-mod webhooks;
+pub(crate) mod webhooks;
 #[cfg(decree_quickstart)]
 mod without_sigv4;
 
@@ -31,7 +31,6 @@ use breaker::State;
 use client::{Config, Upstream};
 pub(crate) use error::Error;
 pub(crate) use guard::UpstreamStatus;
-pub(crate) use webhooks::Webhooks;
 #[cfg(decree_quickstart)]
 use without_sigv4 as sigv4;
 

@@ -25,7 +25,8 @@ use crate::proposal::{RateLimit, WriteGate};
 use crate::snapshot::retention::Retention;
 use crate::snapshot::{self, Snapshots};
 use crate::telemetry::trace::{self, Environment, Tracing};
-use crate::upstream::{Upstreams, Webhooks};
+use crate::upstream::Upstreams;
+use crate::upstream::webhooks::Webhooks;
 
 /// Each feature is off, and has no thread, connection or file, until it is configured.
 #[derive(Debug, Default)]
