@@ -4,10 +4,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use decree_wire::attributes::header;
+use decree_wire::attributes::{header, name};
 use decree_wire::command::{Command, Identity};
 use decree_wire::position::Position;
 use decree_wire::settings::EventSettings;
+use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 use crate::app::Outcome;
@@ -19,6 +20,8 @@ pub(super) const BACKLOG_BYTES: u64 = 16 << 20;
 pub(super) const CAPACITY_BYTES: u64 = 2 * BACKLOG_BYTES;
 /// Memory for one outcome, apart from its strings and body.
 const OVERHEAD_BYTES: u64 = 384;
+/// An outcome's source quotes that of its command, so it grows with every hop. A longer one is replaced by its hash.
+const MAX_CHAINED_SOURCE_BYTES: usize = 128;
 
 /// An applied command, with what its events need.
 #[derive(Debug)]
@@ -39,10 +42,13 @@ impl AppliedCommand {
     pub(crate) fn new(
         (position, log_time): (Position, i64),
         level: u32,
-        identity: Identity,
+        mut identity: Identity,
         command: &Command,
         Outcome { status, headers, body, omitted }: &Outcome,
     ) -> Self {
+        if identity.source.len() > MAX_CHAINED_SOURCE_BYTES && command.extensions.contains_key(name::HOPS) {
+            identity.source = format!("{:x}", Sha256::digest(&identity.source));
+        }
         let describes_body =
             |name: &str| matches!(name, "content-type" | "content-encoding" | header::ABORTED);
         let headers = headers.iter().filter(|(name, _)| describes_body(name)).cloned().collect();

@@ -24,6 +24,8 @@ pub(crate) mod record;
 mod sender;
 pub(crate) mod session;
 pub(crate) mod state;
+#[cfg(test)]
+mod tests;
 
 use record::Event;
 use state::State;

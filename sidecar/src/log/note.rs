@@ -66,6 +66,9 @@ pub(crate) struct Ballot {
     pub(crate) term: u64,
     /// The agent is the sender in that term, or claims to be.
     pub(crate) sends: bool,
+    /// The agent may lack events up to this position, so the others must move the cursors past it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) lacks: Option<Position>,
 }
 
 /// The first four bytes of the digest of the entries before `next`.

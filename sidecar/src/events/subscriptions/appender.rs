@@ -24,8 +24,13 @@ const CURSOR_INTERVAL: Duration = Duration::from_millis(500);
 const READ_BACK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The rounds without progress after which the sender rebuilds its application, if it lacks the events.
 const REBUILD_ROUNDS: u64 = 10;
+/// The same while another agent replays the log, and will probably get the events.
+const REBUILD_ROUNDS_DURING_REPLAY: u64 = 40;
 /// The same for reporting a problem.
 const STALLED_ROUNDS: u64 = 20;
+/// This many records are appended at once, or twice as many as counted the last time. That bounds what a log wastes if
+/// it reorders concurrent appends.
+const MIN_WINDOW: usize = 8;
 
 pub(super) struct Appender<'a> {
     pub(super) subscriptions: &'a Subscriptions,
@@ -39,11 +44,15 @@ impl Appender<'_> {
     /// Runs until dropped.
     pub(super) async fn run(&self) {
         let takeover_delay = TAKEOVER_DELAY + TAKEOVER_DELAY * u32::from(random_id().as_bytes()[0]) / 256;
-        let mut moved = Instant::now();
+        let (mut moved, mut window) = (Instant::now(), MIN_WINDOW);
+        let events = || self.subscriptions.state().ledger.get(self.name).map_or(0, |active| active.events);
         loop {
             self.subscriptions.wait(CHECK_SPACING, |state| self.open_cursor(state).is_some()).await;
             let Some(cursor) = self.open_cursor(&self.subscriptions.state()) else { continue };
-            self.advance(cursor, moved, takeover_delay).await;
+            let before = events();
+            self.check_start(cursor);
+            self.advance(cursor, moved, takeover_delay, window).await;
+            window = MIN_WINDOW.max(2 * events().saturating_sub(before) as usize);
             self.subscriptions.0.send_if_modified(|state| state.append_problems.remove(self.name).is_some());
             moved = Instant::now();
         }
@@ -56,16 +65,16 @@ impl Appender<'_> {
     }
 
     /// Returns once some agent has moved `cursor`.
-    async fn advance(&self, cursor: Cursor, moved: Instant, takeover_delay: Duration) {
+    async fn advance(&self, cursor: Cursor, moved: Instant, takeover_delay: Duration, window: usize) {
         let (round, mut confirmed_at, mut error) = (self.subscriptions.state().quorum.round, None, None);
         let has_moved = |state: &State| self.open_cursor(state) != Some(cursor);
         let confirmed = |state: &State| state.quorum.confirmed(state.pending.next).unwrap_or_default();
         while !has_moved(&self.subscriptions.state()) {
-            self.check_start(cursor);
             let seen = confirmed(&self.subscriptions.state());
             let takes_over = seen > cursor.cause
                 && confirmed_at.get_or_insert_with(Instant::now).elapsed() >= takeover_delay;
-            let records = self.plan(takes_over, moved.elapsed() >= CURSOR_INTERVAL);
+            let mut records = self.plan(takes_over, moved.elapsed() >= CURSOR_INTERVAL);
+            records.truncate(window);
             if records.is_empty() {
                 let changed = self
                     .subscriptions
@@ -136,7 +145,12 @@ impl Appender<'_> {
                 return;
             }
             let lacks = state.pending.lacks(self.name, cursor);
-            state.pending.is_rebuild_requested |= lacks && state.quorum.is_sender();
+            let quorum = &state.quorum;
+            let limit =
+                if quorum.has_replaying_peer() { REBUILD_ROUNDS_DURING_REPLAY } else { REBUILD_ROUNDS };
+            // A new sender waits again, because its predecessor's pod may be restarting for this very rebuild.
+            let is_due = quorum.is_sender() && rounds.min(quorum.round - quorum.term_round) >= limit;
+            state.pending.is_rebuild_requested |= lacks && is_due;
             let why = match error {
                 _ if rounds < STALLED_ROUNDS => return,
                 Some(error) => error,

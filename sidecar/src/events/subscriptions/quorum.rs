@@ -26,9 +26,13 @@ pub(super) struct Quorum {
     round_time: i64,
     peers: BTreeMap<String, Peer>,
     term: u64,
+    /// The round in which this agent first saw the term.
+    pub(super) term_round: u64,
     sender: Option<String>,
     /// Another agent has asked for a ballot.
     pub(super) is_asked: bool,
+    /// The session can read the log. Ballots that it cannot read back would never end.
+    pub(super) is_reading: bool,
 }
 
 #[derive(Debug, Default)]
@@ -71,9 +75,13 @@ impl Quorum {
     fn elect(&mut self, agent: &str, Ballot { term, sends, .. }: Ballot) {
         // The winner may have appended further ballots of the earlier term before it read its claim.
         if term > self.term || term == self.term && !sends && self.sender.as_deref() == Some(agent) {
-            (self.term, self.sender) = (term, None);
+            (self.term, self.term_round, self.sender) = (term, self.round, None);
         }
         if sends && term == self.term {
+            // A rival this late joined while the sender was cut off, and never read its claim.
+            if self.is_sender() && self.round >= self.term_round + ABSENT_ROUNDS {
+                self.sender = None;
+            }
             self.sender.get_or_insert_with(|| agent.to_owned());
         }
     }
@@ -108,11 +116,16 @@ impl Quorum {
             asks,
             term: self.term.saturating_add(claims.into()),
             sends: claims || self.is_sender(),
+            lacks: None,
         }
     }
 
     pub(super) fn has_joined(&self) -> bool {
         self.round >= JOIN_ROUNDS
+    }
+
+    pub(super) fn has_replaying_peer(&self) -> bool {
+        self.peers.values().any(|peer| !peer.is_voter)
     }
 
     pub(super) fn has_sender(&self) -> bool {

@@ -75,6 +75,7 @@ impl Session<'_> {
     async fn follow(&self, log: Option<&Incarnation>, mut from: Position) {
         loop {
             let Err(error) = self.read(log, &mut from).await;
+            self.subscriptions.change(|state| state.quorum.is_reading = false);
             // An unavailable log is reported elsewhere.
             tracing::debug!(%error, "cannot read the log for subscriptions");
             if !error.retryable() {
@@ -90,8 +91,9 @@ impl Session<'_> {
             return Err(log::Error::Replaced("the replica has not verified it yet".into()));
         }
         loop {
-            let batch = reader.next(BALLOT_INTERVAL).await?;
+            let batch = reader.next(POLL_INTERVAL).await?;
             self.subscriptions.0.send_if_modified(|state| {
+                state.quorum.is_reading = true;
                 state.log.as_ref() == log
                     && batch.entries.iter().filter(|stored| state.observe(&stored.entry)).count() > 0
             });
@@ -105,6 +107,9 @@ impl Session<'_> {
         let (mut voted, mut progress) = (Position(0), (None, 0));
         let (mut cast, mut due) = (Instant::now(), Instant::now());
         loop {
+            while !self.subscriptions.state().quorum.is_reading {
+                sleep(POLL_INTERVAL).await;
+            }
             let can_vote = self.host.facts().can_vote || self.subscriptions.state().pending.is_full();
             let is_urgent = move |state: &State| can_vote && state.pending.last_urgent() >= Some(voted);
             let _ = timeout(POLL_INTERVAL, self.subscriptions.wait(BALLOT_SPACING, is_urgent)).await;
@@ -123,7 +128,7 @@ impl Session<'_> {
                     (voted, cast, spacing) =
                         (vote.unwrap_or_default().next, Instant::now(), BALLOT_SPACING * state.quorum.size());
                     due = cast + if is_stalled { STALLED_INTERVAL } else { BALLOT_INTERVAL };
-                    let content = Content::Ballot(state.quorum.ballot(vote, asks));
+                    let content = Content::Ballot(state.ballot(vote, asks));
                     note = Some(Note { agent: self.agent.into(), class: state.class.clone(), content });
                 }
                 false

@@ -15,7 +15,7 @@ use super::quorum::Quorum;
 use super::record::{Cursor, Event};
 use crate::events::outbox::AppliedCommand;
 use crate::events::records::Origin;
-use crate::log::note::{DigestVote, Note};
+use crate::log::note::{Ballot, DigestVote, Note};
 
 #[derive(Debug, Default)]
 pub(crate) struct State {
@@ -85,7 +85,8 @@ impl State {
         command: &Command,
         applied: &AppliedCommand,
     ) {
-        let hops = command.extensions.get(name::HOPS).and_then(|hops| hops.parse().ok()).unwrap_or(0) + 1;
+        let hops = command.extensions.get(name::HOPS).and_then(|hops| hops.parse::<u32>().ok());
+        let hops = hops.unwrap_or(0).saturating_add(1);
         for (index, content) in (0..).zip(origin.records(applied)) {
             let (at, kind) = (Cursor { cause: applied.position, index }, content.attribute(name::TYPE));
             for (name, Subscription { types, .. }) in subscriptions {
@@ -134,9 +135,17 @@ impl State {
             self.discard_appended();
         }
         let Some((agent, ballot)) = Note::ballot(&entry.body, &self.class) else { return is_change };
+        let passed = ballot.lacks.filter(|last| *last < self.pending.next);
+        self.pending.last_command = self.pending.last_command.max(passed);
         self.quorum.observe(agent, ballot, entry.log_time);
         self.quorum.compare(&self.pending);
         true
+    }
+
+    pub(super) fn ballot(&self, vote: Option<DigestVote>, asks: bool) -> Ballot {
+        let start = self.pending.start;
+        let lacks = self.quorum.has_joined() && self.own().any(|(_, active)| active.cursor.cause < start);
+        Ballot { lacks: lacks.then(|| Position(start.0 - 1)), ..self.quorum.ballot(vote, asks) }
     }
 
     fn discard_appended(&mut self) {

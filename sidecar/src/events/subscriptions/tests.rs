@@ -1,0 +1,5 @@
+//! Tests of the ledger, and of whole sessions on paused time.
+
+mod engine;
+mod ledger;
+mod sessions;
