@@ -44,8 +44,10 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
         engine.features.events.as_ref().map(|_| EVENTS_LEVEL),
         uses_rules_level(engine).then_some(RULES_LEVEL),
     ];
-    // An older sidecar cannot even read the configuration of an engine that imports.
-    let required = fetched.object.spec.import.as_ref().map(|_| IMPORT_LEVEL);
+    // An older sidecar cannot even read the configuration of an engine that imports. Settings without the subscriptions
+    // would discard their imported backlog.
+    let import_level = if has_subscriptions(engine) { SUBSCRIPTIONS_LEVEL } else { IMPORT_LEVEL };
+    let required = fetched.object.spec.import.as_ref().map(|_| import_level);
     let level = required.max(needed.into_iter().flatten().find(is_supported));
     Box::new(await_hooks(read_only::writable(engine.settings_at(&fetched.cluster, level)), fetched, None))
 }
@@ -373,6 +375,9 @@ mod tests {
         let first =
             |levels| first_settings(&engine, &agents(levels)).classes["opa"].extensions.subscriptions.len();
         assert_eq!((first(&[]), first(&[13])), (1, 0));
+        let mut importing = agents(&[13]);
+        importing.object.spec.import = Some(Default::default());
+        assert_eq!(first_settings(&engine, &importing).level, Some(14));
     }
 
     #[test]
