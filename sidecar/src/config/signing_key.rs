@@ -3,7 +3,8 @@
 use std::fmt;
 
 use base64::Engine;
-use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD};
+use base64::prelude::BASE64_STANDARD;
+use decree_wire::subscription::signing_key;
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
 
@@ -19,9 +20,7 @@ impl fmt::Debug for SigningKey {
 impl SigningKey {
     /// Parses `whsec_BASE64`. The prefix and the padding are optional.
     pub(crate) fn parse(secret: &str) -> Option<Self> {
-        let encoded = secret.trim().trim_start_matches("whsec_").trim_end_matches('=');
-        let key = BASE64_STANDARD_NO_PAD.decode(encoded).ok().filter(|key| !key.is_empty())?;
-        Hmac::new_from_slice(&key).ok().map(Self)
+        Hmac::new_from_slice(&signing_key(secret)?).ok().map(Self)
     }
 
     /// The value of `webhook-signature`. `timestamp` is in seconds since the Unix epoch.
