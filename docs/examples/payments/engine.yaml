@@ -1,3 +1,4 @@
+# The tutorial uncomments the lines with a plus sign to add a third class.
 apiVersion: decree.dev/v1alpha1
 kind: ConsensusGroup
 metadata: {name: payments}
@@ -8,11 +9,20 @@ kind: DecisionEngine
 metadata: {name: payments}
 spec:
   consensusGroup: {name: payments}
-  kafka: {bootstrapServers: ["kafka.kafka:9092"]}   # only for the events
-  events: {}
   upstreams:
   - {name: fraud, url: "http://fraud", timeout: 1s}
   - {name: anomaly, url: "http://anomaly", timeout: 1s}
+  - {name: payouts, url: "http://payouts"}
+  subscriptions:
+  - name: pay
+    from: {class: rules, methods: [POST], pathPrefix: /v1/data/payments/decision, statuses: [2xx]}
+    to: {upstream: payouts, path: /decisions}
+  - name: learn
+    from: {class: rules, methods: [POST], pathPrefix: /v1/data/payments/decision, statuses: [2xx]}
+    to: {class: learner}
+  #+ - name: audit
+  #+   from: {class: rules, methods: [POST], pathPrefix: /v1/data/payments/decision, statuses: [2xx]}
+  #+   to: {class: audit}
   schedules:
   - {name: expire, cron: "* * * * *", request: {method: DELETE, path: /v1/data/confirmed}}
   agents:
@@ -37,3 +47,9 @@ spec:
       port: 8000
       stateCheck: {path: /model}
     apply: {path: /commands}
+    receive: {}   # only its subscription
+  #+ - class: audit
+  #+   startAt: Now
+  #+   app: {port: 8000}
+  #+   apply: {path: /commands}
+  #+   receive: {}

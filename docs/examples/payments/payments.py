@@ -1,14 +1,33 @@
-"""A payment's features, and synthetic payments. None of this data comes from real cardholders."""
+"""A payment's features and decision, and synthetic payments. None of this data comes from real cardholders."""
 
+import gzip
+import json
 import math
 import random
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 Payment = dict[str, Any]
 
 FRAUD_RATE = 0.1
 MAX_QUANTITY = 1e9
+GZIP_MAGIC = b"\x1f\x8b"
+
+
+class Decision(NamedTuple):
+    id: str
+    outcome: str
+    reason: str
+    payment: Payment
+
+
+def read_decision(body: bytes) -> Decision | None:
+    """Parses an event's data, which is OPA's response. OPA compresses a long one if its client accepts that."""
+    try:
+        result = json.loads(gzip.decompress(body) if body.startswith(GZIP_MAGIC) else body)["result"]
+        return Decision(str(result["id"]), str(result["outcome"]), str(result["reason"]), dict(result["payment"]))
+    except (KeyError, RecursionError, TypeError, ValueError):
+        return None
 
 
 def features(payment: Payment) -> dict[str, float]:

@@ -4,6 +4,7 @@ package payments
 decision := {
 	"id": input.id,
 	"outcome": verdict[0],
+	"payment": object.filter(input, ["card", "amount", "distanceKm", "online"]),
 	"reason": verdict[1],
 	"scores": {"fraud": input.fraud, "anomaly": input.anomaly},
 }

@@ -1,4 +1,7 @@
-"""Installs what the example needs into its own folder, and runs it. Arguments are passed on to `decree dev`."""
+"""Installs what the example needs into its own folder, and runs it.
+
+With --audit, it runs with-audit.yaml and its third class. Other arguments are passed on to `decree dev`.
+"""
 
 import os
 import shlex
@@ -63,14 +66,19 @@ def main() -> None:
     os.chdir(HERE)
     decree, opa, python = find_decree(), shlex.quote(find_opa()), shlex.quote(find_python())
     flags = [
-        "--filename=engine.yaml",
         f"--run=rules={opa} run --server --addr=127.0.0.1:{{port}} --log-level=error --skip-version-check policy.rego",
         f"--run=learner={python} learner.py",
         "--agents=learner=2",
         f"--run-upstream=fraud={python} models.py fraud",
         f"--run-upstream=anomaly={python} models.py anomaly",
+        f"--run-upstream=payouts={python} payouts.py",
         "--start-timeout=120",
     ]
+    if "--audit" in sys.argv:
+        sys.argv.remove("--audit")
+        flags += ["--filename=with-audit.yaml", f"--run=audit={python} audit.py", "--agents=audit=1"]
+    else:
+        flags += ["--filename=engine.yaml"]
     os.execvp(decree[0], [*decree, "dev", *flags, *sys.argv[1:]])
 
 

@@ -1,4 +1,4 @@
-"""Sends synthetic payments to the rules engine and their labels to the learner, and counts the outcomes."""
+"""Sends synthetic payments to the rules engine, and counts the outcomes."""
 
 import argparse
 import json
@@ -9,10 +9,8 @@ from typing import Any
 from payments import synthetic
 
 
-def send(method: str, url: str, body: object) -> Any:
-    request = urllib.request.Request(
-        url, json.dumps(body).encode(), {"Content-Type": "application/json"}, method=method
-    )
+def post(url: str, body: object) -> Any:
+    request = urllib.request.Request(url, json.dumps(body).encode(), {"Content-Type": "application/json"})
     # The engine is local or inside the cluster, so a proxy from the environment must not be used.
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60) as response:
         return json.load(response)
@@ -22,12 +20,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--count", type=int, default=300)
     parser.add_argument("--rules", default="http://127.0.0.1:8080")
-    parser.add_argument("--learner", default="http://127.0.0.1:8081")
     options = parser.parse_args()
     counts: Counter[tuple[str, bool]] = Counter()
     for payment, is_fraud in synthetic(options.count, seed=2):
-        decision = send("POST", f"{options.rules}/v1/data/payments/decision", {"input": payment})["result"]
-        send("PUT", f"{options.learner}/labels/{decision['id']}", is_fraud)
+        decision = post(f"{options.rules}/v1/data/payments/decision", {"input": payment})["result"]
         counts[decision["outcome"], is_fraud] += 1
     print("OUTCOME    GENUINE  FRAUD")
     for outcome in ("approve", "challenge", "decline"):

@@ -36,7 +36,27 @@ spec:
   selector: {app: learner}
   ports: [{port: 80, targetPort: 8000}]
 ---
-# The models. They are ordinary stateless services, without a sidecar.
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: audit}
+spec:
+  replicas: 0   # until the engine has the class
+  selector: {matchLabels: {app: audit}}
+  template:
+    metadata:
+      labels: {app: audit, decree.dev/engine: payments, decree.dev/class: audit}
+    spec:
+      containers:
+      - {name: audit, image: payments, args: [/app/audit.py], env: [{name: BIND, value: 0.0.0.0}]}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: audit}
+spec:
+  selector: {app: audit}
+  ports: [{port: 80, targetPort: 8000}]
+---
+# The models and the webhook. They are ordinary services, without a sidecar.
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: fraud}
@@ -81,4 +101,27 @@ kind: Service
 metadata: {name: anomaly}
 spec:
   selector: {app: anomaly}
+  ports: [{port: 80, targetPort: 8000}]
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: payouts}
+spec:
+  selector: {matchLabels: {app: payouts}}
+  template:
+    metadata:
+      labels: {app: payouts}
+    spec:
+      containers:
+      - name: payouts
+        image: payments
+        args: [/app/payouts.py]
+        env: [{name: BIND, value: 0.0.0.0}]
+        readinessProbe: {tcpSocket: {port: 8000}, periodSeconds: 2}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: payouts}
+spec:
+  selector: {app: payouts}
   ports: [{port: 80, targetPort: 8000}]

@@ -1,5 +1,6 @@
 //! The steps of the payments tutorial, for the example under `decree dev` and on a cluster.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -25,7 +26,14 @@ pub fn copy_example(directory: &Path) -> Result<PathBuf> {
     Ok(copy)
 }
 
-/// A client of both classes.
+/// Writes the manifest with the third class into a copy of the example, and returns its path.
+pub fn write_audit_manifest(example: &Path) -> Result<PathBuf> {
+    let path = example.join("with-audit.yaml");
+    std::fs::write(&path, std::fs::read_to_string(example.join("engine.yaml"))?.replace("#+ ", ""))?;
+    Ok(path)
+}
+
+/// A client of the rules and the learner.
 #[derive(Debug)]
 pub struct Payments {
     rules: Client,
@@ -92,24 +100,35 @@ impl Payments {
         self.expect(&payment("eve", 120, 3, false), "approve", "low risk").map(drop)
     }
 
-    /// Labels each declined payment as fraud and each approved one as genuine. Waits until all `copies` of the learner
-    /// have learned the same from that, and returns it.
-    pub fn check_learning(&self, copies: &[Client]) -> Result<Value> {
-        let mut labels = 0;
-        for decision in &self.decisions {
-            let is_fraud = decision["reason"] == "likely fraud";
-            if is_fraud || decision["outcome"] == "approve" {
-                let path = format!("/labels/{}", decision["id"].as_str().context("find the payment's ID")?);
-                let reply = send(&self.learner, "PUT", &path, None, &json!(is_fraud))?;
-                ensure!(reply.status < 300, "{reply:?}");
-                labels += 1;
-            }
+    /// The webhook has paid exactly the approved payments from the decision number `first` on, in order.
+    pub fn check_payouts(&self, webhook: &Client, first: usize) -> Result<()> {
+        let approved = self.decisions.iter().skip(first).filter(|decision| decision["outcome"] == "approve");
+        let expected: Value = approved.map(|decision| decision["id"].clone()).collect();
+        wait_json(webhook, "/payouts", &expected)
+    }
+
+    /// The class that has just been added counts new decisions, and no earlier one.
+    pub fn check_audit(&mut self, audit: &Client) -> Result<()> {
+        let (first, mut expected) = (self.decisions.len(), BTreeMap::<_, u32>::new());
+        self.wait_decision(&payment("ann", 25, 3, false), |decision| decision["outcome"] == "approve")?;
+        for decision in &self.decisions[first..] {
+            *expected.entry(decision["reason"].as_str().context("find the reason")?).or_default() += 1;
         }
+        wait_json(audit, "/reasons", &json!(expected))
+    }
+
+    /// Waits until all `copies` of the learner have learned the same, once from each valid payment, and returns it.
+    pub fn check_learning(&self, copies: &[Client]) -> Result<Value> {
+        let valid = self.decisions.iter().filter(|decision| decision["reason"] != "invalid payment").count();
         wait::until("equal learners", TIMEOUT, || {
-            let models = copies.iter().map(|copy| copy.get_json("/model")).collect::<Result<Vec<_>>>()?;
+            let models = copies
+                .iter()
+                .chain([&self.learner])
+                .map(|copy| copy.get_json("/model"))
+                .collect::<Result<Vec<_>>>()?;
             let first = models.first().context("find a learner")?;
-            ensure!(models.iter().all(|model| model == first) && first["learned"] == labels, "{models:?}");
-            ensure!(first["weights"]["fraud"].as_f64() > Some(0.0), "the score is not a feature: {first}");
+            ensure!(models.iter().all(|model| model == first) && first["learned"] == valid, "{models:?}");
+            ensure!(first["weights"]["amount"].as_f64() > Some(0.0), "the rules stop large amounts: {first}");
             Ok(Some(first.clone()))
         })
     }
@@ -142,6 +161,14 @@ impl Payments {
         let (id, body) = (Some(format!("payment-{number}")), json!({"input": payment}));
         Ok(send(&self.rules, "POST", "/v1/data/payments/decision", id, &body)?.json()?["result"].take())
     }
+}
+
+fn wait_json(client: &Client, path: &str, expected: &Value) -> Result<()> {
+    wait::until(format!("{expected} at {path}"), TIMEOUT, || {
+        let found = client.get_json(path)?;
+        ensure!(found == *expected, "{found}");
+        Ok(Some(()))
+    })
 }
 
 fn payment(card: &str, amount: u32, distance: u32, online: bool) -> Value {

@@ -7,17 +7,17 @@ use anyhow::{Context, Result, ensure};
 use decree_e2e::client::Client;
 use decree_e2e::parts::Parts;
 use decree_e2e::parts::progress::Progress;
-use decree_e2e::workload::payments::{Payments, copy_example};
+use decree_e2e::workload::payments::{Payments, copy_example, write_audit_manifest};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::session::Session;
-use super::{programs, run, send};
+use super::{programs, run};
 
 /// Runs `run.py` with the compiled `decree` command and these folders on `PATH`.
-fn start(example: &Path, python: &mut Command, folders: &[PathBuf]) -> Result<Session> {
+fn start(example: &Path, python: &mut Command, folders: &[PathBuf], flags: &[&str]) -> Result<Session> {
     let inherited = std::env::var_os("PATH").unwrap_or_default();
     let path = [programs()?].into_iter().chain(folders.to_vec()).chain(std::env::split_paths(&inherited));
-    python.env("PATH", std::env::join_paths(path)?).arg(example.join("run.py")).arg("--listen=0");
+    python.env("PATH", std::env::join_paths(path)?).arg(example.join("run.py")).arg("--listen=0").args(flags);
     Session::of_command(python, &example.join(".decree"), true)?.ready()
 }
 
@@ -31,6 +31,12 @@ fn client(session: &Session) -> Result<Payments> {
     Ok(Payments::new(Client::new(session.front("rules")?), Client::new(session.front("learner")?)))
 }
 
+fn webhook(session: &Session) -> Result<Client> {
+    let output = session.output();
+    let address = output.lines().find_map(|line| Some(line.split_once("upstream payouts on ")?.1));
+    Ok(Client::new(format!("http://{}", address.context("find the webhook")?)))
+}
+
 fn learners(session: &Session) -> Result<Vec<Client>> {
     let agents = session.agents()?.into_iter().filter(|agent| agent.name.starts_with("learner-"));
     Ok(agents.map(|agent| Client::new(format!("http://{}", agent.application))).collect())
@@ -38,32 +44,47 @@ fn learners(session: &Session) -> Result<Vec<Client>> {
 
 #[test]
 #[ignore = "needs OPA, scikit-learn and River: cargo verify"]
-fn payments_are_scored_decided_and_learned_also_with_one_model_down_and_after_a_restart() -> Result<()> {
+fn payments_are_decided_paid_and_learned_through_outages_and_a_restart_that_adds_a_class() -> Result<()> {
     let (parts, directory) = (Parts::locate()?, tempfile::tempdir()?);
     parts.ensure_opa(&Progress::new())?;
     let (example, packages) = (copy_example(directory.path())?, parts.ensure_payments(&Progress::new())?);
-    let start = || start(&example, &mut python(&[&packages])?, std::slice::from_ref(&parts.opa));
-    let mut session = start()?;
+    let start =
+        |flags: &[&str]| start(&example, &mut python(&[&packages])?, std::slice::from_ref(&parts.opa), flags);
+    let mut session = start(&[])?;
     let mut payments = client(&session)?;
     payments.check_decisions()?;
 
-    let anomaly = Pid::from_raw(session.upstream_pid("anomaly")?).context("find the model")?;
-    kill_process(anomaly, Signal::STOP)?;
+    let signal_upstreams = |signal: Signal| {
+        for name in ["anomaly", "payouts"] {
+            kill_process(Pid::from_raw(session.upstream_pid(name)?).context("find the upstream")?, signal)?;
+        }
+        anyhow::Ok(())
+    };
+    signal_upstreams(Signal::STOP)?;
     payments.check_without_anomaly_model()?;
-    kill_process(anomaly, Signal::CONT)?;
+    signal_upstreams(Signal::CONT)?;
     payments.check_with_both_models()?;
     payments.check_expiry()?;
+    payments.check_payouts(&webhook(&session)?, 0)?;
     let learned = payments.check_learning(&learners(&session)?)?;
     ensure!(!session.output().contains("DIVERGED") && session.interrupt()?, "{}", session.output());
 
-    let session = start()?;
+    write_audit_manifest(&example)?;
+    let session = start(&["--audit"])?;
     session.settled()?;
     for learner in learners(&session)? {
         ensure!(learner.get_json("/model")? == learned, "the replay did not learn {learned}");
     }
-    let fronts =
-        [format!("--rules={}", session.front("rules")?), format!("--learner={}", session.front("learner")?)];
-    let table = run(python(&[])?.arg(example.join("traffic.py")).arg("--count=20").args(fronts))?;
+    let (earlier, decisions) = (payments.decisions.len(), payments.decisions);
+    let mut payments = client(&session)?;
+    payments.decisions = decisions;
+    payments.check_audit(&Client::new(session.front("audit")?))?;
+    // The webhook has restarted too, so it would list a repeated payout.
+    payments.check_payouts(&webhook(&session)?, earlier)?;
+    payments.check_learning(&learners(&session)?)?;
+
+    let table =
+        run(python(&[])?.arg(example.join("traffic.py")).arg("--count=20").args(["--rules", &session.url]))?;
     ensure!(
         table.split_whitespace().filter_map(|word| word.parse::<u32>().ok()).sum::<u32>() == 20,
         "{table}"
@@ -74,13 +95,6 @@ fn payments_are_scored_decided_and_learned_also_with_one_model_down_and_after_a_
         let digests: Vec<_> = own.map(|(_, replica)| &replica["digest"]).collect();
         ensure!(digests == vec![digests[0]; count], "{digests:?}");
     }
-
-    // The learner's time limit for labels is too long to wait for, so one copy gets a later command directly.
-    let headers = [("ce-type", "dev.decree.schedule"), ("decree-time", "2999-01-01T00:00:00.000Z")];
-    let (learner, _) =
-        replicas.iter().find(|(agent, _)| agent.name == "learner-0").context("find a learner")?;
-    let reply = send(&format!("http://{}", learner.application), "POST", "/commands", &headers, "{}")?;
-    ensure!(reply.json()?["expired"] == learned["unlabelled"] && learned["unlabelled"] != 0, "{reply:?}");
     Ok(())
 }
 
@@ -99,7 +113,8 @@ fn the_script_installs_what_the_example_needs() -> Result<()> {
         .arg(example.join("run.py"))
         .arg("--help")
         .env("PATH", path))?;
-    client(&start(&example, &mut Command::new("python3"), &[])?)?.check_decisions()
+    let session = start(&example, &mut Command::new("python3"), &[], &[])?;
+    client(&session)?.check_decisions()
 }
 
 #[test]
