@@ -27,7 +27,11 @@ pub(crate) type Busy = Arc<RwLock<()>>;
 
 /// Listens on an ephemeral port until the process exits.
 pub(crate) async fn start(busy: Busy) -> Result<(SocketAddr, Arrivals)> {
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    start_on(0, busy).await
+}
+
+pub(crate) async fn start_on(port: u16, busy: Busy) -> Result<(SocketAddr, Arrivals)> {
+    let listener = TcpListener::bind(("127.0.0.1", port)).await?;
     let address = listener.local_addr()?;
     let arrivals = Arrivals::default();
     let shared = Arc::clone(&arrivals);
