@@ -46,6 +46,7 @@ mod runtime;
 mod settings;
 mod spec;
 mod state;
+mod subscriptions;
 mod supervisor;
 mod upstream;
 mod upstream_flags;
@@ -78,6 +79,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     spec.notices.extend(state.start_run(&options.skip)?);
     spec.rename(&state.saved.id, &state.saved.engine, &state.saved.class);
     state.save_spec(&crate::export::spec::portable(&spec.engine.spec))?;
+    subscriptions::pause(&mut spec, &state.saved);
     // The path of a Unix socket is limited to 108 bytes, which the state directory may exceed.
     let sockets = tempfile::Builder::new()
         .prefix("decree-")
@@ -128,6 +130,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     };
     let fronts =
         classes.iter().zip(listeners).map(|(class, listener)| serve(class, listener, &options, hands_over));
+    let reports = classes.iter().map(|class| subscriptions::report(class, &spec.engine));
     let start = async {
         if let Some((export, agent)) = export.as_ref().filter(|_| state.is_importing()).zip(agents.first()) {
             console::announce(&format!("importing {}", export.file.name));
@@ -143,8 +146,10 @@ pub(crate) async fn run(options: Options) -> Result<()> {
             () = signaled => console::announce("stopping"),
             () = reload => {}
             _ = join_all(fronts) => {}
+            _ = join_all(reports) => {}
         }
         monitor::wait_for_history(&agents).await;
+        subscriptions::drain(&classes, &spec.engine).await;
         let checked = if options.check_replay {
             check_replay(&classes, start_timeout, signaled_with(!hands_over)?).await
         } else {
@@ -206,7 +211,7 @@ async fn serve(class: &Class<'_>, listener: TcpListener, options: &Options, hand
     let ((reads, queue), replicates) = (compare::reads::queue(), launch.apply_path.is_none());
     let reads = (options.compare_reads && replicates && launch.copies > 1).then_some(reads);
     tokio::join!(
-        Box::pin(compare::run(agents, (&launch.settings, launch.hook), queue, statuses.subscribe())),
+        Box::pin(compare::run(agents, launch, queue, statuses.subscribe())),
         front::serve(listener, class, reads, hands_over),
     );
 }

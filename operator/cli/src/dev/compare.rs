@@ -8,12 +8,11 @@
 //!
 //! `replayed` repeats the comparison of commands and state with a fresh copy.
 
-use decree_wire::hook::Runtime;
-use decree_wire::settings::ClassSettings;
 use tokio::sync::watch;
 
 use super::agent::Agent;
 use super::class::Statuses;
+use super::configuration::Launch;
 
 mod advice;
 mod commands;
@@ -29,17 +28,18 @@ pub(super) mod swap;
 
 use report::Reports;
 
-/// Runs until dropped. `hook` is the one that is installed, and `queue` has the reads to compare.
+/// Runs until dropped. `queue` has the reads to compare.
 pub(super) async fn run(
     agents: &[Agent],
-    (class, hook): (&ClassSettings, Option<Runtime>),
+    launch: &Launch,
     queue: reads::Queue,
     mut statuses: watch::Receiver<Statuses>,
 ) {
     drop(statuses.wait_for(|all| !sample::ready(agents, all).is_empty()).await);
-    let reports = Reports::new(agents, class, hook).await;
+    let class = &launch.settings;
+    let reports = Reports::new(agents, class, launch.hook).await;
     tokio::join!(
-        commands::run(agents, class, statuses.clone(), &reports),
+        commands::run(agents, launch, statuses.clone(), &reports),
         reads::run(agents, class, queue, statuses.clone(), &reports),
         state::run(agents, class, statuses.clone(), &reports),
     );

@@ -1,5 +1,6 @@
 //! Renders the sidecars' configuration with the operator's code, and writes it to the agents' directories.
 
+use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -12,6 +13,7 @@ use decree_operator::model::extensions::{self, StoredLocations};
 use decree_operator::model::sidecar_config::{self, Log};
 use decree_operator::model::spec::Engine;
 use decree_operator::model::validate::validate;
+use decree_wire::command::{Command, Request};
 use decree_wire::document::backtest::{Backtest, LiveCalls};
 use decree_wire::document::extensions::{Extensions, Import};
 use decree_wire::document::group::{Fixed, FixedMember, Group, IdentityFiles};
@@ -32,6 +34,7 @@ use super::program::Program;
 use super::spec::LocalSpec;
 use super::state::{Saved, remove_dir, write};
 use super::upstream::LocalUpstream;
+use crate::sidecar::entry::Entry;
 
 /// The CA certificate, the agent's certificate and its key.
 const IDENTITY_FILES: [&str; 3] = ["peers-ca.crt", "peer.crt", "peer.key"];
@@ -67,11 +70,23 @@ pub(super) struct Launch {
     pub(super) copies: usize,
     /// Set if the rollout strategy is `Handover`.
     pub(super) rollout: Option<Rollout>,
+    /// The subscriptions whose events the class receives, each with its path.
+    pub(super) incoming: BTreeMap<String, Option<String>>,
 }
 
 impl Launch {
     pub(super) fn has_keys(&self) -> bool {
         self.settings.extensions.concurrency.is_some()
+    }
+
+    /// The parts of `entry` by which the class's rules match it. `None` unless it is a command, or an event for this class.
+    pub(super) fn command(&self, entry: &Entry) -> Option<Command> {
+        let mut command = (entry.id.is_some() && !entry.is_control()).then(|| entry.command())?;
+        if let Some(name) = entry.subscription() {
+            let post = |target| Request { method: "POST".into(), target, headers: Vec::new() };
+            command.request = self.incoming.get(name)?.clone().map(post);
+        }
+        Some(command)
     }
 
     pub(super) fn handover_timeout(&self) -> Duration {
@@ -116,6 +131,8 @@ impl Configuration {
         let variables = object.spec.sidecar.env.iter();
         let mut launches = Vec::new();
         for ((local, class), validated) in spec.classes.iter().zip(&object.spec.agents).zip(&engine.classes) {
+            let incoming =
+                object.spec.subscriptions.iter().filter(|own| own.to.class.as_ref() == Some(&local.name));
             launches.push(Launch {
                 class: local.name.clone(),
                 settings: validated.settings.clone(),
@@ -127,6 +144,7 @@ impl Configuration {
                 version: engine.version.unwrap_or(1),
                 hook: class.app.deterministic.as_ref().map(|hook| hook.runtime.into()),
                 environment: variables.clone().map(|own| (own.name.clone(), own.value.clone())).collect(),
+                incoming: incoming.map(|own| (own.name.clone(), own.to.path.clone())).collect(),
                 copies: local.copies.into(),
                 rollout: extensions.rollouts.get(&local.name).cloned(),
             });

@@ -49,6 +49,9 @@ pub(crate) struct Options {
     /// Start from this export. Without manifests, the classes are those that it describes
     #[arg(long, value_name = "FILE")]
     pub(super) from: Option<PathBuf>,
+    /// Let a log that started from an export send events to HTTP endpoints, permanently
+    #[arg(long)]
+    pub(super) resume_subscriptions: bool,
     /// The engine to run, if the manifests have several
     #[arg(long, value_name = "NAME", conflicts_with = "replicate")]
     pub(super) engine: Option<String>,

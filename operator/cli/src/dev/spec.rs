@@ -122,6 +122,9 @@ impl LocalSpec {
             (Some(namespace.into()), Some(engine.into()));
         if let ([local], [agent]) = (self.classes.as_mut_slice(), self.engine.spec.agents.as_mut_slice()) {
             (local.name, agent.class) = (class.into(), class.into());
+            for own in &mut self.engine.spec.subscriptions {
+                own.to.class.iter_mut().chain([&mut own.from.class]).for_each(|name| class.clone_into(name));
+            }
         }
     }
 
@@ -177,7 +180,7 @@ fn ensure_reads_can_be_compared(agents: &[Agent], classes: &[LocalClass]) -> Res
     Ok(())
 }
 
-/// Removes what needs a broker, and what could touch a cluster's data.
+/// Removes what needs a broker or a class that does not run, and what could touch a cluster's data.
 fn localize(engine: &mut DecisionEngine, notices: &mut Vec<String>) {
     let spec = &mut engine.spec;
     if spec.kafka.take().is_some() {
@@ -192,6 +195,14 @@ fn localize(engine: &mut DecisionEngine, notices: &mut Vec<String>) {
     if spec.events.take().is_some() {
         notices.push("spec.events is ignored: locally, there is no Kafka".into());
     }
+    spec.subscriptions.retain(|own| {
+        let mut classes = own.to.class.iter().chain([&own.from.class]);
+        let absent = classes.find(|name| spec.agents.iter().all(|agent| agent.class != **name));
+        notices.extend(absent.map(|class| {
+            format!("subscription {} is left out, because class {class} does not run", own.name)
+        }));
+        absent.is_none()
+    });
     if spec.agents.iter().any(|class| class.app.on_poison == OnPoison::Skip) {
         notices.push("onPoison: Skip is ignored: locally, skip a command with --skip".into());
     }

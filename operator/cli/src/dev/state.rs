@@ -32,6 +32,8 @@ const FORMAT: u32 = 1;
 const SEVERAL_CLASSES_FORMAT: u32 = 2;
 /// Adds [`Saved::import`], without which the log cannot be read.
 const IMPORT_FORMAT: u32 = 3;
+/// Adds [`Saved::was_alone`] and [`SavedImport::subscriptions_resumed`].
+const SUBSCRIPTIONS_FORMAT: u32 = 4;
 const SAVED: &str = "decree.json";
 const PROGRESS: &str = "progress.json";
 /// Format 2 adds the origin of each agent's revision, and 3 the commands that finished out of order.
@@ -78,6 +80,9 @@ pub(super) struct Saved {
     /// The number of agents of each class, if there are several. `class` is then one of them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     classes: BTreeMap<String, u8>,
+    /// `class` was the only class at first, so its agents keep the names `agent-N`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    was_alone: bool,
     /// One for each agent. The log records them too.
     pub(super) peer_ports: Vec<u16>,
     pub(super) skipped: BTreeSet<u64>,
@@ -95,6 +100,8 @@ pub(super) struct SavedImport {
     pub(super) first_position: Position,
     /// Whether all of it is in the log.
     complete: Cell<bool>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) subscriptions_resumed: bool,
 }
 
 impl StateDir {
@@ -116,6 +123,7 @@ impl StateDir {
             let is_new = found.is_none();
             let mut saved = found.map_or_else(|| Saved::new(spec, export, ports), Ok)?;
             saved.ensure_same_export(export)?;
+            saved.add_classes(spec, ports)?;
             saved.add_spares(spec, ports)?;
             saved.ensure_same_agents(spec)?;
             saved.update(options, is_new)?;
@@ -243,6 +251,7 @@ impl Saved {
             engine: spec.engine.metadata.name.clone().unwrap_or_default(),
             class: spec.classes.first().map(|class| class.name.clone()).unwrap_or_default(),
             classes,
+            was_alone: false,
             peer_ports: agents.map(|_| Ok(ports.choose()?.port())).collect::<Result<_>>()?,
             skipped: BTreeSet::new(),
             accepted_replay: None,
@@ -250,6 +259,7 @@ impl Saved {
                 id: export.id.clone(),
                 first_position: export.first_position,
                 complete: Cell::new(false),
+                subscriptions_resumed: false,
             }),
         })
     }
@@ -262,7 +272,11 @@ impl Saved {
                 .collect();
         }
         let all = self.classes.iter().flat_map(|(class, count)| (0..*count).map(move |index| (class, index)));
-        all.map(|(class, index)| (format!("{class}-{index}"), class.as_str())).collect()
+        all.map(|(class, index)| {
+            let prefix = if self.was_alone && *class == self.class { "agent" } else { class.as_str() };
+            (format!("{prefix}-{index}"), class.as_str())
+        })
+        .collect()
     }
 
     fn ensure_same_export(&self, export: Option<&Summary>) -> Result<()> {
@@ -280,6 +294,38 @@ impl Saved {
         Ok(())
     }
 
+    /// Adds the agents of each new class with `startAt: Now`. The leader adds them to the group.
+    fn add_classes(&mut self, spec: &LocalSpec, ports: &mut Ports) -> Result<()> {
+        // An only class may have changed its name.
+        if spec.classes.iter().all(|class| class.name != self.class) {
+            return Ok(());
+        }
+        for (class, declared) in spec.classes.iter().zip(&spec.engine.spec.agents) {
+            if !declared.starts_now() || class.name == self.class || self.classes.contains_key(&class.name) {
+                continue;
+            }
+            if self.classes.is_empty() {
+                self.classes.insert(self.class.clone(), self.peer_ports.len().try_into()?);
+                (self.was_alone, self.format) = (true, SUBSCRIPTIONS_FORMAT);
+            }
+            ensure!(
+                !self.was_alone || class.name != "agent",
+                "it has an agent-0. Give the new class another name."
+            );
+            let index = self.agents().iter().filter(|(_, own)| *own < class.name.as_str()).count();
+            (0..class.agents).try_for_each(|_| self.insert_port(index, ports))?;
+            self.classes.insert(class.name.clone(), class.agents);
+        }
+        Ok(())
+    }
+
+    fn insert_port(&mut self, index: usize, ports: &mut Ports) -> Result<()> {
+        // `Agent::create_all` reports a port that is in use.
+        self.peer_ports.iter().for_each(|port| drop(ports.keep(*port)));
+        self.peer_ports.insert(index.min(self.peer_ports.len()), ports.choose()?.port());
+        Ok(())
+    }
+
     /// Adds the spare of each class that had one agent before it used handovers. The leader adds it to the group.
     fn add_spares(&mut self, spec: &LocalSpec, ports: &mut Ports) -> Result<()> {
         for class in spec.classes.iter().filter(|class| class.agents > class.copies) {
@@ -287,23 +333,22 @@ impl Saved {
             let own = self.agents().into_iter().enumerate().filter(|(_, (_, name))| is_own(name));
             let own: Vec<_> = own.map(|(index, _)| index).collect();
             let [only] = own[..] else { continue };
-            // `Agent::create_all` reports a port that is in use.
-            self.peer_ports.iter().for_each(|port| drop(ports.keep(*port)));
-            self.peer_ports.insert((only + 1).min(self.peer_ports.len()), ports.choose()?.port());
+            self.insert_port(only + 1, ports)?;
             self.classes.entry(class.name.clone()).and_modify(|count| *count += 1);
         }
         Ok(())
     }
 
-    /// Apart from spares, the members of a local group never change.
+    /// Apart from spares and new classes, the members of a local group never change.
     fn ensure_same_agents(&self, spec: &LocalSpec) -> Result<()> {
         const RESET: &str = "or --reset to delete the log";
+        const ADD: &str = "A further class needs startAt: Now.";
         let agents = self.peer_ports.len();
         if !self.classes.is_empty() {
             let flags = self.classes.iter().map(|(class, count)| format!("--agents {class}={count}"));
             ensure!(
                 self.classes == several_classes(spec),
-                "its log belongs to other classes or agents. Pass {} with a --run for each, {RESET}.",
+                "its log belongs to other classes or agents. Pass {} with a --run for each, {RESET}. {ADD}",
                 flags.collect::<Vec<_>>().join(" ")
             );
         } else if let [only] = spec.classes.as_slice() {
@@ -312,7 +357,10 @@ impl Saved {
                 "its log belongs to {agents} agents. Pass --agents {agents}, {RESET}."
             );
         } else {
-            bail!("its log belongs to the class {} alone. Pass another --state-dir, {RESET}.", self.class);
+            bail!(
+                "its log belongs to the class {} alone. Pass another --state-dir, {RESET}. {ADD}",
+                self.class
+            );
         }
         Ok(())
     }
@@ -324,6 +372,9 @@ impl Saved {
             "it has no log, so there is no replay to accept"
         );
         self.accepted_replay = options.accept_replay.or(self.accepted_replay);
+        if let Some(import) = self.import.as_mut().filter(|_| options.resume_subscriptions) {
+            (import.subscriptions_resumed, self.format) = (true, SUBSCRIPTIONS_FORMAT);
+        }
         Ok(())
     }
 }
@@ -346,7 +397,7 @@ fn read(root: &Path, reset: bool) -> Result<Option<Saved>> {
         }
         bytes => bytes?,
     };
-    let is_known = |saved: &Saved| [FORMAT, SEVERAL_CLASSES_FORMAT, IMPORT_FORMAT].contains(&saved.format);
+    let is_known = |saved: &Saved| (FORMAT..=SUBSCRIPTIONS_FORMAT).contains(&saved.format);
     let saved = serde_json::from_slice(&bytes).ok().filter(is_known);
     let Some(saved) = saved else { bail!("its {SAVED} is not one that this version of decree wrote") };
     if !reset {

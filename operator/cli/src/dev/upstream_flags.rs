@@ -73,6 +73,17 @@ pub(super) fn apply(
                 .push(format!("upstream {name} gets no headers: Secret {secret} is not in the manifests"));
             remove(upstream, "headers");
         }
+        let subscriptions = spec.get_mut("subscriptions").and_then(Value::as_array_mut);
+        for own in subscriptions.into_iter().flatten().filter(|own| own["to"]["upstream"] == *name) {
+            if let Some(secret) =
+                own["to"]["signingSecret"]["name"].as_str().filter(|secret| !has_secret(secret))
+            {
+                effects.notices.push(format!(
+                    "upstream {name} gets unsigned events: Secret {secret} is not in the manifests"
+                ));
+                remove(&mut own["to"], "signingSecret");
+            }
+        }
     }
     spec["upstreams"] = upstreams.into();
     Ok(effects)

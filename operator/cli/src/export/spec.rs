@@ -25,6 +25,12 @@ pub(crate) fn portable(spec: &DecisionEngineSpec) -> Value {
             .map(|upstream| json!({"name": upstream.name, "url": UNREACHABLE_URL, "record": upstream.record}))
             .collect();
     }
+    // Without them, a local run would remove the subscriptions from the log, and their unsent events too.
+    if !spec.subscriptions.is_empty() {
+        let mut subscriptions = spec.subscriptions.clone();
+        subscriptions.iter_mut().for_each(|own| (own.to.signing_secret, own.paused) = (None, None));
+        portable["subscriptions"] = json!(subscriptions);
+    }
     if spec.snapshots.is_some() {
         portable["snapshots"] = json!({});
     }

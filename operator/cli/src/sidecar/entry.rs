@@ -36,9 +36,31 @@ pub(crate) struct Entry {
     #[serde(rename = "omittedBytes")]
     omitted_bytes: Option<u64>,
     void: Option<String>,
+    subscription: Option<SubscriptionRecord>,
     /// The line that the sidecar sent.
     #[serde(skip)]
     pub(crate) json: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct SubscriptionRecord {
+    name: String,
+    /// For each of its events, the position of the command that caused it.
+    causes: Vec<u64>,
+    sent: Option<u64>,
+}
+
+impl SubscriptionRecord {
+    fn describe(&self) -> String {
+        let what = match (self.causes.as_slice(), self.sent) {
+            ([], None) => "has no new events".into(),
+            ([], Some(count)) => format!("has sent event {count}"),
+            ([cause], _) => format!("event of position {cause}"),
+            (all @ [first, .., last], _) => format!("{} events of positions {first} to {last}", all.len()),
+        };
+        format!("(subscription {}) {what}", self.name)
+    }
 }
 
 impl Entry {
@@ -47,8 +69,15 @@ impl Entry {
         Ok(Self { json, ..entry })
     }
 
+    /// Also true for a subscription's record that holds only progress.
     pub(crate) fn is_control(&self) -> bool {
         self.id.is_none() && self.kind.starts_with(TYPE_CONTROL_PREFIX)
+            || self.subscription.as_ref().is_some_and(|record| record.causes.is_empty())
+    }
+
+    /// The subscription whose record this is.
+    pub(crate) fn subscription(&self) -> Option<&str> {
+        self.subscription.as_ref().map(|record| record.name.as_str())
     }
 
     /// Whether a class with `replicate` may receive the command, which it does only as an HTTP request.
@@ -88,7 +117,9 @@ impl Entry {
         let head = match (&self.void, &self.method) {
             (Some(why), _) => format!("(void: {why})"),
             (None, Some(method)) => format!("{method} {}", self.target),
-            (None, None) => self.kind.clone(),
+            (None, None) => {
+                self.subscription.as_ref().map_or_else(|| self.kind.clone(), SubscriptionRecord::describe)
+            }
         };
         let payload = match (&self.data, &self.data_base64, self.omitted_bytes) {
             (Some(data), ..) => serde_json::from_str(data.get()).unwrap_or_else(|_| data.get().to_owned()),
@@ -163,6 +194,15 @@ mod tests {
             (r#"{"id":"a","method":"DELETE","target":"/p"}"#, "DELETE /p"),
             (r#"{"id":"a","type":"order","data_base64":"/w=="}"#, "order (1 bytes, binary)"),
             (r#"{"id":"a","type":"order","omittedBytes":2000000}"#, "order (2000000 bytes)"),
+            (
+                r#"{"subscription":{"name":"a","causes":[4]},"data":1}"#,
+                "(subscription a) event of position 4 1",
+            ),
+            (
+                r#"{"subscription":{"name":"a","causes":[4,9]}}"#,
+                "(subscription a) 2 events of positions 4 to 9",
+            ),
+            (r#"{"subscription":{"name":"a","sent":2}}"#, "(subscription a) has sent event 2"),
             (r#"{"void":"no value"}"#, "(void: no value)"),
         ] {
             assert_eq!(Entry::parse(json.into()).unwrap().describe(), expected);

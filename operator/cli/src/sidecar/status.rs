@@ -6,6 +6,7 @@ use decree_wire::heartbeat::{Digest, Refused, Trouble, reason};
 use decree_wire::position::Position;
 use decree_wire::rollout::{Role, RolloutReport};
 use decree_wire::snapshot::SnapshotReport;
+use decree_wire::subscription::SubscriptionReport;
 use serde::{Deserialize, Deserializer};
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -20,6 +21,7 @@ pub(crate) struct Status {
     pub(crate) proposals: Option<Proposals>,
     pub(crate) snapshots: Option<Snapshots>,
     pub(crate) events: Option<Events>,
+    pub(crate) subscriptions: Vec<SubscriptionReport>,
     #[serde(deserialize_with = "known_rollout")]
     pub(crate) rollout: Option<RolloutReport>,
 }

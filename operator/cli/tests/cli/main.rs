@@ -13,6 +13,7 @@ mod dev_errors;
 mod dev_handover;
 mod dev_replay;
 mod dev_skip;
+mod dev_subscriptions;
 mod export;
 mod export_bucket;
 mod keys;

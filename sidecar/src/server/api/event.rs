@@ -2,7 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use decree_wire::attributes::{TYPE_COMMAND, TYPE_CONTROL_PREFIX, TYPE_HTTP, header};
+use decree_wire::attributes::{
+    CONTENT_TYPE, TYPE_COMMAND, TYPE_CONTROL_PREFIX, TYPE_HTTP, TYPE_SUBSCRIPTION, header,
+};
 use decree_wire::command::Command;
 use decree_wire::control::Control;
 use decree_wire::delivery::format_time;
@@ -11,6 +13,7 @@ use decree_wire::position::{EngineName, Incarnation};
 use serde_json::{Map, Value, json};
 
 use crate::app::Outcome;
+use crate::events::subscriptions::record::{Record, Step};
 use crate::mask;
 
 /// Largest payload included in a stream. For larger ones only the size is reported, because JSON escaping
@@ -29,6 +32,9 @@ pub(super) fn line(entry: &Entry, engine: &EngineName, incarnation: &Incarnation
             let identity = command.identity(engine, incarnation, entry.position);
             out.insert("id".into(), json!(identity.id));
             out.insert("source".into(), json!(identity.source));
+            if let Some(record) = Record::read(&entry.body) {
+                return with_record(out, &record);
+            }
             describe(&mut out, command);
             with_data(out, command.content_type.as_deref(), &command.payload)
         }
@@ -45,6 +51,25 @@ pub(super) fn line(entry: &Entry, engine: &EngineName, incarnation: &Incarnation
             Value::Object(out).to_string()
         }
     }
+}
+
+/// Adds a summary of a subscription's record in place of its binary payload, and the data of an only event.
+fn with_record(mut out: Map<String, Value>, Record { subscription, step, .. }: &Record) -> String {
+    let mut summary = json!({"name": subscription});
+    let events: &[_] = match step {
+        Step::Append(append) => &append.events,
+        Step::Sent(sent) => {
+            summary["sent"] = json!(sent.count);
+            &[]
+        }
+    };
+    summary["causes"] = events.iter().map(|event| event.at.cause.0).collect();
+    out.insert("type".into(), json!(TYPE_SUBSCRIPTION));
+    out.insert("subscription".into(), summary);
+    let [only] = events else { return Value::Object(out).to_string() };
+    let content_type = only.content.plain_header(CONTENT_TYPE);
+    out.extend(content_type.map(|value| ("contenttype".to_owned(), json!(value))));
+    with_data(out, content_type, &only.content.data)
 }
 
 fn describe(out: &mut Map<String, Value>, command: &Command) {

@@ -7,8 +7,9 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use decree_wire::command::Command;
 use decree_wire::heartbeat::Digest;
-use decree_wire::settings::{ClassSettings, DigestOf};
+use decree_wire::settings::DigestOf;
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
@@ -21,6 +22,7 @@ use super::report::{Finding, Reports, Subject};
 use super::response::Response;
 use crate::dev::agent::Agent;
 use crate::dev::class::Statuses;
+use crate::dev::configuration::Launch;
 use crate::sidecar::entry::Entry;
 use crate::sidecar::{Connection, status_code};
 
@@ -40,7 +42,7 @@ struct Comparison<'a> {
     agents: &'a [Agent],
     connections: Vec<Option<Connection>>,
     statuses: watch::Receiver<Statuses>,
-    class: &'a ClassSettings,
+    launch: &'a Launch,
     /// The position after the last entry that was compared.
     next: Option<u64>,
     reports: &'a Reports,
@@ -49,17 +51,17 @@ struct Comparison<'a> {
 /// Runs until dropped, unless there is nothing to compare.
 pub(super) async fn run(
     agents: &[Agent],
-    class: &ClassSettings,
+    launch: &Launch,
     mut statuses: watch::Receiver<Statuses>,
     reports: &Reports,
 ) {
-    if !class.has_digest() || agents.len() < 2 {
+    if !launch.settings.has_digest() || agents.len() < 2 {
         return;
     }
     // After a restart, let every replica replay the log first.
     drop(statuses.wait_for(|all| digests(all).len() == agents.len()).await);
     let connections = agents.iter().map(|_| None).collect();
-    let mut comparison = Comparison { agents, connections, statuses, class, next: None, reports };
+    let mut comparison = Comparison { agents, connections, statuses, launch, next: None, reports };
     loop {
         // The stream ends with its sidecar, or when a snapshot has replaced the entries.
         let Err(error) = comparison.compare_entries().await;
@@ -71,7 +73,7 @@ pub(super) async fn run(
 /// Compares the commands at `positions` once, and returns their number. The caller limits the time.
 pub(super) async fn compare_range(
     agents: &[Agent],
-    class: &ClassSettings,
+    launch: &Launch,
     statuses: watch::Receiver<Statuses>,
     reports: &Reports,
     positions: RangeInclusive<u64>,
@@ -80,13 +82,13 @@ pub(super) async fn compare_range(
         return Ok(0);
     }
     let connections = agents.iter().map(|_| None).collect();
-    let mut comparison = Comparison { agents, connections, statuses, class, next: None, reports };
+    let mut comparison = Comparison { agents, connections, statuses, launch, next: None, reports };
     let source = agents.first().context("no agent runs")?;
     let (mut entries, mut count) = (Connection::to(source.api).await?.entries(None).await?, 0);
     while let Ok(entry) = timeout(END_OF_LOG_TIMEOUT, entries.next()).await {
         let entry = entry?;
-        if entry.id.is_some() && positions.contains(&entry.position) {
-            comparison.compare(&entry).await?;
+        if let Some(command) = launch.command(&entry).filter(|_| positions.contains(&entry.position)) {
+            comparison.compare(&entry, &command).await?;
             count += 1;
         }
         if entry.position >= *positions.end() {
@@ -109,16 +111,16 @@ impl Comparison<'_> {
         let mut entries = Connection::to(self.agents[source].api).await?.entries(self.next).await?;
         loop {
             let entry = entries.next().await?;
-            if entry.id.is_some() {
-                self.compare(&entry).await?;
+            if let Some(command) = self.launch.command(&entry) {
+                self.compare(&entry, &command).await?;
             }
             self.next = Some(entry.position + 1);
         }
     }
 
-    async fn compare(&mut self, entry: &Entry) -> Result<()> {
-        let (command, position) = (entry.command(), entry.position);
-        let digest = self.class.treatment(&command).digest;
+    async fn compare(&mut self, entry: &Entry, command: &Command) -> Result<()> {
+        let position = entry.position;
+        let digest = self.launch.settings.treatment(command).digest;
         if digest == DigestOf::None {
             return Ok(());
         }
@@ -136,7 +138,7 @@ impl Comparison<'_> {
         for (index, _) in digests {
             if let Some(response) = self.response(index, entry).await? {
                 names.push(self.agents[index].name.as_str());
-                responses.push(response.without(self.class.ignored_fields(&command)));
+                responses.push(response.without(self.launch.settings.ignored_fields(command)));
             }
         }
         let mut differences = between(&responses);
@@ -157,7 +159,10 @@ impl Comparison<'_> {
         let encode = |text: &Option<String>| {
             utf8_percent_encode(text.as_deref().unwrap_or_default(), NON_ALPHANUMERIC).to_string()
         };
-        let path = format!("/v1/commands/{}?source={}", encode(&entry.id), encode(&entry.source));
+        let path = match entry.subscription() {
+            Some(_) => format!("/v1/commands/{}?source=", entry.position),
+            None => format!("/v1/commands/{}?source={}", encode(&entry.id), encode(&entry.source)),
+        };
         let mut connection = match self.connections[index].take() {
             Some(connection) => connection,
             None => Connection::to(self.agents[index].api).await?,

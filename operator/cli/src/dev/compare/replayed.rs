@@ -43,9 +43,7 @@ pub(in crate::dev) async fn check(class: &Class<'_>, start_timeout: Duration) ->
     let positions = restored.unwrap_or(*ready_at) + 1..=own.position().unwrap_or_default();
     let has_equal_state = agree(&settled, |status| status.replica.as_ref()?.state_check.clone());
     let details = async {
-        let count =
-            commands::compare_range(agents, &launch.settings, statuses.subscribe(), &reports, positions)
-                .await;
+        let count = commands::compare_range(agents, launch, statuses.subscribe(), &reports, positions).await;
         if !has_equal_state {
             state::run(agents, &launch.settings, statuses.subscribe(), &reports).await;
         }

@@ -16,6 +16,7 @@ const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 ///
 /// The log's own settings still say which calls are recorded and how totals and schedules are delivered. Only the
 /// upstreams of `--upstream` remain. The sidecar has no address for any other, and fails its calls that have no record.
+/// It has no endpoint for any subscription either.
 pub(super) fn isolate(spec: &mut DecisionEngineSpec, options: &Options) {
     let DecisionEngineSpec { version, consensus_group, mut agents, snapshots, mut upstreams, .. } =
         std::mem::take(spec);

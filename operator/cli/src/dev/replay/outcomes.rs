@@ -51,7 +51,9 @@ pub(super) async fn compare(
                 let mut ended = subjects.iter().zip(failures).zip(&lines).filter(|(_, line)| line.is_none());
                 let failure = ended.find_map(|((subject, failure), _)| Some((subject, failure.as_ref()?)));
                 if let Some((subject, failure)) = failure {
-                    let command = next_command(export, previous)?;
+                    // The entries that the replica passed without an outcome, such as another class's events.
+                    let passed = subject.position.get().filter(|_| subject.exceeded_calls().is_none());
+                    let command = next_command(export, previous.max(passed.map(Position)))?;
                     report.add_failure(origin(&command), &subject.agent.name, failure);
                 }
                 return Ok(report);

@@ -1,0 +1,172 @@
+//! Subscriptions in `decree dev` and `decree replay`, and a class that is added later.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tiny_http::{Response, Server};
+
+use crate::session::{Session, client, until};
+use crate::support::{ENGINE, example, run, start, wait_output};
+
+const SECRET: &str = "\
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: hook}
+stringData: {key: whsec_MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIz}
+";
+
+/// A webhook that refuses the event with the ID `bad`.
+struct Endpoint {
+    server: Arc<Server>,
+    url: String,
+    /// Each request's event ID, followed by `+` if it was signed.
+    received: Arc<Mutex<Vec<String>>>,
+}
+
+impl Endpoint {
+    fn start() -> Self {
+        let (server, received) =
+            (Arc::new(Server::http("127.0.0.1:0").unwrap()), Arc::new(Mutex::new(Vec::new())));
+        let url = format!("http://{}", server.server_addr());
+        let endpoint = Self { server: Arc::clone(&server), url, received: Arc::clone(&received) };
+        std::thread::spawn(move || {
+            for request in server.incoming_requests() {
+                let header = |name: &'static str| request.headers().iter().find(|own| own.field.equiv(name));
+                let id = header("ce-id").unwrap().value.to_string();
+                received.lock().push(format!("{id}{}", header("webhook-signature").map_or("", |_| "+")));
+                let _ = request.respond(Response::empty(if id == "bad" { 422 } else { 204 }));
+            }
+        });
+        endpoint
+    }
+
+    /// Waits for as many requests as `expected` has, and forgets them.
+    fn expect(&self, expected: &[&str]) {
+        until("the events", || Ok((self.received.lock().len() >= expected.len()).then_some(()))).unwrap();
+        assert_eq!(std::mem::take(&mut *self.received.lock()), expected);
+    }
+
+    fn manifest(&self, directory: &Path, paused: bool, secret: &str) -> String {
+        let to =
+            json!({"upstream": "hook", "path": "/paid", "signingSecret": {"name": "hook", "key": "key"}});
+        let pay = json!({"name": "pay", "from": {"class": "credit"}, "to": to, "paused": paused});
+        let hook = json!({"name": "hook", "url": self.url});
+        manifest(directory, &format!("  upstreams: [{hook}]\n  subscriptions: [{pay}]\n{secret}"))
+    }
+}
+
+impl Drop for Endpoint {
+    fn drop(&mut self) {
+        self.server.unblock();
+    }
+}
+
+/// Writes [`ENGINE`] followed by `rest`, and returns the flag for that file.
+fn manifest(directory: &Path, rest: &str) -> String {
+    let path = directory.join("engine.yaml");
+    std::fs::write(&path, format!("{ENGINE}{rest}")).unwrap();
+    format!("-f={}", path.display())
+}
+
+fn pay(session: &Session, id: &str) {
+    assert_eq!(session.write("POST", "/payments/ann", id, "1").unwrap().0, 200);
+}
+
+/// Waits until the first subscription has these numbers, and returns its report.
+fn wait_report(session: &Session, events: u64, backlog: u64) -> Value {
+    until("the subscription's report", || {
+        let report = session.agents()?[0].status()?["subscriptions"][0].clone();
+        anyhow::ensure!(report["events"] == events && report["backlog"] == backlog, "{report}");
+        Ok(Some(report))
+    })
+    .unwrap()
+}
+
+#[test]
+fn a_refusal_is_printed_and_neither_a_replay_check_nor_a_restart_sends_an_event_again() {
+    let (directory, credit, endpoint) = (tempfile::tempdir().unwrap(), example("credit"), Endpoint::start());
+    let file = endpoint.manifest(directory.path(), false, SECRET);
+    let mut session = start(directory.path(), &[&file, "--agents=2", "--check-replay", &credit]);
+    pay(&session, "bad");
+    wait_output(&session, "EventsRefused: Subscription pay");
+    pay(&session, "a");
+    endpoint.expect(&["bad+", "a+"]);
+    assert!(session.interrupt().unwrap());
+    wait_output(&session, "after 2 new commands");
+
+    let (file, hook) =
+        (endpoint.manifest(directory.path(), false, ""), format!("--upstream=hook={}", endpoint.url));
+    let session = start(directory.path(), &[&file, &hook, "--agents=2", &credit]);
+    wait_output(&session, "upstream hook gets unsigned events");
+    pay(&session, "b");
+    endpoint.expect(&["b"]);
+}
+
+#[test]
+fn an_export_sends_nothing_until_it_is_resumed_and_then_continues_at_the_cursor() {
+    let (original, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (original, copy, credit, endpoint) =
+        (original.path(), copy.path(), example("credit"), Endpoint::start());
+    for (id, paused, events) in [("sent", false, 1), ("waits", true, 2)] {
+        let session = start(original, &[&endpoint.manifest(original, paused, SECRET), "--agents=1", &credit]);
+        pay(&session, id);
+        wait_report(&session, events, events - 1);
+    }
+    endpoint.expect(&["sent+"]);
+    let (file, hook) = (endpoint.manifest(copy, false, SECRET), format!("--upstream=hook={}", endpoint.url));
+    let export = ["export", "--state-dir=state", "-o=all.decree"];
+    let replay = ["replay", "all.decree", &file, &hook, "--", &credit];
+    for arguments in [&export[..], &replay[..]] {
+        let (code, out, error) = run(original, arguments);
+        assert_eq!(code, 0, "{out}{error}");
+    }
+
+    let from = format!("--from={}", original.join("all.decree").display());
+    for (source, id, events) in [(&from, "first", 3), (&file, "second", 4)] {
+        let session = start(copy, &[source, &hook, "--agents=1", &credit]);
+        wait_output(&session, "subscription pay is paused, because the log started from an export");
+        pay(&session, id);
+        wait_report(&session, events, events - 1);
+    }
+    endpoint.expect(&[]);
+    let session = start(copy, &[&file, "--resume-subscriptions", "--agents=1", &credit]);
+    endpoint.expect(&["waits+", "first+", "second+"]);
+    drop(session);
+    assert!(!start(copy, &[&file, "--agents=1", &credit]).output().contains("is paused"));
+}
+
+#[test]
+fn an_added_class_starts_empty_and_a_loop_with_it_stops() {
+    let (directory, credit) = (tempfile::tempdir().unwrap(), example("credit"));
+    let (first, second) = (format!("--run=credit='{credit}'"), format!("--run=audit='{credit}'"));
+    let added = "  - class: audit
+    startAt: Now
+    app: {port: 8000}
+    replicate: {rules: [{methods: [POST], pathPrefix: /}]}
+  subscriptions:
+  - {name: ask, from: {class: credit}, to: {class: audit, path: /question}}
+  - {name: answer, from: {class: audit, pathPrefix: /question}, to: {class: credit, path: /answer}}
+";
+    let file = manifest(directory.path(), added);
+    let session = start(directory.path(), &[&file, "--agents=1", &first]);
+    wait_output(&session, "subscription ask is left out, because class audit does not run");
+    pay(&session, "before");
+    drop(session);
+
+    let session = start(directory.path(), &[&file, "--agents=1", &first, &second]);
+    pay(&session, "after");
+    wait_output(&session, "LoopStopped: Subscription ask");
+    // The odd hops are its own, and the 17th is refused.
+    let report = wait_report(&session, 9, 0);
+    let agents = session.settled().unwrap();
+    let spent =
+        agents.iter().map(|(own, _)| json!([own.name, own.get("/accounts").unwrap()["ann"]["spent"]]));
+    assert_eq!(spent.collect::<Value>(), json!([["agent-0", 2], ["audit-0", 1]]));
+    // The comparison of copies finds an event's outcome in this way.
+    let lookup = format!("http://{}/v1/commands/{}?source=", agents[1].0.api, report["lastCommand"]);
+    let command: Value = client().get(lookup).call().unwrap().body_mut().read_json().unwrap();
+    assert_eq!(command["outcome"]["status"], 404, "{command}");
+}
