@@ -267,6 +267,8 @@ impl Sidecar {
     #[must_use]
     pub fn heartbeat(&self, sequence: u64) -> Heartbeat {
         let progress = self.replica.with_progress(Progress::clone);
+        let mut skip = self.replica.skip_facts();
+        skip.oldest_snapshot = self.snapshots.oldest_after_backlog();
         Heartbeat {
             level: decree_wire::PROTOCOL_LEVEL,
             pod: self.pod.clone(),
@@ -296,6 +298,7 @@ impl Sidecar {
             refused: progress.refused,
             comparison: Comparison::default(),
             needs_rules: false,
+            skip,
             rollout: self.handover.report().map(Box::new),
             subscriptions: Vec::new(),
         }

@@ -89,6 +89,9 @@ pub struct Heartbeat {
     /// Whether the agent orders forms as a precaution, and so needs [`crate::settings::RULES_LEVEL`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_rules: bool,
+    /// How subscriptions affect a skip.
+    #[serde(default, skip_serializing_if = "SkipFacts::is_empty")]
+    pub skip: SkipFacts,
     /// Set if the class uses handovers, or has had one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Box<RolloutReport>>,
@@ -210,6 +213,30 @@ pub struct Withheld {
     /// whose state is in doubt is rebuilt first. If false, the agent does not deliver the command while it is
     /// held.
     pub applied: bool,
+}
+
+/// How subscriptions affect the skip of the command that is held, or else blocks the agent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct SkipFacts {
+    /// The command's position, once the agent has searched the log.
+    pub command: Option<Position>,
+    /// It is a subscription's event, which only one class receives and no client waits for.
+    pub is_event: bool,
+    /// The log has an event that it caused, so it must never be skipped.
+    pub has_event: bool,
+    /// The class's oldest snapshot, if unsent events keep [`SnapshotReport::trim_before`] below it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub oldest_snapshot: Option<Position>,
+}
+
+impl SkipFacts {
+    /// Returns whether there is nothing to report.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// Progress of replaying the log to a new application instance.
@@ -392,6 +419,7 @@ mod tests {
             refused: None,
             comparison: Default::default(),
             needs_rules: false,
+            skip: SkipFacts::default(),
             rollout: None,
             subscriptions: vec![],
         }

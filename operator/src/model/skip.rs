@@ -21,6 +21,8 @@ pub enum Refusal<'a> {
     HandedOver(&'a [&'a str]),
     /// These agents have applied it, so a client may have its outcome.
     Applied(&'a [String]),
+    /// The log has a subscription's event that it caused.
+    HasEvent,
 }
 
 impl<'a> Refusal<'a> {
@@ -46,6 +48,7 @@ impl<'a> Refusal<'a> {
                 return format!("This log has reached the limit of {MAX_SKIPPED} skipped commands.");
             }
             Self::NotBlocked => "no agent is blocked on it".to_owned(),
+            Self::HasEvent => "a subscription already has its event".to_owned(),
             Self::InSnapshots(classes) => format!(
                 "the snapshots of class {} include it, and no agent reports an earlier one to rebuild from",
                 classes.join(" and class ")

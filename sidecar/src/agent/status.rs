@@ -2,7 +2,7 @@
 
 use decree_wire::comparison::StateHash;
 use decree_wire::document::features::Quota;
-use decree_wire::heartbeat::{CallsFor, Digest, Rebuild, Refused, State, Trouble};
+use decree_wire::heartbeat::{CallsFor, Digest, Rebuild, Refused, SkipFacts, State, Trouble};
 use decree_wire::member::Role;
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::rollout::RolloutReport;
@@ -57,6 +57,8 @@ pub struct Status {
     subscriptions: Vec<SubscriptionReport>,
     #[serde(skip_serializing_if = "Option::is_none")]
     rollout: Option<RolloutReport>,
+    #[serde(skip_serializing_if = "SkipFacts::is_empty")]
+    skip: SkipFacts,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -173,6 +175,7 @@ pub fn status(agent: &Agent) -> Status {
         shutdown: agent.phase(),
         ready: unready.is_empty(),
         unready,
+        skip: agent.engine().map(|engine| engine.replica.skip_facts()).unwrap_or_default(),
         troubles: agent.troubles(),
         document: ConfigStatus {
             known: config_updates.current.is_some(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use decree_wire::command::Identity;
 use decree_wire::comparison::Responses;
-use decree_wire::heartbeat::{State, Trouble, reason};
+use decree_wire::heartbeat::{SkipFacts, State, Trouble, reason};
 use decree_wire::key::Key;
 use decree_wire::position::Position;
 use decree_wire::settings::{NORMALIZED_CALLS_LEVEL, RECLAIM_LEVEL, SNAPSHOT_LEVEL};
@@ -291,6 +291,11 @@ impl Handle {
     /// Whether the outcomes differ from those of a majority of the class, or from the history.
     pub(crate) fn has_wrong_outcomes(&self) -> bool {
         self.state.history.read().is_outvoted() || self.state.status.read().findings.contradiction.is_some()
+    }
+
+    /// What the log says about the command that is held, or else blocks the replica.
+    pub(crate) fn skip_facts(&self) -> SkipFacts {
+        self.state.status.read().checks.skip
     }
 
     /// The replica's part of what its subscriptions need to know.

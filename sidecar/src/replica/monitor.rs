@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::document::skips;
-use decree_wire::heartbeat::Withheld;
+use decree_wire::heartbeat::{SkipFacts, Withheld};
 use decree_wire::position::Position;
+use decree_wire::settings::SUBSCRIPTIONS_LEVEL;
 use tokio::time::Instant;
 
 use super::diagnosis;
@@ -30,6 +31,7 @@ const HEAD_REFRESH_AFTER: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct Monitor {
     pub(super) state: Arc<ReplicaState>,
+    pub(super) class: String,
     pub(super) app: Arc<dyn App>,
     pub(super) checks: Writer<Checks>,
 }
@@ -37,15 +39,10 @@ pub(super) struct Monitor {
 impl Monitor {
     /// Runs until dropped, on the apply loop's task.
     pub(super) async fn run(self, log: Arc<dyn Log>, end: Writer<LogEnd>) {
-        let Self { state, app, checks } = &self;
-        let mut search = StatusSearch::default();
+        let Self { state, app, checks, .. } = &self;
+        let mut search = None;
         loop {
-            let held = state.skips.borrow().withheld.clone();
-            let is_finished = Box::pin(search.prevents_skip(&*log, held.as_ref())).await;
-            match self.held_command(held, is_finished) {
-                Ok(report) => checks.update(|checks| checks.withheld = report),
-                Err(error) => tracing::warn!(%error, "cannot determine whether the held command was applied"),
-            }
+            Box::pin(self.check_skip(&*log, &mut search)).await;
             let started = Instant::now();
             let health = app.healthy().await.inspect(|()| state.traffic.track().responded());
             let is_busy = state.status.read().delivery.worked_since(started)
@@ -61,6 +58,47 @@ impl Monitor {
             }
             tokio::time::sleep(TICK).await;
         }
+    }
+
+    /// Reports on the command that is held, or else blocks the replica.
+    async fn check_skip(&self, log: &dyn Log, search: &mut Option<StatusSearch>) {
+        let held = self.state.skips.borrow().withheld.clone();
+        let Some(command) = held.as_ref().map(|held| held.place.position).or_else(|| self.blocked_at())
+        else {
+            *search = None;
+            self.checks.update(|checks| (checks.withheld, checks.skip) = (None, SkipFacts::default()));
+            return;
+        };
+        let asked = held.as_ref().map(|held| held.asked);
+        search.take_if(|search| search.target != (command, asked));
+        let search = search.get_or_insert_with(|| StatusSearch::new((command, asked), &self.class));
+        let is_complete = held.is_none() && self.precedes_subscriptions() || search.advance(log).await;
+        let has_passed = command < self.state.status.waiters.watermarks().next;
+        let is_automatic = held.as_ref().is_some_and(|held| held.of_itself);
+        match self.held_command(held, is_complete.then(|| search.prevents_skip(is_automatic, has_passed))) {
+            Ok(report) => self.checks.update(|checks| {
+                checks.withheld = report;
+                if is_complete {
+                    checks.skip = search.facts;
+                }
+            }),
+            Err(error) => tracing::warn!(%error, "cannot determine whether the held command was applied"),
+        }
+    }
+
+    fn blocked_at(&self) -> Option<Position> {
+        let progress = self.state.status.progress();
+        progress.poisoned.or(progress.in_doubt).or(progress.refused.map(|refused| refused.position))
+    }
+
+    fn precedes_subscriptions(&self) -> bool {
+        self.state
+            .status
+            .read()
+            .log
+            .settings
+            .as_ref()
+            .is_some_and(|own| own.log.level() < SUBSCRIPTIONS_LEVEL)
     }
 
     /// Whether the held command has been applied, once that is settled. The apply loop cannot run during this call, and

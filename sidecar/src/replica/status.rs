@@ -1,6 +1,6 @@
 //! The replica's status, in one part for each owner, and the [`Progress`] that follows from them.
 
-use decree_wire::heartbeat::{State, Trouble, Withheld};
+use decree_wire::heartbeat::{SkipFacts, State, Trouble, Withheld};
 use tokio::time::Instant;
 
 use super::diagnosis;
@@ -35,6 +35,7 @@ pub(super) struct Status {
 pub(super) struct Checks {
     pub(super) health: Option<Result<(), Trouble>>,
     pub(super) withheld: Option<Withheld>,
+    pub(super) skip: SkipFacts,
 }
 
 impl Default for Progress {

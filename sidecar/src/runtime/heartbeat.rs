@@ -40,6 +40,8 @@ pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
     };
     // Read after the progress, so that `drained` covers every command up to the reported position.
     let subscriptions = agent.features().subscription_reports();
+    let mut skip = agent.engine().map(|engine| engine.replica.skip_facts()).unwrap_or_default();
+    skip.oldest_snapshot = agent.features().snapshots.oldest_after_backlog();
     Heartbeat {
         level: decree_wire::PROTOCOL_LEVEL,
         pod: agent.pod().name.clone(),
@@ -68,6 +70,7 @@ pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
         delivery_ms: delivering.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
         refused: known.and_then(|progress| progress.refused),
         comparison,
+        skip,
         needs_rules: agent.features().traffic.needs_rules(),
         rollout: agent.features().rollout.report().map(Box::new),
         subscriptions,

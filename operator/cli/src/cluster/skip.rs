@@ -121,7 +121,11 @@ async fn poison_command(
     let entry = timeout(READ_TIMEOUT, entries.next()).await.ok().transpose()?;
     let entry = entry.filter(|entry| entry.id.is_some() && entry.position == from);
     let entry = entry.with_context(|| format!("there is no command at position {from}"))?;
-    if let Some((name, _)) = statuses().find(|(_, status)| status.has_finished(from)) {
+    // Another class may have passed the command without receiving it, which the operator finds out.
+    let halted: Vec<_> =
+        statuses().filter(|(_, own)| own.blocked_at() == Some(from)).map(|(_, own)| &own.class).collect();
+    let mut receivers = statuses().filter(|(_, own)| from != halted_at || halted.contains(&&own.class));
+    if let Some((name, _)) = receivers.find(|(_, status)| status.has_finished(from)) {
         bail!("pod {name} is already past position {from}, so the command cannot be skipped");
     }
     Ok(entry)

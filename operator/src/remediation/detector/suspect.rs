@@ -519,6 +519,7 @@ pub(crate) fn example(uid: &str) -> Heartbeat {
         refused: None,
         comparison: Default::default(),
         needs_rules: false,
+        skip: Default::default(),
         rollout: None,
         subscriptions: vec![],
         level: 1,

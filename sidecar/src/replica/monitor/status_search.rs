@@ -1,14 +1,16 @@
-//! Searches the log for the status of a command that `onPoison` is about to skip.
+//! Searches the log for the status and the events of a command that may be skipped.
 //!
 //! The operator remembers only how far the checkpoints got. A command with a key can be acknowledged beyond them, and
-//! the log is the only proof of that once its pods are gone.
+//! the log is the only proof of that once its pods are gone. The same goes for a subscription's event.
 
 use std::time::Duration;
 
-use decree_wire::document::skips::Withheld;
+use decree_wire::entry::Entry;
+use decree_wire::heartbeat::SkipFacts;
 use decree_wire::position::Position;
 use tokio::time::timeout;
 
+use crate::events::subscriptions::record::{Record, Step};
 use crate::log::note::{Content, Note};
 use crate::log::{self, Log, Reader};
 
@@ -18,87 +20,134 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(super) struct StatusSearch {
-    /// The held command, and the time of the hold.
-    hold: Option<(Position, i64)>,
+    /// The command, and the time of its hold if it has one.
+    pub(super) target: (Position, Option<i64>),
+    pub(super) facts: SkipFacts,
+    class: String,
     reader: Option<Box<dyn Reader>>,
     next: Position,
-    is_found: bool,
+    has_status: bool,
+    is_trimmed: bool,
 }
 
 impl StatusSearch {
-    /// Whether the hold is automatic, and any class has finished its command. `None` until the log's head is reached.
-    pub(super) async fn prevents_skip(&mut self, log: &dyn Log, held: Option<&Withheld>) -> Option<bool> {
-        let hold = held.filter(|held| held.of_itself).map(|held| (held.place.position, held.asked));
-        if hold != self.hold {
-            *self = Self { hold, ..Self::default() };
-        }
-        let Some((command, _)) = hold.filter(|_| !self.is_found) else { return Some(self.is_found) };
-        match timeout(SEARCH_TIMEOUT, self.search(log, command)).await.ok()? {
-            Ok(false) => return Some(false),
-            // Only what a snapshot includes is trimmed.
-            Ok(true) | Err(log::Error::Trimmed { .. }) => self.is_found = true,
-            Err(error) => tracing::warn!(%error, "cannot search the log for the held command's status"),
+    pub(super) fn new(target: (Position, Option<i64>), class: &str) -> Self {
+        let mut facts = SkipFacts::default();
+        facts.command = Some(target.0);
+        Self { target, facts, class: class.to_owned(), next: target.0, ..Self::default() }
+    }
+
+    /// An event prevents any skip, and a status an automatic one. `has_passed` is set if the replica is past the command.
+    pub(super) fn prevents_skip(&self, is_automatic: bool, has_passed: bool) -> bool {
+        // A history record also spans the events for other classes. The journal tells them apart.
+        let is_finished = self.has_status && !(self.facts.is_event && has_passed);
+        // Only what a snapshot includes is trimmed.
+        self.facts.has_event || is_automatic && (is_finished || self.is_trimmed)
+    }
+
+    /// Continues the search. Returns whether the result holds for the whole log.
+    pub(super) async fn advance(&mut self, log: &dyn Log) -> bool {
+        if !self.is_final() {
+            match timeout(SEARCH_TIMEOUT, self.read_to_head(log)).await {
+                Err(_) => return false,
+                Ok(Ok(())) if !self.is_final() => return true,
+                Ok(Ok(())) => {}
+                Ok(Err(log::Error::Trimmed { .. })) => self.is_trimmed = true,
+                // An unavailable log is reported elsewhere.
+                Ok(Err(error)) => tracing::debug!(%error, "cannot search the log for a command's status"),
+            }
         }
         self.reader = None;
-        self.is_found.then_some(true)
+        self.is_final()
+    }
+
+    fn is_final(&self) -> bool {
+        self.facts.has_event || self.is_trimmed
     }
 
     /// Cancel safe.
-    async fn search(&mut self, log: &dyn Log, command: Position) -> Result<bool, log::Error> {
-        self.next = self.next.max(command.next());
+    async fn read_to_head(&mut self, log: &dyn Log) -> Result<(), log::Error> {
         let head = log.head().await?;
-        while self.next < head {
+        while self.next < head && !self.is_final() {
             let reader = match self.reader.take() {
                 Some(reader) => reader,
                 None => log.read(self.next).await?,
             };
             let batch = self.reader.insert(reader).next(READ_TIMEOUT).await?;
-            let has_status =
-                |note: Note| matches!(note.content, Content::History(own) if own.includes(command));
-            if batch
-                .entries
-                .iter()
-                .filter_map(|stored| Note::of_any_class(&stored.entry.body))
-                .any(has_status)
-            {
-                return Ok(true);
-            }
+            batch.entries.iter().for_each(|stored| self.observe(&stored.entry));
             self.next = self.next.max(batch.next);
             tokio::task::yield_now().await;
         }
-        Ok(false)
+        Ok(())
+    }
+
+    fn observe(&mut self, entry: &Entry) {
+        let (command, _) = self.target;
+        if let Some(Record { step: Step::Append(append), .. }) = Record::read(&entry.body) {
+            self.facts.is_event |= entry.position == command;
+            self.facts.has_event |= append.events.iter().any(|event| event.at.cause == command);
+        } else if let Some(Note { class, content: Content::History(record), .. }) =
+            Note::of_any_class(&entry.body)
+        {
+            self.has_status |= record.includes(command) && (!self.facts.is_event || class == self.class);
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use decree_wire::command::Command;
-    use decree_wire::document::skips::Place;
-    use decree_wire::position::Incarnation;
 
     use super::*;
+    use crate::events::fixtures::event_record;
     use crate::log::NewEntry;
     use crate::log::memory::MemoryLog;
     use crate::log::note::HistoryRecord;
 
+    async fn record_status(log: &MemoryLog, class: &str, command: Position) {
+        let content =
+            Content::History(HistoryRecord { corrections: vec![(command, 200)], ..Default::default() });
+        log.append(&Note { agent: "gone".into(), class: class.into(), content }.entry()).await.unwrap();
+    }
+
+    fn search_for(command: Position) -> StatusSearch {
+        StatusSearch::new((command, Some(1)), "a")
+    }
+
+    /// Whether an automatic and a manual skip are prevented.
+    async fn prevented(search: &mut StatusSearch, log: &MemoryLog) -> Option<[bool; 2]> {
+        search
+            .advance(log)
+            .await
+            .then(|| [true, false].map(|is_automatic| search.prevents_skip(is_automatic, false)))
+    }
+
     #[tokio::test(start_paused = true)]
-    async fn a_status_in_the_log_prevents_only_an_automatic_skip_of_that_command() {
+    async fn a_status_in_the_log_prevents_an_automatic_skip_of_that_command_and_an_event_any_skip() {
         let (log, command) = (MemoryLog::new(), NewEntry::Command(Command::default()));
         let (slow, quick) = (log.append(&command).await.unwrap(), log.append(&command).await.unwrap());
-        let mut search = StatusSearch::default();
-        let mut prevents = async |position, of_itself| {
-            let place = Place { log: Incarnation("i".into()), position };
-            search.prevents_skip(&log, Some(&Withheld { place, asked: 1, released: false, of_itself })).await
-        };
-        assert_eq!(prevents(quick, true).await, Some(false));
-        let content =
-            Content::History(HistoryRecord { corrections: vec![(quick, 200)], ..Default::default() });
-        log.append(&Note { agent: "gone".into(), class: "a".into(), content }.entry()).await.unwrap();
+        let mut search = search_for(quick);
+        assert_eq!(prevented(&mut search, &log).await, Some([false, false]));
+        record_status(&log, "b", quick).await;
         log.set_unavailable(true);
-        assert_eq!(prevents(quick, true).await, None);
+        assert_eq!(prevented(&mut search, &log).await, None);
         log.set_unavailable(false);
-        assert_eq!(prevents(quick, true).await, Some(true));
-        assert_eq!(prevents(quick, false).await, Some(false));
-        assert_eq!(prevents(slow, true).await, Some(false));
+        assert_eq!(prevented(&mut search, &log).await, Some([true, false]));
+        log.append(&event_record("pay", (slow, 0), quick)).await.unwrap();
+        assert_eq!(prevented(&mut search, &log).await, Some([true, true]));
+        assert_eq!(prevented(&mut search_for(slow), &log).await, Some([false, false]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_receivers_history_prevents_the_skip_of_an_event() {
+        let log = MemoryLog::new();
+        let cause = log.append(&NewEntry::Command(Command::default())).await.unwrap();
+        let event = log.append(&event_record("learn", (cause, 0), cause)).await.unwrap();
+        let mut search = search_for(event);
+        record_status(&log, "b", event).await;
+        assert_eq!(prevented(&mut search, &log).await, Some([false, false]));
+        record_status(&log, "a", event).await;
+        assert_eq!(prevented(&mut search, &log).await, Some([true, false]));
+        assert!(search.facts.is_event && !search.prevents_skip(true, true));
     }
 }

@@ -209,6 +209,13 @@ fn step(
     let new_hold = || Withheld { place: place.clone(), asked: now, released: false, of_itself: false };
     let is_held = before.as_ref().is_some_and(|withheld| !withheld.released);
     let withheld = before.unwrap_or_else(new_hold);
+    let mut facts = fetched.view.agents.values().filter_map(|agent| Some(log.heartbeat_of(agent)?.skip));
+    if facts.any(|facts| facts.command == Some(position) && facts.has_event) {
+        return Step::Hold(
+            Withheld { released: true, ..withheld },
+            with_remedy(Refusal::HasEvent, position, ""),
+        );
+    }
     let handed_over = handovers::completed_since(fetched, log, position);
     if !handed_over.is_empty() {
         return Step::Drop(with_remedy(Refusal::HandedOver(&handed_over), position, ""));
@@ -335,7 +342,7 @@ fn with_remedy(refusal: Refusal<'_>, position: Position, deletion_advice: &str) 
             format!("Use the position shown in the AgentHalted or AgentOverdue condition, or {remove}")
         }
         Refusal::Limit => "Fix the application, or create a new engine.".to_owned(),
-        Refusal::InSnapshots(_) | Refusal::HandedOver(_) => {
+        Refusal::InSnapshots(_) | Refusal::HandedOver(_) | Refusal::HasEvent => {
             format!("Deleting pods does not help. Fix the application and {remove}")
         }
         Refusal::Applied(_) => format!("Fix the application and {remove} {deletion_advice}"),
@@ -539,7 +546,13 @@ mod tests {
 
     #[test]
     fn a_skip_is_refused_unless_every_class_can_rebuild_from_before_it() {
-        for (oldest, can_rebuild) in [(Some(6), true), (Some(7), false), (None, false)] {
+        for (oldest, after_backlog, can_rebuild) in [
+            (Some(6), None, true),
+            (Some(7), None, false),
+            (None, None, false),
+            (Some(2), Some(6), true),
+            (Some(2), Some(7), false),
+        ] {
             let mut fixture = Fixture::new(&["a", "b"]);
             fixture.engine.order = Backend::Group("group".into());
             fixture.engine.classes.push(Class { name: "other".into(), ..fixture.engine.classes[0].clone() });
@@ -551,6 +564,7 @@ mod tests {
                 ("opa".into(), report(5, Some(3)));
             // This pod is still restoring a snapshot that includes the command.
             let restoring = fixture.heartbeat("b");
+            restoring.skip.oldest_snapshot = after_backlog.map(Position);
             (restoring.class, restoring.poisoned, restoring.snapshot) =
                 ("other".into(), None, report(20, oldest));
             fixture.annotate("7");
@@ -893,5 +907,34 @@ mod tests {
         fixture.heartbeat("a").in_doubt = Some(POISON);
         fixture.fetched.object.status.get_or_insert_default().attempts.push(evicted(7, 2));
         assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipPending"], true));
+    }
+
+    #[test]
+    fn a_command_whose_event_is_in_the_log_is_not_skipped_although_no_agent_has_applied_it() {
+        let mut fixture = Fixture::new(&["a", "b"]);
+        fixture.annotate("7");
+        fixture.reconcile();
+        ["a", "b"].into_iter().for_each(|pod| fixture.respond(pod, false));
+        let facts = &mut fixture.heartbeat("b").skip;
+        (facts.command, facts.has_event) = (Some(POISON), true);
+        assert_eq!(fixture.reconcile(), ["SkipRefused"]);
+        assert!(!fixture.is_skipped() && !fixture.is_withheld());
+    }
+
+    #[test]
+    fn a_poison_event_is_skipped_automatically_although_its_source_has_passed_it() {
+        let mut fixture = Fixture::new(&["a", "source"]);
+        fixture.engine.classes[0].skips = true;
+        fixture.fetched.view.agents.values_mut().find(|own| own.pod == "source").unwrap().class =
+            "rules".into();
+        let source = fixture.heartbeat("source");
+        (source.class, source.state, source.poisoned) = ("rules".into(), State::Running, None);
+        (source.position, source.head) = (Some(Position(20)), Some(Position(21)));
+        assert!(fixture.reconcile().is_empty() && fixture.stored.is_empty());
+        let facts = &mut fixture.heartbeat("a").skip;
+        (facts.command, facts.is_event) = (Some(POISON), true);
+        assert_eq!(fixture.reconcile(), ["SkipPending"]);
+        ["a", "source"].into_iter().for_each(|pod| fixture.respond(pod, false));
+        assert_eq!((fixture.reconcile(), fixture.is_skipped()), (vec![], true));
     }
 }

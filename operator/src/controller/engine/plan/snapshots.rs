@@ -104,7 +104,12 @@ pub(super) fn stranded_by_skip<'a>(
 ) -> Vec<&'a str> {
     let is_stranded = |class: &&str| {
         let own = live(fetched).filter(|heartbeat| heartbeat.class == *class);
-        skip::is_stranded(position, newest(class, fetched), own.filter_map(|heartbeat| heartbeat.snapshot))
+        let reports = own.filter_map(|heartbeat| {
+            let mut report = heartbeat.snapshot?;
+            report.trim_before = report.trim_before.max(heartbeat.skip.oldest_snapshot);
+            Some(report)
+        });
+        skip::is_stranded(position, newest(class, fetched), reports)
     };
     // An export may start at a snapshot.
     let is_imported = import::first_position(&fetched.object.spec) > Some(position);

@@ -34,7 +34,12 @@ pub(super) fn automatic_skip(
     let is_in_log =
         |agent: &AgentView| !agent.heartbeat.as_ref().is_some_and(|heartbeat| log.is_foreign(heartbeat));
     let live = || agents().filter(|agent| agent.liveness == Liveness::Live && is_in_log(agent));
-    let is_new = |position: &Position| Some(*position) > passed;
+    // Every other class passes a subscription's event. The log has its status if the receiver has applied it.
+    let is_event = |position: &Position| {
+        let mut facts = agents().filter_map(|agent| Some(log.heartbeat_of(agent)?.skip));
+        facts.any(|facts| facts.command == Some(*position) && facts.is_event)
+    };
+    let is_new = |position: &Position| is_event(position) || Some(*position) > passed;
     let is_still_automatic = |position: &Position| {
         engine.classes.iter().any(|class| class.skips)
             && agents().filter(|agent| blocked_at(agent) == Some(*position)).all(skips)
