@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use decree_wire::heartbeat::reason;
 use decree_wire::rollout::Step;
-use decree_wire::settings::Settings;
+use decree_wire::settings::{SUBSCRIPTIONS_LEVEL, Settings};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -21,6 +21,8 @@ use crate::sidecar::status::Status;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a poll waits for blocked agents to search the log.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Shorter problems, such as an election, are not reported.
 const PROBLEM_DELAY: Duration = Duration::from_secs(5);
 
@@ -53,6 +55,11 @@ pub(super) async fn run(
         let mut statuses =
             join_all(agents.iter().zip(&mut connections).map(|(agent, open)| poll(agent, open))).await;
         // Before a halt is announced, so that the advised --skip finds it.
+        if settings.is_some_and(|settings| settings.level() >= SUBSCRIPTIONS_LEVEL) {
+            let searches =
+                agents.iter().zip(&mut statuses).map(|(agent, status)| wait_for_search(agent, status));
+            let _ = timeout(SEARCH_TIMEOUT, join_all(searches)).await;
+        }
         let mut progress = updated_progress(state, agents.iter().copied().zip(&statuses));
         find_unaffected_classes(&mut progress, classes, &statuses, settings).await;
         save_progress(state, progress);
@@ -96,6 +103,14 @@ pub(super) async fn run(
             class.publish(own);
         }
         sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Polls a blocked agent until it knows how subscriptions affect a skip.
+async fn wait_for_search(agent: &Agent, status: &mut Option<Status>) {
+    while status.as_ref().is_some_and(|own| own.blocked_at().is_some() && own.skip.command.is_none()) {
+        sleep(POLL_INTERVAL).await;
+        *status = poll(agent, &mut None).await;
     }
 }
 

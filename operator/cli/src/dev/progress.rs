@@ -18,6 +18,9 @@ pub(super) struct Progress {
     agents: BTreeMap<String, AgentProgress>,
     /// For each command that blocks an agent, the classes that pass it without a delivery.
     pub(super) unaffected: BTreeMap<u64, Vec<String>>,
+    /// Those of these commands whose events are in the log.
+    #[serde(default)]
+    with_events: BTreeSet<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,7 +70,15 @@ impl Progress {
         agent.blocked_at = status.blocked_at().or(agent.blocked_at).filter(|at| !status.has_finished(*at));
         agent.snapshot = status.newest_snapshot().or(agent.snapshot);
         agent.origin = agent.origin.max(status.rollout.as_ref().and_then(|report| report.active.origin));
+        if let Some(Position(command)) = status.skip.command {
+            self.with_events.extend(status.skip.has_event.then_some(command));
+            if status.skip.is_event {
+                let others = self.agents.values().map(|agent| &agent.class).filter(|own| *own != class);
+                self.unaffected.insert(command, others.cloned().collect());
+            }
+        }
         let blocking = self.blocking();
+        self.with_events.retain(|position| blocking.contains(position));
         self.unaffected.retain(|position, _| blocking.contains(position));
     }
 
@@ -99,7 +110,10 @@ impl Progress {
         let past = self.agents.values().filter(|agent| agent.origin >= Some(Position(position)));
         let past = Vec::from_iter(past.map(|agent| agent.class.as_str()).collect::<BTreeSet<_>>());
         let handed_over = (!past.is_empty()).then_some(Refusal::HandedOver(&past));
-        if let Some(refusal) = handed_over.or(Refusal::find(skipped, &stranded, &applied)).or(unblocked) {
+        let has_event = self.with_events.contains(&position).then_some(Refusal::HasEvent);
+        if let Some(refusal) =
+            has_event.or(handed_over).or(Refusal::find(skipped, &stranded, &applied)).or(unblocked)
+        {
             let remedy = match refusal {
                 Refusal::NotBlocked => "Run decree dev without --skip until it names a position to skip.",
                 _ => {
@@ -216,5 +230,17 @@ mod tests {
                 .contains("an earlier run applied")
         );
         assert!(refusal(&with_snapshots_from(7)).contains("the snapshots of class a and class b include it"));
+    }
+
+    #[test]
+    fn a_poison_event_is_skipped_but_the_cause_of_an_event_is_not() {
+        let blocked_with = |fact: &str| {
+            let mut status = blocked();
+            status["skip"] = json!({"command": 7, fact: true});
+            status
+        };
+        assert_eq!(after(&[[at(9), blocked_with("isEvent")]]).permit_skip(7, 0, false).unwrap(), None);
+        let runs = [[at(9), at(9)], [blocked(), blocked_with("hasEvent")], [at(1), at(1)]];
+        assert!(refusal(&after(&runs)).contains("a subscription already has its event"));
     }
 }

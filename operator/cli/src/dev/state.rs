@@ -37,7 +37,7 @@ const SUBSCRIPTIONS_FORMAT: u32 = 4;
 const SAVED: &str = "decree.json";
 const PROGRESS: &str = "progress.json";
 /// Format 2 adds the origin of each agent's revision, and 3 the commands that finished out of order.
-const PROGRESS_FORMAT: u32 = 3;
+const PROGRESS_FORMAT: u32 = 4;
 const REVISION: &str = "revision.json";
 const REVISION_FORMAT: u32 = 1;
 const SPEC: &str = "spec.json";

@@ -2,7 +2,7 @@
 //! sidecar may be newer or older.
 
 use decree_wire::comparison::StateHash;
-use decree_wire::heartbeat::{Digest, Refused, Trouble, reason};
+use decree_wire::heartbeat::{Digest, Refused, SkipFacts, Trouble, reason};
 use decree_wire::position::Position;
 use decree_wire::rollout::{Role, RolloutReport};
 use decree_wire::snapshot::SnapshotReport;
@@ -21,6 +21,7 @@ pub(crate) struct Status {
     pub(crate) proposals: Option<Proposals>,
     pub(crate) snapshots: Option<Snapshots>,
     pub(crate) events: Option<Events>,
+    pub(crate) skip: SkipFacts,
     pub(crate) subscriptions: Vec<SubscriptionReport>,
     #[serde(deserialize_with = "known_rollout")]
     pub(crate) rollout: Option<RolloutReport>,
