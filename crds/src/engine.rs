@@ -12,6 +12,7 @@ pub mod import;
 pub mod kafka;
 pub mod pulsar;
 pub mod quota;
+pub mod receive;
 pub mod rollout;
 pub mod schedules;
 pub mod sidecar;
@@ -81,8 +82,10 @@ use upstreams::Upstream;
         .message("kafka.topic cannot be combined with consensusGroup, because it configures the log of the Kafka backend. Remove kafka.topic and use spec.ingest and spec.publish of the ConsensusGroup instead."),
     validation = Rule::new("(has(self.consensusGroup) ? self.consensusGroup.name : '') == (has(oldSelf.consensusGroup) ? oldSelf.consensusGroup.name : '')")
         .message("consensusGroup cannot be added, removed or changed, because the agents' state is derived from the existing log. Create a new DecisionEngine to change the backend or the group."),
-    validation = Rule::new("self.agents.all(a, oldSelf.agents.exists(b, b.class == a.class)) && oldSelf.agents.all(b, self.agents.exists(a, a.class == b.class))")
-        .message("agent classes cannot be added, removed or renamed, because each class's state is tied to this log. Create a new DecisionEngine with the classes you need."),
+    validation = Rule::new("oldSelf.agents.all(b, self.agents.exists(a, a.class == b.class))")
+        .message("agent classes cannot be removed or renamed, because each class's state is tied to this log. Create a new DecisionEngine with the classes you need."),
+    validation = Rule::new("self.agents.all(a, (has(a.startAt) && a.startAt == 'Now') != oldSelf.agents.exists(b, b.class == a.class && !(has(b.startAt) && b.startAt == 'Now')))")
+        .message("an added class requires startAt: Now, and the startAt of an existing class cannot be changed, because each class's state is tied to this log. Set startAt: Now only in the new class."),
     validation = Rule::new("self.agents.all(a, !has(a.replicate) || !has(a.replicate.service) || self.agents.filter(b, has(b.replicate) && has(b.replicate.service) && b.replicate.service.name == a.replicate.service.name).size() == 1)")
         .message("replicate.service.name must be unique across classes. Give each class its own Service name."),
     validation = Rule::new("!has(self.snapshots) || has(self.consensusGroup) || has(self.snapshots.s3)")
@@ -120,7 +123,7 @@ pub struct DecisionEngineSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pulsar: Option<Pulsar>,
     /// Agent classes, 1 to 16. All agents of a class run the same application, and most engines need only one
-    /// class. Classes cannot be added, removed or renamed after creation.
+    /// class. A class can be added later with `startAt: Now`, but not removed or renamed.
     #[schemars(length(min = 1, max = 16))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["class".into()]))]
     pub agents: Vec<Agent>,

@@ -12,6 +12,7 @@ use super::authorize::Authorize;
 use super::deterministic::Deterministic;
 use super::enrich::Enrichment;
 use super::kafka::SecretName;
+use super::receive::{Receive, StartAt};
 use super::rollout::{Rollout, Strategy};
 use super::snapshots::SnapshotSource;
 
@@ -51,9 +52,23 @@ pub struct Agent {
     /// How a new revision of the application takes over. Default: it replays earlier commands.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Rollout>,
+    /// Limits the commands that the class receives. It always receives those of its own clients, and the events of
+    /// subscriptions to it. Changes are recorded in the log and apply from that position. Default: every command.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub receive: Option<Receive>,
+    /// Beginning: the class applies the whole log. Now: it starts empty at the position where it is added. A class
+    /// that you add to an existing engine requires Now. Cannot be changed. Default: Beginning.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start_at: Option<StartAt>,
 }
 
 impl Agent {
+    /// Whether `startAt` is `Now`.
+    #[must_use]
+    pub fn starts_now(&self) -> bool {
+        self.start_at == Some(StartAt::Now)
+    }
+
     /// The rollout settings, if the strategy is `Handover`.
     #[must_use]
     pub fn handover(&self) -> Option<&Rollout> {

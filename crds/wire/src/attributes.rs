@@ -41,6 +41,9 @@ pub mod name {
     pub const ENRICHED: &str = "enrichedbydecree";
     /// In a command from a subscription: the number of subscriptions since a client's command (extension).
     pub const HOPS: &str = "decreehops";
+    /// The class whose sidecar proposed the command (extension). A record has it as [`super::header::PROPOSER`], and
+    /// replicas remove it before delivery.
+    pub const PROPOSER: &str = "decreeproposer";
     /// Prefix reserved for Decree's extensions.
     pub const RESERVED: &str = "decree";
 }
@@ -85,6 +88,8 @@ pub mod header {
     pub const DURABILITY: &str = "decree-durability";
     /// On the decisions topic: marks a record that is not an entry but ends the named epoch.
     pub const ENDED: &str = "decree-ended";
+    /// In a record: the class whose sidecar proposed the command. Older sidecars ignore it, unlike an attribute.
+    pub const PROPOSER: &str = "decree-proposer";
     /// A command's ID, in responses.
     pub const ID: &str = "decree-id";
     /// `true` in the response to a duplicate command.

@@ -160,6 +160,22 @@ impl Command {
         (flags & 1 == 1 && id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(id)
     }
 
+    /// Returns the class whose sidecar proposed the command, if that is recorded.
+    #[must_use]
+    pub fn proposing_class(&self) -> Option<&str> {
+        self.extensions.get(name::PROPOSER).map(String::as_str)
+    }
+
+    /// Records that a client of `class` sent the command. No [filter](crate::receive) then keeps it from that class.
+    pub fn set_proposing_class(&mut self, class: String) {
+        self.extensions.insert(name::PROPOSER.to_owned(), class);
+    }
+
+    /// Removes and returns the [proposing class](Self::proposing_class).
+    pub fn take_proposing_class(&mut self) -> Option<String> {
+        self.extensions.remove(name::PROPOSER)
+    }
+
     /// Makes the command keep the fingerprint that it had before it was enriched.
     pub fn mark_enriched(&mut self, original: Fingerprint) {
         self.extensions.insert(name::ENRICHED.to_owned(), format!("{original:?}"));

@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | Client to sidecar (HTTP) | [`proposal`], [`command`], [`attributes`], [`path`], [`pattern`], [`json_pointer`] |
 //! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`position`], [`crdt`], [`schedule`], [`snapshot`], [`subscription`], [`origin`] |
-//! | Sidecar to application (HTTP) | [`delivery`], [`key`], [`hook`], [`entropy`], [`digest_ignore`], [`json_order`], [`validity`] |
+//! | Sidecar to application (HTTP) | [`delivery`], [`receive`], [`key`], [`hook`], [`entropy`], [`digest_ignore`], [`json_order`], [`validity`] |
 //! | Operator to sidecar (Secret, pod spec) | [`document`], [`pod`], [`probe`] |
 //! | Sidecar to operator | [`heartbeat`], [`comparison`], [`issuance`] |
 //! | Raft group management (mutual TLS) | [`member`], [`group`], [`ancestor`], [`identity`] |
@@ -39,6 +39,7 @@ pub mod pod;
 pub mod position;
 pub mod probe;
 pub mod proposal;
+pub mod receive;
 pub mod record;
 pub mod rollout;
 pub mod schedule;

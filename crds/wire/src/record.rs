@@ -68,9 +68,10 @@ pub fn encode_command(command: &Command) -> Record {
         out.attribute(name::METHOD, Some(copied(&request.method)));
         out.attribute(name::TARGET, Some(copied(&request.target)));
     }
-    for (extension, value) in &command.extensions {
+    for (extension, value) in command.extensions.iter().filter(|(own, _)| *own != name::PROPOSER) {
         out.attribute(extension, Some(copied(value)));
     }
+    out.plain(header::PROPOSER, command.proposing_class().map(copied));
     out.plain(CONTENT_TYPE, command.content_type.as_deref().map(copied));
     out.plain(TRACEPARENT, command.traceparent.as_deref().map(copied));
     out.plain(TRACESTATE, command.tracestate.as_deref().map(copied));
@@ -241,6 +242,12 @@ fn read(record: &Record) -> Result<Body, String> {
                 CONTENT_TYPE => set_once(&mut command.content_type, header, header_text(header, bytes)?)?,
                 TRACEPARENT => command.traceparent = header_text(header, bytes).ok(),
                 TRACESTATE => command.tracestate = header_text(header, bytes).ok(),
+                // A malformed value must not void the record, because older sidecars ignore the header.
+                header::PROPOSER => {
+                    if let Ok(class) = text(header, bytes).and_then(|class| validate_id(header, class)) {
+                        command.set_proposing_class(class);
+                    }
+                }
                 _ => {} // added by another tool
             }
         }

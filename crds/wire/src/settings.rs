@@ -9,6 +9,7 @@ use crate::entropy::EntropyKey;
 use crate::key::Concurrency;
 use crate::origin::Origin;
 use crate::position::{EngineName, Position};
+use crate::receive::Receive;
 use crate::schedule::Schedule;
 use crate::subscription::Subscription;
 
@@ -53,6 +54,8 @@ pub const HANDOVER_LEVEL: u32 = 12;
 pub const CONCURRENCY_LEVEL: u32 = 13;
 /// The protocol level that adds [`ClassExtensions::subscriptions`] and their records.
 pub const SUBSCRIPTIONS_LEVEL: u32 = 14;
+/// The protocol level that adds [`ClassExtensions::receive`] and [`ClassExtensions::starts_now`].
+pub const CLASSES_LEVEL: u32 = 14;
 
 /// The value of a `settings` control entry.
 ///
@@ -103,6 +106,11 @@ impl Settings {
     pub fn schedules(&self) -> impl Iterator<Item = (&String, &Schedule)> {
         let classes = self.classes.values().filter(|_| self.level() >= SCHEDULES_LEVEL);
         classes.flat_map(|class| &class.extensions.schedules)
+    }
+
+    /// The names of the classes with [`ClassExtensions::starts_now`].
+    pub fn classes_starting_now(&self) -> impl Iterator<Item = &String> {
+        self.classes.iter().filter(|(_, class)| class.extensions.starts_now).map(|(name, _)| name)
     }
 
     /// Returns whether every new command is void.
@@ -344,6 +352,12 @@ pub struct ClassExtensions {
     /// The subscriptions to this class's events, by name. Needs [`SUBSCRIPTIONS_LEVEL`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub subscriptions: BTreeMap<String, Subscription>,
+    /// Set if the class does not receive every command. Needs [`CLASSES_LEVEL`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub receive: Option<Receive>,
+    /// The class starts empty at the settings entry that adds it, unless that is the log's first. Needs [`CLASSES_LEVEL`].
+    #[serde(skip_serializing_if = "is_false")]
+    pub starts_now: bool,
     /// See [`EngineSettings`]. Needs [`IMPORT_MARK_LEVEL`].
     #[serde(skip_serializing_if = "is_false")]
     pub imports: bool,
@@ -389,6 +403,9 @@ impl ClassSettings {
         self.extensions.handover &= level >= HANDOVER_LEVEL;
         if level < SUBSCRIPTIONS_LEVEL {
             self.extensions.subscriptions.clear();
+        }
+        if level < CLASSES_LEVEL {
+            (self.extensions.receive, self.extensions.starts_now) = (None, false);
         }
         if level < CONCURRENCY_LEVEL {
             self.extensions.concurrency = None;

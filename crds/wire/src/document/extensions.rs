@@ -17,7 +17,7 @@ use super::snapshots::S3;
 use super::{Document, Error, enrich};
 use crate::position::Position;
 use crate::rollout::Rollout;
-use crate::settings::IMPORT_LEVEL;
+use crate::settings::{CLASSES_LEVEL, IMPORT_LEVEL};
 use crate::subscription::{Webhook, path_error};
 
 /// The additional keys.
@@ -34,6 +34,9 @@ pub struct Extensions {
     /// The classes whose rollout strategy is `Handover`, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub rollouts: BTreeMap<String, Rollout>,
+    /// The classes whose agents wait for the settings entry that adds them, instead of replaying the log before it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub start_now: Vec<String>,
     /// A replay or a restored snapshot may differ from the recorded history up to this position.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accept_replay: Option<Position>,
@@ -194,6 +197,7 @@ impl Extensions {
         let enriches = self.proxies.values().any(ProxyExtensions::enriches);
         let needed = [
             self.import.as_ref().map(|_| IMPORT_LEVEL),
+            (!self.start_now.is_empty()).then_some(CLASSES_LEVEL),
             enriches.then_some(enrich::LEVEL),
             (!self.upstream_egress.is_empty()).then_some(egress::LEVEL),
         ];

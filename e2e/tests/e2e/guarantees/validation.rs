@@ -178,7 +178,11 @@ fn an_invalid_engine_is_refused() -> Result<()> {
             (
                 "another class",
                 |e| class(e)["class"] = json!("other"),
-                &["agent classes cannot be added, removed or renamed", "Create a new DecisionEngine"],
+                &[
+                    "agent classes cannot be removed or renamed",
+                    "an added class requires startAt: Now",
+                    "Create a new DecisionEngine",
+                ],
             ),
             (
                 "an added group",

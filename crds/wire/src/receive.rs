@@ -1,0 +1,103 @@
+//! Limits which commands a class receives. Every replica must decide alike, so changing this needs a new protocol level.
+
+use serde::{Deserialize, Serialize};
+
+use crate::attributes::{TYPE_COMMAND, TYPE_HTTP};
+use crate::command::Command;
+use crate::pattern::may_match;
+
+/// What a class receives besides its own clients' commands and the events that subscriptions address to it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Receive {
+    /// The commands with one of these types.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub types: Vec<String>,
+    /// The HTTP requests that match one of these rules.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rules: Vec<ReceiveRule>,
+}
+
+/// Selects HTTP requests.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ReceiveRule {
+    /// HTTP methods. Empty selects all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub methods: Vec<String>,
+    /// Path prefix. See [`may_match`].
+    pub path_prefix: String,
+}
+
+impl Receive {
+    /// Returns whether `command` has one of the types, or matches one of the rules.
+    #[must_use]
+    pub fn selects(&self, command: &Command) -> bool {
+        let request = command.request.as_ref().map(|own| (own.method.as_str(), own.target.as_str()));
+        let default_type = if request.is_some() { TYPE_HTTP } else { TYPE_COMMAND };
+        self.matches(command.kind.as_deref().unwrap_or(default_type), request)
+    }
+
+    /// Like [`Self::selects`], for a command's type and its request's method and target.
+    #[must_use]
+    pub fn matches(&self, kind: &str, request: Option<(&str, &str)>) -> bool {
+        self.types.iter().any(|own| own == kind)
+            || request
+                .is_some_and(|(method, target)| self.rules.iter().any(|rule| rule.matches(method, target)))
+    }
+}
+
+impl ReceiveRule {
+    fn matches(&self, method: &str, target: &str) -> bool {
+        (self.methods.is_empty() || self.methods.iter().any(|own| own.eq_ignore_ascii_case(method)))
+            && may_match(&self.path_prefix, target.split('?').next().unwrap_or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use http::{HeaderMap, HeaderValue};
+
+    use super::*;
+    use crate::entry::Body;
+    use crate::{proposal, record};
+
+    #[test]
+    fn a_type_or_any_rule_selects_a_command() {
+        let receive: Receive = serde_json::from_str(
+            r#"{"types": ["sale"], "rules": [{"methods": ["PUT"], "pathPrefix": "/a/{id}/b"}, {"pathPrefix": "/c"}]}"#,
+        )
+        .unwrap();
+        for (kind, request, expected) in [
+            ("sale", None, true),
+            ("sale", Some(("GET", "/")), true),
+            ("sales", None, false),
+            (TYPE_HTTP, Some(("put", "/a/7/b?x=1")), true),
+            (TYPE_HTTP, Some(("POST", "/a/7/b")), false),
+            (TYPE_HTTP, Some(("POST", "/c/d")), true),
+            (TYPE_HTTP, Some(("POST", "/cd?/c")), false),
+        ] {
+            assert_eq!(receive.matches(kind, request), expected, "{kind} {request:?}");
+            assert!(!Receive::default().matches(kind, request));
+        }
+    }
+
+    #[test]
+    fn the_proposing_class_is_in_a_header_that_older_sidecars_ignore_and_clients_cannot_set() {
+        let mut command = Command::default();
+        let mut expected = record::encode_command(&command);
+        expected.headers.push(("decree-proposer".into(), Some("rules".into())));
+        command.set_proposing_class("rules".into());
+        assert_eq!(record::encode_command(&command), expected);
+        assert_eq!(record::decode(&expected), Body::Command(command));
+
+        let mut headers = HeaderMap::new();
+        headers.insert("decree-proposer", HeaderValue::from_static("rules"));
+        assert_eq!(proposal::from_http(&headers, Bytes::new()), Ok(Command::default()));
+        headers.insert("ce-decreeproposer", HeaderValue::from_static("rules"));
+        assert!(matches!(proposal::from_http(&headers, Bytes::new()), Err(proposal::Error::Reserved(_))));
+    }
+}
