@@ -27,7 +27,7 @@ use super::snapshots::SnapshotSource;
     .message("rollout.strategy Handover requires spec.snapshots and snapshot.http or snapshot.volume, because a new revision must load the state instead of replaying commands. Set them, or use Replay."))]
 pub struct Agent {
     /// Name of the class: a DNS label of at most 40 characters. Pods select it with the label
-    /// `decree.dev/class`, which is optional if the engine has only one class.
+    /// `decree.dev/class`, which is optional for an engine's only class, not counting those added with `startAt: Now`.
     #[schemars(length(min = 1, max = 40), pattern(r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub class: String,
     /// How the sidecar connects to the application and handles delivery failures.

@@ -43,6 +43,8 @@ pub fn render(object: &DecisionEngine) -> Extensions {
     extensions.webhooks =
         object.spec.subscriptions.iter().filter_map(|own| webhook(&object.spec, own)).collect();
     extensions.rollouts = object.spec.agents.iter().filter_map(rollout).collect();
+    let added = object.spec.agents.iter().filter(|agent| agent.starts_now());
+    extensions.start_now = added.map(|agent| agent.class.clone()).collect();
     extensions.accept_replay = accepted_replay(object).and_then(Result::ok);
     extensions.import = import(&object.spec);
     if let Some(import) = &mut extensions.import {

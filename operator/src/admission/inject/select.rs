@@ -201,8 +201,11 @@ fn check_surviving_volumes(
 fn class<'a>(pod: &Pod, engine: &'a DecisionEngine) -> Result<&'a Agent, Refusal> {
     let agents = engine.spec.agents.as_slice();
     let classes = || agents.iter().map(|agent| agent.class.clone()).collect();
-    match (pod.labels().get(labels::CLASS), agents) {
-        (None, [only]) => Ok(only),
+    // Adding a class must not stop a workload that has never needed the label.
+    let original: Vec<&Agent> =
+        agents.iter().filter(|agent| agents.len() == 1 || !agent.starts_now()).collect();
+    match (pod.labels().get(labels::CLASS), original.as_slice()) {
+        (None, &[only]) => Ok(only),
         (None, _) => Err(Refusal::MissingClass { engine: engine.name_any(), classes: classes() }),
         (Some(wanted), _) => agents.iter().find(|agent| agent.class == *wanted).ok_or_else(|| {
             Refusal::UnknownClass { engine: engine.name_any(), wanted: wanted.clone(), classes: classes() }

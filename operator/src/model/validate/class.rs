@@ -10,6 +10,7 @@ use decree_wire::document::proxy::{Authorize, Proxy};
 use decree_wire::document::{Mode, Reads as WireReads, StateCheck};
 use decree_wire::pattern::{literal_head, plain_prefix};
 use decree_wire::pod::port;
+use decree_wire::receive::{Receive, ReceiveRule};
 use decree_wire::settings::{
     ClassExtensions, ClassSettings, DigestOf, HookSettings, IdempotentRule, OutcomeRule,
 };
@@ -93,6 +94,7 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
         format!("spec.agents[{name}].app.deterministic cannot be combined with apply.batch"),
     );
     let mut settings = settings(agent, digest_generation);
+    settings.extensions.receive = receive(agent, errors);
     settings.extensions.concurrency = keys::concurrency(agent, errors);
     for pointer in settings.extensions.digest_ignore.iter().flatten() {
         errors.require(
@@ -176,6 +178,7 @@ fn settings(agent: &Agent, digest_generation: u64) -> ClassSettings {
     };
     let mut extensions = ClassExtensions::default();
     extensions.deterministic = agent.app.deterministic.as_ref().map(|_| HookSettings::default());
+    extensions.starts_now = agent.starts_now();
     extensions.handover = agent.handover().is_some();
     extensions.state_ignore.clone_from(&agent.app.state_check_ignore);
     if rules.iter().any(|rule| !rule.digest_ignore.is_empty()) {
@@ -195,6 +198,22 @@ fn settings(agent: &Agent, digest_generation: u64) -> ClassSettings {
         digest_generation,
         extensions,
     }
+}
+
+fn receive(agent: &Agent, errors: &mut ValidationErrors) -> Option<Receive> {
+    let (spec, mut receive) = (agent.receive.as_ref()?, Receive::default());
+    errors.require(
+        spec.types.iter().all(|kind| !kind.contains('*')),
+        format!("spec.agents[{}].receive.types must have whole types, without wildcards", agent.class),
+    );
+    receive.types.clone_from(&spec.types);
+    for source in &spec.rules {
+        let mut rule = ReceiveRule::default();
+        rule.methods.clone_from(&source.methods);
+        rule.path_prefix.clone_from(&source.path_prefix);
+        receive.rules.push(rule);
+    }
+    Some(receive)
 }
 
 fn statuses(numbers: &[i32]) -> Vec<u16> {

@@ -4,10 +4,10 @@ use decree_crds::engine::status::SettingsStatus;
 use decree_wire::heartbeat::{Heartbeat, reason};
 use decree_wire::schedule::INTERVAL_LEVEL;
 use decree_wire::settings::{
-    ATTRIBUTES_LEVEL, BASE_LEVEL, CONCURRENCY_LEVEL, ClassSettings, DETERMINISTIC_LEVEL, EVENTS_LEVEL,
-    FIELD_ORDER_LEVEL, HANDOVER_LEVEL, IMPORT_LEVEL, NORMALIZED_CALLS_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL,
-    RECORDING_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL, SNAPSHOT_LEVEL, STATE_IGNORE_LEVEL, SUBSCRIPTIONS_LEVEL,
-    Settings, TOTALS_LEVEL,
+    ATTRIBUTES_LEVEL, BASE_LEVEL, CLASSES_LEVEL, CONCURRENCY_LEVEL, ClassSettings, DETERMINISTIC_LEVEL,
+    EVENTS_LEVEL, FIELD_ORDER_LEVEL, HANDOVER_LEVEL, IMPORT_LEVEL, NORMALIZED_CALLS_LEVEL, READ_ONLY_LEVEL,
+    RECLAIM_LEVEL, RECORDING_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL, SNAPSHOT_LEVEL, STATE_IGNORE_LEVEL,
+    SUBSCRIPTIONS_LEVEL, Settings, TOTALS_LEVEL,
 };
 
 use super::read_only;
@@ -33,6 +33,7 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
     let has_default_image = fetched.object.spec.sidecar.image.as_deref().is_none_or(str::is_empty);
     let needed = [
         has_subscriptions(engine).then_some(SUBSCRIPTIONS_LEVEL),
+        has_filters(engine).then_some(CLASSES_LEVEL),
         has_keys(engine).then_some(CONCURRENCY_LEVEL),
         hands_over(engine).then_some(HANDOVER_LEVEL),
         ignores_state(engine).then_some(STATE_IGNORE_LEVEL),
@@ -44,10 +45,11 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
         engine.features.events.as_ref().map(|_| EVENTS_LEVEL),
         uses_rules_level(engine).then_some(RULES_LEVEL),
     ];
-    // An older sidecar cannot even read the configuration of an engine that imports. Settings without the subscriptions
+    // An older sidecar cannot even read the configuration of an engine that imports, or that has `startAt: Now`. Settings without the subscriptions
     // would discard their imported backlog.
     let import_level = if has_subscriptions(engine) { SUBSCRIPTIONS_LEVEL } else { IMPORT_LEVEL };
     let required = fetched.object.spec.import.as_ref().map(|_| import_level);
+    let required = required.max(starts_now(engine).then_some(CLASSES_LEVEL));
     let level = required.max(needed.into_iter().flatten().find(is_supported));
     Box::new(await_hooks(read_only::writable(engine.settings_at(&fetched.cluster, level)), fetched, None))
 }
@@ -92,6 +94,19 @@ fn has_keys(engine: &Engine) -> bool {
 
 fn has_subscriptions(engine: &Engine) -> bool {
     engine.classes.iter().any(|class| !class.settings.extensions.subscriptions.is_empty())
+}
+
+fn has_filters(engine: &Engine) -> bool {
+    engine.classes.iter().any(|class| class.settings.extensions.receive.is_some())
+}
+
+fn starts_now(engine: &Engine) -> bool {
+    engine.classes.iter().any(|class| class.settings.extensions.starts_now)
+}
+
+/// Whether settings at `level` would add a class without its `startAt: Now`, which no later entry could correct.
+pub(super) fn would_lose_start(engine: &Engine, level: Option<u32>) -> bool {
+    starts_now(engine) && level < Some(CLASSES_LEVEL)
 }
 
 fn has_schedules(engine: &Engine) -> bool {
@@ -168,6 +183,12 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
         (ignores_state(engine), STATE_IGNORE_LEVEL, "app.stateCheckIgnore does not take effect"),
         (hands_over(engine), HANDOVER_LEVEL, "rollout.strategy Handover does not take effect"),
         (has_keys(engine), CONCURRENCY_LEVEL, "concurrency does not take effect"),
+        (has_filters(engine), CLASSES_LEVEL, "receive does not take effect"),
+        (
+            starts_now(engine),
+            CLASSES_LEVEL,
+            "A class with startAt: Now is not added, and no other setting changes,",
+        ),
         (has_subscriptions(engine), SUBSCRIPTIONS_LEVEL, "Commands have no events for spec.subscriptions"),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
@@ -255,6 +276,17 @@ mod tests {
         assert_eq!(next(&engine, &agents(&[11, 11]), Some(9)), (Some(9), None));
         let message = next(&engine, &agents(&[11, 10]), Some(9)).1.unwrap().message;
         assert!(message.contains("@every. Waiting for opa-1."), "{message}");
+    }
+
+    #[test]
+    fn a_class_that_starts_now_is_never_written_below_its_level() {
+        let mut engine = example();
+        engine.classes[0].settings.extensions.starts_now = true;
+        assert_eq!(first_settings(&engine, &agents(&[13])).classes_starting_now().count(), 1);
+        for (levels, waits) in [([14, 13], true), ([14, 14], false)] {
+            let (level, alert) = next(&engine, &agents(&levels), Some(11));
+            assert_eq!((would_lose_start(&engine, level), alert.is_some()), (waits, waits));
+        }
     }
 
     #[test]

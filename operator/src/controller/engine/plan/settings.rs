@@ -86,6 +86,7 @@ pub(crate) fn plan(
             return Some(wanted);
         }
         Step::Read(from) => plan.actions.push(Action::ReadSettings { id: id.to_owned(), from }),
+        Step::Append if level::would_lose_start(engine, level) => {}
         Step::Append => {
             plan.actions.push(Action::AppendSettings(Box::new(wanted)));
             *recorded = recorded.take().map(SettingsStatus::invalidated);

@@ -10,11 +10,13 @@ mod automatic;
 mod handovers;
 mod log;
 
+use decree_crds::engine::DecisionEngineSpec;
+use decree_crds::engine::agents::Digest;
 use decree_crds::engine::status::PlaceStatus;
 use decree_crds::labels;
 use decree_wire::ancestor;
 use decree_wire::document::skips::{Place, Skips, Withheld};
-use decree_wire::heartbeat::reason;
+use decree_wire::heartbeat::{Heartbeat, reason};
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::shown::truncate;
 use k8s_openapi::api::core::v1::Pod;
@@ -78,6 +80,8 @@ fn place(PlaceStatus { log, position }: &PlaceStatus) -> Place {
 
 /// The highest position that any agent has ever reported in this log. If the log is new to the engine, all of
 /// its existing entries count, because an earlier engine's agents may have applied them.
+///
+/// A class that passes commands without receiving them counts only as far as every other class has got.
 #[must_use]
 pub fn passed(fetched: &Fetched, log: Log<'_>) -> Option<Place> {
     let before = fetched.object.status.as_ref().and_then(|status| status.passed.as_ref()).map(place);
@@ -86,11 +90,28 @@ pub fn passed(fetched: &Fetched, log: Log<'_>) -> Option<Place> {
     // Include departed agents: the status lags, and all pods can be deleted at once.
     let heartbeats =
         heartbeats.chain(&fetched.view.departed).filter(|heartbeat| log.is_followed_by(heartbeat));
-    let positions = heartbeats.filter_map(|heartbeat| match before {
+    let heartbeats: Vec<&Heartbeat> = heartbeats.collect();
+    let furthest =
+        |class: &str| heartbeats.iter().filter(|own| own.class == class).filter_map(|own| own.position).max();
+    let spec = &fetched.object.spec;
+    let slowest = spec.agents.iter().filter_map(|agent| furthest(&agent.class)).min();
+    let positions = heartbeats.iter().filter_map(|heartbeat| match before {
+        Some(_) if relies_on_history(spec, &heartbeat.class) => heartbeat.position.min(slowest),
         Some(_) => heartbeat.position,
         None => heartbeat.head.map(|head| Position(head.0.saturating_sub(1))),
     });
     positions.chain(before).max().map(|position| log.place(position))
+}
+
+/// Whether the class's position does not show which commands it has applied, but the history in the log does. Agents
+/// search that before they confirm an automatic skip.
+fn relies_on_history(spec: &DecisionEngineSpec, class: &str) -> bool {
+    let Some(agent) = spec.agents.iter().find(|agent| agent.class == class) else { return false };
+    let mut receivers = spec.subscriptions.iter().filter_map(|own| own.to.class.as_deref());
+    let mut rules = agent.replicate.iter().flat_map(|replicate| &replicate.rules);
+    (agent.receive.is_some() || receivers.any(|receiver| receiver != class))
+        && agent.digest != Digest::None
+        && rules.all(|rule| rule.digest != Some(Digest::None))
 }
 
 /// Whether the command that this agent is in doubt about has been skipped.
@@ -713,6 +734,28 @@ mod tests {
         fixture.respond("a", false);
         fixture.respond("b", false);
         assert_eq!((fixture.reconcile(), fixture.is_skipped()), (vec![], true));
+    }
+
+    #[test]
+    fn a_class_that_may_have_filtered_the_command_does_not_prevent_an_automatic_hold() {
+        for (fields, is_held) in
+            [("receive: {}", true), ("digest: Status", false), ("receive: {}, digest: None", false)]
+        {
+            let mut fixture = Fixture::new(&["a", "b"]);
+            fixture.engine.classes[0].skips = true;
+            let agents =
+                format!("[{{class: opa, app: {{port: 80}}}}, {{class: other, app: {{port: 80}}, {fields}}}]");
+            fixture.fetched.object.spec.agents = serde_yaml::from_str(&agents).unwrap();
+            fixture.fetched.object.status.get_or_insert_default().passed =
+                Some(PlaceStatus { log: "one".into(), position: 1 });
+            fixture.heartbeat("a").position = Some(Position(6));
+            let other = fixture.heartbeat("b");
+            (other.class, other.position, other.poisoned) = ("other".into(), Some(Position(20)), None);
+            fixture.fetched.view.agents.values_mut().find(|own| own.pod == "b").unwrap().class =
+                "other".into();
+            fixture.reconcile();
+            assert_eq!(fixture.is_withheld(), is_held, "{fields}");
+        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::controller::engine::observed::Fetched;
 use crate::model::conditions::Alert;
 use crate::model::credentials::Data;
 use crate::model::extensions::StoredLocations;
-use crate::model::spec::{Backend, Engine};
+use crate::model::spec::{Backend, Class, Engine};
 use crate::model::{import, skip};
 use crate::remediation::detector::suspect::Liveness;
 use crate::resources;
@@ -87,10 +87,15 @@ fn newest(class: &str, fetched: &Fetched) -> Option<Position> {
 }
 
 /// Whether the log may have lost its start. The members of a group purge it by themselves, once every class has a
-/// snapshot.
+/// snapshot. They may have done so before a class was added.
 fn may_be_trimmed(engine: &Engine, fetched: &Fetched) -> bool {
     if let Backend::Group(_) = engine.order {
-        return engine.classes.iter().all(|class| newest(&class.name, fetched).is_some());
+        let has_snapshot = |class: &Class| newest(&class.name, fetched).is_some();
+        return engine.classes.iter().any(has_snapshot)
+            && engine
+                .classes
+                .iter()
+                .all(|class| has_snapshot(class) || class.settings.extensions.starts_now);
     }
     let recorded = fetched.object.status.as_ref().and_then(|status| status.topic.as_ref()?.trimmed);
     recorded > Some(0) || matches!(&fetched.topics, Some(Ok(topics)) if topics.start > 0)
