@@ -21,6 +21,9 @@ pub(super) struct Progress {
     /// Those of these commands whose events are in the log.
     #[serde(default)]
     with_events: BTreeSet<u64>,
+    /// A class with `startAt: Now` allows a purge before it reports a snapshot.
+    #[serde(default)]
+    is_purged: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,6 +80,7 @@ impl Progress {
                 self.unaffected.insert(command, others.cloned().collect());
             }
         }
+        self.is_purged |= status.group.as_ref().is_some_and(|group| group.first > 0);
         let blocking = self.blocking();
         self.with_events.retain(|position| blocking.contains(position));
         self.unaffected.retain(|position, _| blocking.contains(position));
@@ -136,7 +140,8 @@ impl Progress {
         let classes: BTreeSet<_> = self.agents.values().map(|agent| agent.class.as_str()).collect();
         let newest = |class: &str| self.snapshots(class).map(|report| report.position).max();
         // A group purges its log once every class has a snapshot, and an export may start at one.
-        let may_lack_start = is_imported || classes.iter().all(|class| newest(class).is_some());
+        let may_lack_start =
+            is_imported || self.is_purged || classes.iter().all(|class| newest(class).is_some());
         let stranded =
             |class: &&str| may_lack_start && is_stranded(position, newest(class), self.snapshots(class));
         classes.into_iter().filter(stranded).collect()
@@ -242,5 +247,12 @@ mod tests {
         assert_eq!(after(&[[at(9), blocked_with("isEvent")]]).permit_skip(7, 0, false).unwrap(), None);
         let runs = [[at(9), at(9)], [blocked(), blocked_with("hasEvent")], [at(1), at(1)]];
         assert!(refusal(&after(&runs)).contains("a subscription already has its event"));
+    }
+
+    #[test]
+    fn a_purged_log_needs_an_earlier_snapshot_even_if_a_class_reports_none() {
+        let newest = json!({"position": 9, "bytes": 1, "time": 0, "trimBefore": 8});
+        let purged = json!({"group": {"first": 3}, "snapshots": {"newest": newest}});
+        assert!(refusal(&after(&[[purged, blocked()]])).contains("the snapshots of class a include it"));
     }
 }

@@ -43,6 +43,8 @@ pub(crate) struct Proposals {
 #[serde(default)]
 pub(crate) struct Group {
     pub(crate) role: String,
+    /// The index of the first entry that has not been purged.
+    pub(crate) first: u64,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
