@@ -1,5 +1,5 @@
-//! Lets the `decree-simulation` crate run the real replica, snapshot rounds, history and handovers on simulated
-//! surroundings. Not a stable API.
+//! Lets the `decree-simulation` crate run the real replica, snapshot rounds, history, handovers and subscriptions on
+//! simulated surroundings. Not a stable API.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use decree_wire::heartbeat::{CallsFor, Heartbeat, State};
 use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::probe::Restart;
 use decree_wire::rollout::{Role, Rollout};
+use decree_wire::subscription::SubscriptionReport;
 use futures::future::LocalBoxFuture;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -23,6 +24,7 @@ use crate::agent::shutdown::Phase;
 use crate::app::Outcome;
 use crate::calls::Calls;
 use crate::events::Events;
+use crate::events::subscriptions::session::Session;
 use crate::handover::{Handover, Participant};
 use crate::log::Log;
 use crate::replica::{self, Handle, HistoryWriter, Journal, Progress, Replica, SnapshotAccess, StateChecker};
@@ -32,11 +34,13 @@ use crate::util::ambient;
 
 mod application;
 mod bucket;
+mod subscriptions;
 mod upstream;
 
 pub use crate::replica::crash::{Crash, CrashPoint};
 pub use application::Application;
 pub use bucket::{Bucket, StoredSnapshot};
+pub use subscriptions::{AppendedEvents, Endpoint, SelectedEvent};
 pub use upstream::{CallError, RecordedUpstreams};
 
 /// Makes the clock and the random IDs on this thread depend only on `seed` and on tokio's time.
@@ -86,6 +90,7 @@ pub type Task = LocalBoxFuture<'static, String>;
 pub struct Sidecar {
     pod: String,
     class: String,
+    log: Arc<dyn Log>,
     replica: Handle,
     snapshots: Snapshots,
     events: Events,
@@ -174,6 +179,7 @@ impl Sidecar {
         let sidecar = Self {
             pod: config.pod,
             class: config.class,
+            log: log.clone(),
             replica: handle,
             snapshots,
             events,
@@ -215,6 +221,33 @@ impl Sidecar {
             handover.run(|| replica.handover_facts()).await;
             "the handover task ended".into()
         })
+    }
+
+    /// The task that appends and sends the events of subscriptions.
+    pub fn run_subscriptions(&self, endpoint: Box<dyn Endpoint>) -> Task {
+        let (replica, snapshots, handover) =
+            (self.replica.clone(), self.snapshots.clone(), self.handover.clone());
+        let host = subscriptions::SimulatedHost { replica, snapshots, handover, endpoint };
+        let (events, log, agent) = (self.events.clone(), self.log.clone(), self.pod.clone());
+        Box::pin(async move {
+            Session { subscriptions: events.subscriptions(), log: &*log, host: &host, agent: &agent }
+                .run()
+                .await;
+            "the subscriptions' task ended".into()
+        })
+    }
+
+    #[must_use]
+    pub fn subscriptions(&self) -> Vec<SubscriptionReport> {
+        self.events.subscriptions().state().reports()
+    }
+
+    /// The state of the subscriptions, for the message of a failure.
+    #[must_use]
+    pub fn describe_subscriptions(&self) -> String {
+        let (facts, role) = (self.replica.subscription_facts(), self.handover.report().map(|own| own.role));
+        let state = self.replica.with_progress(|progress| progress.state);
+        format!("{state:?}, {role:?}, {facts:?}, {}", self.events.subscriptions().state().describe())
     }
 
     /// Shuts down gracefully. The other tasks must run until this returns, or the grace period ends.
@@ -300,7 +333,7 @@ impl Sidecar {
             needs_rules: false,
             skip,
             rollout: self.handover.report().map(Box::new),
-            subscriptions: Vec::new(),
+            subscriptions: self.subscriptions(),
         }
     }
 

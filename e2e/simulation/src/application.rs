@@ -95,6 +95,13 @@ impl Application {
         let is_lost = world.injects(rate);
         let processed = if is_lost { world.rng.usize(..=batch.len()) } else { batch.len() };
         for Delivery { command, place, .. } in &batch[..processed] {
+            let event = world.event_payloads.get(&(self.class, place.position)).cloned();
+            // The commands of clients have no type.
+            if event != command.kind.as_ref().map(|_| command.payload.clone()) {
+                let (pod, position) = (&self.pod, place.position);
+                world
+                    .fail(&format!("{pod} received {command:?} at {position}, where the event is {event:?}"));
+            }
             let payload = str::from_utf8(&command.payload).unwrap_or_default();
             let is_bug =
                 self.class == ROLLING && world.releases.bugs.get(&place.position) == Some(&self.revision);

@@ -47,7 +47,13 @@ impl Clients {
             let (rate, mut payload) = (world.scenario.poison_rate, String::new());
             if world.injects(rate) {
                 world.count("poison commands");
-                let classes = [&CLASSES[..], &CLASSES[..1], &CLASSES[1..]][world.rng.usize(..3)].join(" ");
+                // A command that one class applies soon has an event, and can then no longer be skipped.
+                let choice = if world.scenario.has_subscriptions() && world.rng.bool() {
+                    0
+                } else {
+                    world.rng.usize(..3)
+                };
+                let classes = [&CLASSES[..], &CLASSES[..1], &CLASSES[1..]][choice].join(" ");
                 payload = format!("{} {classes}", if world.rng.bool() { KILL } else { REJECT });
             }
             let keys = world.scenario.keys;

@@ -1,8 +1,9 @@
 //! A deterministic simulation of an engine with two classes.
 //!
-//! The replicas, their journals, the snapshot rounds, the handovers and the operator's skip and trim planners are the
-//! real code. The log, the applications, the bucket, the events topic, Kubernetes and time are simulated. One seed
-//! decides the settings, the faults and the order of all tasks, so a run can be repeated exactly.
+//! The replicas, their journals, the snapshot rounds, the handovers, the subscriptions and the operator's skip and trim
+//! planners are the real code. The log, the applications, the bucket, the events topic, the endpoints, Kubernetes and time
+//! are simulated. One seed decides the settings, the faults and the order of all tasks, so a run can be repeated
+//! exactly.
 
 use std::ops::Range;
 use std::panic::catch_unwind;
@@ -16,8 +17,10 @@ mod application;
 mod bucket;
 mod clients;
 mod cluster;
+mod endpoint;
 mod events;
 mod faults;
+mod feed;
 mod handover_crashes;
 mod handovers;
 mod invariants;
@@ -30,12 +33,13 @@ mod process;
 mod run;
 mod scenario;
 mod scheduler;
+mod subscriptions;
 mod upstream;
 mod workload;
 mod world;
 
 pub use handover_crashes::HANDOVER_CRASHES;
-pub use scenario::KEYED_SEEDS;
+pub use scenario::{KEYED_SEEDS, SUBSCRIPTION_SEEDS};
 pub use world::Report;
 
 /// A run that broke an invariant.

@@ -10,16 +10,19 @@ use decree_wire::control::Control;
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::snapshot::{SnapshotEntry, Step};
 
-use crate::handovers;
 use crate::model::KEY_ATTRIBUTE;
 use crate::process::Process;
 use crate::world::{Vote, World};
+use crate::{handovers, subscriptions};
 
 pub(crate) fn append(world: &mut World, entry: &NewEntry) -> Position {
     let record = entry.record().expect("the entry fits in a record");
     world.fingerprint(record.value.as_deref().unwrap_or_default());
     let position = world.log.append_record(record, simulation::now().as_millis() as i64);
     match entry {
+        NewEntry::Command(record) if record.is_subscription_record() => {
+            subscriptions::observe(world, position, record)
+        }
         NewEntry::Command(command) => {
             let key = command.extensions.get(KEY_ATTRIBUTE);
             tracing::info!(%position, id = command.id, ?key, payload = ?command.payload, "appended a command");
@@ -39,7 +42,10 @@ pub(crate) fn append(world: &mut World, entry: &NewEntry) -> Position {
                 world.votes.push(Vote { round: *round, agent: agent.clone(), has_lost_state });
             }
         }
-        NewEntry::Control(Control::Barrier(barrier)) => handovers::observe(world, position, &barrier.agent),
+        NewEntry::Control(Control::Barrier(barrier)) => {
+            handovers::observe(world, position, &barrier.agent);
+            subscriptions::observe_note(world, position, &barrier.agent);
+        }
         NewEntry::Control(_) => {}
     }
     position

@@ -9,9 +9,9 @@ use decree_wire::control::Control;
 use decree_wire::position::Position;
 
 use crate::cluster::Cluster;
-use crate::log;
 use crate::scenario::{CLASSES, Scenario};
 use crate::world::World;
+use crate::{log, subscriptions};
 
 /// The age at which a heartbeat no longer shows that its agent is alive.
 const SUSPECT_AFTER: Duration = Duration::from_secs(5);
@@ -70,6 +70,7 @@ impl Operator {
         if let Some(start) = trimmed {
             tracing::info!(%start, "the operator trimmed the log");
             world.count("trims");
+            subscriptions::check_trim(&mut world, start);
             (world.log_start, world.has_lost_data) = (start, true);
         }
         let is_refused = plan.alerts.iter().any(|reason| reason == "SkipRefused");
@@ -80,6 +81,7 @@ impl Operator {
             tracing::info!(alerts = ?plan.alerts, "the operator wrote {:?}", plan.skips);
             for place in plan.skips.skipped.iter().filter(|place| !cluster.secret.skipped.contains(place)) {
                 world.count("commands skipped");
+                subscriptions::check_skip(&mut world, place.position);
                 world.models.iter_mut().for_each(|model| model.skip(place.position));
                 // The administrator has given up whatever was decided from there on.
                 world.releases.acknowledged.retain(|at, _| *at < place.position);

@@ -19,7 +19,7 @@ use crate::process::Process;
 use crate::scenario::{CLASSES, ClassId};
 use crate::scheduler::Task;
 use crate::world::Shared;
-use crate::{bucket, log};
+use crate::{bucket, endpoint, log};
 
 /// Files in memory make a run several times faster.
 const TMPFS: &str = "/dev/shm";
@@ -134,6 +134,11 @@ impl Pod {
                 if hands_over {
                     sidecar.set_rollout(self.rollout.get_or_insert_with(|| rollout.clone()).clone());
                     tasks.push(sidecar.follow_handovers());
+                }
+                if process.world.lock().scenario.has_subscriptions() {
+                    let endpoint =
+                        endpoint::Connection { process: process.clone(), pod: self.application.pod.clone() };
+                    tasks.push(sidecar.run_subscriptions(Box::new(endpoint)));
                 }
                 let makes_calls = process.world.lock().scenario.classes[self.application.class].makes_calls;
                 *self.application.upstreams.lock() = makes_calls.then(|| sidecar.upstreams());

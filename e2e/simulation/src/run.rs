@@ -17,7 +17,7 @@ use crate::scenario::ROLLING;
 use crate::scheduler::Step;
 use crate::workload::Workload;
 use crate::world::{Report, World};
-use crate::{handover_crashes, invariants};
+use crate::{handover_crashes, invariants, subscriptions};
 
 const FAULT_PERIOD: Duration = Duration::from_secs(30);
 /// How long the agents may take to converge without faults.
@@ -63,6 +63,7 @@ pub(crate) async fn run(seed: u64) -> Result<Report, String> {
         run.converge(RECOVERY_TIMEOUT * factor).await?;
     }
     (0..run.cluster.pods.len()).for_each(|index| run.cluster.replace_pod(index));
+    subscriptions::settle(&mut run.cluster.world.lock());
     run.converge(RECOVERY_TIMEOUT).await?;
     run.cluster.pods.iter().for_each(invariants::check_acknowledged);
     run.verdict()?;
@@ -93,7 +94,7 @@ impl Run {
         {
             steps += 1;
             if steps > MAX_STEPS {
-                return Err(format!("{} is in a busy loop", self.cluster.pods[owner].name()));
+                return Err(self.explain(format!("{} is in a busy loop", self.cluster.pods[owner].name())));
             }
             self.cluster.world.lock().fingerprint(&task.to_be_bytes());
             if self.cluster.pods[owner].application.process.take_crash() {
@@ -109,9 +110,20 @@ impl Run {
     }
 
     fn verdict(&self) -> Result<(), String> {
-        let mut world = self.cluster.world.lock();
-        invariants::check_rebuilds(&mut world);
-        world.violation.take().map_or(Ok(()), Err)
+        invariants::check_rebuilds(&mut self.cluster.world.lock());
+        let violation = self.cluster.world.lock().violation.take();
+        violation.map_or(Ok(()), |message| Err(self.explain(message)))
+    }
+
+    /// Adds what each agent knows about the subscriptions, if there are any.
+    fn explain(&self, mut message: String) -> String {
+        if self.cluster.world.lock().scenario.has_subscriptions() {
+            for pod in &self.cluster.pods {
+                let state = pod.sidecar.as_ref().map(|sidecar| sidecar.describe_subscriptions());
+                message += &format!("\n  {}: {}", pod.name(), state.as_deref().unwrap_or("no sidecar"));
+            }
+        }
+        message
     }
 
     /// Runs until the rollout is finished, every agent is Ready after the last command, and every event is emitted.
@@ -119,14 +131,14 @@ impl Run {
         let deadline = simulation::now() + timeout;
         while let Some(laggard) = self.laggard() {
             if simulation::now() > deadline {
-                return Err(format!("{timeout:?} after the last fault, {laggard}"));
+                return Err(self.explain(format!("{timeout:?} after the last fault, {laggard}")));
             }
             self.tick().await?;
         }
         Ok(())
     }
 
-    /// Describes a rollout, an agent or a topic that has not converged, unless a fault excuses that.
+    /// Describes a rollout, an agent, a topic or a subscription that has not converged, unless a fault excuses that.
     fn laggard(&self) -> Option<String> {
         let unfinished = self.workload.as_ref().filter(|workload| !workload.is_finished(&self.cluster));
         let world = self.cluster.world.lock();
@@ -135,9 +147,8 @@ impl Run {
             let troubles: Vec<_> = heartbeats.map(|(own, _)| (&own.pod, &own.troubles)).collect();
             return Some(format!("the rollout of {workload:?} is not finished: {troubles:?}"));
         }
-        // The classes have the same commands.
-        let end = world.models[0].state().last().map_or(Position(0), |(last, _)| last.next());
-        self.cluster.pods.iter().find_map(|pod| {
+        let laggard = self.cluster.pods.iter().find_map(|pod| {
+            let end = world.models[pod.class()].state().last().map_or(Position(0), |(last, _)| last.next());
             let damage = &world.damage[pod.class()];
             let cursor = self.topics.get(pod.class()).map(|topic| topic.cursor);
             if damage.prevents_recovery() {
@@ -145,11 +156,15 @@ impl Run {
             } else if pod.sidecar.as_ref().and_then(|sidecar| sidecar.serving_before()) < Some(end) {
                 let troubles = pod.heartbeat.as_ref().map(|(heartbeat, _)| &heartbeat.troubles);
                 Some(format!("{} is not Ready at position {end}: {troubles:?}", pod.name()))
+            } else if let Some(cursor) = cursor.filter(|cursor| *cursor < end) {
+                Some(format!("the events of {} end at {cursor}", pod.name()))
             } else {
-                cursor
-                    .filter(|cursor| *cursor < end)
-                    .map(|cursor| format!("the events of {} end at {cursor}", pod.name()))
+                let reports = pod.sidecar.as_ref()?.subscriptions();
+                subscriptions::unfinished(&world, pod.class(), &reports)
+                    .map(|what| format!("{what} in {}", pod.name()))
             }
-        })
+        });
+        laggard
+            .or_else(|| subscriptions::are_busy(&world).then(|| "idle subscriptions keep appending".into()))
     }
 }

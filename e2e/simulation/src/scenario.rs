@@ -11,7 +11,8 @@ use decree_wire::key::Concurrency;
 use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::probe::Restart;
 use decree_wire::settings::{
-    CONCURRENCY_LEVEL, ClassSettings, Dedup, EventSettings, HANDOVER_LEVEL, RECORDING_LEVEL, Settings,
+    CONCURRENCY_LEVEL, ClassSettings, Dedup, EventSettings, HANDOVER_LEVEL, RECORDING_LEVEL,
+    SUBSCRIPTIONS_LEVEL, Settings,
 };
 use fastrand::Rng;
 use serde_json::{Value, json};
@@ -24,6 +25,9 @@ const CLUSTER: &str = "simulation";
 
 /// The first seeds whose commands have keys. The pattern repeats from the end of the range.
 pub const KEYED_SEEDS: Range<u64> = 200..300;
+/// The first seeds with subscriptions. The pattern repeats after `SUBSCRIPTION_PERIOD` seeds.
+pub const SUBSCRIPTION_SEEDS: Range<u64> = 300..400;
+pub(crate) const SUBSCRIPTION_PERIOD: u64 = 600;
 
 /// An index into [`CLASSES`].
 pub(crate) type ClassId = usize;
@@ -70,8 +74,18 @@ pub(crate) struct Rollouts {
     pub(crate) bug_rate: f64,
 }
 
+/// A subscription to all events of a class.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Route {
+    pub(crate) name: &'static str,
+    pub(crate) source: ClassId,
+    /// `None` for an endpoint.
+    pub(crate) receiver: Option<ClassId>,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Scenario {
+    pub(crate) subscriptions: Vec<Route>,
     pub(crate) rollouts: Option<Rollouts>,
     /// The number of different keys, if commands have any.
     pub(crate) keys: Option<u8>,
@@ -112,6 +126,7 @@ impl Scenario {
             aborts: rng.u8(..3) == 0,
         };
         Self {
+            subscriptions: Vec::new(),
             rollouts: None,
             keys: None,
             classes: [class(2..=3), class(1..=2)],
@@ -153,6 +168,28 @@ impl Scenario {
         }
     }
 
+    /// Each class has an endpoint, and one receives the other's events. The seed itself selects keys and skips, so that
+    /// a few consecutive seeds have every combination.
+    pub(crate) fn add_subscriptions(&mut self, rng: &mut Rng, seed: u64) {
+        let source = rng.usize(..2);
+        self.subscriptions = vec![
+            Route { name: "pay", source: 0, receiver: None },
+            Route { name: "audit", source: 1, receiver: None },
+            Route { name: "learn", source, receiver: Some(1 - source) },
+        ];
+        if seed.is_multiple_of(3) {
+            self.add_keys(rng);
+        }
+        if seed.is_multiple_of(4) {
+            self.poison_rate = 0.04;
+            self.classes.iter_mut().for_each(|class| class.max_attempts = 2);
+        }
+    }
+
+    pub(crate) fn has_subscriptions(&self) -> bool {
+        !self.subscriptions.is_empty()
+    }
+
     pub(crate) fn hands_over(&self, class: ClassId) -> bool {
         self.rollouts.is_some() && class == ROLLING
     }
@@ -173,6 +210,10 @@ impl Scenario {
             settings.extensions.recorded.extend(makes_calls.then(|| UPSTREAM.to_owned()));
             settings.extensions.handover = self.hands_over(id);
             settings.extensions.concurrency = class.concurrency.map(Concurrency::new);
+            for route in self.subscriptions.iter().filter(|route| route.source == id) {
+                let subscription = settings.extensions.subscriptions.entry(route.name.into()).or_default();
+                subscription.class = route.receiver.map(|receiver| CLASSES[receiver].into());
+            }
             ((*name).to_owned(), settings)
         });
         Settings {
@@ -180,6 +221,7 @@ impl Scenario {
             cluster: CLUSTER.into(),
             version: None,
             level: Some(match (self.keys, self.rollouts) {
+                _ if self.has_subscriptions() => SUBSCRIPTIONS_LEVEL,
                 (Some(_), _) => CONCURRENCY_LEVEL,
                 (None, Some(_)) => HANDOVER_LEVEL,
                 (None, None) => RECORDING_LEVEL,
@@ -206,11 +248,23 @@ impl Scenario {
             }
             agent
         });
-        json!({
+        let mut spec = json!({
             "kafka": {"bootstrapServers": ["kafka:9092"]},
             "snapshots": {"trimLog": true, "keep": self.keep, "s3": {"bucket": "bucket"}},
             "agents": agents.collect::<Vec<_>>(),
-        })
+        });
+        if self.has_subscriptions() {
+            let subscriptions = self.subscriptions.iter().map(|route| {
+                let to = match route.receiver {
+                    Some(receiver) => json!({"class": CLASSES[receiver]}),
+                    None => json!({"upstream": "hooks"}),
+                };
+                json!({"name": route.name, "from": {"class": CLASSES[route.source]}, "to": to})
+            });
+            spec["subscriptions"] = subscriptions.collect();
+            spec["upstreams"] = json!([{"name": "hooks", "url": "http://hooks.example"}]);
+        }
+        spec
     }
 
     pub(crate) fn configuration(&self, pod: &str, id: ClassId, skips: &Skips) -> Configuration {

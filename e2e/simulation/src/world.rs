@@ -12,8 +12,9 @@ use fastrand::Rng;
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::feed::Feed;
 use crate::model::{Model, Revision};
-use crate::scenario::{ClassId, KEYED_SEEDS, Scenario};
+use crate::scenario::{ClassId, KEYED_SEEDS, SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario};
 
 pub(crate) type Shared = Arc<Mutex<World>>;
 
@@ -147,6 +148,11 @@ pub(crate) struct World {
     pub(crate) has_lost_data: bool,
     pub(crate) models: [Model; 2],
     pub(crate) releases: Releases,
+    pub(crate) feeds: BTreeMap<&'static str, Feed>,
+    /// The payload of each command that a class receives from a subscription.
+    pub(crate) event_payloads: BTreeMap<(ClassId, Position), Bytes>,
+    /// When the last ballot or record was appended.
+    pub(crate) last_subscription_entry: Duration,
     /// The first response that any application got to each of a command's calls.
     pub(crate) answers: BTreeMap<CallId, Bytes>,
     pub(crate) upstream_outage_end: Duration,
@@ -170,8 +176,14 @@ impl World {
         if KEYED_SEEDS.contains(&(seed % KEYED_SEEDS.end)) {
             scenario.add_keys(&mut rng);
         }
+        if SUBSCRIPTION_SEEDS.contains(&(seed % SUBSCRIPTION_PERIOD)) {
+            scenario.add_subscriptions(&mut rng, seed);
+        }
         tracing::info!("{scenario:#?}");
         Self {
+            feeds: Feed::by_name(&scenario.subscriptions),
+            event_payloads: BTreeMap::new(),
+            last_subscription_entry: Duration::ZERO,
             rng,
             scenario,
             has_faults: true,

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use decree_simulation::{HANDOVER_CRASHES, KEYED_SEEDS, Report, run, run_all};
+use decree_simulation::{HANDOVER_CRASHES, KEYED_SEEDS, Report, SUBSCRIPTION_SEEDS, run, run_all};
 
 #[test]
 fn two_hundred_seeds_keep_every_invariant_and_exercise_every_fault() {
@@ -33,6 +33,29 @@ fn seeds_with_keys_overlap_commands_under_faults_and_match_the_serial_model() {
         ("aborted responses", 1),
         ("events emitted", 100),
         ("handovers between running pods", 5),
+    ] {
+        assert!(report.counts.get(what) >= Some(&least), "too few {what}: {report:?}");
+    }
+}
+
+#[test]
+fn seeds_with_subscriptions_deliver_every_event_in_order_under_faults() {
+    let report = run_without_failure(SUBSCRIPTION_SEEDS.start..SUBSCRIPTION_SEEDS.start + 30);
+    for (what, least) in [
+        ("events posted", 1000),
+        ("events for a class", 500),
+        ("events posted again", 10),
+        ("events refused", 10),
+        ("posts during an outage", 10),
+        ("changes of a subscription's sender", 5),
+        ("subscription records that do not count", 10),
+        ("crashes at a log append", 5),
+        ("application restarts", 5),
+        ("overlapping deliveries", 10),
+        ("snapshots stored", 10),
+        ("trims", 1),
+        ("commands skipped", 1),
+        ("handovers between running pods", 1),
     ] {
         assert!(report.counts.get(what) >= Some(&least), "too few {what}: {report:?}");
     }
@@ -92,7 +115,7 @@ fn check_first_seeds(seeds: u64) {
 
 #[test]
 fn a_seed_replays_exactly() {
-    for seed in (0..20).chain(KEYED_SEEDS.take(10)) {
+    for seed in (0..20).chain(KEYED_SEEDS.take(10)).chain(SUBSCRIPTION_SEEDS.take(2)) {
         assert_eq!(run(seed), run(seed), "seed {seed}");
     }
     assert_ne!(run(0).map(|report| report.fingerprint), run(1).map(|report| report.fingerprint));

@@ -158,6 +158,16 @@ impl State {
         self.pending.has_backlog() || self.ledger.iter().any(|(_, active)| active.is_full())
     }
 
+    /// What decides the agent's next step, without the content of events.
+    pub(crate) fn describe(&self) -> String {
+        let Self { next, pending, quorum, append_problems, send_problems, .. } = self;
+        let (vote, own) = (pending.vote_at(pending.next), self.own().collect::<Vec<_>>());
+        format!(
+            "read up to {next}, {vote:?}, outcomes from {} to {:?}, {quorum:?}, {own:?}, {append_problems:?}, {send_problems:?}",
+            pending.start, pending.last_command
+        )
+    }
+
     pub(crate) fn reports(&self) -> Vec<SubscriptionReport> {
         let report = |(name, active): (&String, &ActiveSubscription)| {
             let mut report = SubscriptionReport::default();

@@ -1,0 +1,97 @@
+//! A simulated endpoint, and the records of subscriptions.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use decree_wire::command::Command;
+use decree_wire::entry::Body;
+use decree_wire::position::Position;
+use decree_wire::rollout::Role;
+
+use crate::events::subscriptions::record::{Event, Record, Step};
+use crate::events::subscriptions::{AgentFacts, Host, Response};
+use crate::handover::Handover;
+use crate::replica::Handle;
+use crate::snapshot::Snapshots;
+
+/// An event of a subscription.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SelectedEvent {
+    pub cause: Position,
+    pub idempotency_key: String,
+    pub data: Bytes,
+}
+
+impl SelectedEvent {
+    fn new(subscription: &str, event: &Event) -> Self {
+        Self {
+            cause: event.at.cause,
+            idempotency_key: event.idempotency_key(subscription),
+            data: event.content.data.clone(),
+        }
+    }
+}
+
+/// A record with the events of a range of commands, none of which has several.
+#[derive(Clone, Debug)]
+pub struct AppendedEvents {
+    pub subscription: String,
+    pub agent: String,
+    pub causes: Range<Position>,
+    pub events: Vec<SelectedEvent>,
+}
+
+impl AppendedEvents {
+    /// Returns `None` for any other record.
+    #[must_use]
+    pub fn read(record: &Command) -> Option<Self> {
+        let Record { subscription, agent, step } = Record::read(&Body::Command(record.clone()))?;
+        let Step::Append(append) = step else { return None };
+        let events = append.events.iter().map(|event| SelectedEvent::new(&subscription, event)).collect();
+        Some(Self { subscription, agent, causes: append.from.cause..append.to.cause, events })
+    }
+}
+
+/// The endpoints of all subscriptions, as one sidecar reaches them.
+#[async_trait]
+pub trait Endpoint: Send + Sync {
+    /// Returns the status and `Retry-After`, or why there is no response.
+    async fn post(&self, subscription: &str, event: SelectedEvent)
+    -> Result<(u16, Option<Duration>), String>;
+}
+
+pub(super) struct SimulatedHost {
+    pub(super) replica: Handle,
+    pub(super) snapshots: Snapshots,
+    pub(super) handover: Arc<Handover>,
+    pub(super) endpoint: Box<dyn Endpoint>,
+}
+
+#[async_trait]
+impl Host for SimulatedHost {
+    fn facts(&self) -> AgentFacts {
+        let facts = self.replica.subscription_facts();
+        AgentFacts {
+            is_inactive: self.handover.report().is_some_and(|own| own.role != Role::Active),
+            is_wrong: facts.is_wrong || self.snapshots.is_outvoted(),
+            ..facts
+        }
+    }
+
+    fn may_have_delivered(&self, positions: Range<Position>) -> bool {
+        self.replica.may_have_delivered(positions)
+    }
+
+    fn is_paused(&self, _: &str) -> bool {
+        false
+    }
+
+    async fn post(&self, subscription: &str, event: &Event) -> Result<Response, String> {
+        let (status, retry_after) =
+            self.endpoint.post(subscription, SelectedEvent::new(subscription, event)).await?;
+        Ok(Response { status, retry_after })
+    }
+}
