@@ -64,6 +64,8 @@ mod state_checker;
 mod state_endpoints;
 mod status;
 mod streams;
+#[cfg(test)]
+mod tests;
 mod traffic;
 mod waiters;
 
