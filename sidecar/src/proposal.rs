@@ -122,6 +122,8 @@ pub enum CommandState {
 pub struct Proposer {
     /// Default `source` for commands that have none.
     source: String,
+    /// The agent's class, which every command names.
+    class: Option<String>,
     version: u32,
     log: Arc<dyn Log>,
     replica: replica::Handle,
@@ -154,6 +156,7 @@ impl Proposer {
     ) -> Self {
         Self {
             source: engine_source(&engine),
+            class: None,
             version,
             log,
             progress: replica.progress(),
@@ -180,6 +183,11 @@ impl Proposer {
     /// Sets where responses are announced while they are being received.
     pub(crate) fn with_live_responses(self, live_responses: LiveResponses) -> Self {
         Self { live_responses, ..self }
+    }
+
+    /// Marks every command as sent to `class`, even while it has no filter. One may take effect before the command does.
+    pub(crate) fn with_class(self, class: String) -> Self {
+        Self { class: Some(class), ..self }
     }
 
     /// Makes new commands pass `gate`.
@@ -306,6 +314,7 @@ impl Proposer {
                 if let Some(enrich) = enrich {
                     deadline += self.enrich(&mut command, fingerprint, enrich).await?;
                 }
+                self.class.iter().for_each(|class| command.set_proposing_class(class.clone()));
                 let span = span.and_then(|span| spans::start_append(span, &mut command));
                 let appended = self.append(command, &identity, fingerprint, deadline).await;
                 if let Some(span) = span {

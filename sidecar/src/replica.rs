@@ -28,9 +28,11 @@ use crate::handover::Handover;
 use crate::log::Log;
 
 mod apply_loop;
+pub(crate) mod audience;
 mod batch_size;
 mod capture;
 mod checkpointer;
+mod class_start;
 mod config;
 mod context;
 mod core;
@@ -183,6 +185,7 @@ impl Replica {
             replay_origin: None,
             volume: None,
             order_file: None,
+            starts_now: false,
         };
         Ok((Self { context, monitor }, handle))
     }
@@ -252,6 +255,12 @@ impl Replica {
     /// Makes the replica reorder commands with different keys, if there is a file in which to list them.
     pub(crate) fn with_reordering(mut self, order_file: Option<std::path::PathBuf>) -> Self {
         self.context.order_file = order_file;
+        self
+    }
+
+    /// Makes an empty replica start at the settings entry that adds its class, if `starts_now`.
+    pub(crate) fn with_start(mut self, starts_now: bool) -> Self {
+        self.context.starts_now = starts_now;
         self
     }
 

@@ -43,6 +43,7 @@ mod rounds;
 pub(crate) mod s3;
 mod save;
 pub(crate) mod settings;
+pub(crate) mod staged;
 pub(crate) mod staging;
 pub(crate) mod status;
 pub(crate) mod store;

@@ -83,11 +83,13 @@ impl ApplyLoop {
     async fn prepare(&mut self, stop: &CancellationToken) -> Result<VerifiedLog, Halt> {
         let Self { context, restorer } = self;
         restore::claim_volume(context)?;
+        Box::pin(restore::start::provide_snapshot(context, stop)).await?;
         Box::pin(rollout::admit(context, stop)).await?;
         context.check_instance()?;
         if context.checkpointer.current().is_none() {
             let restored = Box::pin(restorer.restore(context, stop)).await;
             Box::pin(rollout::after_restore(context, restored, stop)).await?;
+            Box::pin(restore::start::skip_earlier_entries(context, stop)).await?;
         }
         let mut log = open(context, stop).await?;
         restorer.end_trimmed_halt(context);

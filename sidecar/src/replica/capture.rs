@@ -142,6 +142,7 @@ impl<'a> Round<'a> {
             role: context.config.role(lineage),
             log: context.log.clone(),
             events: context.observers.events.clone(),
+            snapshots: self.access.snapshots.clone(),
         });
         let revisions = context.current_revisions().map(Box::new);
         Ok(Capture { id, vote, skips, revisions, staging, state, export })

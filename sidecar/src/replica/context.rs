@@ -51,6 +51,8 @@ pub(super) struct Context {
     pub(super) volume: Option<Arc<Volume>>,
     /// Set if the replica reorders commands with different keys.
     pub(super) order_file: Option<PathBuf>,
+    /// The class has `startAt: Now`.
+    pub(super) starts_now: bool,
 }
 
 impl Context {

@@ -184,6 +184,9 @@ impl Core {
         if let Some(target) = conditions.replay_target.filter(|target| !target.admits(first.last())) {
             return self.halt(Stop::Local(diagnosis::replay_target_differs(target.last.position)));
         }
+        if first.starts_class() {
+            return self.halt(Stop::Local(diagnosis::started_early(&first.role.class, first.position())));
+        }
         match &first.action {
             Action::Halt(trouble) => self.halt(Stop::Local(trouble.clone())),
             Action::HaltAll(trouble) => self.halt(Stop::Shared(trouble.clone())),

@@ -387,6 +387,22 @@ pub(super) fn waiting_for_settings() -> Trouble {
     trouble("WaitingForSettings", message.to_owned())
 }
 
+pub(super) fn waiting_for_class(class: &str) -> Trouble {
+    let message = format!(
+        "Class {class} starts at the settings entry that adds it, which this agent has not found yet. The operator \
+         appends it, or the leader if membership is static. See the engine's conditions."
+    );
+    trouble("WaitingForSettings", message)
+}
+
+pub(super) fn started_early(class: &str, position: Position) -> Trouble {
+    let message = format!(
+        "Class {class} starts empty at position {position}, but this agent has processed earlier entries. Set \
+         startAt: Now and replace the pod. If the log once had a class of this name, use another name."
+    );
+    trouble("StartedEarly", message)
+}
+
 pub(super) fn unhealthy(unhealthy: &HealthError) -> Trouble {
     trouble(unhealthy.reason(), unhealthy.message())
 }

@@ -7,9 +7,11 @@ use decree_wire::control::Control;
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
 use decree_wire::settings::Settings;
+use futures::future::BoxFuture;
 use tokio::task::unconstrained;
 use tokio::time::{Instant, timeout};
 
+use super::class_start;
 use super::core::decision::{ActiveSettings, Decided, Decider, LogState, Role};
 use super::core::restore::original_response;
 use super::journal;
@@ -20,6 +22,7 @@ use crate::calls::Lookahead;
 use crate::events::Events;
 use crate::log::note::StreamStop;
 use crate::log::{self, Log, StoredEntry};
+use crate::snapshot::Snapshots;
 use crate::snapshot::capture::{Export, RecordVisitor, Visitor};
 use crate::snapshot::command::{StoredCalls, StoredCommand};
 use crate::snapshot::error::Error;
@@ -30,6 +33,8 @@ use crate::util::ambient::block_on;
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the log may return nothing, although the entries are known to exist.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for reading the log up to the entry that added a class.
+const CLASS_START_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// A replica as it was at one position.
 #[derive(Debug)]
@@ -41,6 +46,7 @@ pub(super) struct ReplicaExport {
     pub(super) role: Role,
     pub(super) log: Arc<dyn Log>,
     pub(super) events: Events,
+    pub(super) snapshots: Snapshots,
 }
 
 impl From<journal::Error> for Error {
@@ -68,6 +74,24 @@ impl Export for ReplicaExport {
         let is_source = ledger.iter().any(|(_, active)| active.source == self.role.class);
         let appended_by = self.events.subscriptions().state().last_read().filter(|_| is_source);
         LoggedEvents { unsent_from: ledger.unsent_from(), appended_by }
+    }
+
+    fn store_class_starts(&self) -> BoxFuture<'_, Result<(), Error>> {
+        let classes: Vec<String> = self.values.settings.classes_starting_now().cloned().collect();
+        Box::pin(async move {
+            for class in classes {
+                let role = Role { class, ..self.role.clone() };
+                let store = class_start::store(&*self.log, &self.snapshots, &role);
+                let why = match timeout(CLASS_START_TIMEOUT, store).await {
+                    // Withholding this snapshot would not bring those entries back.
+                    Ok(Ok(()) | Err(class_start::Error::Log(log::Error::Trimmed { .. }))) => continue,
+                    Ok(Err(error)) => error.to_string(),
+                    Err(elapsed) => elapsed.to_string(),
+                };
+                return Err(Error::Failed(format!("cannot store the start of class {}: {why}", role.class)));
+            }
+            Ok(())
+        })
     }
 
     fn floor(&self) -> Position {

@@ -201,6 +201,11 @@ impl Handle {
         self.state.status.read().log.schedules.subscribe()
     }
 
+    /// Whether the log has a class with `startAt: Now` that is not among `known`, at the replica's position.
+    pub(crate) fn has_added_class(&self, known: &[String]) -> bool {
+        self.settings().is_some_and(|own| own.log.classes_starting_now().any(|class| !known.contains(class)))
+    }
+
     /// Whether the replica has found any of the log's settings.
     pub(crate) fn has_settings(&self) -> bool {
         self.settings().is_some()

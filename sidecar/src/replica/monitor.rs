@@ -75,7 +75,11 @@ impl Monitor {
         let is_complete = held.is_none() && self.precedes_subscriptions() || search.advance(log).await;
         let has_passed = command < self.state.status.waiters.watermarks().next;
         let is_automatic = held.as_ref().is_some_and(|held| held.of_itself);
-        match self.held_command(held, is_complete.then(|| search.prevents_skip(is_automatic, has_passed))) {
+        let active = self.state.status.read().log.settings.clone();
+        let settings = active.as_ref().map(|own| &own.log);
+        match self
+            .held_command(held, is_complete.then(|| search.prevents_skip(is_automatic, has_passed, settings)))
+        {
             Ok(report) => self.checks.update(|checks| {
                 checks.withheld = report;
                 if is_complete {

@@ -23,6 +23,7 @@ use crate::snapshot::manifest::{AppState, Lineage, Manifest};
 use crate::snapshot::volume::Volume;
 
 mod install;
+pub(super) mod start;
 
 use install::{Installation, Interrupted};
 

@@ -134,6 +134,7 @@ pub async fn run(
         .with_history(agent.pod().name.clone(), checks.accepted.subscribe())
         .with_streams(streams)
         .with_backtest(backtest)
+        .with_start(extensions.start_now.contains(&class.name))
         .with_reordering(extensions.order_file.clone())
         .with_calls(calls);
     let replica = rollout::attach(&agent, &class, locations.replicate, log.clone(), replica);
@@ -275,6 +276,7 @@ pub fn open(
         )
         .with(features.quota.clone(), features.tracing.clone(), features.events.clone())
         .with_live_responses(features.live_responses.clone())
+        .with_class(class.name.clone())
         .with_gate(features.write_gate.clone()),
         name,
         port: class.port,

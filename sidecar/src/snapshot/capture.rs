@@ -5,6 +5,7 @@ use std::fmt;
 use decree_wire::document::skips::Skips;
 use decree_wire::document::snapshots::CompactRule;
 use decree_wire::position::Position;
+use futures::future::BoxFuture;
 
 use super::command::StoredCommand;
 use super::error::Error;
@@ -40,7 +41,7 @@ pub(crate) type Visitor<'a, T> = &'a mut dyn FnMut(T) -> Result<(), Error>;
 /// Receives encoded records and their positions, in order.
 pub(crate) type RecordVisitor<'a> = &'a mut dyn FnMut(Position, &[u8]) -> Result<(), Error>;
 
-/// A frozen view of a replica's journal. All methods block.
+/// A frozen view of a replica's journal. Its methods block, unless they return a future.
 pub(crate) trait Export: Send + Sync + fmt::Debug {
     fn values(&self, out: &mut PartWriter) -> Result<(), Error>;
 
@@ -51,6 +52,11 @@ pub(crate) trait Export: Send + Sync + fmt::Debug {
 
     /// Call this once no event is unemitted.
     fn logged_events(&self) -> LoggedEvents;
+
+    /// Stores the first snapshot of each added class that has none. This snapshot may replace what those derive from.
+    fn store_class_starts(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
+    }
 
     /// The start of the deduplication window.
     fn floor(&self) -> Position;

@@ -25,6 +25,8 @@ pub(super) const MANIFEST_SUFFIX: &str = ".manifest";
 pub(crate) const DAMAGED_SUFFIX: &str = ".damaged";
 pub(super) const REJECTED_SUFFIX: &str = ".rejected";
 pub(crate) const ARCHIVE_FOLDER: &str = "_log";
+/// The agent in the manifest of a class's start, which no pod has taken.
+pub(super) const START_AGENT: &str = "(start)";
 /// Maximum records in a window segment, which a restore sorts in memory.
 pub(crate) const WINDOW_SEGMENT_RECORDS: u64 = 1 << 17;
 
@@ -153,11 +155,16 @@ impl Manifest {
         self.parts().any(|part| other.parts().any(|other| other.name == part.name))
     }
 
+    /// Whether this is the empty state of a class at the entry that added it.
+    pub(super) fn is_start(&self) -> bool {
+        self.agent == START_AGENT
+    }
+
     /// Whether no command in this snapshot has been skipped since.
     pub(crate) fn respects(&self, skips: &Skips, lineage: &Lineage) -> bool {
         let included = skips.skipped.iter().filter(|place| place.position <= self.id.position);
         let mut included = included.filter(|place| *lineage.epoch_of(place.position) == place.log);
-        included.all(|place| self.skips.skipped.contains(place))
+        self.is_start() || included.all(|place| self.skips.skipped.contains(place))
     }
 }
 

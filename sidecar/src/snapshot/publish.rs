@@ -34,6 +34,7 @@ impl Snapshots {
     ) -> Result<Published, Error> {
         let Settings { agent, class, configured, .. } =
             self.settings().ok_or_else(|| Error::failed("snapshots are off"))?;
+        capture.export.store_class_starts().await?;
         let (store, before) = (self.store()?, self.refresh().await?);
         // The rules may be why a snapshot failed its check, and this one is going to replace the log.
         let may_compact = before.of(&class).all(|manifest| !before.is_rejected(manifest));

@@ -192,7 +192,11 @@ pub(super) fn stored(
 ///
 /// A command without an ID is identified by its topic and offset. Control entries and Decree's own records
 /// become void, because any proposer can write to that topic.
-fn proposed(from: &Ingested, body: Body) -> Body {
+fn proposed(from: &Ingested, mut body: Body) -> Body {
+    if let Body::Command(command) = &mut body {
+        // A producer is no class's own client.
+        command.take_proposing_class();
+    }
     match body {
         Body::Command(command) if command.is_totals() => {
             Body::Void("totals records are not accepted from the proposals topic".into())
@@ -232,6 +236,12 @@ mod tests {
         assert_eq!(identity(Command::default()), ("70".into(), Some("kafka:id/0".into())));
         let named = Command { id: Some("own".into()), ..Command::default() };
         assert_eq!(identity(named), ("own".into(), None));
+        let mut marked = Command::default();
+        marked.set_proposing_class("a".into());
+        assert_eq!(
+            proposed(&from, Body::Command(marked)),
+            proposed(&from, Body::Command(Command::default()))
+        );
         let control = Control::Barrier(Barrier { agent: "a".into() });
         assert!(matches!(proposed(&from, Body::Control(control)), Body::Void(_)));
         for kind in [TYPE_TOTALS, TYPE_SCHEDULE, TYPE_SUBSCRIPTION] {

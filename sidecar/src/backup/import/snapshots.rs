@@ -1,10 +1,7 @@
 //! Puts an export's snapshots into the new engine's store, under names of its own log.
 
-use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use decree_wire::document::skips::Skips;
 use decree_wire::position::Position;
 use tokio::time::sleep;
@@ -18,8 +15,8 @@ use crate::snapshot::Snapshots;
 use crate::snapshot::error::Error as SnapshotError;
 use crate::snapshot::manifest::{AppState, Lineage, LoggedEvents, Manifest, SnapshotId};
 use crate::snapshot::part::{Part, PartReader, PartWriter};
+use crate::snapshot::staged::{StagedFiles, rename};
 use crate::snapshot::staging::Staging;
-use crate::snapshot::store::Files;
 
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
@@ -64,20 +61,6 @@ async fn store_one(
         return Ok(());
     }
     snapshots.import(manifest, &StagedFiles(staging.clone())).await
-}
-
-#[derive(Debug)]
-struct StagedFiles(Staging);
-
-#[async_trait]
-impl Files for StagedFiles {
-    async fn download(&self, part: &Part, to: &Path) -> Result<(), SnapshotError> {
-        Ok(tokio::fs::hard_link(self.0.path(&part.name), to).await?)
-    }
-
-    fn is_remote(&self) -> bool {
-        false
-    }
 }
 
 /// The snapshots of the new engine's classes, with their files staged.
@@ -129,23 +112,4 @@ fn write_values(values: &Values, staging: &Staging) -> Result<Part, Error> {
     let mut out = PartWriter::create(staging, "values".into())?;
     serde_json::to_writer(&mut out, values).map_err(std::io::Error::from)?;
     Ok(out.finish()?)
-}
-
-/// Names the staged files after the snapshot, because the store deletes those of other logs.
-fn rename(mut manifest: Manifest, staging: &Staging) -> Result<Manifest, Error> {
-    let Manifest { id, values, outcomes, window, state, .. } = &mut manifest;
-    let mut parts = vec![("values", values), ("outcomes", outcomes)];
-    parts.extend(window.iter_mut().map(|segment| ("window", &mut segment.part)));
-    match state {
-        AppState::Http { part, .. } | AppState::Volume { part } => parts.push(("state", part)),
-        AppState::Commands { segments } => {
-            parts.extend(segments.iter_mut().map(|segment| ("commands", &mut segment.part)))
-        }
-    }
-    for (kind, part) in parts {
-        let name = id.part_name_by_content(kind, &part.sha256);
-        fs::rename(staging.path(&part.name), staging.path(&name))?;
-        part.name = name;
-    }
-    Ok(manifest)
 }

@@ -8,6 +8,7 @@ use decree_wire::command::{Command, Fingerprint, Identity};
 use decree_wire::delivery::Place;
 use decree_wire::document::skips::Skips;
 use decree_wire::entry::{Body, Entry};
+use decree_wire::heartbeat::Trouble;
 use decree_wire::hook::{command_generator, encode_entropy};
 use decree_wire::key::{Concurrency, Key};
 use decree_wire::position::{EngineName, Incarnation, Position};
@@ -209,6 +210,20 @@ impl Decided {
         self.new_settings.as_ref().unwrap_or(&self.settings)
     }
 
+    /// Whether the entry adds this class, which starts empty there.
+    pub(crate) fn starts_class(&self) -> bool {
+        self.new_settings.as_ref().is_some_and(|new| new.class.extensions.starts_now)
+            && !self.settings.log.classes.contains_key(&self.role.class)
+    }
+
+    /// Why a replica halts before the entry, if it does.
+    pub(crate) fn trouble(&self) -> Option<&Trouble> {
+        match &self.action {
+            Action::Halt(trouble) | Action::HaltAll(trouble) => Some(trouble),
+            _ => None,
+        }
+    }
+
     /// Whether the entry starts a new digest generation, which forgets every earlier difference.
     pub(crate) fn resets_digest(&self) -> bool {
         self.settings_after().class.digest_generation > self.settings.class.digest_generation
@@ -241,6 +256,11 @@ impl Decider {
         if let Some((keys, new)) = self.proposed_keys.as_ref().zip(Arc::get_mut(&mut self.state.settings)) {
             new.class.extensions.concurrency = Some(keys.clone());
         }
+    }
+
+    /// The state after the last decided entry.
+    pub(crate) fn state(&self) -> &LogState {
+        &self.state
     }
 
     pub(super) fn log_time(&self) -> i64 {
@@ -286,10 +306,20 @@ impl Decider {
         let settings = Arc::clone(&self.state.settings);
         self.state.log_time = self.state.log_time.max(input.entry.log_time);
         self.state.floor = self.state.floor.max(settings.log.window_start(position));
+        let is_addressed = self.take_address(&mut input.entry.body);
         let earlier_schedules = Arc::clone(&self.state.schedules);
         let action = self.fire_schedule(&mut input).unwrap_or(action);
         let (action, subscriptions) = self.follow_subscriptions(action, &mut input);
         let (action, totals) = self.merge_totals(action, &mut input.entry.body);
+        let action = match (&input.entry.body, &settings.class.extensions.receive) {
+            // It gets no result and no row in the window, so the class's own clients can still use its ID.
+            (Body::Command(command), Some(receive))
+                if !(is_addressed || command.is_import() || receive.selects(command)) =>
+            {
+                Action::Pass
+            }
+            _ => action,
+        };
         if let (Action::Deliver, Body::Command(command)) = (&action, &mut input.entry.body)
             && let Some(hook) = &settings.class.extensions.deterministic
             && let Some(key) = &hook.key
@@ -333,6 +363,14 @@ impl Decider {
             subscriptions,
             schedules: (self.state.schedules != earlier_schedules).then(|| Arc::clone(&self.state.schedules)),
         }
+    }
+
+    /// Removes a command's proposing class. Returns whether the entry is exempt from this class's filter: it is from the
+    /// class's own client, or its subscription says who receives it.
+    fn take_address(&self, body: &mut Body) -> bool {
+        let Body::Command(command) = body else { return false };
+        command.take_proposing_class().is_some_and(|class| class == self.role.class)
+            || command.is_subscription_record()
     }
 
     /// Decides the entry if it is a trigger, and replaces an accepted one with the scheduled command. The trigger's own

@@ -3,16 +3,20 @@
 //! The operator remembers only how far the checkpoints got. A command with a key can be acknowledged beyond them, and
 //! the log is the only proof of that once its pods are gone. The same goes for a subscription's event.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use decree_wire::entry::Entry;
+use decree_wire::command::Command;
+use decree_wire::entry::{Body, Entry};
 use decree_wire::heartbeat::SkipFacts;
 use decree_wire::position::Position;
+use decree_wire::settings::Settings;
 use tokio::time::timeout;
 
 use crate::events::subscriptions::record::{Record, Step};
 use crate::log::note::{Content, Note};
 use crate::log::{self, Log, Reader};
+use crate::replica::audience::may_receive;
 
 const READ_TIMEOUT: Duration = Duration::from_millis(200);
 /// Limit on one part of a search. The next one continues from there.
@@ -26,7 +30,9 @@ pub(super) struct StatusSearch {
     class: String,
     reader: Option<Box<dyn Reader>>,
     next: Position,
-    has_status: bool,
+    command: Option<Command>,
+    /// The classes whose history covers it. A record also spans the commands that its class has filtered.
+    passed: BTreeSet<String>,
     is_trimmed: bool,
 }
 
@@ -38,9 +44,20 @@ impl StatusSearch {
     }
 
     /// An event prevents any skip, and a status an automatic one. `has_passed` is set if the replica is past the command.
-    pub(super) fn prevents_skip(&self, is_automatic: bool, has_passed: bool) -> bool {
+    /// Without `settings`, no class counts as having filtered it.
+    pub(super) fn prevents_skip(
+        &self,
+        is_automatic: bool,
+        has_passed: bool,
+        settings: Option<&Settings>,
+    ) -> bool {
+        let known = settings.zip(self.command.as_ref());
+        let has_status = self
+            .passed
+            .iter()
+            .any(|class| known.is_none_or(|(log, command)| may_receive(log, class, command)));
         // A history record also spans the events for other classes. The journal tells them apart.
-        let is_finished = self.has_status && !(self.facts.is_event && has_passed);
+        let is_finished = has_status && !(self.facts.is_event && has_passed);
         // Only what a snapshot includes is trimmed.
         self.facts.has_event || is_automatic && (is_finished || self.is_trimmed)
     }
@@ -88,21 +105,26 @@ impl StatusSearch {
             self.facts.has_event |= append.events.iter().any(|event| event.at.cause == command);
         } else if let Some(Note { class, content: Content::History(record), .. }) =
             Note::of_any_class(&entry.body)
+            && record.includes(command)
+            && (!self.facts.is_event || class == self.class)
         {
-            self.has_status |= record.includes(command) && (!self.facts.is_event || class == self.class);
+            self.passed.insert(class);
+        } else if let Body::Command(own) = &entry.body
+            && entry.position == command
+        {
+            self.command = Some(own.clone());
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use decree_wire::command::Command;
-
     use super::*;
     use crate::events::fixtures::event_record;
     use crate::log::NewEntry;
     use crate::log::memory::MemoryLog;
     use crate::log::note::HistoryRecord;
+    use crate::replica::core::tests::decider;
 
     async fn record_status(log: &MemoryLog, class: &str, command: Position) {
         let content =
@@ -119,7 +141,7 @@ mod tests {
         search
             .advance(log)
             .await
-            .then(|| [true, false].map(|is_automatic| search.prevents_skip(is_automatic, false)))
+            .then(|| [true, false].map(|is_automatic| search.prevents_skip(is_automatic, false, None)))
     }
 
     #[tokio::test(start_paused = true)]
@@ -133,6 +155,10 @@ mod tests {
         assert_eq!(prevented(&mut search, &log).await, None);
         log.set_unavailable(false);
         assert_eq!(prevented(&mut search, &log).await, Some([true, false]));
+        let mut settings = decider(Default::default(), Position(0)).state().settings.log.clone();
+        assert!(search.prevents_skip(true, false, Some(&settings)));
+        settings.classes.entry("b".into()).or_default().extensions.receive = Some(Default::default());
+        assert!(!search.prevents_skip(true, false, Some(&settings)), "that class has filtered it");
         log.append(&event_record("pay", (slow, 0), quick)).await.unwrap();
         assert_eq!(prevented(&mut search, &log).await, Some([true, true]));
         assert_eq!(prevented(&mut search_for(slow), &log).await, Some([false, false]));
@@ -148,6 +174,6 @@ mod tests {
         assert_eq!(prevented(&mut search, &log).await, Some([false, false]));
         record_status(&log, "a", event).await;
         assert_eq!(prevented(&mut search, &log).await, Some([true, false]));
-        assert!(search.facts.is_event && !search.prevents_skip(true, true));
+        assert!(search.facts.is_event && !search.prevents_skip(true, true, None));
     }
 }

@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use decree_wire::attributes::{
-    CONTENT_TYPE, TYPE_COMMAND, TYPE_CONTROL_PREFIX, TYPE_HTTP, TYPE_SUBSCRIPTION, header,
+    CONTENT_TYPE, TYPE_COMMAND, TYPE_CONTROL_PREFIX, TYPE_HTTP, TYPE_SUBSCRIPTION, header, name,
 };
 use decree_wire::command::Command;
 use decree_wire::control::Control;
@@ -91,8 +91,10 @@ fn describe(out: &mut Map<String, Value>, command: &Command) {
         out.insert("method".into(), json!(request.method));
         out.insert("target".into(), json!(request.target));
     }
-    if !command.extensions.is_empty() {
-        out.insert("extensions".into(), json!(command.extensions));
+    let mut extensions = command.extensions.clone();
+    extensions.remove(name::PROPOSER);
+    if !extensions.is_empty() {
+        out.insert("extensions".into(), json!(extensions));
     }
 }
 

@@ -107,9 +107,8 @@ pub fn passed(fetched: &Fetched, log: Log<'_>) -> Option<Place> {
 /// search that before they confirm an automatic skip.
 fn relies_on_history(spec: &DecisionEngineSpec, class: &str) -> bool {
     let Some(agent) = spec.agents.iter().find(|agent| agent.class == class) else { return false };
-    let mut receivers = spec.subscriptions.iter().filter_map(|own| own.to.class.as_deref());
     let mut rules = agent.replicate.iter().flat_map(|replicate| &replicate.rules);
-    (agent.receive.is_some() || receivers.any(|receiver| receiver != class))
+    agent.receive.is_some()
         && agent.digest != Digest::None
         && rules.all(|rule| rule.digest != Some(Digest::None))
 }

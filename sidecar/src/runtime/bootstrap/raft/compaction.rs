@@ -43,6 +43,12 @@ pub(super) async fn run(
 
 /// The position from which this agent needs the log. The replica of a standby or retired agent reads none of it.
 fn needed_from(agent: &Agent) -> Position {
+    // The configuration can arrive long after the entry that adds a class, and only its classes limit a purge.
+    let configured =
+        agent.features().snapshots.settings().map(|settings| settings.classes).unwrap_or_default();
+    if agent.engine().is_some_and(|engine| engine.replica.has_added_class(&configured)) {
+        return Position(0);
+    }
     let followed = |view: &View| matches!(view.role(), Role::Standby | Role::Retired).then_some(view.next);
     agent
         .features()

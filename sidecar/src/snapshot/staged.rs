@@ -1,0 +1,108 @@
+//! Stores snapshots that no round has taken. Every agent gives them the same files, under the same names.
+
+use std::fs;
+use std::io::{self, Read, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use decree_wire::document::skips::Skips;
+
+use super::Snapshots;
+use super::catalog::Catalog;
+use super::error::{Error, blocking};
+use super::manifest::{AppState, LoggedEvents, Manifest, START_AGENT, SnapshotId};
+use super::part::{Part, PartReader, PartWriter};
+use super::staging::Staging;
+use super::store::{Files, fetch_or_mark};
+
+/// These methods may be called from any runtime.
+impl Snapshots {
+    /// Lists the snapshots of all classes.
+    pub(crate) async fn list(&self) -> Result<Arc<Catalog>, Error> {
+        let snapshots = self.clone();
+        self.on_main_runtime(async move { snapshots.refresh().await }).await
+    }
+
+    /// The content of a snapshot's values. Returns `None` if they are damaged or were just pruned.
+    pub(crate) async fn read_values(&self, manifest: &Manifest) -> Result<Option<Vec<u8>>, Error> {
+        let (store, staging, part) = (self.store()?, self.staging()?.create()?, manifest.values.clone());
+        let read = self.on_main_runtime(async move {
+            fetch_or_mark(&*store, &part, &staging).await?;
+            blocking(move || {
+                let mut content = Vec::new();
+                PartReader::open(&staging, &part)?.read_to_end(&mut content)?;
+                Ok(content)
+            })
+            .await
+        });
+        match read.await {
+            Err(Error::Missing(_) | Error::Damaged(_)) => Ok(None),
+            content => content.map(Some),
+        }
+    }
+
+    /// Stores the empty snapshot of a class at the entry that added it, whose log time is `time`.
+    pub(crate) async fn store_start(
+        &self,
+        id: SnapshotId,
+        time: i64,
+        events: LoggedEvents,
+        values: Vec<u8>,
+    ) -> Result<(), Error> {
+        let (snapshots, staging) = (self.clone(), self.staging()?.create()?);
+        let files = StagedFiles(staging.clone());
+        let manifest = blocking(move || {
+            let mut out = PartWriter::create(&staging, "values".into())?;
+            out.write_all(&values)?;
+            let manifest = Manifest {
+                id,
+                time,
+                agent: START_AGENT.into(),
+                skips: Skips::default(),
+                values: out.finish()?,
+                outcomes: PartWriter::create(&staging, "outcomes".into())?.finish()?,
+                window: Vec::new(),
+                state: AppState::Commands { segments: Vec::new() },
+                revisions: None,
+                events,
+            };
+            Ok(rename(manifest, &staging)?)
+        })
+        .await?;
+        self.on_main_runtime(async move { snapshots.import(&manifest, &files).await }).await
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct StagedFiles(pub(crate) Staging);
+
+#[async_trait]
+impl Files for StagedFiles {
+    async fn download(&self, part: &Part, to: &Path) -> Result<(), Error> {
+        Ok(tokio::fs::hard_link(self.0.path(&part.name), to).await?)
+    }
+
+    fn is_remote(&self) -> bool {
+        false
+    }
+}
+
+/// Names the staged files after the snapshot, because the store deletes those of other logs.
+pub(crate) fn rename(mut manifest: Manifest, staging: &Staging) -> io::Result<Manifest> {
+    let Manifest { id, values, outcomes, window, state, .. } = &mut manifest;
+    let mut parts = vec![("values", values), ("outcomes", outcomes)];
+    parts.extend(window.iter_mut().map(|segment| ("window", &mut segment.part)));
+    match state {
+        AppState::Http { part, .. } | AppState::Volume { part } => parts.push(("state", part)),
+        AppState::Commands { segments } => {
+            parts.extend(segments.iter_mut().map(|segment| ("commands", &mut segment.part)))
+        }
+    }
+    for (kind, part) in parts {
+        let name = id.part_name_by_content(kind, &part.sha256);
+        fs::rename(staging.path(&part.name), staging.path(&name))?;
+        part.name = name;
+    }
+    Ok(manifest)
+}
