@@ -137,12 +137,13 @@ impl OpenCalls {
     }
 
     /// Returns [`Calls::Open`] only if waiting longer is not possible. Positions must increase. `receiver` is set if
-    /// the command is an event for that class.
+    /// the command is an event for that class. The classes in `filtering` do not receive it.
     pub(super) async fn wait(
         &mut self,
         command: Position,
         log_time: i64,
         receiver: Option<&String>,
+        filtering: &[String],
     ) -> Result<Calls, Error> {
         loop {
             if self.overflowed.is_some_and(|first| first <= command) {
@@ -154,6 +155,7 @@ impl OpenCalls {
                 .recording
                 .iter()
                 .filter(receives)
+                .filter(|class| !filtering.contains(class))
                 .map(|class| self.state(class, (command, log_time), reached));
             let calls = states.max().unwrap_or(Calls::Closed);
             if calls != Calls::Open || reached.is_some_and(|sample| sample.is_final) {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use decree_wire::control::Control;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::position::Position;
-use decree_wire::settings::Settings;
+use decree_wire::settings::{CLASSES_LEVEL, Settings};
 use tokio::time::Instant;
 
 use super::open_calls::{Calls, OpenCalls};
@@ -24,6 +24,7 @@ use crate::backup::format::revisions::RevisionTracker;
 use crate::events::subscriptions::ledger::Ledger;
 use crate::log::note::{CallNote, Content, Note};
 use crate::log::{NewEntry, StoredEntry};
+use crate::replica::audience::may_receive;
 
 /// How long to wait at the log's end for the record of the last commands' statuses.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
@@ -38,6 +39,7 @@ pub(super) struct Selection {
     revisions: RevisionTracker,
     /// The classes in the last selected settings.
     classes: Vec<String>,
+    settings: Settings,
     subscriptions: Ledger,
     /// See [`Header::start`] and [`Header::earliest_end`].
     start: Position,
@@ -50,9 +52,8 @@ pub(super) struct Selection {
     reached_head: Option<Instant>,
     is_past_end: bool,
     trailer: Trailer,
-    last_command: Option<Position>,
-    /// For each class, the last event that became its command.
-    last_events: BTreeMap<String, Position>,
+    /// For each class, the last command or event that it may receive.
+    last_commands: BTreeMap<String, Position>,
     /// For each class, the end of its last history record.
     recorded: BTreeMap<String, Option<Position>>,
     /// The log time at which all selected commands had their records.
@@ -75,6 +76,7 @@ impl Selection {
             open_calls: OpenCalls::new(source, header),
             revisions: RevisionTracker::at_start(header),
             classes: Vec::new(),
+            settings: settings.clone(),
             subscriptions,
             start: header.start(),
             earliest_end: header.earliest_end(),
@@ -83,8 +85,7 @@ impl Selection {
             reached_head: None,
             is_past_end: false,
             trailer: start,
-            last_command: None,
-            last_events: BTreeMap::new(),
+            last_commands: BTreeMap::new(),
             recorded: BTreeMap::new(),
             recorded_at: None,
         };
@@ -132,7 +133,8 @@ impl Selection {
             if !self.is_past_end {
                 let receiver = self.subscriptions.observe(entry).and_then(|change| Some(change.delivery?.0));
                 if receiver.is_some() || !is_record && matches!(entry.body, Body::Command(_)) {
-                    self.add_command((position, log_time), receiver).await?;
+                    let filtering = self.filtering(&entry.body);
+                    self.add_command((position, log_time), receiver, &filtering).await?;
                 }
             }
             if self.is_past_end && self.is_recorded() {
@@ -149,14 +151,21 @@ impl Selection {
         }
     }
 
+    /// The classes whose `receive` leaves the entry out.
+    fn filtering(&self, body: &Body) -> Vec<String> {
+        let Body::Command(command) = body else { return Vec::new() };
+        self.classes.iter().filter(|class| !may_receive(&self.settings, class, command)).cloned().collect()
+    }
+
     /// Waits for a command's recorded calls, and counts it unless the export must end before it. `receiver` is set if it is
     /// an event for that class.
     async fn add_command(
         &mut self,
         (position, log_time): (Position, i64),
         receiver: Option<String>,
+        filtering: &[String],
     ) -> Result<(), Error> {
-        match self.open_calls.wait(position, log_time, receiver.as_ref()).await? {
+        match self.open_calls.wait(position, log_time, receiver.as_ref(), filtering).await? {
             Calls::Closed => {}
             Calls::Abandoned => _ = self.trailer.unfinished.get_or_insert(position),
             Calls::Open if self.open_calls.has_keys && !self.open_calls.is_read_only => {
@@ -165,9 +174,9 @@ impl Selection {
             Calls::Open => return self.end_before(position),
         }
         self.trailer.commands += 1;
-        match receiver {
-            Some(class) => _ = self.last_events.insert(class, position),
-            None => self.last_command = Some(position),
+        let addressed = if receiver.is_some() { receiver.as_slice() } else { self.classes.as_slice() };
+        for class in addressed.iter().filter(|class| !filtering.contains(class)) {
+            self.last_commands.insert(class.clone(), position);
         }
         Ok(())
     }
@@ -188,6 +197,7 @@ impl Selection {
     fn adopt(&mut self, settings: &Settings) {
         self.trailer.read_only = settings.is_read_only();
         self.open_calls.adopt(settings);
+        self.settings.clone_from(settings);
         self.classes = settings.classes.keys().cloned().collect();
         for class in settings.classes.keys() {
             self.recorded.entry(class.clone()).or_default();
@@ -212,17 +222,20 @@ impl Selection {
             return Some(stored);
         }
         (self.trailer.last, self.trailer.time) = (*position, self.trailer.time.max(*log_time));
-        if let Body::Control(Control::Settings(settings)) = body {
-            self.adopt(settings);
+        match body {
+            Body::Control(Control::Settings(settings)) => self.adopt(settings),
+            // An older sidecar that imports the export would deliver it as an attribute.
+            Body::Command(command) if self.settings.level() < CLASSES_LEVEL => {
+                _ = command.take_proposing_class()
+            }
+            _ => {}
         }
         Some(stored)
     }
 
     /// Whether every class has finished every selected command. No further call is then recorded for them.
     fn is_recorded(&self) -> bool {
-        self.recorded
-            .iter()
-            .all(|(class, recorded)| *recorded >= self.last_command.max(self.last_events.get(class).copied()))
+        self.recorded.iter().all(|(class, recorded)| *recorded >= self.last_commands.get(class).copied())
     }
 
     fn is_at_end(&mut self) -> bool {

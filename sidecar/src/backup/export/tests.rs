@@ -138,6 +138,19 @@ async fn an_export_waits_for_open_calls_later_attempts_and_queued_commands_of_ev
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_recording_class_holds_back_its_own_commands_but_not_those_that_it_filters() {
+    let (engine, mut filtered) = (Engine::new(&["a"]).await, settings(&["a"], false));
+    filtered.level = Some(14);
+    filtered.classes.get_mut("a").unwrap().extensions.receive = Some(Default::default());
+    engine.configure(filtered).await;
+    engine.command().await;
+    let mut own = Command::default();
+    own.set_proposing_class("a".into());
+    let unfinished = engine.log.append(&NewEntry::Command(own)).await.ok();
+    assert_eq!(engine.export(None).await, Ok(Exported { commands: 1, responses: 0, unfinished }));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_export_ends_before_a_call_that_stays_open_and_fails_if_the_engine_is_read_only() {
     for (slow, fast) in [("a", "b"), ("b", "a")] {
         let engine = Engine::new(&["a", "b"]).await;

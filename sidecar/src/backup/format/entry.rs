@@ -18,7 +18,7 @@ use crate::log::{EntryFingerprint, StoredEntry};
 struct Layout {
     position: Position,
     log_time: i64,
-    /// Kept only for snapshot entries, because a restored snapshot checks it. It does not compress.
+    /// Kept only for snapshot and settings entries, because a snapshot that ends there checks it. It does not compress.
     mark: Option<EntryFingerprint>,
     body: BodyLayout,
 }
@@ -67,7 +67,7 @@ mod request {
 pub(crate) fn encode(
     StoredEntry { entry: Entry { position, log_time, body }, mark }: StoredEntry,
 ) -> Result<Vec<u8>, Error> {
-    let mark = matches!(body, Body::Control(Control::Snapshot(_))).then_some(mark);
+    let mark = matches!(body, Body::Control(Control::Snapshot(_) | Control::Settings(_))).then_some(mark);
     let body = match body {
         Body::Command(command) => BodyLayout::Command(command),
         Body::Control(control) => {

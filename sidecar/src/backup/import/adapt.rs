@@ -65,7 +65,12 @@ impl Adapter {
         match body {
             Body::Control(Control::Settings(settings)) => self.settings(settings),
             Body::Control(Control::Snapshot(entry)) => entry.class = self.class(&entry.class),
-            Body::Control(_) | Body::Command(_) | Body::Void(_) => {}
+            Body::Command(command) => {
+                if let Some(class) = command.take_proposing_class() {
+                    command.set_proposing_class(self.class(&class));
+                }
+            }
+            Body::Control(_) | Body::Void(_) => {}
         }
     }
 
@@ -99,8 +104,9 @@ pub(super) fn renames_by_initial_classes(header: &Header, level: u32) -> bool {
 }
 
 /// Checks that an engine with these `classes` can start from the export. `sources` is `None` if its snapshots are off.
+/// `added` has the classes that start empty within the export.
 pub(super) fn check_fit(
-    (header, exported): (&Header, &Classes),
+    (header, exported, added): (&Header, &Classes, &[String]),
     first_position: Position,
     classes: &[String],
     sources: Option<&BTreeMap<String, Source>>,
@@ -134,6 +140,12 @@ pub(super) fn check_fit(
             for class in classes {
                 let name = renamed.as_ref().map_or(class, |(old, _)| old);
                 let Some(manifest) = history.snapshots.iter().find(|own| own.id.class == *name) else {
+                    // Its start derives from another class's snapshot.
+                    if added.contains(name)
+                        && history.snapshots.iter().any(|own| classes.contains(&own.id.class))
+                    {
+                        continue;
+                    }
                     return refuse(format!(
                         "the export has no snapshot of class {name}; run decree snapshot, and export again"
                     ));

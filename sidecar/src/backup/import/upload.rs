@@ -8,6 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use decree_wire::attributes::TYPE_IMPORT;
 use decree_wire::command::Command;
+use decree_wire::control::Control;
+use decree_wire::entry::{Body, Entry};
 use futures::stream::BoxStream;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
@@ -47,19 +49,29 @@ pub(super) async fn run(
         let own = progress.map(own_classes).transpose()?;
         let snapshots = shared.target.snapshots.settings();
         let sources = snapshots.as_ref().map(|own| &own.configured.sources);
-        let check = |exported: &Classes| {
-            own.iter().try_for_each(|own| check_fit((&header, exported), first_position, own, sources))
+        let check = |exported: &Classes, added: &[String]| {
+            own.iter().try_for_each(|own| check_fit((&header, exported, added), first_position, own, sources))
         };
         // Refuse early, unless the entries may still add a class that the engine has.
         let initial = Classes::at_start(&header);
         if header.history().is_none() || own.iter().flatten().all(|class| initial.current.contains(class)) {
-            check(&initial)?;
+            check(&initial, &[])?;
         }
         runtime.block_on(upload.append(&first))?;
+        let mut added: Vec<String> = Vec::new();
+        let find_added = |entry: Entry| {
+            if let Body::Control(Control::Settings(settings)) = entry.body {
+                added = settings
+                    .classes_starting_now()
+                    .filter(|class| !initial.current.contains(class))
+                    .cloned()
+                    .collect();
+            }
+        };
         let (summary, last) =
-            verify_rest(frames, &header, |frame| runtime.block_on(upload.append(frame)), |_| {})?;
+            verify_rest(frames, &header, |frame| runtime.block_on(upload.append(frame)), find_added)?;
         let exported = summary.final_classes();
-        check(&exported)?;
+        check(&exported, &added)?;
         own.iter().try_for_each(|own| summary.check_revisions(own, shared.accepted_replay()))?;
         if is_old && own.iter().any(|own| initial.renamed(own) != exported.renamed(own)) {
             let why = "the classes change within the export; export again with this version of Decree";
