@@ -27,6 +27,7 @@ mod compare;
 mod configuration;
 mod console;
 mod credentials;
+mod filtered;
 mod front;
 mod handover;
 mod hook;

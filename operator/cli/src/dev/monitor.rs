@@ -15,7 +15,7 @@ use super::console::announce;
 use super::progress::Progress;
 use super::state::StateDir;
 use super::upstream::LocalUpstream;
-use super::{credentials, hook, runtime, settings};
+use super::{credentials, filtered, hook, runtime, settings};
 use crate::sidecar::Connection;
 use crate::sidecar::status::Status;
 
@@ -62,6 +62,9 @@ pub(super) async fn run(
         }
         let mut progress = updated_progress(state, agents.iter().copied().zip(&statuses));
         find_unaffected_classes(&mut progress, classes, &statuses, settings).await;
+        let _ =
+            timeout(STATUS_TIMEOUT, Box::pin(filtered::find(&mut progress, classes, &statuses, settings)))
+                .await;
         save_progress(state, progress);
         let pids = agents.iter().flat_map(|agent| [agent.sidecar_pid.get(), agent.application_pid.get()]);
         let pids: Vec<_> = pids.chain(upstreams.iter().map(|upstream| upstream.pid.get())).collect();

@@ -7,6 +7,7 @@ use decree_wire::command::{Command, Request};
 use decree_wire::settings::Settings;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -88,6 +89,21 @@ impl Entry {
                 settings.and_then(|own| own.totals.as_ref()).is_none_or(|own| own.deliver.is_some())
             }
             _ => self.method.is_some(),
+        }
+    }
+
+    pub(crate) fn is_trigger(&self) -> bool {
+        self.kind == TYPE_SCHEDULE
+    }
+
+    /// Where an agent's API has the state of this command or event.
+    pub(crate) fn lookup_path(&self) -> String {
+        let encode = |text: &Option<String>| {
+            utf8_percent_encode(text.as_deref().unwrap_or_default(), NON_ALPHANUMERIC).to_string()
+        };
+        match self.subscription() {
+            Some(_) => format!("/v1/commands/{}?source=", self.position),
+            None => format!("/v1/commands/{}?source={}", encode(&self.id), encode(&self.source)),
         }
     }
 

@@ -11,7 +11,6 @@ use decree_wire::command::Command;
 use decree_wire::heartbeat::Digest;
 use decree_wire::settings::DigestOf;
 use http::Method;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -156,13 +155,7 @@ impl Comparison<'_> {
 
     /// `None` if the entry repeats an earlier command, or the response is no longer kept.
     async fn response(&mut self, index: usize, entry: &Entry) -> Result<Option<Response>> {
-        let encode = |text: &Option<String>| {
-            utf8_percent_encode(text.as_deref().unwrap_or_default(), NON_ALPHANUMERIC).to_string()
-        };
-        let path = match entry.subscription() {
-            Some(_) => format!("/v1/commands/{}?source=", entry.position),
-            None => format!("/v1/commands/{}?source={}", encode(&entry.id), encode(&entry.source)),
-        };
+        let path = entry.lookup_path();
         let mut connection = match self.connections[index].take() {
             Some(connection) => connection,
             None => Connection::to(self.agents[index].api).await?,
