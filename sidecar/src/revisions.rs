@@ -87,6 +87,14 @@ pub(crate) enum Format {
     V1,
 }
 
+impl StoredRevisions {
+    /// Those of a class that the entry at `position` adds with handovers. No revision has claimed it yet.
+    pub(crate) fn enabled_at(log: Incarnation, position: Position) -> Self {
+        let revisions = Revisions { is_enabled: true, changed: position, ..Revisions::default() };
+        Self { format: Format::V1, revisions, log, revision: String::new(), began: None }
+    }
+}
+
 impl Revisions {
     /// Whether agents of `revision` may apply commands.
     pub(crate) fn admits(&self, revision: &str) -> bool {

@@ -13,6 +13,7 @@ use super::halt::POLL_INTERVAL;
 use super::schema::{Chain, LastEntry, Retained};
 use super::snapshot::Values;
 use crate::log::{self, Log};
+use crate::revisions::StoredRevisions;
 use crate::snapshot::Snapshots;
 use crate::snapshot::error::Error as SnapshotError;
 use crate::snapshot::manifest::{LoggedEvents, SnapshotId};
@@ -49,7 +50,10 @@ pub(super) async fn store(log: &dyn Log, snapshots: &Snapshots, role: &Role) -> 
     let id = SnapshotId { class: role.class.clone(), log: role.lineage.epoch_of(position).clone(), position };
     let content = serde_json::to_vec(&values).map_err(SnapshotError::failed)?;
     let events = LoggedEvents { unsent_from: values.subscriptions.unsent_from(), appended_by: None };
-    Ok(snapshots.store_start(id, values.log_time, events, content).await?)
+    // An agent that starts from the snapshot never reads the entry that has enabled handovers.
+    let hands_over = values.settings.classes.get(&role.class).is_some_and(|own| own.extensions.handover);
+    let revisions = hands_over.then(|| Box::new(StoredRevisions::enabled_at(id.log.clone(), position)));
+    Ok(snapshots.store_start(id, values.log_time, events, revisions, content).await?)
 }
 
 /// Reads from `base`, or else the log's start, until the settings have the role's class. Returns `None` if that class
@@ -63,12 +67,14 @@ pub(super) async fn derive(
     // Nothing is delivered, so the application's version does not matter.
     let decider_at = |state: LogState| Decider::new(Role { version: u32::MAX, ..role.clone() }, state);
     let mut decider = base.map(|base| decider_at(base.log_state(&role.class)));
+    let mut log_time: i64 = 0;
     loop {
         let batch = reader.next(POLL_INTERVAL).await?;
         for stored in batch.entries {
+            log_time = log_time.max(stored.entry.log_time);
             if let (None, Body::Control(Control::Settings(first))) = (&decider, &stored.entry.body) {
-                decider =
-                    Some(decider_at(LogState::initial(ActiveSettings::new(first.clone(), &role.class))));
+                let settings = ActiveSettings::new(first.clone(), &role.class);
+                decider = Some(decider_at(LogState { log_time, ..LogState::initial(settings) }));
             }
             let Some(decider) = &mut decider else { continue };
             let entry = decider.decide_without_deduplication(stored);

@@ -15,6 +15,7 @@ use super::manifest::{AppState, LoggedEvents, Manifest, START_AGENT, SnapshotId}
 use super::part::{Part, PartReader, PartWriter};
 use super::staging::Staging;
 use super::store::{Files, fetch_or_mark};
+use crate::revisions::StoredRevisions;
 
 /// These methods may be called from any runtime.
 impl Snapshots {
@@ -48,6 +49,7 @@ impl Snapshots {
         id: SnapshotId,
         time: i64,
         events: LoggedEvents,
+        revisions: Option<Box<StoredRevisions>>,
         values: Vec<u8>,
     ) -> Result<(), Error> {
         let (snapshots, staging) = (self.clone(), self.staging()?.create()?);
@@ -64,13 +66,13 @@ impl Snapshots {
                 outcomes: PartWriter::create(&staging, "outcomes".into())?.finish()?,
                 window: Vec::new(),
                 state: AppState::Commands { segments: Vec::new() },
-                revisions: None,
+                revisions,
                 events,
             };
             Ok(rename(manifest, &staging)?)
         })
         .await?;
-        self.on_main_runtime(async move { snapshots.import(&manifest, &files).await }).await
+        self.on_main_runtime(async move { Box::pin(snapshots.import(&manifest, &files)).await }).await
     }
 }
 
