@@ -1,5 +1,7 @@
 //! Exports, imports and read-only engines, with sidecar processes on loopback.
 
+mod added_class;
+
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 

@@ -1,5 +1,6 @@
 //! Each kind of snapshot restores the same state as a full replay, on both backends, from a real S3 server.
 
+mod added_class;
 mod faults;
 mod fixture;
 mod lag;

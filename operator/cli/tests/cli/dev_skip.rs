@@ -101,3 +101,14 @@ fn a_class_that_never_receives_the_command_does_not_prevent_its_skip() {
     drop(session);
     assert_orders(&engine.start(&["--skip", &position]), &[]);
 }
+
+#[test]
+fn a_class_that_filters_the_command_does_not_prevent_its_skip() {
+    let engine = Engine::new(&format!("    receive: {{}}\n{SECOND_CLASS}"));
+    let session = engine.start(&[]);
+    let audit = session.agents().unwrap().remove(1);
+    drop(client().post(format!("http://{}/write/named", audit.proxy)).send("odd"));
+    let position = halted_at(&session);
+    drop(session);
+    assert_orders(&engine.start(&["--skip", &position]), &[]);
+}
