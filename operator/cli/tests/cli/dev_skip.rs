@@ -6,6 +6,8 @@ use tempfile::TempDir;
 use crate::session::{Session, client, until};
 use crate::support::{ENGINE, ORDERS, SECOND_CLASS, run, start, wait_output};
 
+const APPLYING_CLASS: &str = "  - {class: audit, app: {port: 8000}, apply: {path: /write/named}}\n";
+
 /// An engine whose class `credit` rejects the order `poison`. The class `audit` also rejects `odd`.
 struct Engine {
     directory: TempDir,
@@ -14,10 +16,14 @@ struct Engine {
 
 impl Engine {
     fn new(audit: &str) -> Self {
+        Self::of(ENGINE, audit)
+    }
+
+    fn of(credit: &str, audit: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let (path, manifest) = (
             directory.path().join("engine.yaml"),
-            format!("{ENGINE}{audit}  snapshots: {{everyCommands: 5}}\n"),
+            format!("{credit}{audit}  snapshots: {{everyCommands: 5}}\n"),
         );
         std::fs::write(&path, manifest.replace("8000", "8000, maxAttempts: 1")).unwrap();
         let flags = [
@@ -93,21 +99,22 @@ fn a_command_that_no_class_applied_stays_skipped_in_later_runs_and_snapshots() {
 
 #[test]
 fn a_class_that_never_receives_the_command_does_not_prevent_its_skip() {
-    let engine = Engine::new("  - {class: audit, app: {port: 8000}, apply: {path: /write/named}}\n");
-    let session = engine.start(&[]);
-    let audit = session.agents().unwrap().remove(1);
-    drop(client().post(format!("http://{}/v1/commands", audit.api)).header("ce-id", "odd").send("odd"));
-    let position = halted_at(&session);
-    drop(session);
-    assert_orders(&engine.start(&["--skip", &position]), &[]);
+    skip_own_command(&Engine::new(APPLYING_CLASS));
 }
 
 #[test]
 fn a_class_that_filters_the_command_does_not_prevent_its_skip() {
-    let engine = Engine::new(&format!("    receive: {{}}\n{SECOND_CLASS}"));
+    let (head, _) = ENGINE.split_once("replicate:").unwrap();
+    skip_own_command(&Engine::of(
+        &format!("{head}apply: {{path: /write/named}}\n    receive: {{}}\n"),
+        APPLYING_CLASS,
+    ));
+}
+
+fn skip_own_command(engine: &Engine) {
     let session = engine.start(&[]);
     let audit = session.agents().unwrap().remove(1);
-    drop(client().post(format!("http://{}/write/named", audit.proxy)).send("odd"));
+    drop(client().post(format!("http://{}/v1/commands", audit.api)).header("ce-id", "odd").send("odd"));
     let position = halted_at(&session);
     drop(session);
     assert_orders(&engine.start(&["--skip", &position]), &[]);
