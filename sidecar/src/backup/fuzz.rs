@@ -19,13 +19,14 @@ use crate::snapshot::part::Part;
 /// Decodes an entry.
 pub fn export_entry(bytes: &[u8]) -> Option<(impl Debug + PartialEq + use<>, Vec<u8>)> {
     let stored = entry::decode(Bytes::copy_from_slice(bytes)).ok()?;
-    Some((stored.entry.clone(), entry::encode(stored).ok()?))
+    Some((stored.entry.clone(), entry::encode(stored, false).ok()?))
 }
 
 /// Encodes an entry at position 1.
 pub fn encode_export_entry(body: Body) -> Vec<u8> {
     let entry = Entry { position: Position(1), log_time: 2, body };
-    entry::encode(StoredEntry { entry, mark: entry::fingerprint(Bytes::new(), 2) }).expect("encode the entry")
+    entry::encode(StoredEntry { entry, mark: entry::fingerprint(Bytes::new(), 2) }, false)
+        .expect("encode the entry")
 }
 
 /// An export with only this header.

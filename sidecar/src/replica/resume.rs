@@ -139,6 +139,10 @@ async fn resume(log: &dyn Log, last: &LastEntry) -> Result<(Box<dyn Reader>, Vec
         };
         let mut entries = batch.entries.into_iter();
         if let Some(first) = entries.next() {
+            // Before its start, an imported log has only the records of unsent events.
+            if first.entry.position > last.position && log.earliest().await == Ok(last.position.next()) {
+                return Ok((reader, std::iter::once(first).chain(entries).collect()));
+            }
             if !last.is_same_entry(LastEntry { position: first.entry.position, mark: first.mark }) {
                 // Halt only this agent. Others may not have reached that position and can continue.
                 let why =

@@ -18,7 +18,7 @@ use crate::log::{EntryFingerprint, StoredEntry};
 struct Layout {
     position: Position,
     log_time: i64,
-    /// Kept only for snapshot and settings entries, because a snapshot that ends there checks it. It does not compress.
+    /// Kept only where a snapshot may end, because its replica checks it. It does not compress.
     mark: Option<EntryFingerprint>,
     body: BodyLayout,
 }
@@ -64,10 +64,13 @@ mod request {
     }
 }
 
+/// `ends_snapshot` is needed for a handover's snapshot, which can end at any entry.
 pub(crate) fn encode(
     StoredEntry { entry: Entry { position, log_time, body }, mark }: StoredEntry,
+    ends_snapshot: bool,
 ) -> Result<Vec<u8>, Error> {
-    let mark = matches!(body, Body::Control(Control::Snapshot(_) | Control::Settings(_))).then_some(mark);
+    let mark = (ends_snapshot || matches!(body, Body::Control(Control::Snapshot(_) | Control::Settings(_))))
+        .then_some(mark);
     let body = match body {
         Body::Command(command) => BodyLayout::Command(command),
         Body::Control(control) => {

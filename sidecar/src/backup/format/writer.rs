@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 
+use decree_wire::position::Position;
 use serde::Serialize;
 
 use super::entry;
@@ -22,12 +23,14 @@ pub(crate) struct Writer<W> {
     out: W,
     chain: Chain,
     data: Vec<u8>,
+    snapshots: Vec<Position>,
 }
 
 impl<W: Write> Writer<W> {
     pub(crate) fn new(mut out: W, header: &Header) -> Result<Self, Error> {
         out.write_all(&[&MAGIC[..], &FORMAT.to_be_bytes()].concat())?;
-        let mut writer = Self { out, chain: Chain::new(), data: Vec::new() };
+        let snapshots = header.snapshots().iter().map(|manifest| manifest.id.position).collect();
+        let mut writer = Self { out, chain: Chain::new(), data: Vec::new(), snapshots };
         writer.json(Kind::Header, header)?;
         Ok(writer)
     }
@@ -37,6 +40,7 @@ impl<W: Write> Writer<W> {
         &mut self,
         mut next: impl FnMut() -> Result<Option<StoredEntry>, Error>,
     ) -> Result<(), Error> {
+        let snapshots = self.snapshots.clone();
         while let Some(first) = next()? {
             self.section(&Section::Entries(first.entry.position))?;
             let mut encoder = zstd::Encoder::new(&mut *self, COMPRESSION_LEVEL)?;
@@ -44,7 +48,8 @@ impl<W: Write> Writer<W> {
             encoder.include_checksum(true)?;
             let (mut records, mut size, mut pending) = (BufWriter::new(encoder), 0, Some(first));
             while let Some(stored) = pending {
-                let record = entry::encode(stored)?;
+                let ends_snapshot = snapshots.contains(&stored.entry.position);
+                let record = entry::encode(stored, ends_snapshot)?;
                 records.write_all(&(record.len() as u32).to_be_bytes())?;
                 records.write_all(&record)?;
                 size += record.len();

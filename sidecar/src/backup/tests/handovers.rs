@@ -118,3 +118,14 @@ async fn an_imported_engine_with_a_renamed_class_exports_both_engines_revisions(
         assert_eq!(new.exported(None, None).await, format!("{imported}, own {claim}-{claim}, then own"));
     }
 }
+
+#[tokio::test]
+async fn the_entry_at_a_handover_keeps_its_fingerprint_beside_an_earlier_snapshot_of_another_class() {
+    let (mut old, _) = Engine::handed_over(4).await;
+    old.class = "b";
+    old.settings.classes.insert("b".into(), Default::default());
+    old.snapshot(Position(2)).await;
+    let mut new = Engine::new("a").await;
+    new.import(&old.export(None, None).await.unwrap(), None).await.unwrap();
+    assert_eq!(new.read(Position(4)).await.mark, old.read(Position(4)).await.mark);
+}
