@@ -139,6 +139,29 @@ fn an_export_sends_nothing_until_it_is_resumed_and_then_continues_at_the_cursor(
 }
 
 #[test]
+fn an_export_sends_the_backlog_from_before_its_snapshot() {
+    let (original, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (original, copy, credit, endpoint) =
+        (original.path(), copy.path(), example("credit"), Endpoint::start());
+    let rest = format!("  snapshots: {{}}\n{SECRET}");
+    let session = start(original, &[&endpoint.manifest(original, true, &rest), "--agents=1", &credit]);
+    pay(&session, "waits");
+    wait_report(&session, 1, 1);
+    let agent = session.agents().unwrap().remove(0);
+    client().post(format!("http://{}/v1/snapshots", agent.api)).send_empty().unwrap();
+    until("a snapshot", || Ok(agent.status()?["snapshots"]["newest"].is_object().then_some(()))).unwrap();
+    drop(session);
+    let (code, out, error) = run(original, &["export", "--state-dir=state", "-o=all.decree"]);
+    assert_eq!(code, 0, "{out}{error}");
+
+    let (file, from) =
+        (endpoint.manifest(copy, false, &rest), format!("--from={}", original.join("all.decree").display()));
+    let session = start(copy, &[&file, &from, "--resume-subscriptions", "--agents=1", &credit]);
+    pay(&session, "new");
+    endpoint.expect(&["waits+", "new+"]);
+}
+
+#[test]
 fn an_added_class_starts_empty_and_a_loop_with_it_stops() {
     let (directory, credit) = (tempfile::tempdir().unwrap(), example("credit"));
     let (first, second) = (format!("--run=credit='{credit}'"), format!("--run=audit='{credit}'"));
