@@ -64,7 +64,7 @@ fn an_undo_during_the_rollout_keeps_the_decisions_of_the_only_new_pod() -> Resul
 #[ignore = "needs a cluster: cargo verify"]
 fn a_revision_that_refuses_the_export_decides_nothing() -> Result<()> {
     run(Workload::Deployment, Backend::Raft, Retries::Allowed, |release| {
-        fail_and_undo(release)?;
+        fail_and_undo(release, "POST /restore failed")?;
         lower(release)
     })
 }
@@ -77,7 +77,7 @@ fn a_revision_that_cannot_open_the_volume_decides_nothing() -> Result<()> {
         let patch =
             json!([{"op": "add", "path": "/spec/agents/0/rollout/timeout", "value": "20s"}]).to_string();
         release.namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=json", "-p", &patch])?;
-        fail_and_undo(release)
+        fail_and_undo(release, "step Loading")
     })
 }
 
@@ -125,10 +125,11 @@ fn lower_and_roll_back(release: &mut Release<'_>) -> Result<()> {
     release.wait_activation(OLD_LIMIT)
 }
 
-fn fail_and_undo(release: &Release<'_>) -> Result<()> {
+fn fail_and_undo(release: &Release<'_>, cause: &str) -> Result<()> {
     let namespace = release.namespace;
     release.deploy(NEW_LIMIT, &["--incompatible"])?;
     namespace.wait_engine(ENGINE, "HandoverFailed", "True", TIMEOUT)?;
+    namespace.wait_engine_message(ENGINE, "HandoverFailed", &[cause], TIMEOUT)?;
     release.wait_event("HandoverAborted")?;
     release.wait_decisions()?;
     for pod in namespace.agent_pods(ENGINE)?.iter().filter(|pod| is_serving(pod)) {
