@@ -8,7 +8,7 @@ use crate::replica::class_start::{self, Error};
 use crate::replica::context::Context;
 use crate::replica::core::decision::Role;
 use crate::replica::halt::Halt;
-use crate::replica::observer::{Observer, Reset};
+use crate::replica::observer::Reset;
 use crate::replica::{diagnosis, resume};
 use crate::snapshot::error::Error as SnapshotError;
 
