@@ -61,7 +61,7 @@ spec:
               agents:
                 description: |-
                   Agent classes, 1 to 16. All agents of a class run the same application, and most engines need only one
-                  class. Classes cannot be added, removed or renamed after creation.
+                  class. A class can be added later with `startAt: Now`, but not removed or renamed.
                 items:
                   description: A class of agents that run the same application.
                   properties:
@@ -383,7 +383,7 @@ spec:
                     class:
                       description: |-
                         Name of the class: a DNS label of at most 40 characters. Pods select it with the label
-                        `decree.dev/class`, which is optional if the engine has only one class.
+                        `decree.dev/class`, which is optional for an engine's only class, not counting those added with `startAt: Now`.
                       maxLength: 40
                       minLength: 1
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -398,6 +398,50 @@ spec:
                       - Status
                       - None
                       type: string
+                    receive:
+                      description: |-
+                        Limits the commands that the class receives. It always receives those of its own clients, and the events of
+                        subscriptions to it. Changes are recorded in the log and apply from that position. Default: every command.
+                      nullable: true
+                      properties:
+                        rules:
+                          description: HTTP requests, including scheduled ones. At most 16 rules.
+                          items:
+                            description: Selects HTTP requests.
+                            properties:
+                              methods:
+                                description: 'HTTP methods to match, at most 8. Case is ignored. Default: all.'
+                                items:
+                                  maxLength: 20
+                                  minLength: 1
+                                  pattern: ^[A-Za-z][A-Za-z-]*$
+                                  type: string
+                                maxItems: 8
+                                type: array
+                              pathPrefix:
+                                description: Path prefix to match, as in `replicate.rules`.
+                                maxLength: 256
+                                minLength: 1
+                                type: string
+                                x-kubernetes-validations:
+                                - message: 'pathPrefix must begin with /, must not contain ? or #, and is not a regular expression. Use * for a variable segment, for example /v1/*/items'
+                                  rule: self.startsWith('/') && !self.contains('?') && !self.contains('#') && !self.contains('|') && !self.contains('[')
+                            required:
+                            - pathPrefix
+                            type: object
+                          maxItems: 16
+                          type: array
+                        types:
+                          description: |-
+                            CloudEvents types, at most 32. Scheduled commands have the type dev.decree.schedule, and totals have
+                            dev.decree.totals.
+                          items:
+                            maxLength: 128
+                            minLength: 1
+                            type: string
+                          maxItems: 32
+                          type: array
+                      type: object
                     replicate:
                       description: |-
                         Enables HTTP replication: requests that match a rule become commands and are sent to every agent's
@@ -833,6 +877,13 @@ spec:
                       x-kubernetes-validations:
                       - message: exactly one of snapshot.http and snapshot.volume must be set. For an application that supports neither, remove snapshot.
                         rule: has(self.http) != has(self.volume)
+                    startAt:
+                      description: Where in the log a class starts.
+                      enum:
+                      - Beginning
+                      - Now
+                      nullable: true
+                      type: string
                   required:
                   - app
                   - class
@@ -2098,6 +2149,131 @@ spec:
                       backend, because a Raft log is always purged. Default: false.
                     type: boolean
                 type: object
+              subscriptions:
+                description: Sends the events of a class to another class or to an HTTP endpoint, on any backend. At most 16.
+                items:
+                  description: Sends a class's events to another class or to an HTTP endpoint, in log order.
+                  properties:
+                    from:
+                      description: The events to send. An event must match every filter that is set.
+                      properties:
+                        class:
+                          description: The class that emits the events.
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                        methods:
+                          description: 'HTTP methods of the request that caused the event, at most 8. Case is ignored. Default: any.'
+                          items:
+                            maxLength: 20
+                            minLength: 1
+                            pattern: ^[A-Za-z][A-Za-z-]*$
+                            type: string
+                          maxItems: 8
+                          type: array
+                        pathPrefix:
+                          description: |-
+                            Path prefix of that request, in whole segments. A segment such as `*`, `:id` or `{id}` matches any one segment.
+                            Default: any.
+                          maxLength: 1024
+                          minLength: 1
+                          nullable: true
+                          type: string
+                        statuses:
+                          description: 'Statuses of the application''s response, such as `404` or `2xx`, at most 16. Default: any.'
+                          items:
+                            description: IntOrString is a type that can hold an int32 or a string.  When used in JSON or YAML marshalling and unmarshalling, it produces or consumes the inner type.  This allows you to have, for example, a JSON field that can accept a name or number.
+                            x-kubernetes-int-or-string: true
+                          maxItems: 16
+                          type: array
+                        types:
+                          description: 'Exact CloudEvents types, at most 16. A command''s outcome has the type `dev.decree.outcome`. Default: any.'
+                          items:
+                            maxLength: 256
+                            minLength: 1
+                            type: string
+                          maxItems: 16
+                          type: array
+                      required:
+                      - class
+                      type: object
+                    maxBacklog:
+                      description: |-
+                        The number of unsent events at which the engine refuses writes with 429. Only with `to.upstream`. Default:
+                        1000000.
+                      format: int64
+                      minimum: 1.0
+                      nullable: true
+                      type: integer
+                    name:
+                      description: A DNS label. Changing it, `from.class` or `to.class` starts a new subscription and discards unsent events.
+                      maxLength: 63
+                      minLength: 1
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    paused:
+                      description: |-
+                        Keeps the events without sending them. Only with `to.upstream`. Default: true with `spec.import`, otherwise
+                        false.
+                      nullable: true
+                      type: boolean
+                    to:
+                      description: Where to send them.
+                      properties:
+                        class:
+                          description: The class that receives each event as a command, exactly once.
+                          maxLength: 63
+                          minLength: 1
+                          nullable: true
+                          type: string
+                        path:
+                          description: |-
+                            Path and query of the POST. Must begin with `/`. It is appended to an upstream's URL, required for a `replicate`
+                            class, and not allowed for an `apply` class.
+                          maxLength: 1024
+                          minLength: 1
+                          nullable: true
+                          type: string
+                        signingSecret:
+                          description: Signs each request according to the Standard Webhooks specification. Only with `upstream`.
+                          nullable: true
+                          properties:
+                            key:
+                              description: Key in the Secret. Its value is `whsec_` followed by the signing key in base64.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[-._a-zA-Z0-9]+$
+                              type: string
+                            name:
+                              description: Name of a Secret in the engine's namespace.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                              type: string
+                          required:
+                          - key
+                          - name
+                          type: object
+                        upstream:
+                          description: The entry of `spec.upstreams` that receives each event as a POST, at least once.
+                          maxLength: 63
+                          minLength: 1
+                          nullable: true
+                          type: string
+                      type: object
+                      x-kubernetes-validations:
+                      - message: exactly one of upstream and class is required. Use one subscription for each receiver.
+                        rule: has(self.upstream) != has(self.class)
+                  required:
+                  - from
+                  - name
+                  - to
+                  type: object
+                maxItems: 16
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
               telemetry:
                 description: Exports a trace of each command with OpenTelemetry.
                 nullable: true
@@ -2396,8 +2572,10 @@ spec:
               rule: '!has(self.kafka) || !has(self.consensusGroup) || !has(self.kafka.topic) || (!has(self.kafka.topic.name) && (!has(self.kafka.topic.config) || size(self.kafka.topic.config) == 0) && !(has(self.kafka.topic.adopt) && self.kafka.topic.adopt))'
             - message: consensusGroup cannot be added, removed or changed, because the agents' state is derived from the existing log. Create a new DecisionEngine to change the backend or the group.
               rule: '(has(self.consensusGroup) ? self.consensusGroup.name : '''') == (has(oldSelf.consensusGroup) ? oldSelf.consensusGroup.name : '''')'
-            - message: agent classes cannot be added, removed or renamed, because each class's state is tied to this log. Create a new DecisionEngine with the classes you need.
-              rule: self.agents.all(a, oldSelf.agents.exists(b, b.class == a.class)) && oldSelf.agents.all(b, self.agents.exists(a, a.class == b.class))
+            - message: agent classes cannot be removed or renamed, because each class's state is tied to this log. Create a new DecisionEngine with the classes you need.
+              rule: oldSelf.agents.all(b, self.agents.exists(a, a.class == b.class))
+            - message: 'an added class requires startAt: Now, and the startAt of an existing class cannot be changed, because each class''s state is tied to this log. Set startAt: Now only in the new class.'
+              rule: self.agents.all(a, (has(a.startAt) && a.startAt == 'Now') != oldSelf.agents.exists(b, b.class == a.class && !(has(b.startAt) && b.startAt == 'Now')))
             - message: replicate.service.name must be unique across classes. Give each class its own Service name.
               rule: self.agents.all(a, !has(a.replicate) || !has(a.replicate.service) || self.agents.filter(b, has(b.replicate) && has(b.replicate.service) && b.replicate.service.name == a.replicate.service.name).size() == 1)
             - message: snapshots.s3 is required with the Kafka backend and the Pulsar backend, because their agents have no other shared storage. Set snapshots.s3.bucket.
@@ -2703,6 +2881,32 @@ spec:
                       format: date-time
                       nullable: true
                       type: string
+                  type: object
+                type: array
+              subscriptions:
+                description: The progress of each subscription, as last reported by the agents.
+                items:
+                  description: The progress of a subscription.
+                  properties:
+                    backlog:
+                      default: 0
+                      description: How many of them wait for the endpoint.
+                      format: int64
+                      type: integer
+                    events:
+                      default: 0
+                      description: Number of events that it has appended to the log.
+                      format: int64
+                      type: integer
+                    name:
+                      default: ''
+                      description: Name of the subscription.
+                      type: string
+                    refused:
+                      default: 0
+                      description: How many of them were refused and passed over.
+                      format: int64
+                      type: integer
                   type: object
                 type: array
               topic:
