@@ -126,6 +126,6 @@ async fn the_entry_at_a_handover_keeps_its_fingerprint_beside_an_earlier_snapsho
     old.settings.classes.insert("b".into(), Default::default());
     old.snapshot(Position(2)).await;
     let mut new = Engine::new("a").await;
-    new.import(&old.export(None, None).await.unwrap(), None).await.unwrap();
+    new.import(&old.export(None, at(4)).await.unwrap(), None).await.unwrap();
     assert_eq!(new.read(Position(4)).await.mark, old.read(Position(4)).await.mark);
 }
