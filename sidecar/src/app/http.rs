@@ -34,7 +34,6 @@ pub(crate) mod stream;
 mod tls;
 
 use connection::{Connection, Failure, IDLE_TIMEOUT};
-#[cfg(feature = "kafka")]
 pub(crate) use events::is_json;
 use hook::HookClient;
 use live::{BodyWriter, LiveResponses};
