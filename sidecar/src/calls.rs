@@ -151,7 +151,7 @@ impl Calls {
         self.in_delivery.lock().values().next().is_some_and(|own| own.requires_mark && own.records(upstream))
     }
 
-    /// When the command at `position` last waited for a call. `None` stands for the only command in delivery.
+    /// When the command at `position` last waited for a call. `None` means the only command in delivery.
     pub(crate) fn last_wait(&self, position: Option<Position>) -> Option<Instant> {
         let in_delivery = self.in_delivery.lock();
         position.map_or(in_delivery.values().next(), |position| in_delivery.get(&position))?.last_wait()

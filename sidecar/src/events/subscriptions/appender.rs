@@ -1,6 +1,6 @@
 //! Appends one subscription's confirmed events to the log.
 //!
-//! The agent that appended last continues. Any other takes over when the cursor stands still.
+//! The agent that appended last continues. Any other takes over when the cursor stops advancing.
 
 use std::time::Duration;
 

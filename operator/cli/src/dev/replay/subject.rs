@@ -139,7 +139,7 @@ impl Subject {
             if progress != (self.position.replace(progress.0), has_delivered) {
                 (advanced, has_delivered) = (Instant::now(), progress.1);
             }
-            // The position stands still while later commands go first.
+            // The position does not advance while later commands go first.
             let bytes = self.agent.order_file().and_then(|file| Some(file.metadata().ok()?.len()));
             if bytes > order_bytes {
                 (advanced, order_bytes) = (Instant::now(), bytes);
