@@ -1,0 +1,260 @@
+//! What a source knows about one command. Credentials are hidden, but all text is still the users': escape it.
+
+use std::collections::BTreeMap;
+
+use decree_wire::position::Position;
+use serde::{Deserialize, Serialize};
+
+/// One command, from its request to its effects.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Story {
+    pub position: Position,
+    /// The log time, in milliseconds since the Unix epoch. `None` if the entry is gone.
+    pub time: Option<i64>,
+    pub found_in: FoundIn,
+    /// Another engine ordered it.
+    pub imported: bool,
+    /// `None` if the entry is gone, malformed or not a command. The notes then say which.
+    pub request: Option<Request>,
+    pub enrichment: Vec<AddedValue>,
+    pub trace_id: Option<String>,
+    /// `None` for a client's command.
+    pub cause: Option<Cause>,
+    pub classes: Vec<ClassStory>,
+    /// The events that subscriptions have selected.
+    pub events: Vec<Event>,
+    /// Sentences about what the source does not hold.
+    pub notes: Vec<String>,
+    /// A scan reached its limit, or a read failed. The notes say where.
+    pub incomplete: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum FoundIn {
+    #[default]
+    Log,
+    Snapshot,
+    /// The request is gone.
+    Trimmed,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Request {
+    pub id: String,
+    pub source: String,
+    #[serde(rename = "type")]
+    pub kind: String,
+    pub method: Option<String>,
+    pub target: Option<String>,
+    pub headers: Vec<(String, String)>,
+    /// The other CloudEvents attributes.
+    pub attributes: BTreeMap<String, String>,
+    /// Without the values in [`Story::enrichment`].
+    pub body: Payload,
+}
+
+/// A body as it may be shown.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Payload {
+    pub content_type: Option<String>,
+    /// The size of the whole body.
+    pub bytes: u64,
+    /// In hexadecimal if `binary`.
+    pub text: String,
+    pub binary: bool,
+    /// `text` is only the start.
+    pub cut: bool,
+}
+
+/// A value that enrichment added to the body.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AddedValue {
+    pub pointer: String,
+    pub value: Payload,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Cause {
+    /// `due` is in milliseconds since the Unix epoch.
+    Schedule { name: String, due: i64 },
+    /// An event of the command at `position`.
+    Event { subscription: String, position: Position },
+}
+
+/// What one class did with a command.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ClassStory {
+    pub class: String,
+    pub fate: Fate,
+    pub status: Option<u16>,
+    /// The application aborted its response after the status.
+    pub aborted: bool,
+    /// Known only for a class with handovers.
+    pub revision: Option<String>,
+    /// Equal for commands with the same key.
+    pub key: Option<String>,
+    /// In the order in which they began.
+    pub calls: Vec<Call>,
+    /// The agents' digests differed at this position, which is the first that they compared from the command on.
+    pub disputed_at: Option<Position>,
+}
+
+/// `Display` gives a phrase such as "duplicate of position 7".
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", tag = "state")]
+pub enum Fate {
+    Applied,
+    /// Applied with the given status, unless it repeated an ID. The source cannot check that.
+    Unverified,
+    /// The class receives it, but the source has no outcome.
+    Ordered,
+    Duplicate {
+        of: Position,
+    },
+    /// A different command already had its ID.
+    Reused {
+        of: Position,
+    },
+    Void {
+        why: String,
+    },
+    Skipped,
+    /// The class does not receive it.
+    Filtered,
+    #[default]
+    Unknown,
+}
+
+/// A recorded call. The log has neither its request nor the name of its upstream.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Call {
+    pub request_hash: String,
+    /// The number of the command's earlier calls with that hash.
+    pub occurrence: u32,
+    /// The log times of the first claim and of the response. A snapshot has neither.
+    pub started: Option<i64>,
+    pub finished: Option<i64>,
+    /// `None` if none is recorded.
+    pub response: Option<Response>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Response {
+    pub status: u16,
+    pub headers: Vec<(String, String)>,
+    pub body: Payload,
+    /// Set if the body is a model's stream.
+    pub answer: Option<Answer>,
+}
+
+/// A model's streamed answer, reassembled.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Answer {
+    pub model: Option<String>,
+    pub text: String,
+    pub reasoning: String,
+    pub tool_calls: Vec<ToolCall>,
+    /// `None` if the stream broke off.
+    pub finish_reason: Option<String>,
+    /// Some of the answer is left out.
+    pub cut: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ToolCall {
+    pub name: String,
+    pub arguments: String,
+}
+
+/// An event of the command, for one subscription.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Event {
+    pub subscription: String,
+    /// The class that produced it.
+    pub class: String,
+    pub id: String,
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// The entry that holds it, and its log time.
+    pub position: Position,
+    pub time: i64,
+    pub body: Payload,
+    pub delivery: Delivery,
+}
+
+/// `Display` gives a phrase such as "refused with status 400".
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", tag = "state")]
+pub enum Delivery {
+    /// The log has no response of the endpoint.
+    Pending,
+    /// The endpoint had accepted it by this log time.
+    Sent {
+        time: i64,
+    },
+    Refused {
+        status: u16,
+    },
+    /// It became a command for `class`, at the event's position.
+    Command {
+        class: String,
+    },
+    /// Its subscription was removed before the log had a response.
+    Dropped,
+    #[default]
+    Unknown,
+}
+
+impl Story {
+    /// Takes what an agent of `class` says about that class. Only its own agents have its deduplication window.
+    pub fn merge_class(&mut self, class: &str, other: Self) {
+        let known = other.classes.into_iter().find(|own| own.class == class && own.fate != Fate::Unknown);
+        if let Some((own, known)) = self.classes.iter_mut().find(|own| own.class == class).zip(known) {
+            *own = known;
+        }
+    }
+
+    pub(super) fn note_incomplete(&mut self, note: String) {
+        self.incomplete = true;
+        self.notes.push(note);
+    }
+}
+
+impl std::fmt::Display for Fate {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Applied => f.write_str("applied"),
+            Self::Unverified => f.write_str("applied, unless it was a duplicate"),
+            Self::Ordered => f.write_str("ordered, no outcome recorded"),
+            Self::Duplicate { of } => write!(f, "duplicate of position {of}"),
+            Self::Reused { of } => write!(f, "refused, because position {of} has the same ID"),
+            Self::Void { why } => write!(f, "void: {why}"),
+            Self::Skipped => f.write_str("skipped"),
+            Self::Filtered => f.write_str("not for this class"),
+            Self::Unknown => f.write_str("unknown"),
+        }
+    }
+}
+
+impl std::fmt::Display for Delivery {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Pending => f.write_str("pending"),
+            Self::Sent { .. } => f.write_str("sent"),
+            Self::Refused { status } => write!(f, "refused with status {status}"),
+            Self::Command { class } => write!(f, "became a command for class {class}"),
+            Self::Dropped => f.write_str("dropped with its subscription"),
+            Self::Unknown => f.write_str("unknown"),
+        }
+    }
+}
