@@ -5,9 +5,11 @@
 //! | `output`, `progress` | Printing, tables and escaping, and the progress line |
 //! | `input` | Opens files, standard input and gzip |
 //! | `sidecar` | A client for the sidecar's HTTP API |
+//! | `source`, `finding` | An engine's state, health and history: from a cluster, `decree dev` or an export |
+//! | `time`, `object_name` | Parse arguments |
 //! | `manifest` | Reads manifests and validates them as the cluster would |
 //! | `requests`, `method` | Reads requests in JSON Lines, and finds misspelled methods |
-//! | `validate`, `dev`, `cluster`, `export`, `inspect`, `completion` | The subcommands |
+//! | `validate`, `dev`, `status`, `log`, `explain`, `cluster`, `export`, `inspect`, `completion` | The subcommands |
 
 // The quickstart leaves out the subcommands that need kube, and with them some callers of the shared modules.
 #![cfg_attr(decree_quickstart, allow(dead_code))]
@@ -26,23 +28,32 @@ use clap::{CommandFactory, Parser, Subcommand};
 
 #[cfg(not(decree_quickstart))]
 mod cluster;
+mod compare;
 mod completion;
 mod dev;
+mod explain;
 #[cfg(not(decree_quickstart))]
 mod export;
 #[cfg(decree_quickstart)]
 mod export {
     pub(crate) mod spec;
 }
+mod finding;
+mod html;
 mod input;
 mod inspect;
+mod log;
 mod manifest;
 mod method;
+mod object_name;
 mod output;
 mod progress;
 mod requests;
 mod sidecar;
 mod signals;
+mod source;
+mod status;
+mod time;
 #[cfg(not(decree_quickstart))]
 mod validate;
 
@@ -53,9 +64,8 @@ mod validate;
 struct Arguments {
     #[command(subcommand)]
     command: Command,
-    #[cfg(not(decree_quickstart))]
     #[command(flatten, next_help_heading = "Cluster options")]
-    target: cluster::Target,
+    target: source::Target,
 }
 
 #[derive(Debug, Subcommand)]
@@ -67,6 +77,12 @@ enum Command {
     /// Check manifests without a cluster
     #[cfg(not(decree_quickstart))]
     Validate(validate::Options),
+    /// Show each agent's role, position, lag and digest
+    Status(status::Options),
+    /// Print the commands in an engine's log
+    Log(Box<log::Options>),
+    /// Show one command's request, calls, outcomes and events
+    Explain(Box<explain::Options>),
     #[cfg(not(decree_quickstart))]
     #[command(flatten)]
     Cluster(cluster::Command),
@@ -106,6 +122,13 @@ fn run(arguments: Arguments) -> Result<ExitCode> {
         Command::Replay(options) => block_on(async { Ok(dev::replay::run(*options).await) }),
         #[cfg(not(decree_quickstart))]
         Command::Validate(options) => validate::run(&options),
+        Command::Status(options) => {
+            block_on(status::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS)
+        }
+        Command::Log(options) => block_on(log::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS),
+        Command::Explain(options) => {
+            block_on(explain::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS)
+        }
         #[cfg(not(decree_quickstart))]
         Command::Cluster(command) => block_on(cluster::run(&arguments.target, command)),
         #[cfg(not(decree_quickstart))]

@@ -16,12 +16,9 @@ use super::configuration::Launch;
 
 mod advice;
 mod commands;
-pub(super) mod difference;
-mod json;
 pub(super) mod reads;
 pub(super) mod replayed;
 mod report;
-pub(super) mod response;
 pub(super) mod sample;
 mod state;
 pub(super) mod swap;

@@ -17,6 +17,7 @@ use decree_wire::entropy::EntropyKey;
 use futures::future::{join_all, try_join_all};
 use tokio_util::sync::CancellationToken;
 
+mod html;
 mod isolation;
 mod options;
 mod outcomes;
@@ -34,6 +35,7 @@ use super::spec::LocalSpec;
 use crate::input::Input;
 use crate::output;
 use crate::signals::signaled;
+use options::Format;
 pub(crate) use options::Options;
 use report::{KeyCheck, Report};
 use subject::Subject;
@@ -50,7 +52,11 @@ pub(crate) async fn run(options: Options) -> ExitCode {
             if report.has_failure() {
                 console::print_captured();
             }
-            options.output.print(&report, Report::describe);
+            match options.output {
+                Format::Text => output::line(report.describe().trim_end()),
+                Format::Json => output::line(&serde_json::to_string(&report).unwrap_or_default()),
+                Format::Html => output::line(&html::render(&report)),
+            };
             if report.differs() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
         }
         Ok(None) => INTERRUPTED.into(),

@@ -7,8 +7,8 @@ use decree_sidecar::mask;
 use decree_wire::hook::Runtime;
 use regex::Regex;
 
-use super::difference::{Difference, Place, with_wildcards};
-use super::response::Response;
+use crate::compare::difference::{Difference, Place, with_wildcards};
+use crate::compare::response::Response;
 use crate::dev::hook;
 
 /// More fields than this are hardly noise.

@@ -16,9 +16,9 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::advice::Source;
-use super::difference::{Place, between};
 use super::report::{Finding, Reports, Subject};
-use super::response::Response;
+use crate::compare::difference::{Place, between};
+use crate::compare::response::Response;
 use crate::dev::agent::Agent;
 use crate::dev::class::Statuses;
 use crate::dev::configuration::Launch;
@@ -129,6 +129,9 @@ impl Comparison<'_> {
         };
         let digests = digests(&*self.statuses.wait_for(have_applied).await?);
         let is_proven = digests.windows(2).all(|pair| pair[0].1 == pair[1].1);
+        if is_proven {
+            digests.iter().for_each(|(index, _)| self.agents[*index].diverged_at.set(None));
+        }
         let is_behind = digests.iter().any(|(_, digest)| digest.position.0 > position + MAX_LAG);
         if is_proven && (is_behind || digest != DigestOf::Outcome) {
             return Ok(());
@@ -145,6 +148,11 @@ impl Comparison<'_> {
             Place::Status => !is_proven,
             ref place => digest == DigestOf::Outcome && (place.is_header() || !is_proven),
         });
+        if differences.iter().any(|found| !found.place.is_header()) {
+            for agent in self.agents.iter().filter(|agent| names.contains(&agent.name.as_str())) {
+                agent.diverged_at.set(agent.diverged_at.get().or(Some(position)));
+            }
+        }
         if !differences.is_empty() {
             let request = command.request.as_ref().map(|request| (&*request.method, &*request.target));
             let subject = Subject::new(Source::Command, request.unwrap_or_default(), &entry.describe());

@@ -10,9 +10,9 @@ use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{Instant, timeout};
 
 use super::advice::Source;
-use super::difference::Place;
 use super::report::{Reports, Subject};
 use super::sample::{self, Sample, Sampler};
+use crate::compare::difference::Place;
 use crate::dev::agent::Agent;
 use crate::dev::class::Statuses;
 use crate::output::excerpt;

@@ -8,9 +8,9 @@ use decree_wire::hook::Runtime;
 use decree_wire::settings::ClassSettings;
 
 use super::advice::{Hook, Source, advise, may_depend_on_order, suggests_shared_state};
-use super::difference::{Difference, Place, with_wildcards};
-use super::response::{Response, excerpts, hide_credentials};
 use super::swap::{Swap, WRONG_KEY};
+use crate::compare::difference::{Difference, Place, with_wildcards};
+use crate::compare::response::{Response, excerpts, hide_credentials};
 use crate::dev::agent::Agent;
 use crate::dev::console::announce;
 use crate::dev::runtime;

@@ -18,9 +18,9 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::difference::{Difference, Place, between};
 use super::report::Finding;
-use super::response::Response;
+use crate::compare::difference::{Difference, Place, between};
+use crate::compare::response::Response;
 use crate::dev::agent::Agent;
 use crate::dev::class::Statuses;
 use crate::sidecar::Connection;

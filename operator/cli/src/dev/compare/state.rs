@@ -11,9 +11,9 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::advice::Source;
-use super::difference::{Place, between};
 use super::report::{Reports, Subject};
 use super::sample::{self, Sample, Sampler};
+use crate::compare::difference::{Place, between};
 use crate::dev::agent::Agent;
 use crate::dev::class::Statuses;
 use crate::dev::console::announce;

@@ -8,7 +8,7 @@ use std::path::Path;
 use decree_wire::document::backtest::CommandOutcome;
 use serde::Serialize;
 
-use super::response::hide_credentials;
+use crate::compare::response::hide_credentials;
 use crate::output::excerpt;
 
 pub(crate) const WRONG_KEY: &str = "The key is probably wrong: commands with different keys must share no state, such \

@@ -12,7 +12,6 @@ use crate::dev::options::{
     parse_pointer, parse_rule,
 };
 use crate::dev::program::Program;
-use crate::output::Output;
 
 /// For an export without a spec. In a replay, rules only say which commands `--digest-ignore` and `--key` apply to.
 const DEFAULT_RULE: &str = "POST,PUT,PATCH,DELETE /";
@@ -26,6 +25,13 @@ Examples:
   decree replay policy.decree --baseline 'python old.py' --queries reads.jsonl -- python new.py
   decree replay chat.decree --key segment:2 -- python app.py
   decree replay chat.decree --baseline 'python old.py' --upstream llm=http://127.0.0.1:8000/v1 -- python new.py";
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub(super) enum Format {
+    Text,
+    Json,
+    Html,
+}
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -91,8 +97,9 @@ pub(crate) struct Options {
     /// Show the output of the programs and the sidecars, on standard error
     #[arg(short, long)]
     pub(super) verbose: bool,
-    #[command(flatten)]
-    pub(super) output: Output,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Format::Text, value_name = "FORMAT")]
+    pub(super) output: Format,
     /// The program's command line
     #[arg(last = true, required = true)]
     pub(super) command: Vec<OsString>,

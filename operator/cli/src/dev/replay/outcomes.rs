@@ -11,7 +11,7 @@ use decree_wire::position::Position;
 
 use super::report::{Origin, Reference, Report};
 use super::subject::Subject;
-use crate::dev::compare::response::Response;
+use crate::compare::response::Response;
 use crate::dev::import::Export;
 
 /// After this many commands, signals and the children's output get a turn.

@@ -20,7 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::report::{Origin, Report};
 use super::subject::Subject;
-use crate::dev::compare::response::Response;
+use crate::compare::response::Response;
 use crate::input::Input;
 use crate::requests;
 

@@ -7,14 +7,15 @@ use decree_wire::document::backtest::{ABORTED_BODY, CommandOutcome};
 use decree_wire::position::Position;
 use serde::Serialize;
 
-use crate::dev::compare::difference::{Place, between, with_wildcards};
-use crate::dev::compare::response::{Response, excerpts, hide_credentials};
+use crate::compare::difference::{Place, between, with_wildcards};
+use crate::compare::response::{Response, excerpts, hide_credentials};
 use crate::dev::compare::swap::{Swap, WRONG_KEY};
 use crate::output::{excerpt, table};
 
 /// Further combinations of a route and a kind are counted together.
 const MAX_COUNTS: usize = 1000;
 const MAX_SHOWN_COUNTS: usize = 20;
+const MAX_EXAMPLES: usize = 20;
 const MAX_SHOWN_FIELDS: usize = 8;
 /// Later segments of a path usually name single resources.
 const ROUTE_SEGMENTS: usize = 3;
@@ -43,7 +44,7 @@ pub(super) enum Origin {
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Report {
-    against: Reference,
+    pub(super) against: Reference,
     /// The commands up to this position are inside the snapshot.
     snapshot: Option<Position>,
     /// The commands that were replayed.
@@ -56,15 +57,18 @@ pub(super) struct Report {
     /// With `--upstream`, the number of live calls by the program and by the baseline.
     pub(super) calls: BTreeMap<String, u64>,
     /// The number of commands and queries that differ.
-    differences: u64,
+    pub(super) differences: u64,
     first: Option<Finding>,
     /// The difference that ended the replay early.
-    failure: Option<Finding>,
-    counts: Vec<Count>,
+    pub(super) failure: Option<Finding>,
+    pub(super) counts: Vec<Count>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    revisions: Vec<RevisionCount>,
+    pub(super) revisions: Vec<RevisionCount>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) keys: Option<KeyCheck>,
+    /// The first difference of each route and kind, with both responses in full.
+    #[serde(skip)]
+    pub(super) examples: Vec<(Finding, [Response; 2])>,
 }
 
 /// What `--key` or `--concurrency` found.
@@ -80,46 +84,46 @@ pub(super) struct KeyCheck {
 
 /// The differences among the commands that one revision had applied.
 #[derive(Debug, Serialize)]
-struct RevisionCount {
+pub(super) struct RevisionCount {
     #[serde(flatten)]
-    range: RevisionRange,
-    differences: u64,
+    pub(super) range: RevisionRange,
+    pub(super) differences: u64,
 }
 
 #[derive(Clone, Debug, Serialize)]
-struct Finding {
+pub(super) struct Finding {
     #[serde(flatten)]
-    origin: Origin,
-    request: String,
+    pub(super) origin: Origin,
+    pub(super) request: String,
     #[serde(flatten)]
-    detail: Detail,
+    pub(super) detail: Detail,
 }
 
 #[derive(Clone, Debug, Serialize)]
 #[serde(untagged)]
-enum Detail {
+pub(super) enum Detail {
     Responses { expected: Shown, actual: Shown, fields: Vec<Field> },
     Failure { error: String },
 }
 
 #[derive(Clone, Debug, Serialize)]
-struct Shown {
+pub(super) struct Shown {
     status: u16,
     body: String,
 }
 
 #[derive(Clone, Debug, Serialize)]
-struct Field {
+pub(super) struct Field {
     pointer: String,
     /// The expected and the actual one.
     values: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
-struct Count {
-    route: String,
-    kind: String,
-    count: u64,
+pub(super) struct Count {
+    pub(super) route: String,
+    pub(super) kind: String,
+    pub(super) count: u64,
 }
 
 impl Report {
@@ -172,8 +176,9 @@ impl Report {
             _ if aborted == [true, false] => "aborted -> complete".into(),
             place => excerpt(&place.generalized().to_string(), VALUE_LENGTH),
         };
+        let known_kinds = self.counts.len();
         self.count(origin, request, differences.iter().map(|found| kind(&found.place)).collect());
-        self.first.get_or_insert_with(|| {
+        if self.counts.len() > known_kinds && self.examples.len() < MAX_EXAMPLES {
             let mut bodies = excerpts(responses.iter().map(Response::body), BODY_LENGTH).into_iter();
             let [expected, actual] =
                 statuses.map(|status| Shown { status, body: bodies.next().unwrap_or_default() });
@@ -185,8 +190,10 @@ impl Report {
                 _ => None,
             });
             let fields = fields.take(MAX_SHOWN_FIELDS).collect();
-            Finding::new(origin, request, Detail::Responses { expected, actual, fields })
-        });
+            let finding = Finding::new(origin, request, Detail::Responses { expected, actual, fields });
+            self.first.get_or_insert_with(|| finding.clone());
+            self.examples.push((finding, responses));
+        }
     }
 
     /// Adds the request at which the program or the baseline, as `name` says, did `what` instead of responding.
@@ -268,6 +275,21 @@ impl Report {
         calls.chain(caveats.into_iter().flatten()).collect()
     }
 
+    /// The reordering that probably caused the first difference, and what to do.
+    pub(super) fn key_advice(&self) -> Option<String> {
+        let keys = self.keys.as_ref()?;
+        let advice = if keys.compares_versions {
+            "To tell a wrong key from a change in the code, leave out --baseline."
+        } else {
+            WRONG_KEY
+        };
+        Some(format!("The program {}\n{advice}", keys.swap.as_ref()?))
+    }
+
+    pub(super) fn compared_commands(&self) -> u64 {
+        self.commands - self.unrecorded - self.excluded
+    }
+
     pub(super) fn describe(&self) -> String {
         let (reference, against) = match self.against {
             Reference::Recorded => ("recorded", "the recorded statuses"),
@@ -275,14 +297,7 @@ impl Report {
         };
         let mut text: String =
             self.first.iter().map(|first| first.describe("First difference", reference)).collect();
-        if let Some(KeyCheck { swap: Some(swap), compares_versions, .. }) = &self.keys {
-            let advice = if *compares_versions {
-                "To tell a wrong key from a change in the code, leave out --baseline."
-            } else {
-                WRONG_KEY
-            };
-            text += &format!("The program {swap}\n{advice}\n\n");
-        }
+        text.extend(self.key_advice().map(|advice| advice + "\n\n"));
         if let Some(failure) = self.failure.as_ref().filter(|_| self.differences > 1) {
             text += &failure.describe("Failure", reference);
         }
@@ -301,7 +316,7 @@ impl Report {
             let differences = counted(*differences, ["difference", "differences"]);
             text += &format!("Revision {revision} applied positions {first} to {last}: {differences}.\n");
         }
-        let commands = counted(self.commands - self.unrecorded - self.excluded, ["command", "commands"]);
+        let commands = counted(self.compared_commands(), ["command", "commands"]);
         let queries =
             (self.queries > 0).then(|| format!(" and {}", counted(self.queries, ["query", "queries"])));
         let (queries, differences) =

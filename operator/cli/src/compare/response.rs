@@ -6,12 +6,12 @@ use decree_sidecar::mask;
 use decree_wire::attributes::header::{ABORTED, STREAM_STOPPED};
 use decree_wire::digest_ignore;
 use regex::{Captures, Regex};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::output::excerpt;
 
 /// Deserializes from the outcome of `GET /v1/commands/{id}`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Response {
     pub(crate) status: u16,
@@ -52,7 +52,7 @@ impl Response {
     }
 
     /// All values of a header, in an order that does not depend on the application.
-    pub(super) fn header(&self, name: &str) -> Option<String> {
+    pub(crate) fn header(&self, name: &str) -> Option<String> {
         let named = self.headers.iter().filter(|(own, _)| own == name);
         let mut values: Vec<_> = named.map(|(_, value)| value.as_str()).collect();
         values.sort_unstable();

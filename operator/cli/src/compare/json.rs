@@ -11,7 +11,7 @@ const MAX_DEPTH: usize = 128;
 
 #[derive(PartialEq, Serialize)]
 #[serde(untagged)]
-pub(super) enum Json<'a> {
+pub(crate) enum Json<'a> {
     Object(BTreeMap<String, Json<'a>>),
     Array(Vec<Json<'a>>),
     Number(Number<'a>),
@@ -20,7 +20,7 @@ pub(super) enum Json<'a> {
 }
 
 impl<'a> Json<'a> {
-    pub(super) fn parse(text: &'a str) -> Option<Self> {
+    pub(crate) fn parse(text: &'a str) -> Option<Self> {
         Self::from_raw(serde_json::from_str(text).ok()?, MAX_DEPTH)
     }
 
@@ -46,23 +46,23 @@ impl<'a> Json<'a> {
         }
     }
 
-    pub(super) fn as_object(&self) -> Option<&BTreeMap<String, Self>> {
+    pub(crate) fn as_object(&self) -> Option<&BTreeMap<String, Self>> {
         if let Self::Object(members) = self { Some(members) } else { None }
     }
 
-    pub(super) fn as_array(&self) -> Option<&[Self]> {
+    pub(crate) fn as_array(&self) -> Option<&[Self]> {
         if let Self::Array(items) = self { Some(items) } else { None }
     }
 
     /// Compact JSON, with the numbers as they were written.
-    pub(super) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         serde_json::to_string(self).unwrap_or_default()
     }
 }
 
 /// Equal to another of exactly the same value. `1` differs from `1.0`, which many clients decode as another type.
 #[derive(Serialize)]
-pub(super) struct Number<'a>(&'a RawValue);
+pub(crate) struct Number<'a>(&'a RawValue);
 
 impl Number<'_> {
     /// The sign, the significant digits and the power of ten. `None` for an integer, and if the exponent is too large.

@@ -47,7 +47,7 @@ impl Place {
     }
 
     /// Whether `other` is this place or a part of it.
-    pub(super) fn contains(&self, other: &Self) -> bool {
+    pub(crate) fn contains(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Status, _) | (Self::Body, Self::Field(_) | Self::Layout) => true,
             (Self::Field(outer), Self::Field(inner)) => format!("{inner}/").starts_with(&format!("{outer}/")),
@@ -55,7 +55,7 @@ impl Place {
         }
     }
 
-    pub(super) fn is_header(&self) -> bool {
+    pub(crate) fn is_header(&self) -> bool {
         matches!(self, Self::Header(_) | Self::OtherHeader(_))
     }
 }
