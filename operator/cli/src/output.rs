@@ -26,27 +26,64 @@ impl Output {
     /// Prints `value` as one line of JSON, or else prints `text`. Returns `false` if nobody reads the output.
     pub(crate) fn print<T: Serialize>(self, value: &T, text: impl FnOnce(&T) -> String) -> bool {
         match self.output {
-            Format::Json => line(&serde_json::to_string(value).unwrap_or_default()),
+            Format::Json => json_line(&serde_json::to_string(value).unwrap_or_default()),
             Format::Text => line(text(value).trim_end()),
         }
     }
 }
 
-/// Prints a line to standard output. Returns `false` if nobody reads it.
+/// Prints a line to standard output, with escape sequences as text. Returns `false` if nobody reads it.
 pub(crate) fn line(text: &str) -> bool {
+    styled(&escape(text))
+}
+
+/// Like [`line()`], for JSON. Its value stays the same.
+pub(crate) fn json_line(json: &str) -> bool {
+    styled(&escape_json(json))
+}
+
+/// Prints a line with the command's own escape sequences. Any other text in it must have passed [`escape`].
+pub(crate) fn styled(text: &str) -> bool {
     writeln!(std::io::stdout().lock(), "{text}").is_ok()
 }
 
-/// Prints a line to standard error.
+/// Prints a line to standard error, with escape sequences as text.
 pub(crate) fn note(text: &str) {
-    let _ = writeln!(std::io::stderr().lock(), "{text}");
+    let _ = writeln!(std::io::stderr().lock(), "{}", escape(text));
+}
+
+/// Control characters, and those that change the direction of the following text.
+fn is_interpreted(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// `text` without anything that a terminal would interpret, apart from line feeds and tabs.
+pub(crate) fn escape(text: &str) -> String {
+    escape_with(text, |character| character.escape_default().to_string())
+}
+
+/// JSON requires escapes only below U+0020, but terminals also interpret characters such as U+009B.
+fn escape_json(json: &str) -> String {
+    escape_with(json, |character| format!("\\u{:04x}", u32::from(character)))
+}
+
+fn escape_with(text: &str, replacement: fn(char) -> String) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for character in text.chars() {
+        if is_interpreted(character) && !matches!(character, '\n' | '\t') {
+            shown += &replacement(character);
+        } else {
+            shown.push(character);
+        }
+    }
+    shown
 }
 
 /// At most `limit` characters of `text`, on one line and without anything that a terminal would interpret.
 pub(crate) fn excerpt(text: &str, limit: usize) -> String {
     let mut shown = String::new();
     for character in text.chars().take(limit) {
-        if character.is_control() {
+        if is_interpreted(character) {
             shown.extend(character.escape_default());
         } else {
             shown.push(character);
@@ -83,6 +120,15 @@ pub(crate) fn table<R: AsRef<[String]>>(rows: &[R]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn escape_sequences_become_text_and_json_keeps_its_value() {
+        let text = "a\n\t\r\u{1b}[2J\u{9b}\u{202e}é";
+        assert_eq!(escape(text), "a\n\t\\r\\u{1b}[2J\\u{9b}\\u{202e}é");
+        let json = escape_json(&serde_json::to_string(text).unwrap());
+        assert!(!json.contains(is_interpreted), "{json:?}");
+        assert_eq!(serde_json::from_str::<String>(&json).unwrap(), text);
+    }
 
     #[test]
     fn an_excerpt_is_one_short_line_without_escape_sequences() {

@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, OnceLock};
+use std::sync::{LazyLock, Mutex, OnceLock};
 
+use regex::Regex;
 use serde_json::{Map, Value};
 
 use crate::output;
@@ -47,7 +48,11 @@ pub(super) fn announce(text: &str) {
     text.lines().for_each(|line| print(OWN_NAME, line));
 }
 
+/// Some programs write colors even to a pipe. Those are dropped, and other escape sequences are shown as text.
 pub(super) fn print(source: &str, line: &str) {
+    static COLOR: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"\x1b\[[0-9;]*m").ok());
+    let plain = COLOR.as_ref().map(|color| color.replace_all(line, ""));
+    let line = plain.as_deref().unwrap_or(line);
     match CAPTURE.get() {
         None => print_aligned(source, line),
         Some(Capture::StandardError) => output::note(&format!("{source} | {line}")),
@@ -68,7 +73,7 @@ fn print_aligned(source: &str, line: &str) {
     let style = number.map_or(1, |digit| COLORS[usize::from(digit - b'0') % COLORS.len()]);
     let width = NAME_WIDTH.load(Ordering::Relaxed);
     if is_colored {
-        output::line(&format!("\x1b[{style}m{source:width$} |\x1b[0m {line}"));
+        output::styled(&format!("\x1b[{style}m{source:width$} |\x1b[0m {}", output::escape(line)));
     } else {
         output::line(&format!("{source:width$} | {line}"));
     }
