@@ -247,7 +247,12 @@ impl Replica {
     }
 
     /// Makes the replica write its outcomes to a file, if `decree replay` asks for that.
-    pub(crate) fn with_backtest(mut self, backtest: Option<(Backtest, Arc<CallBudget>)>) -> Self {
+    pub(crate) fn with_backtest(
+        mut self,
+        backtest: Option<(Backtest, Arc<CallBudget>)>,
+        whole: Option<Position>,
+    ) -> Self {
+        self.context.observers.outcome_file.whole = whole;
         self.context.observers.outcome_file.backtest = backtest;
         self
     }

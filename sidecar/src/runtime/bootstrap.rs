@@ -133,7 +133,7 @@ pub async fn run(
         .with_state_checker(StateChecker::new(app.clone(), checks.state_check.subscribe()))
         .with_history(agent.pod().name.clone(), checks.accepted.subscribe())
         .with_streams(streams)
-        .with_backtest(backtest)
+        .with_backtest(backtest, extensions.whole_outcome)
         .with_start(extensions.start_now.contains(&class.name))
         .with_reordering(extensions.order_file.clone())
         .with_calls(calls);

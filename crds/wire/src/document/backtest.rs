@@ -1,6 +1,6 @@
 //! How `decree replay` configures its sidecar, and the file that it reads from it. Not a stable API.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +32,28 @@ pub struct LiveCalls {
     pub limit: u64,
     /// A file that grows by one byte before each call, including those that the limit refuses.
     pub counter: PathBuf,
+}
+
+/// A response including the parts that are not compared. Its file holds `null` if the command was not delivered.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct WholeOutcome {
+    /// The HTTP status.
+    pub status: u16,
+    /// The end-to-end headers.
+    pub headers: Vec<(String, Vec<u8>)>,
+    /// Empty if it was omitted.
+    pub body: Vec<u8>,
+    /// The size of a body that was too large to keep.
+    pub omitted_bytes: Option<u64>,
+}
+
+impl WholeOutcome {
+    /// Its file, given [`Backtest::file`]. That appears only once it is complete.
+    #[must_use]
+    pub fn file(outcomes: &Path) -> PathBuf {
+        outcomes.with_extension("whole")
+    }
 }
 
 /// A command, and the part of the application's response that is compared.

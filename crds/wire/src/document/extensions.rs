@@ -75,6 +75,10 @@ pub struct Extensions {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub live_calls: Option<LiveCalls>,
+    /// The command whose whole response a backtest writes to a file. Set only by `decree explain`.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub whole_outcome: Option<Position>,
     /// Makes the sidecar reorder commands with different keys, and list them in this file as it delivers them. A backtest
     /// then takes the keys from its own class settings. Set only by `decree dev` and `decree replay`.
     #[doc(hidden)]

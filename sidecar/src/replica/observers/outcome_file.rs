@@ -1,12 +1,13 @@
 //! Writes each command's outcome to a file for `decree replay`, because the journal keeps only the latest ones.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Write};
+use std::path::Path;
 use std::sync::Arc;
 
 use decree_wire::command::Command;
 use decree_wire::digest_ignore;
-use decree_wire::document::backtest::{ABORTED_BODY, Backtest, CommandOutcome};
+use decree_wire::document::backtest::{ABORTED_BODY, Backtest, CommandOutcome, WholeOutcome};
 use decree_wire::entry::Body;
 use decree_wire::json_order;
 use decree_wire::position::Position;
@@ -25,6 +26,8 @@ const MAX_BODY_BYTES: usize = 64 << 10;
 #[derive(Debug, Default)]
 pub(crate) struct OutcomeFile {
     pub(crate) backtest: Option<(Backtest, Arc<CallBudget>)>,
+    /// The command whose whole response `decree explain` wants, until that is written.
+    pub(crate) whole: Option<Position>,
     file: Option<File>,
     /// A rebuild applies the entries up to here again. Their first outcomes count.
     last: Option<Position>,
@@ -41,6 +44,14 @@ impl Observer for OutcomeFile {
     fn applied(&mut self, applied: &Applied, _is_live: bool) -> Result<(), Error> {
         let Some((backtest, budget)) = &self.backtest else { return Ok(()) };
         let (entry, position) = (&applied.entry, applied.entry.position());
+        let failed = |error: io::Error| Error {
+            attempt: "write",
+            detail: format!("{}: {error}", backtest.file.display()),
+        };
+        if self.whole == Some(position) {
+            write_whole(&backtest.file, applied.exchange().map(|(_, outcome)| outcome)).map_err(failed)?;
+            self.whole = None;
+        }
         let Body::Command(command) = entry.body() else { return Ok(()) };
         // An outcome after a refused call says nothing about the program.
         if Some(position) <= self.last || budget.is_exceeded() || command.is_subscription_record() {
@@ -57,12 +68,21 @@ impl Observer for OutcomeFile {
             bytes.push(b'\n');
             self.file.insert(file).write_all(&bytes)
         };
-        let written = append();
-        written.map_err(|error| Error {
-            attempt: "write",
-            detail: format!("{}: {error}", backtest.file.display()),
-        })
+        append().map_err(failed)
     }
+}
+
+fn write_whole(outcomes: &Path, outcome: Option<&Outcome>) -> io::Result<()> {
+    let whole = outcome.map(|outcome| {
+        let mut whole = WholeOutcome::default();
+        (whole.status, whole.body) = (outcome.status, outcome.body.to_vec());
+        whole.headers = outcome.headers.iter().map(|(name, value)| (name.clone(), value.to_vec())).collect();
+        whole.omitted_bytes = outcome.omitted.map(|omitted| omitted.bytes);
+        whole
+    });
+    let temporary = outcomes.with_extension("new");
+    fs::write(&temporary, serde_json::to_vec(&whole)?)?;
+    fs::rename(temporary, WholeOutcome::file(outcomes))
 }
 
 /// The status and the body, as far as the digest covers them under both `settings`.
