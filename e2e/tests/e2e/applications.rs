@@ -3,6 +3,7 @@
 //! These tests need no cluster. `cargo verify` runs them with the local tests.
 
 mod backtest;
+mod browser;
 mod django;
 mod hooks;
 mod model_server;
@@ -14,7 +15,7 @@ mod recipes;
 mod recorded_calls;
 #[allow(dead_code)] // The quickstart uses the rest.
 #[path = "../../../operator/cli/examples/quickstart/session.rs"]
-mod session;
+pub(crate) mod session;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -37,11 +38,11 @@ fn save(directory: &Path, heading: &str, language: &str) -> Result<String> {
 }
 
 /// The folder of the compiled programs. The test binary is in `deps`, below it.
-fn programs() -> Result<PathBuf> {
+pub(crate) fn programs() -> Result<PathBuf> {
     Ok(std::env::current_exe()?.with_file_name(".."))
 }
 
-fn start(directory: &Path, arguments: &[&str]) -> Result<Session> {
+pub(crate) fn start(directory: &Path, arguments: &[&str]) -> Result<Session> {
     Session::start(&programs()?.join("decree"), &directory.join("state"), arguments, true)
 }
 

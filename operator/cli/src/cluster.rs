@@ -6,17 +6,15 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 
-mod agents;
+pub(crate) mod agents;
 mod approval;
-mod check;
-mod client;
+pub(crate) mod check;
+pub(crate) mod client;
 pub(crate) mod export;
 pub(crate) mod import;
-mod log;
 mod recover;
 mod skip;
 mod snapshot;
-mod status;
 
 use client::Cluster;
 pub(crate) use client::{Target, name};
@@ -25,10 +23,6 @@ pub(crate) use client::{Target, name};
 pub(crate) enum Command {
     /// Diagnose the installation and every engine, or those in one namespace
     Check(check::Options),
-    /// Show each agent's role, position, lag and digest
-    Status(status::Options),
-    /// Print the commands in an engine's log
-    Log(log::Options),
     /// Skip the poison command at which agents have halted
     Skip(skip::Options),
     /// Accept the data loss of a Raft group that lost its quorum
@@ -41,8 +35,6 @@ pub(crate) async fn run(target: &Target, command: Command) -> Result<ExitCode> {
     let cluster = Cluster::connect(target).await?;
     match command {
         Command::Check(options) => return Box::pin(check::run(&cluster, &options)).await,
-        Command::Status(options) => Box::pin(status::run(&cluster, &options)).await,
-        Command::Log(options) => Box::pin(log::run(&cluster, &options)).await,
         Command::Skip(options) => Box::pin(skip::run(&cluster, &options)).await,
         Command::Recover(options) => Box::pin(recover::run(&cluster, &options)).await,
         Command::Snapshot(options) => Box::pin(snapshot::run(&cluster, &options)).await,

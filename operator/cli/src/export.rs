@@ -16,7 +16,6 @@ mod options;
 mod seed;
 pub(crate) mod spec;
 mod state_dir;
-mod time;
 
 use crate::cluster::{self, Target};
 use crate::{inspect, output};

@@ -1,7 +1,7 @@
 //! Opens the files that a command line names. Each can be `-` for standard input, a pipe, or compressed with gzip.
 
-use std::fs::File;
-use std::io::{self, Cursor, Read};
+use std::fs::{self, File};
+use std::io::{self, Cursor, ErrorKind, Read};
 use std::os::fd::{AsFd, AsRawFd};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Context, Result, bail, ensure};
 use decree_sidecar::backup::Packaging;
 use flate2::read::MultiGzDecoder;
+use serde::de::DeserializeOwned;
 
 use crate::progress::Progress;
 
@@ -41,6 +42,15 @@ pub(crate) fn open(path: &Path) -> Result<Box<dyn Read>> {
         bail!("it is {packaging}. {}", unpack_advice(packaging, path));
     }
     Ok(content)
+}
+
+/// Parses a plain file. Returns `None` if the file does not exist.
+pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
+    let unreadable = || format!("cannot read {}", path.display());
+    match fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        bytes => serde_json::from_slice(&bytes.with_context(unreadable)?).map(Some).with_context(unreadable),
+    }
 }
 
 pub(crate) fn unpack_advice(packaging: Packaging, path: &Path) -> String {

@@ -90,6 +90,13 @@ impl Connection {
         serde_json::from_slice(&body).with_context(|| format!("cannot parse the response to {path}"))
     }
 
+    /// The metrics in OpenMetrics text. Only the health port has them.
+    pub(crate) async fn metrics(&mut self) -> Result<String> {
+        let body =
+            timeout(STATUS_TIMEOUT, async { read(self.send(Method::GET, "/metrics").await?).await }).await;
+        Ok(String::from_utf8_lossy(&body.map_err(|_| no_response(STATUS_TIMEOUT))??).into_owned())
+    }
+
     /// Sends a request. An unsuccessful response becomes a [`Problem`].
     pub(crate) async fn send(&mut self, method: Method, path: &str) -> Result<Response<Incoming>> {
         let head =

@@ -2,7 +2,7 @@
 
 use decree_crds::DecisionEngine;
 use decree_crds::engine::DecisionEngineSpec;
-use decree_crds::engine::subscriptions::Subscription;
+use decree_crds::engine::subscriptions::{Subscription, SubscriptionStatus};
 use decree_wire::subscription::{LOOP_STATUS, MAX_HOPS, Refusal, SubscriptionReport};
 
 use crate::model::conditions::Alert;
@@ -32,6 +32,16 @@ pub(crate) fn is_paused(spec: &DecisionEngineSpec, subscription: &Subscription) 
 pub fn newest<'a>(name: &str, reports: &[&'a SubscriptionReport]) -> Option<&'a SubscriptionReport> {
     let own = reports.iter().copied().filter(|report| report.name == name);
     own.max_by_key(|report| (report.events, report.events.saturating_sub(report.backlog)))
+}
+
+/// The counts in `report`, as the engine's status has them.
+#[must_use]
+pub fn progress(report: &SubscriptionReport) -> SubscriptionStatus {
+    let mut status = SubscriptionStatus::default();
+    status.name.clone_from(&report.name);
+    [status.events, status.backlog, status.refused] =
+        [report.events, report.backlog, report.refused].map(|count| i64::try_from(count).unwrap_or(i64::MAX));
+    status
 }
 
 /// What needs attention according to the `reports` of the active agents, worst first. `now_ms` is Unix time.

@@ -1,5 +1,6 @@
 //! `kubectl decree` shows an engine's state, diagnoses faults, and repairs them only with the user's consent.
 
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -8,6 +9,8 @@ use decree_e2e::fixtures::cli::Cli;
 use decree_e2e::fixtures::manifests;
 use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
+
+use crate::applications;
 
 const ENGINE: &str = "tally";
 const AGENTS: usize = 3;
@@ -65,6 +68,8 @@ fn a_poison_command_on_kafka_is_diagnosed_and_skipped() -> Result<()> {
         ensure!(cli.run(&["skip", ENGINE], "y\n")?.code == Some(0));
         cli.wait_healthy(2 * TIMEOUT)?;
         ensure!(cli.run(&["log", ENGINE], "")?.stdout.ends_with("poison  (skipped) POST /die poison\n"));
+        let story = cli.json(&["explain", ENGINE, "poison"])?.remove(0);
+        ensure!(story["classes"][0]["fate"]["state"] == "skipped", "{story}");
         Ok(())
     })
 }
@@ -86,6 +91,67 @@ fn a_lost_quorum_is_diagnosed_and_recovered() -> Result<()> {
         cli.wait_healthy(TIMEOUT)?;
         increment(&service, "after")
     })
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_story_on_raft_is_the_same_in_an_export_and_in_dev() -> Result<()> {
+    TestCluster::of_test()?.in_namespace("cli-explain-raft", |namespace| {
+        compare_stories(namespace, &manifests::grouped_counter_engine(namespace.cluster(), ENGINE))
+    })
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn a_story_on_kafka_is_the_same_in_an_export_and_in_dev() -> Result<()> {
+    TestCluster::of_test()?.in_namespace("cli-explain-kafka", |namespace| {
+        compare_stories(namespace, &manifests::counter_engine(namespace.cluster(), ENGINE))
+    })
+}
+
+/// Explains one command on the cluster, in its export, and in a `decree dev` that starts from the export.
+fn compare_stories(namespace: &Namespace, engine: &Value) -> Result<()> {
+    let (cli, service) = start(namespace, engine)?;
+    ["first", "second", "third"].iter().try_for_each(|id| increment(&service, id))?;
+    namespace.wait_equal_digests(&namespace.wait_agents(ENGINE, AGENTS, TIMEOUT)?, TIMEOUT)?;
+    let live = cli.json(&["explain", ENGINE, "second"])?.remove(0);
+    ensure!(live["request"]["body"]["text"] == "second" && live["classes"][0]["status"] == 200, "{live}");
+    let body = &live["responses"][0]["agents"][AGENTS - 1]["response"]["body"];
+    ensure!(live["responses"][0]["agreement"] == "equal" && body.is_object(), "{live}");
+    let listed = cli.json(&["log", ENGINE, "--status=2xx", "--since", &live["position"].to_string()])?;
+    ensure!(listed.iter().map(|entry| &entry["id"]).eq(["second", "third"]), "{listed:?}");
+
+    cli.script(&format!("decree export {ENGINE} -n shop -o tally.decree"))?;
+    let (programs, directory) = (applications::programs()?, tempfile::tempdir()?);
+    let [export, counter] =
+        [cli.file("tally.decree"), programs.join("counter")].map(|path| path.display().to_string());
+    let explain = |source: &[&str]| -> Result<Value> {
+        let mut command = Command::new(programs.join("decree"));
+        let output = command
+            .args(["explain", "second", "-o=json"])
+            .args(source)
+            .current_dir(directory.path())
+            .output()?;
+        serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))
+    };
+    let exported = explain(&["--export", &export, "--", &counter, "--port", "{port}"])?;
+    ensure!(exported["replayed"]["response"]["body"] == *body, "{exported}");
+    let session = applications::start(
+        directory.path(),
+        &["--agents=1", "--from", &export, "--", &counter, "--port", "{port}"],
+    )?;
+    session.settled()?;
+    let local = explain(&["--state-dir=state"])?;
+    ensure!(local["responses"][0]["agents"][0]["response"]["body"] == *body, "{local}");
+
+    for (field, value) in live.as_object().context("read the story")? {
+        let is_shared = !["responses", "notes", "imported"].contains(&field.as_str());
+        ensure!(
+            !is_shared || [&exported[field], &local[field]] == [value; 2],
+            "{field}: {live}\n{exported}\n{local}"
+        );
+    }
+    Ok(())
 }
 
 fn start<'a>(namespace: &'a Namespace, engine: &Value) -> Result<(Cli<'a>, Client)> {

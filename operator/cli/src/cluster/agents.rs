@@ -16,15 +16,15 @@ const CONCURRENT_QUERIES: usize = 16;
 
 /// A pod with the engine's label.
 #[derive(Debug)]
-pub(super) struct Agent {
-    pub(super) pod: Pod,
-    pub(super) name: String,
+pub(crate) struct Agent {
+    pub(crate) pod: Pod,
+    pub(crate) name: String,
     /// The sidecar's status, or why there is none.
-    pub(super) status: Result<Status, String>,
+    pub(crate) status: Result<Status, String>,
 }
 
 /// The engine's pods that have not finished, ordered by name.
-pub(super) async fn list(cluster: &Cluster, engine: &DecisionEngine) -> Result<Vec<Agent>> {
+pub(crate) async fn list(cluster: &Cluster, engine: &DecisionEngine) -> Result<Vec<Agent>> {
     let selector = ListParams::default().labels(&format!("{}={}", labels::ENGINE, engine.name_any()));
     let api = cluster.api::<Pod>(&engine.namespace().unwrap_or_default());
     let mut pods = cluster.call(api.list(&selector)).await?.items;
@@ -53,14 +53,19 @@ pub(super) fn furthest<'a>(
 
 /// Connects to the pod's local API.
 pub(super) async fn connect(cluster: &Cluster, pod: &Pod) -> Result<Connection> {
+    connect_to(cluster, pod, port::API).await
+}
+
+/// Connects to a port of the pod's sidecar.
+pub(crate) async fn connect_to(cluster: &Cluster, pod: &Pod, port: u16) -> Result<Connection> {
     anyhow::ensure!(is_injected(pod), "it has no sidecar");
     anyhow::ensure!(is_sidecar_running(pod), "its sidecar is not running ({})", waiting_reason(pod));
     let api = cluster.api::<Pod>(&pod.namespace().unwrap_or_default());
-    let mut forward = cluster.call(api.portforward(&pod.name_any(), &[port::API])).await?;
-    Connection::over(forward.take_stream(port::API).context("the port forward has no stream")?).await
+    let mut forward = cluster.call(api.portforward(&pod.name_any(), &[port])).await?;
+    Connection::over(forward.take_stream(port).context("the port forward has no stream")?).await
 }
 
-pub(super) fn is_injected(pod: &Pod) -> bool {
+pub(crate) fn is_injected(pod: &Pod) -> bool {
     pod.spec
         .iter()
         .flat_map(|spec| spec.init_containers.iter().flatten())
@@ -74,7 +79,7 @@ fn is_sidecar_running(pod: &Pod) -> bool {
         .any(|sidecar| sidecar.state.as_ref().is_some_and(|state| state.running.is_some()))
 }
 
-pub(super) fn is_ready(pod: &Pod) -> bool {
+pub(crate) fn is_ready(pod: &Pod) -> bool {
     let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
     conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }

@@ -9,7 +9,7 @@ use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 use serde::Serialize;
 
-mod engine;
+pub(crate) mod engine;
 mod finding;
 mod installation;
 mod pod;
@@ -66,7 +66,7 @@ pub(super) async fn run(cluster: &Cluster, options: &Options) -> Result<ExitCode
 
 /// The engines in all namespaces, or in one if that was asked for or is all that the user may list. Also returns that
 /// one namespace.
-async fn engines<'a>(
+pub(crate) async fn engines<'a>(
     cluster: &'a Cluster,
     findings: &mut Vec<Finding>,
 ) -> Result<(Vec<DecisionEngine>, Option<&'a str>)> {

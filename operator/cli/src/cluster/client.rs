@@ -12,6 +12,8 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Api, Client, Config, Resource, ResourceExt};
 use tokio::time::timeout;
 
+pub(crate) use crate::object_name::name;
+
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The options that select a cluster and a namespace, as in kubectl.
@@ -29,29 +31,27 @@ pub(crate) struct Target {
 }
 
 impl Target {
+    /// Whether any of the options was given.
+    pub(crate) fn is_set(&self) -> bool {
+        self.namespace.is_some() || self.context.is_some() || self.kubeconfig.is_some()
+    }
+
     /// The value of `--namespace`.
     pub(crate) fn namespace(&self) -> Option<&str> {
         self.namespace.as_deref()
     }
 }
 
-/// Parses an object's name. It becomes part of paths and label selectors.
-pub(crate) fn name(text: &str) -> Result<String, &'static str> {
-    let is_name =
-        !text.is_empty() && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
-    is_name.then(|| text.to_owned()).ok_or("expected a name of lower-case letters, digits and hyphens")
-}
-
-pub(super) struct Cluster {
+pub(crate) struct Cluster {
     pub(super) client: Client,
-    pub(super) namespace: String,
+    pub(crate) namespace: String,
     /// Whether `--namespace` was given.
     pub(super) is_scoped: bool,
-    server: String,
+    pub(crate) server: String,
 }
 
 impl Cluster {
-    pub(super) async fn connect(target: &Target) -> Result<Self> {
+    pub(crate) async fn connect(target: &Target) -> Result<Self> {
         let config = load(target).await.context("cannot load the kubeconfig")?;
         let namespace = target.namespace.clone().unwrap_or_else(|| config.default_namespace.clone());
         let server = config.cluster_url.to_string();
@@ -89,7 +89,10 @@ impl Cluster {
     }
 
     pub(super) async fn engine(&self, name: &str) -> Result<DecisionEngine> {
-        let namespace = &self.namespace;
+        self.engine_in(&self.namespace, name).await
+    }
+
+    pub(crate) async fn engine_in(&self, namespace: &str, name: &str) -> Result<DecisionEngine> {
         match self.call(self.api(namespace).get(name)).await {
             // Also the response if the CRD is not installed.
             Err(error) if refusal_code(&error) == Some(404) => {
@@ -100,7 +103,7 @@ impl Cluster {
     }
 
     /// The engine's group. `None` on the other backends, and if the group does not exist.
-    pub(super) async fn group(&self, engine: &DecisionEngine) -> Result<Option<ConsensusGroup>> {
+    pub(crate) async fn group(&self, engine: &DecisionEngine) -> Result<Option<ConsensusGroup>> {
         let Some(group) = &engine.spec.consensus_group else { return Ok(None) };
         self.call(self.api(&engine.namespace().unwrap_or_default()).get_opt(&group.name)).await
     }
@@ -152,7 +155,7 @@ pub(super) fn refusal_code(error: &anyhow::Error) -> Option<u16> {
     error.downcast_ref::<Refusal>().map(|refusal| refusal.code)
 }
 
-pub(super) fn engine_conditions(engine: &DecisionEngine) -> &[Condition] {
+pub(crate) fn engine_conditions(engine: &DecisionEngine) -> &[Condition] {
     engine.status.as_ref().map_or(&[], |status| &status.conditions)
 }
 
@@ -161,7 +164,7 @@ pub(super) fn group_conditions(group: &ConsensusGroup) -> &[Condition] {
 }
 
 /// The message of the condition, if it is true.
-pub(super) fn message<'a>(conditions: &'a [Condition], type_: &str) -> Option<&'a str> {
+pub(crate) fn message<'a>(conditions: &'a [Condition], type_: &str) -> Option<&'a str> {
     let found = conditions.iter().find(|condition| condition.type_ == type_ && condition.status == "True");
     found.map(|condition| condition.message.as_str())
 }

@@ -44,7 +44,7 @@ pub(super) async fn run(cluster: &Cluster, options: &Options) -> Result<()> {
 }
 
 /// Whether the engine's status lists the position as skipped.
-pub(super) fn is_skipped(engine: &DecisionEngine, position: u64) -> bool {
+fn is_skipped(engine: &DecisionEngine, position: u64) -> bool {
     let mut skipped = engine.status.iter().flat_map(|status| &status.skipped);
     skipped.any(|place| u64::try_from(place.position) == Ok(position))
 }

@@ -40,6 +40,8 @@ pub(super) struct Agent {
     pub(super) sidecar_pid: Cell<Option<u32>>,
     /// `None` in a class without handovers.
     pub(super) revision: RefCell<Option<String>>,
+    /// The first command to which this copy and another responded differently, unless their digests were equal since.
+    pub(super) diverged_at: Cell<Option<u64>>,
     #[serde(skip)]
     pub(super) duty: Cell<Duty>,
     /// What a candidate's application did, such as "exited with status 1".
@@ -81,6 +83,7 @@ impl Agent {
                 application_pid: Cell::default(),
                 sidecar_pid: Cell::default(),
                 revision: RefCell::default(),
+                diverged_at: Cell::default(),
                 duty: Cell::new(Duty::Copy),
                 failure: RefCell::default(),
                 is_starting: Cell::new(true),

@@ -154,7 +154,14 @@ impl Configuration {
 
     /// Makes the sidecar write its outcomes to `file`, and accept any difference from the imported history. `key` is
     /// for an export that has no entropy key of its own.
-    pub(super) fn set_backtest(&mut self, file: &Path, key: &EntropyKey, live_calls: Option<LiveCalls>) {
+    pub(super) fn set_backtest(
+        &mut self,
+        file: &Path,
+        key: &EntropyKey,
+        live_calls: Option<LiveCalls>,
+        whole_outcome: Option<Position>,
+    ) {
+        self.extensions.whole_outcome = whole_outcome;
         self.extensions.live_calls = live_calls;
         let backtest = |launch: &Launch| Backtest { file: file.into(), class: launch.settings.clone() };
         self.extensions.backtest = self.launches.first().map(backtest);

@@ -48,7 +48,7 @@ pub(super) async fn run(
     let agents: Vec<_> = classes.iter().flat_map(|class| class.agents).collect();
     let mut connections: Vec<Option<Connection>> = agents.iter().map(|_| None).collect();
     let mut reporters: Vec<Reporter> = agents.iter().map(|_| Reporter::default()).collect();
-    let (mut listed, mut has_started) = (Vec::new(), false);
+    let (mut listed, mut has_started) = ((Vec::new(), Vec::new()), false);
     let (mut awaited_settings, mut advised_flags) = (settings.filter(|_| !state.is_new), BTreeSet::new());
     let mut hook_reported = vec![false; classes.len()];
     loop {
@@ -68,8 +68,9 @@ pub(super) async fn run(
         save_progress(state, progress);
         let pids = agents.iter().flat_map(|agent| [agent.sidecar_pid.get(), agent.application_pid.get()]);
         let pids: Vec<_> = pids.chain(upstreams.iter().map(|upstream| upstream.pid.get())).collect();
-        if pids != listed {
-            listed = pids;
+        let current = (pids, agents.iter().map(|agent| agent.diverged_at.get()).collect::<Vec<_>>());
+        if current != listed {
+            listed = current;
             state
                 .list_processes(&agents, &upstreams)
                 .unwrap_or_else(|error| announce(&format!("cannot list the processes: {error}")));

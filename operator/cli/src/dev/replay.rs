@@ -24,6 +24,7 @@ mod outcomes;
 mod progress;
 mod queries;
 mod report;
+pub(crate) mod response;
 mod subject;
 
 use super::compare::swap::{Swap, count_overtaken};
@@ -54,7 +55,7 @@ pub(crate) async fn run(options: Options) -> ExitCode {
             }
             match options.output {
                 Format::Text => output::line(report.describe().trim_end()),
-                Format::Json => output::line(&serde_json::to_string(&report).unwrap_or_default()),
+                Format::Json => output::json_line(&serde_json::to_string(&report).unwrap_or_default()),
                 Format::Html => output::line(&html::render(&report)),
             };
             if report.differs() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
@@ -91,6 +92,7 @@ async fn replay(options: &Options) -> Result<Option<Report>> {
             (&mut local, &mut spec),
             (&export, &key),
             options.max_calls,
+            None,
             &mut ports,
         )?);
     }

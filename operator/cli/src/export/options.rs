@@ -6,13 +6,11 @@ use anyhow::{Context, Result};
 use clap::ArgGroup;
 use decree_sidecar::backup::Point;
 use decree_wire::document::snapshots::S3;
-use decree_wire::position::Position;
 use http::{HeaderValue, Uri};
-use jiff::tz::TimeZone;
 
 use super::seed::Seed;
-use super::time;
 use crate::cluster;
+use crate::time::point;
 
 // clap ignores `requires` if the required argument conflicts with another one, so these are listed as conflicts.
 const SEEDS: [&str; 3] = ["from_files", "from_state", "from_requests"];
@@ -85,13 +83,6 @@ impl Options {
             .or(self.from_requests.clone().map(Seed::Requests));
         let local = self.state_dir.clone().map(Source::StateDir).or(seed.map(Source::Seed));
         engine.or(local).context("name an engine or another source")
-    }
-}
-
-fn point(text: &str) -> Result<Point, String> {
-    match text.trim().parse() {
-        Ok(position) => Ok(Point::Position(Position(position))),
-        Err(_) => Ok(Point::Time(time::parse(text, &TimeZone::system())?.as_millisecond())),
     }
 }
 

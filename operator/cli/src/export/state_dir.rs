@@ -1,15 +1,15 @@
 //! Exports from the state directory of `decree dev`: through an agent while it runs, and otherwise from the files.
 
-use std::fs::{self, File, TryLockError};
-use std::io::{ErrorKind, PipeWriter};
+use std::fs::{File, TryLockError};
+use std::io::PipeWriter;
 use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use decree_sidecar::backup::{self, AgentDirs, Request};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 
+use crate::input::read_json;
 use crate::sidecar::Connection;
 use crate::sidecar::backup::Download;
 
@@ -63,13 +63,4 @@ fn agent_dirs(root: &Path) -> Result<Vec<AgentDirs>> {
     paths.sort();
     ensure!(!paths.is_empty(), "{} has no log", root.display());
     Ok(paths.iter().map(|path| AgentDirs::new(path.join("config"), path.join("state"))).collect())
-}
-
-/// Returns `None` if the file does not exist.
-fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
-    let unreadable = || format!("cannot read {}", path.display());
-    match fs::read(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        bytes => serde_json::from_slice(&bytes.with_context(unreadable)?).map(Some).with_context(unreadable),
-    }
 }

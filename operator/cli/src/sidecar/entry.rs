@@ -65,7 +65,7 @@ impl SubscriptionRecord {
 }
 
 impl Entry {
-    fn parse(json: String) -> Result<Self> {
+    pub(crate) fn parse(json: String) -> Result<Self> {
         let entry = serde_json::from_str(&json).context("cannot parse a log entry")?;
         Ok(Self { json, ..entry })
     }

@@ -12,6 +12,8 @@ use serde::{Deserialize, Deserializer};
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Status {
+    /// The namespace and the name.
+    pub(crate) engine: Option<String>,
     pub(crate) class: Option<String>,
     pub(crate) ready: bool,
     pub(crate) troubles: Vec<Trouble>,
@@ -141,7 +143,7 @@ fn known_rollout<'de, D: Deserializer<'de>>(from: D) -> Result<Option<RolloutRep
 /// The position of the command that a message names. No status field has it: a halted replica may be at any earlier
 /// position, because it is rebuilt after each crash.
 pub(crate) fn named_command(message: &str) -> Option<u64> {
-    message.split_once("command at position ")?.1.split(' ').next()?.parse().ok()
+    message.split_once("command at position ")?.1.split([' ', ':', '.']).next()?.parse().ok()
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ mod dev_handover;
 mod dev_replay;
 mod dev_skip;
 mod dev_subscriptions;
+mod explain;
 mod export;
 mod export_bucket;
 mod keys;

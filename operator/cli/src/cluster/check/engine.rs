@@ -71,10 +71,24 @@ pub(super) async fn check(
     let subject = Subject { namespace: engine.namespace().unwrap_or_default(), name: engine.name_any() };
     let mut findings = missing_secrets(cluster, engine, &subject).await?;
     findings.extend(subject.diagnose(engine, group.as_ref(), &agents, !failed_creates.is_empty()));
-    // The first finding about a cause is the most specific.
+    Ok([failed_creates, distinct(findings)].concat())
+}
+
+/// The findings that need no further requests.
+pub(crate) fn findings(
+    engine: &DecisionEngine,
+    group: Option<&ConsensusGroup>,
+    agents: &[Agent],
+) -> Vec<Finding> {
+    let subject = Subject { namespace: engine.namespace().unwrap_or_default(), name: engine.name_any() };
+    distinct(subject.diagnose(engine, group, agents, false))
+}
+
+/// Keeps the first finding about each cause, which is the most specific.
+fn distinct(mut findings: Vec<Finding>) -> Vec<Finding> {
     let mut reasons = std::collections::BTreeSet::new();
     findings.retain(|finding| finding.reason.as_ref().is_none_or(|reason| reasons.insert(reason.clone())));
-    Ok([failed_creates, findings].concat())
+    findings
 }
 
 async fn missing_secrets(

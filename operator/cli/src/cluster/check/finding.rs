@@ -5,25 +5,7 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::cluster::client::refusal_code;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Level {
-    Ok,
-    Warning,
-    Failure,
-}
-
-#[derive(Clone, Debug, Serialize)]
-pub(super) struct Finding {
-    pub(super) level: Level,
-    /// A heading of the troubleshooting page.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) reason: Option<String>,
-    pub(super) message: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) fix: Option<String>,
-}
+pub(super) use crate::finding::{Finding, Level, manual};
 
 #[derive(Debug, Serialize)]
 pub(super) struct Section {
@@ -32,23 +14,6 @@ pub(super) struct Section {
 }
 
 impl Finding {
-    pub(super) fn ok(message: impl Into<String>) -> Self {
-        Self { level: Level::Ok, reason: None, message: message.into(), fix: None }
-    }
-
-    pub(super) fn failure(reason: &str, message: impl Into<String>, fix: impl Into<String>) -> Self {
-        Self {
-            level: Level::Failure,
-            reason: Some(reason.into()),
-            message: message.into(),
-            fix: Some(fix.into()),
-        }
-    }
-
-    pub(super) fn warning(reason: &str, message: impl Into<String>, fix: impl Into<String>) -> Self {
-        Self { level: Level::Warning, ..Self::failure(reason, message, fix) }
-    }
-
     /// A check that could not run. A missing permission says nothing about Decree, so it is only a warning.
     pub(super) fn unchecked(what: &str, error: &anyhow::Error) -> Self {
         let message = format!("Cannot check {what}: {error:#}");
@@ -61,11 +26,6 @@ impl Finding {
             _ => Self::failure("NotChecked", message, "Check the connection to the cluster, and try again."),
         }
     }
-}
-
-/// A pointer to the reason's section in the manual.
-pub(super) fn manual(reason: &str) -> String {
-    format!("See docs/troubleshooting.md#{}.", reason.to_lowercase())
 }
 
 impl fmt::Display for Section {

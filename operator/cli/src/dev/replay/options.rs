@@ -26,14 +26,15 @@ Examples:
   decree replay chat.decree --key segment:2 -- python app.py
   decree replay chat.decree --baseline 'python old.py' --upstream llm=http://127.0.0.1:8000/v1 -- python new.py";
 
-#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, clap::ValueEnum)]
 pub(super) enum Format {
+    #[default]
     Text,
     Json,
     Html,
 }
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 #[command(group = clap::ArgGroup::new("reference").args(["baseline", "key", "concurrency"]).multiple(true))]
 pub(crate) struct Options {
@@ -41,13 +42,13 @@ pub(crate) struct Options {
     pub(super) file: PathBuf,
     /// Compare statuses and bodies with this command line's, instead of with the recorded statuses
     #[arg(long, value_name = "COMMAND")]
-    baseline: Option<Program>,
+    pub(super) baseline: Option<Program>,
     /// Check this key, by comparing a reordered replay with a serial one: segment:2, header:NAME or json:/pointer
     #[arg(long, value_name = "SOURCE", value_parser = parse_key)]
-    key: Option<KeySource>,
+    pub(super) key: Option<KeySource>,
     /// Reorder up to this many commands at once. Without --key, it checks the class's own keys [default with --key: 64]
     #[arg(long, value_name = "N", value_parser = parse_concurrency)]
-    concurrency: Option<u32>,
+    pub(super) concurrency: Option<u32>,
     /// Afterward, send the requests in this JSON Lines file to both programs, and compare the responses
     #[arg(long, value_name = "FILE", requires = "reference")]
     pub(super) queries: Option<PathBuf>,
@@ -56,41 +57,41 @@ pub(crate) struct Options {
     pub(super) filename: Vec<PathBuf>,
     /// The engine to use, if the manifests have several
     #[arg(long, value_name = "NAME", requires = "filename")]
-    engine: Option<String>,
+    pub(super) engine: Option<String>,
     /// The class that the programs run, if there are several
     #[arg(long, value_name = "NAME")]
-    class: Option<String>,
+    pub(super) class: Option<String>,
     /// Replace the class's rules: 'PUT,DELETE /v1/'. Repeat it for several
     #[arg(long, value_name = "RULE", value_parser = parse_rule)]
-    replicate: Vec<Rule>,
+    pub(super) replicate: Vec<Rule>,
     /// Compare at most this much of each response
     #[arg(long, value_enum, ignore_case = true)]
-    digest: Option<Digest>,
+    pub(super) digest: Option<Digest>,
     /// Do not compare this JSON field of responses: /elapsed. Repeat it for several
     #[arg(long, value_name = "POINTER", value_parser = parse_pointer)]
-    digest_ignore: Vec<String>,
+    pub(super) digest_ignore: Vec<String>,
     /// Load the hook that gives each command its original clock and random numbers: python or node
     #[arg(long, value_name = "RUNTIME")]
-    deterministic: Option<Runtime>,
+    pub(super) deterministic: Option<Runtime>,
     /// Send this upstream's calls that have no record to this URL. Repeat it for several. Without it, nothing is called
     #[arg(long, value_name = "NAME=URL")]
     pub(super) upstream: Vec<Named<String>>,
     /// Add a header to those calls, with values from the environment: 'llm=Authorization: Bearer $KEY'. Repeat it for
     /// several
     #[arg(long, value_name = "NAME=HEADER", requires = "upstream")]
-    upstream_header: Vec<Named<Header>>,
+    pub(super) upstream_header: Vec<Named<Header>>,
     /// Make those calls through $HTTPS_PROXY, unless $NO_PROXY exempts them. Repeat it for several
     #[arg(long, value_name = "NAME", requires = "upstream")]
-    upstream_proxy: Vec<String>,
+    pub(super) upstream_proxy: Vec<String>,
     /// Sign those calls with the credentials in the AWS_* variables: llm=bedrock/us-east-1. Repeat it for several
     #[arg(long, value_name = "NAME=SERVICE/REGION", requires = "upstream")]
-    upstream_sigv4: Vec<Named<SigningScope>>,
+    pub(super) upstream_sigv4: Vec<Named<SigningScope>>,
     /// Stop when the program needs more of those calls than this. The baseline may make as many
     #[arg(long, value_name = "N", default_value_t = 100, requires = "upstream")]
     pub(super) max_calls: u64,
     /// How long a program may take to open its port
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=86_400))]
-    start_timeout: u64,
+    pub(super) start_timeout: u64,
     /// How long a program may take for one command or query, including retries
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub(super) command_timeout: u64,

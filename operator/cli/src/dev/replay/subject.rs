@@ -8,6 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use decree_wire::document::backtest::LiveCalls;
 use decree_wire::entropy::EntropyKey;
 use decree_wire::heartbeat::{Trouble, reason};
+use decree_wire::position::Position;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -66,6 +67,7 @@ impl Subject {
         (options, spec): (&mut Options, &mut LocalSpec),
         (export, key): (&Export, &EntropyKey),
         max_calls: u64,
+        whole_outcome: Option<Position>,
         ports: &mut Ports,
     ) -> Result<Self> {
         program.ensure_exists()?;
@@ -88,7 +90,7 @@ impl Subject {
             (live.limit, live.counter) = (max_calls, options.state_dir.join("calls"));
             live
         });
-        configuration.set_backtest(&outcome_file, key, live_calls.clone());
+        configuration.set_backtest(&outcome_file, key, live_calls.clone(), whole_outcome);
         configuration.install(&agents)?;
         let (agent, mut launch) = agents.pop().zip(configuration.launches.pop()).context("no class runs")?;
         launch.program = program;

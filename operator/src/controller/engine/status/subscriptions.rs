@@ -3,12 +3,11 @@
 use decree_crds::DecisionEngine;
 use decree_crds::engine::status::DecisionEngineStatus;
 use decree_crds::engine::subscriptions::SubscriptionStatus;
-use decree_wire::subscription::SubscriptionReport;
 use k8s_openapi::jiff::Timestamp;
 
 use crate::controller::conditions::Conditions;
 use crate::model::conditions::Alert;
-use crate::model::subscriptions::{CONDITION, findings, newest};
+use crate::model::subscriptions::{CONDITION, findings, newest, progress};
 use crate::model::validate::subscription_warning;
 use crate::remediation::detector::suspect::View;
 
@@ -58,14 +57,6 @@ pub(crate) fn update(
         status.conditions.extend(conditions.merge().into_iter().find(|c| c.type_ == CONDITION));
     }
     status.conditions.sort_by(|a, b| a.type_.cmp(&b.type_));
-}
-
-fn progress(report: &SubscriptionReport) -> SubscriptionStatus {
-    let mut status = SubscriptionStatus::default();
-    status.name.clone_from(&report.name);
-    [status.events, status.backlog, status.refused] =
-        [report.events, report.backlog, report.refused].map(|count| i64::try_from(count).unwrap_or(i64::MAX));
-    status
 }
 
 fn message(object: &DecisionEngine, findings: &[Alert], progress: &[SubscriptionStatus]) -> String {

@@ -1,5 +1,7 @@
 //! Parses a time as RFC 3339 has it, or as `date`, Go, Git and PostgreSQL print it. It never guesses the zone.
 
+use decree_sidecar::backup::Point;
+use decree_wire::position::Position;
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::temporal::DateTimeParser;
@@ -10,8 +12,16 @@ const DATE_FORMATS: [&str; 6] =
     ["%Y-%m-%d", "%Y/%m/%d", "%a %b %d %Y", "%a %d %b %Y", "%b %d %Y", "%d %b %Y"];
 const TIME_FORMATS: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S%.f %p", "%I:%M %p"];
 
+/// Parses a position or a time on the command line.
+pub(crate) fn point(text: &str) -> Result<Point, String> {
+    match text.trim().parse() {
+        Ok(position) => Ok(Point::Position(Position(position))),
+        Err(_) => Ok(Point::Time(parse(text, &TimeZone::system())?.as_millisecond())),
+    }
+}
+
 /// An abbreviation means what it does in the `local` zone, if that zone uses it at that time.
-pub(super) fn parse(text: &str, local: &TimeZone) -> Result<Timestamp, String> {
+fn parse(text: &str, local: &TimeZone) -> Result<Timestamp, String> {
     let text = text.trim();
     let unix = || Timestamp::strptime("@%s", text);
     if let Ok(time) = text.parse::<Timestamp>().or_else(|_| unix()) {

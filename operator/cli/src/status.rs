@@ -5,19 +5,17 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use anyhow::Result;
-use decree_crds::DecisionEngine;
 use decree_crds::engine::status::Digests;
 use decree_crds::engine::subscriptions::SubscriptionStatus;
-use decree_operator::model::subscriptions;
 use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::rollout::RolloutReport;
 use jiff::Timestamp;
 use serde::Serialize;
 use tokio::time::sleep;
 
-use super::agents::{self, Agent};
-use super::client::{self, Cluster, engine_conditions};
 use crate::output::{self, Output, table};
+use crate::source::{self, Agent, Engine, Snapshot, Source, Target};
+use crate::{inspect, object_name};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 const DIGEST_LENGTH: usize = 12;
@@ -25,11 +23,13 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// The DecisionEngine's name
-    #[arg(value_parser = client::name)]
-    engine: String,
+    /// The DecisionEngine's name [default: the `decree dev` in this directory]
+    #[arg(value_parser = object_name::name, conflicts_with_all = source::LOCAL)]
+    engine: Option<String>,
+    #[command(flatten)]
+    source: source::Options,
     /// Print the status again whenever it changes
-    #[arg(short, long)]
+    #[arg(short, long, conflicts_with = "export")]
     watch: bool,
     #[command(flatten)]
     output: Output,
@@ -69,18 +69,15 @@ struct AgentReport {
     troubles: Vec<Trouble>,
 }
 
-#[derive(PartialEq, Serialize)]
-struct Snapshot {
-    class: String,
-    position: u64,
-    bytes: u64,
-    time: Timestamp,
-}
-
-pub(super) async fn run(cluster: &Cluster, options: &Options) -> Result<()> {
+pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
+    let (source, name) = Source::select(&options.source, target, options.engine.as_deref()).await?;
+    if let Some(export) = source.export() {
+        options.output.print(export.summary(), inspect::describe);
+        return Ok(());
+    }
     let mut shown = None;
     loop {
-        match Box::pin(fetch(cluster, &options.engine)).await {
+        match source.engine(&name).await.map(report) {
             Ok(report) if shown.as_ref() == Some(&report) => {}
             Ok(report) => {
                 let separator = match (options.watch, std::io::stdout().is_terminal()) {
@@ -88,9 +85,12 @@ pub(super) async fn run(cluster: &Cluster, options: &Options) -> Result<()> {
                     (true, false) if shown.is_some() => "\n",
                     _ => "",
                 };
-                if !options.output.print(&report, |report| format!("{separator}{}", describe(report)))
-                    || !options.watch
-                {
+                let is_read = if options.output.is_json() {
+                    options.output.print(&report, describe)
+                } else {
+                    output::styled(&format!("{separator}{}", output::escape(describe(&report).trim_end())))
+                };
+                if !is_read || !options.watch {
                     return Ok(());
                 }
                 shown = Some(report);
@@ -102,46 +102,22 @@ pub(super) async fn run(cluster: &Cluster, options: &Options) -> Result<()> {
     }
 }
 
-async fn fetch(cluster: &Cluster, name: &str) -> Result<Report> {
-    let engine = cluster.engine(name).await?;
-    let agents = agents::list(cluster, &engine).await?;
-    Ok(Report {
-        namespace: cluster.namespace.clone(),
-        engine: name.to_owned(),
-        backend: match (&engine.spec.consensus_group, &engine.spec.pulsar) {
-            (Some(_), _) => "Raft",
-            (None, Some(_)) => "Pulsar",
-            (None, None) => "Kafka",
-        },
-        digests: engine.status.as_ref().and_then(|status| status.digests).unwrap_or(Digests::Unknown),
-        agents: agents.iter().map(agent_report).collect(),
-        snapshots: engine
-            .spec
-            .agents
-            .iter()
-            .filter_map(|class| snapshot(&class.class, &engine, &agents))
-            .collect(),
-        restorable_from: (agents.iter())
+fn report(engine: Engine) -> Report {
+    Report {
+        namespace: engine.name.namespace,
+        engine: engine.name.name,
+        backend: engine.backend,
+        digests: engine.digests,
+        agents: engine.agents.iter().map(agent_report).collect(),
+        snapshots: engine.snapshots,
+        restorable_from: (engine.agents.iter())
             .filter_map(|agent| agent.status.as_ref().ok()?.snapshots.as_ref()?.restorable_from)
             .max()
             .and_then(|time| Timestamp::from_millisecond(time).ok()),
-        read_only: client::message(engine_conditions(&engine), reason::READ_ONLY).is_some(),
-        subscriptions: engine.status.iter().flat_map(|status| status.subscriptions.clone()).collect(),
-        conditions: shown_conditions(&engine),
-    })
-}
-
-fn shown_conditions(engine: &DecisionEngine) -> Vec<Trouble> {
-    let shown = engine_conditions(engine).iter().filter(|condition| match condition.type_.as_str() {
-        reason::IMPORT_PENDING | reason::IMPORT_FAILED => condition.status == "True",
-        // It is false while the operator waits for the agents.
-        reason::READ_ONLY => true,
-        subscriptions::CONDITION => condition.status == "False",
-        _ => false,
-    });
-    shown
-        .map(|condition| Trouble { reason: condition.reason.clone(), message: condition.message.clone() })
-        .collect()
+        read_only: engine.read_only,
+        subscriptions: engine.subscriptions,
+        conditions: engine.conditions,
+    }
 }
 
 fn agent_report(agent: &Agent) -> AgentReport {
@@ -152,7 +128,7 @@ fn agent_report(agent: &Agent) -> AgentReport {
     AgentReport {
         pod: agent.name.clone(),
         class: status.class.clone(),
-        ready: agents::is_ready(&agent.pod) && agents::is_injected(&agent.pod),
+        ready: agent.ready,
         role: status.group.as_ref().map(|group| group.role.clone()),
         state: replica.map(|replica| replica.state.clone()),
         position: status.position(),
@@ -162,21 +138,6 @@ fn agent_report(agent: &Agent) -> AgentReport {
         rollout: status.rollout.clone(),
         troubles: agent.status.as_ref().map_or_else(no_status, |_| status.troubles.clone()),
     }
-}
-
-/// The class's newest snapshot according to its agents, or else to the engine's status.
-fn snapshot(class: &str, engine: &DecisionEngine, agents: &[Agent]) -> Option<Snapshot> {
-    let statuses =
-        agents.iter().flat_map(|agent| &agent.status).filter(|status| status.class.as_deref() == Some(class));
-    let newest = statuses.filter_map(|status| status.newest_snapshot()).max_by_key(|newest| newest.position);
-    let (position, bytes, time) = match newest {
-        Some(newest) => (newest.position.0, newest.bytes, Timestamp::from_second(newest.time / 1000).ok()?),
-        None => {
-            let known = engine.status.as_ref()?.snapshots.iter().find(|known| known.class == class)?;
-            (known.position.unsigned_abs(), known.bytes.unsigned_abs(), known.time.as_ref()?.0)
-        }
-    };
-    Some(Snapshot { class: class.to_owned(), position, bytes, time })
 }
 
 fn describe(report: &Report) -> String {
@@ -277,8 +238,7 @@ mod tests {
     use super::*;
 
     fn agent(rollout: Value) -> AgentReport {
-        let status = Ok(serde_json::from_value(json!({"class": "rules", "rollout": rollout})).unwrap());
-        agent_report(&Agent { pod: Default::default(), name: "pod".into(), status })
+        agent_report(&Agent::with_status(json!({"class": "rules", "rollout": rollout})))
     }
 
     fn last_column(agents: &[AgentReport]) -> Vec<String> {

@@ -1,0 +1,121 @@
+//! One agent of a running engine, and how to reach its sidecar.
+
+use std::net::SocketAddr;
+
+use anyhow::{Result, bail};
+use decree_crds::engine::status::Digests;
+use decree_wire::heartbeat::Digest;
+use decree_wire::pod::port;
+use http::Method;
+use serde::de::DeserializeOwned;
+
+use crate::sidecar::status::Status;
+use crate::sidecar::{Connection, status_code};
+
+/// How a sidecar begins its response for a route that it lacks.
+const UNKNOWN_ROUTE: &str = "available endpoints";
+
+pub(crate) struct Agent {
+    pub(crate) name: String,
+    pub(crate) class: Option<String>,
+    pub(crate) ready: bool,
+    /// The sidecar's status, or why there is none.
+    pub(crate) status: Result<Status, String>,
+    pub(super) address: Address,
+}
+
+pub(super) enum Address {
+    #[cfg(not(decree_quickstart))]
+    Pod(std::rc::Rc<crate::cluster::client::Cluster>, Box<k8s_openapi::api::core::v1::Pod>),
+    Local {
+        api: SocketAddr,
+        health: SocketAddr,
+    },
+}
+
+impl Agent {
+    /// Connects to the local API.
+    pub(crate) async fn connect(&self) -> Result<Connection> {
+        self.connect_to(port::API).await
+    }
+
+    /// Reads JSON from the local API.
+    pub(super) async fn get<T: DeserializeOwned>(&self, target: &str) -> Result<T> {
+        match self.connect().await?.json(Method::GET, target).await {
+            Err(error)
+                if status_code(&error) == Some(404) && error.to_string().starts_with(UNKNOWN_ROUTE) =>
+            {
+                bail!("its sidecar is too old for this. Upgrade the operator, and restart the pod.")
+            }
+            result => result,
+        }
+    }
+
+    /// The sidecar's metrics in OpenMetrics text.
+    pub(crate) async fn metrics(&self) -> Result<String> {
+        self.connect_to(port::HEALTH).await?.metrics().await
+    }
+
+    /// `number` is the port's number in a pod.
+    async fn connect_to(&self, number: u16) -> Result<Connection> {
+        match &self.address {
+            #[cfg(not(decree_quickstart))]
+            Address::Pod(cluster, pod) => {
+                Box::pin(crate::cluster::agents::connect_to(cluster, pod, number)).await
+            }
+            Address::Local { api, health } => {
+                Connection::to(if number == port::API { *api } else { *health }).await
+            }
+        }
+    }
+
+    pub(super) fn is_in(&self, class: &str) -> bool {
+        self.class.as_deref() == Some(class)
+    }
+
+    pub(super) fn digest(&self) -> Option<&Digest> {
+        self.status.as_ref().ok().filter(|status| status.is_active())?.replica.as_ref()?.digest.as_ref()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn with_status(status: serde_json::Value) -> Self {
+        let (status, api): (Status, _) =
+            (serde_json::from_value(status).unwrap(), SocketAddr::from(([127, 0, 0, 1], 0)));
+        let address = Address::Local { api, health: api };
+        Self {
+            name: "pod".into(),
+            class: status.class.clone(),
+            ready: status.ready,
+            status: Ok(status),
+            address,
+        }
+    }
+}
+
+/// Compares the digests of those agents of a class that are at the same position.
+pub(super) fn compare_digests<'a>(agents: impl Iterator<Item = &'a Agent>) -> Digests {
+    let mut digests: Vec<_> = agents.filter_map(Agent::digest).collect();
+    digests.sort_by_key(|digest| digest.position);
+    let comparable = digests.windows(2).filter(|pair| pair[0].position == pair[1].position);
+    match comparable.map(|pair| pair[0].hash == pair[1].hash).min() {
+        Some(true) => Digests::Equal,
+        Some(false) => Digests::Diverged,
+        None => Digests::Unknown,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_digests_at_the_same_position_are_compared() {
+        let agents = [(1, "a"), (2, "b"), (1, "a"), (2, "c")].map(|(position, hash)| {
+            Agent::with_status(json!({"replica": {"digest": {"position": position, "hash": hash}}}))
+        });
+        let results = [2, 3, 4].map(|count| compare_digests(agents.iter().take(count)));
+        assert_eq!(results, [Digests::Unknown, Digests::Equal, Digests::Diverged]);
+    }
+}

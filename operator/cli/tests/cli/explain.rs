@@ -1,0 +1,146 @@
+//! `decree explain`, `log` and `status` on a running `decree dev` and on its export.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use crate::session::until;
+use crate::support::{ORDERS, example, run, start};
+
+const DEV: &str = "--state-dir=state";
+const EXPORT: &str = "--export=history.decree";
+/// Sets the title, clears the screen, reverses the text and overwrites the line.
+const ESCAPES: &str = "\u{1b}]0;title\u{7}\u{9b}2J\u{202e}\rend";
+
+/// Runs a command that must succeed, and checks that its output is plain text.
+fn text(directory: &Path, arguments: &[&str]) -> String {
+    let (code, output, error) = run(directory, arguments);
+    assert_eq!(code, 0, "{arguments:?}: {error}");
+    assert_plain(&format!("{output}{error}"));
+    output
+}
+
+fn assert_plain(output: &str) {
+    assert!(!output.contains(['\u{1b}', '\u{7}', '\u{9b}', '\u{202e}', '\r']), "{output:?}");
+}
+
+fn values(directory: &Path, arguments: &[&str]) -> Vec<Value> {
+    let output = text(directory, &[&arguments[..1], &["-o=json"], &arguments[1..]].concat());
+    output.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+fn explain(directory: &Path, arguments: &[&str]) -> Value {
+    values(directory, &[&["explain"], arguments].concat()).remove(0)
+}
+
+/// The part of a story that every source holds.
+fn shared(mut story: Value) -> Value {
+    story.as_object_mut().unwrap().retain(|name, _| !["responses", "notes"].contains(&name.as_str()));
+    story
+}
+
+#[test]
+fn dev_and_its_export_give_the_same_stories_and_a_replay_gives_the_response() {
+    let (directory, screening) = (tempfile::tempdir().unwrap(), example("screening"));
+    let (directory, bank) = (directory.path(), format!("--run-upstream=bank='{}'", example("credit")));
+    // The replay must show the body, although the digest does not cover it.
+    let flags =
+        ["--replicate=POST /", "--agents=2", "--digest=Status", &bank, "--record=bank", &screening, "100"];
+    let session = start(directory, &flags);
+    let requests = [
+        ("small", "/payments", "5"),
+        ("4711", "/payments", "200"),
+        ("a/b&c", "/transfers", "7"),
+        ("odd", "/x", ESCAPES),
+    ];
+    let responses = requests.map(|(id, path, body)| session.write("POST", path, id, body).unwrap());
+    session.settled().unwrap();
+    text(directory, &["export", DEV, "-o=history.decree"]);
+
+    for ((id, path, body), (status, response)) in requests.into_iter().zip(&responses) {
+        let story = explain(directory, &[DEV, id]);
+        assert_eq!([&story["request"]["target"], &story["request"]["body"]["text"]], [path, body]);
+        assert_eq!(story["classes"][0]["status"], *status);
+        assert_eq!(story["classes"][0]["calls"].as_array().unwrap().len(), usize::from(path == "/transfers"));
+        assert_eq!(story["responses"][0]["agreement"], "equal");
+        assert_eq!(story["responses"][0]["agents"][1]["response"]["body"]["text"], *response);
+        let exported = explain(directory, &[EXPORT, &story["position"].to_string()]);
+        assert_eq!(shared(exported), shared(story));
+    }
+    let log = values(directory, &["log", DEV, "--since=0"]);
+    assert_eq!(log, values(directory, &["log", EXPORT]));
+    for source in [DEV, EXPORT] {
+        check_filters(directory, source, &log);
+        for arguments in [["explain", source, "odd"], ["log", source, "--path=/x"]] {
+            assert!(text(directory, &arguments).contains(r"\u{1b}]0;title"));
+        }
+        let (code, _, error) = run(directory, &["explain", source, ESCAPES]);
+        assert_eq!(code, 1, "{error}");
+        assert_plain(&error);
+    }
+    assert!(text(directory, &["status", DEV]).contains("2/2 agents ready"));
+    assert_eq!(values(directory, &["status", EXPORT])[0]["commands"], 4);
+    drop(session);
+    assert!(run(directory, &["status", DEV]).2.contains("decree dev is not running"));
+
+    let replayed = explain(directory, &[EXPORT, "a/b&c", "--", &screening, "100"]);
+    assert_eq!(replayed["replayed"]["response"]["body"]["text"], responses[2].1);
+}
+
+fn check_filters(directory: &Path, source: &str, log: &[Value]) {
+    let (since, until) =
+        (format!("--since={}", log[1]["position"]), format!("--until={}", log[2]["position"]));
+    let kind = format!("--type={}", log[0]["type"].as_str().unwrap());
+    for (filters, expected) in [
+        (vec!["--path=/pay", "--status=4xx"], &log[1..2]),
+        (vec![since.as_str(), until.as_str()], &log[1..3]),
+        (vec!["--since=2001-01-01T00:00:00Z", kind.as_str()], log),
+        (vec!["--until=2001-01-01T00:00:00Z"], &log[..0]),
+        (vec!["--type=other"], &log[..0]),
+    ] {
+        let arguments = [vec!["log", source], filters].concat();
+        assert_eq!(values(directory, &arguments), expected, "{arguments:?}");
+    }
+}
+
+#[test]
+fn a_differing_field_is_named_unless_the_digest_ignores_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let session = start(
+        directory,
+        &["--replicate=POST /write/", "--agents=2", "--digest-ignore=/elapsed", "python3", ORDERS],
+    );
+    for id in ["timed", "login", "order"] {
+        session.write("POST", &format!("/write/{id}"), id, "").unwrap();
+    }
+    session.settled().unwrap();
+    // Without a flag, the commands use the default state directory.
+    std::os::unix::fs::symlink("state", directory.join(".decree")).unwrap();
+    assert_eq!(explain(directory, &["timed"])["responses"][0]["agreement"], "equal");
+    assert_eq!(explain(directory, &["order"])["responses"][0]["differences"], json!(["field /id"]));
+    let login = text(directory, &["explain", "login"]);
+    assert!(login.contains("set-cookie: id=<hidden:") && !login.contains("private"), "{login}");
+    until(
+        "the divergence",
+        || Ok((values(directory, &["status"])[0]["digests"] == "diverged").then_some(())),
+    )
+    .unwrap();
+}
+
+#[test]
+fn a_wrong_choice_of_source_or_filter_is_explained() {
+    let directory = tempfile::tempdir().unwrap();
+    for (line, code, expected) in [
+        ("explain 7", 1, "Name an engine, or pass --state-dir or --export"),
+        ("explain tally -n shop", 1, "the engine's name is missing"),
+        ("explain tally 7 --export=a", 2, "cannot be used with"),
+        ("explain 7 --export=missing", 1, "cannot read missing"),
+        ("log --export=a --follow", 2, "cannot be used with"),
+        ("log --status=bad", 2, "402 or 4xx"),
+        ("log --since=tuesday", 2, "expected a position, or a time"),
+    ] {
+        let (actual, _, error) = run(directory.path(), &line.split(' ').collect::<Vec<_>>());
+        assert!(actual == code && error.contains(expected), "{line}: {actual}: {error}");
+    }
+}
