@@ -18,6 +18,8 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::signals::{Reloads, signaled_with};
+use crate::source::Source;
+use crate::ui;
 
 mod agent;
 mod certificates;
@@ -111,6 +113,8 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     spec.notices.iter().chain(&configuration.notice).for_each(|notice| console::announce(notice));
     let verb = if state.is_new { "keeping the log in" } else { "resuming from" };
     console::announce(&format!("starting {} agents, {verb} {}", agents.len(), options.state_dir.display()));
+    let page = ui::Server::bind(0).await?;
+    console::announce(&format!("web page at {}", page.url()));
     let (stop, signaled) = (CancellationToken::new(), signaled_with(!hands_over)?);
     let reloads = hands_over.then(Reloads::listen).transpose()?;
     if let Some(revision) = revision {
@@ -170,6 +174,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
             () = stop.cancelled() => Ok(()),
             result = Box::pin(serve_until_signal) => result,
             result = Box::pin(start) => result,
+            () = Box::pin(ui::serve(&page, Source::dev(&options.state_dir))) => Ok(()),
         };
         Box::pin(monitor::save_last_progress(&agents, &state)).await;
         result

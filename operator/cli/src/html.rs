@@ -7,6 +7,8 @@ use base64::engine::general_purpose::STANDARD;
 use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
 use sha2::{Digest, Sha256};
 
+use crate::output::escape;
+
 pub(crate) mod body;
 pub(crate) mod comparison;
 
@@ -55,7 +57,8 @@ pub(crate) fn document(title: &str, head: Markup, body: Markup) -> String {
             body { (body) }
         }
     };
-    show_controls(&page.into_string())
+    // A browser would hide control characters, and let others reorder the text.
+    escape(&page.into_string().replace("\r\n", "\n"))
 }
 
 /// A file that needs no other, and may neither load nor run anything.
@@ -72,20 +75,6 @@ pub(crate) fn standalone(title: &str, content: Markup) -> String {
         main { (content) }
     };
     document(title, head, body)
-}
-
-/// Spells out the characters that are invisible, reorder text, or control a terminal to which a report is printed.
-fn show_controls(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
-    for character in text.replace("\r\n", "\n").chars() {
-        let reorders = matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-        if reorders || character.is_control() && !matches!(character, '\n' | '\t') {
-            shown.extend(character.escape_default());
-        } else {
-            shown.push(character);
-        }
-    }
-    shown
 }
 
 pub(crate) fn logo() -> Markup {

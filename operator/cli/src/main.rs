@@ -7,9 +7,10 @@
 //! | `sidecar` | A client for the sidecar's HTTP API |
 //! | `source`, `finding` | An engine's state, health and history: from a cluster, `decree dev` or an export |
 //! | `time`, `object_name` | Parse arguments |
+//! | `compare`, `html` | Find the differences between responses, and show them and other data as HTML |
 //! | `manifest` | Reads manifests and validates them as the cluster would |
 //! | `requests`, `method` | Reads requests in JSON Lines, and finds misspelled methods |
-//! | `validate`, `dev`, `status`, `log`, `explain`, `cluster`, `export`, `inspect`, `completion` | The subcommands |
+//! | `validate`, `dev`, `status`, `log`, `explain`, `ui`, `cluster`, `export`, `inspect`, `completion` | The subcommands |
 
 // The quickstart leaves out the subcommands that need kube, and with them some callers of the shared modules.
 #![cfg_attr(decree_quickstart, allow(dead_code))]
@@ -54,6 +55,7 @@ mod signals;
 mod source;
 mod status;
 mod time;
+mod ui;
 #[cfg(not(decree_quickstart))]
 mod validate;
 
@@ -83,6 +85,8 @@ enum Command {
     Log(Box<log::Options>),
     /// Show one command's request, calls, outcomes and events
     Explain(Box<explain::Options>),
+    /// Serve a read-only web page with the engines and their commands
+    Ui(ui::Options),
     #[cfg(not(decree_quickstart))]
     #[command(flatten)]
     Cluster(cluster::Command),
@@ -126,6 +130,7 @@ fn run(arguments: Arguments) -> Result<ExitCode> {
             block_on(status::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS)
         }
         Command::Log(options) => block_on(log::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS),
+        Command::Ui(options) => block_on(ui::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS),
         Command::Explain(options) => {
             block_on(explain::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS)
         }

@@ -58,7 +58,9 @@ impl Printer<'_> {
                 let items: Vec<_> = items.iter().map(|item| (None, item)).collect();
                 html! { "[" (self.children(&items, pointer, newline)) "]" }
             }
-            Json::Other(Value::String(text)) if is_hidden => string(mask::hide(text)),
+            Json::Other(Value::String(text)) if is_hidden && !text.starts_with(mask::HIDDEN) => {
+                string(mask::hide(text))
+            }
             Json::Other(Value::String(text)) => string(self.text(text)),
             Json::Number(_) if is_hidden => string(mask::hide(&value.text())),
             Json::Number(_) | Json::Other(_) => html! { span.literal { (value.text()) } },

@@ -22,4 +22,5 @@ mod proxy;
 mod replay;
 mod replay_calls;
 mod support;
+mod ui;
 mod validate;

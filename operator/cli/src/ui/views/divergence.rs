@@ -1,0 +1,78 @@
+//! The first command to which an engine's agents responded differently.
+
+use decree_crds::engine::status::Digests;
+use decree_wire::position::EngineName;
+use maud::{Markup, html};
+
+use super::labels::{request_line, time};
+use super::layout::Content;
+use super::message;
+use crate::html::comparison::side_by_side;
+use crate::html::{Tone, card, empty, fact, notice};
+use crate::source::{ClassResponses, Divergence, Engine, Explanation};
+use crate::ui::route::command_link;
+
+pub(in crate::ui) fn render(engine: &Engine, divergence: Option<&Divergence>) -> Content {
+    let body = html! {
+        h1 { "Divergence " span.muted { "in " (engine.name.name) } }
+        @if let Some(divergence) = divergence {
+            (notice(Tone::Bad, "Diverged", &divergence.message))
+            @if let Some(explanation) = &divergence.command {
+                (first_difference(&engine.name, explanation))
+            } @else {
+                (empty("No differing command is known", "Send the same read to each agent, and compare the results."))
+            }
+        } @else if engine.export.is_some() {
+            (empty("An export has no agents", "To compare a program with this history, run `decree replay -o html`."))
+        } @else if engine.digests == Digests::Equal {
+            (empty("The agents agree", "If they ever respond differently, the first such command appears here."))
+        } @else {
+            (empty("No divergence is known", "Digests are compared when two agents of a class report the same position."))
+        }
+    };
+    Content::live("Divergence", body)
+}
+
+fn first_difference(engine: &EngineName, explanation: &Explanation) -> Markup {
+    let story = &explanation.story;
+    let command = html! {
+        div.row {
+            dl.facts {
+                (fact("Position", story.position.0))
+                @if let Some(own) = &story.request {
+                    (fact("Request", request_line(own.method.as_deref(), own.target.as_deref(), &own.kind)))
+                    (fact("ID", &own.id))
+                }
+                @if let Some(logged) = story.time { (fact("Log time", time(logged))) }
+            }
+            a.button.end href=(command_link(engine, story.position)) { "Open the timeline" }
+        }
+        @if let Some(request) = &story.request { (message::payload(&request.body)) }
+    };
+    html! {
+        (card("First differing command", command))
+        @for class in explanation.responses.iter().filter(|class| class.agreement != Digests::Equal) {
+            (card(&format!("Responses of {}", class.class), responses(class)))
+        }
+    }
+}
+
+pub(super) fn responses(class: &ClassResponses) -> Markup {
+    let kept = class.agents.iter().filter_map(|own| Some((own.agent.as_str(), own.compared.clone()?)));
+    let (names, responses): (Vec<_>, Vec<_>) = kept.unzip();
+    let is_cut = class.agents.iter().filter_map(|own| own.response.as_ref()).any(|own| own.body.cut);
+    html! {
+        (side_by_side(&names, &responses))
+        @if is_cut { p.muted { "Cut: only the start of a large body is shown and compared." } }
+        (missing(class))
+    }
+}
+
+/// The agents that have no response, and why.
+pub(super) fn missing(class: &ClassResponses) -> Markup {
+    html! {
+        @for own in &class.agents {
+            @if let Some(why) = &own.missing { p.muted { (own.agent) ": " (why) } }
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! An engine's health, as the list of engines and the overview show it.
+
+use maud::{Markup, html};
+
+use super::labels::{agreement, time};
+use crate::finding::Level;
+use crate::html::{Tone, badge, fact, prose};
+use crate::output::size;
+use crate::source::Engine;
+use crate::ui::route::View;
+
+pub(super) fn badges(engine: &Engine) -> Markup {
+    let has = |level: Level| engine.findings.iter().any(|finding| finding.level == level);
+    let (tone, health) = match engine.export {
+        Some(_) => (Tone::Info, "Export"),
+        None if has(Level::Failure) => (Tone::Bad, "Failing"),
+        None if has(Level::Warning) => (Tone::Warning, "Needs attention"),
+        None => (Tone::Good, "Healthy"),
+    };
+    html! {
+        (badge(tone, health))
+        @if engine.read_only { (badge(Tone::Neutral, "Read-only")) }
+        (agreement(engine.digests))
+    }
+}
+
+/// The items of a `dl`.
+pub(super) fn facts(engine: &Engine) -> Markup {
+    let ready = engine.agents.iter().filter(|agent| agent.ready).count();
+    let leader = engine.agents.iter().find(|agent| agent.status.iter().any(|status| status.is_leader()));
+    let backlog: i64 = engine.subscriptions.iter().map(|own| own.backlog).sum();
+    html! {
+        @if let Some(export) = engine.export.as_ref().map(|export| export.summary()) {
+            (fact("Commands", export.commands))
+            (fact("Last position", export.last.0))
+            (fact("Ends at", time(export.time)))
+            (fact("Classes", export.classes.join(", ")))
+            (fact("Size", size(export.bytes)))
+        } @else {
+            (fact("Agents ready", format!("{ready} of {}", engine.agents.len())))
+            (fact("Backend", engine.backend))
+            @if let Some(leader) = leader { (fact("Leader", &leader.name)) }
+            @if !engine.subscriptions.is_empty() { (fact("Unsent events", backlog)) }
+        }
+    }
+}
+
+/// Each problem, with what to do about it.
+pub(super) fn problems(engine: &Engine) -> Markup {
+    html! {
+        @for finding in engine.findings.iter().filter(|finding| finding.level != Level::Ok) {
+            @let reason = finding.reason.as_deref().unwrap_or_default();
+            @let tone = if finding.level == Level::Failure { Tone::Bad } else { Tone::Warning };
+            div class={ "notice " (tone.class()) } {
+                strong { (reason) }
+                p { (prose(&finding.message)) }
+                @if let Some(fix) = &finding.fix { p { b { "What to do: " } (prose(fix)) } }
+                @if reason == "Diverged" { p { a href=(View::Divergence.link(&engine.name)) { "Compare the responses" } } }
+            }
+        }
+    }
+}

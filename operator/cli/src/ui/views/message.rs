@@ -1,0 +1,57 @@
+//! The parts of requests and responses: headers, bodies, and a model's reassembled answer.
+
+use decree_sidecar::inspect::{Answer, Payload, Response};
+use maud::{Markup, html};
+
+use crate::html::body::formatted;
+use crate::html::{fact, table};
+use crate::output::size;
+
+/// A collapsed table of names and values.
+pub(super) fn pairs(title: &str, items: &[(String, String)]) -> Markup {
+    let rows = html! {
+        @for (name, value) in items { tr { th scope="row" { (name) } td.wrap { code { (value) } } } }
+    };
+    html! {
+        @if !items.is_empty() {
+            details { summary { (title) " (" (items.len()) ")" } (table(&["Name", "Value"], rows)) }
+        }
+    }
+}
+
+pub(super) fn payload(body: &Payload) -> Markup {
+    html! {
+        @if !body.text.is_empty() || !body.cut { (formatted(&body.text)) }
+        @if body.binary || body.cut {
+            p.muted {
+                @if body.binary { "Binary data, shown in hexadecimal. " }
+                @if body.cut { "Cut: the whole body has " (size(body.bytes)) "." }
+            }
+        }
+    }
+}
+
+pub(super) fn response(response: &Response) -> Markup {
+    html! {
+        @if let Some(reassembled) = &response.answer {
+            (answer(reassembled))
+            details { summary { "Stream as received" } (payload(&response.body)) }
+        } @else {
+            (payload(&response.body))
+        }
+        (pairs("Response headers", &response.headers))
+    }
+}
+
+fn answer(answer: &Answer) -> Markup {
+    html! {
+        @if !answer.reasoning.is_empty() { details { summary { "Reasoning" } blockquote { (answer.reasoning) } } }
+        @if !answer.text.is_empty() { blockquote { (answer.text) } }
+        @for call in &answer.tool_calls { h3 { "Tool call " code { (call.name) } } (formatted(&call.arguments)) }
+        @if answer.cut { p.muted { "Cut: a part of the answer is left out." } }
+        dl.facts {
+            @if let Some(model) = &answer.model { (fact("Model", model)) }
+            (fact("Finish reason", answer.finish_reason.as_deref().unwrap_or("None: the stream broke off")))
+        }
+    }
+}
