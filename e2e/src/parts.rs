@@ -210,6 +210,16 @@ impl Parts {
         Ok(self.ensure_part(&node::hook_tools_recipe(), progress, node::build)?.join("node_modules"))
     }
 
+    /// Only Playwright and the tools that check the web page's script. Returns their `node_modules`.
+    pub fn ensure_browser_tools(&self, progress: &Progress) -> Result<PathBuf> {
+        Ok(self.ensure_part(&node::browser_tools_recipe(), progress, node::build)?.join("node_modules"))
+    }
+
+    /// Only Chromium. Without Debian's package manager, it is a prerequisite.
+    pub fn ensure_chromium(progress: &Progress) -> Result<()> {
+        if debian::is_available() { debian::ensure(debian::BROWSER, progress) } else { Ok(()) }
+    }
+
     /// The installed Node.js. It is a prerequisite, like Go, because Debian's is too old.
     pub fn node() -> Result<PathBuf> {
         node::program()

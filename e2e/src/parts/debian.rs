@@ -32,12 +32,17 @@ pub(super) const SHIPPING: &[&str] = &["prometheus", "lua5.1", "python3", "pytho
 pub(super) const NETWORK: &[&str] = &["iproute2", "iptables", "kmod", "ca-certificates"];
 /// Needed for Kubernetes nodes.
 pub(super) const NODES: &[&str] = &["containerd", "runc", "containernetworking-plugins", "conntrack"];
+/// Needed to test the web page.
+pub(super) const BROWSER: &[&str] = &["chromium", "fonts-inter", "fonts-liberation"];
 /// Needed to compile the Drools recipe.
 pub(super) const JDK: &[&str] = &["openjdk-17-jdk-headless", "maven"];
 /// Needed for Kafka and Pulsar brokers and their clients.
 pub(super) const KAFKA: &[&str] = &["openjdk-17-jre-headless", "maven", "python3", "python3-pip"];
 
 pub(super) fn ensure(packages: &[&'static str], progress: &Progress) -> Result<()> {
+    // Tests install packages in parallel, and a second apt-get would fail.
+    static APT: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+    let _apt = APT.lock();
     let missing = missing(packages)?;
     if missing.is_empty() {
         return Ok(());

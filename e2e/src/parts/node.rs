@@ -1,4 +1,4 @@
-//! npm packages: real Node applications, and what checks and tests the Node hook.
+//! npm packages: real Node applications, and what checks and tests the Node hook and the web page.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -44,6 +44,14 @@ pub(super) fn hook_tools_recipe() -> Recipe {
         ("package-lock.json", include_str!("../../../sidecar/hooks/node/package-lock.json")),
     ];
     Recipe { name: "node-hook-tools", version: "1", files, flags: Vec::new() }
+}
+
+pub(super) fn browser_tools_recipe() -> Recipe {
+    let files = vec![
+        ("package.json", include_str!("../../browser/package.json")),
+        ("package-lock.json", include_str!("../../browser/package-lock.json")),
+    ];
+    Recipe { name: "browser-tools", version: "1", files, flags: Vec::new() }
 }
 
 /// Installs the recipe's packages in the part's `node_modules`.

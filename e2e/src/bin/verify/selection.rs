@@ -47,6 +47,8 @@ const SLOW_LOCAL: &[&str] = &[
     // These install packages in every run.
     "applications::payments::the_script_installs",
     "applications::recipes::",
+    // These need Chromium and Playwright.
+    "applications::browser::",
     // The default tier runs the same application in `guarantees::deterministic`.
     "applications::pouchdb::the_copies_stay_identical",
     // The default tier runs the first 200.
