@@ -27,6 +27,8 @@ use serde_json::json;
 use session::Session;
 
 const CLIENTS: usize = 64;
+/// The positions in the deduplication window. An older command is not found by its ID.
+const WINDOW: u64 = 1_000_000;
 const REPETITIONS: usize = 5;
 /// Longer than the page keeps the agents' statuses.
 const PAUSE: Duration = Duration::from_millis(1100);
@@ -75,7 +77,8 @@ fn main() -> Result<()> {
         measured.push((name, number, write(&Client::new(session.url.as_str()), number)?));
         next = number + 1;
     }
-    let (agent, _) = session.settled()?.remove(0);
+    let (agent, replica) = session.settled()?.remove(0);
+    let last = replica["position"].as_u64().context("find the last position")?;
     let (output, status) = (session.output(), agent.status()?);
     let engine = status["engine"].as_str().context("find the engine")?;
     let base =
@@ -104,7 +107,11 @@ fn main() -> Result<()> {
         };
         let page = if number + 1 == commands { String::new() } else { format!("before={}", position + 1) };
         report("Open its page of the list", &|| open("commands", &page));
-        report("`decree explain ID`", &|| explain(&id(number)));
+        if last - position < WINDOW {
+            report("`decree explain ID`", &|| explain(&id(number)));
+        } else {
+            println!("| {name} | `decree explain ID` | Outside the deduplication window | |");
+        }
         report("`decree explain POSITION`", &|| explain(&position.to_string()));
         report("Open its timeline", &|| open("command", &format!("position={position}")));
     }
