@@ -18,15 +18,18 @@ mod overlay;
 pub(crate) mod pipe;
 pub(crate) mod reexport;
 mod seed;
+pub(crate) mod spool;
 mod statuses;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use error::Error;
 pub use export::request::{Point, Request};
 pub use format::packaging::Packaging;
+pub(crate) use format::revisions::RevisionTracker;
 pub use format::revisions::{ClassRevisions, RevisionRange};
 pub use format::summary::{SnapshotSummary, Summary};
+pub(crate) use format::verify::{copy_record, decompress};
 pub use format::verify::{inspect, verify};
 pub use offline::agents::{AgentDirs, export_from_agents};
 pub use offline::bucket::{BucketAccess, export_from_bucket, export_from_bucket_with};

@@ -36,6 +36,7 @@ mod message;
 mod records;
 #[cfg(test)]
 mod tests;
+mod transcript;
 
 pub(crate) use backtest::CallBudget;
 pub(crate) use command::{AttemptCalls, CommandCalls, Error, FailedCall, Recording};
@@ -45,6 +46,7 @@ use lookahead::PinnedRecords;
 pub(crate) use message::{MAX_RESPONSE_BYTES, RecordedResponse, RequestHash};
 pub(crate) use records::Responses;
 use records::{CommandRecords, Lookup};
+pub(crate) use transcript::Transcript;
 
 /// A shorter wait is not reported.
 const REPORT_AFTER: Duration = Duration::from_secs(3);

@@ -22,6 +22,7 @@
 //! | [`backend`] | The Kafka and Raft implementations of the log |
 //! | [`replica`] | The apply loop, delivery, journal and deduplication |
 //! | `backup` | The export file: writing, verifying and importing it |
+//! | `inspect` | A command's story and the list of commands |
 //! | [`telemetry`] | Metrics and tracing |
 //! | [`config`] | Flags, the sidecar configuration and credentials |
 //! | [`proposal`] | Proposals, quotas and read barriers |
@@ -50,6 +51,8 @@ mod crdt;
 mod events;
 mod handover;
 pub mod hook;
+#[doc(hidden)]
+pub mod inspect;
 pub mod log;
 pub mod mask;
 pub mod proposal;

@@ -23,7 +23,12 @@ struct ClassStatuses {
 impl RecordedStatuses {
     /// Adds the entry, if it is a history record or reports an aborted response.
     pub fn observe(&mut self, entry: &Entry) {
-        let Some(Note { class, content, .. }) = Note::of_any_class(&entry.body) else { return };
+        if let Some(note) = Note::of_any_class(&entry.body) {
+            self.add(note);
+        }
+    }
+
+    pub(crate) fn add(&mut self, Note { class, content, .. }: Note) {
         let class = self.0.entry(class).or_default();
         match content {
             Content::History(record) => class.add(&record),

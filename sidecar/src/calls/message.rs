@@ -77,13 +77,13 @@ impl RecordedResponse {
         matches!(self.status, 408 | 429 | 500..)
     }
 
-    pub(super) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         // Neither step can fail on bytes in memory.
         let plain = postcard::to_stdvec(self).unwrap_or_default();
         zstd::bulk::compress(&plain, COMPRESSION_LEVEL).unwrap_or_default().into()
     }
 
-    pub(super) fn decode(encoded: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(encoded: &[u8]) -> Option<Self> {
         let mut plain = Vec::new();
         zstd::Decoder::with_buffer(encoded).ok()?.take(MAX_DECODED_BYTES).read_to_end(&mut plain).ok()?;
         postcard::from_bytes(&plain).ok()

@@ -32,14 +32,16 @@ pub struct Query {
     pub id: Option<String>,
     /// 50 by default, and at most 1,000.
     pub limit: Option<usize>,
+    #[serde(default, rename = "oldestFirst")]
+    pub oldest_first: bool,
 }
 
-/// Commands, newest first.
+/// Commands, newest first unless the query says otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Page {
     pub commands: Vec<Row>,
-    /// The [`Query::before`] of the next page. `None` on the last one.
+    /// The [`Query::before`] of the next page, or its [`Query::from`] if the oldest come first. `None` on the last one.
     pub next: Option<Position>,
     /// The source has the entries from `earliest` to just before `head`.
     pub earliest: Position,

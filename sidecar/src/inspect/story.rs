@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use decree_wire::position::Position;
+use decree_wire::settings::DigestOf;
 use serde::{Deserialize, Serialize};
 
 /// One command, from its request to its effects.
@@ -103,6 +104,11 @@ pub struct ClassStory {
     pub calls: Vec<Call>,
     /// The agents' digests differed at this position, which is the first that they compared from the command on.
     pub disputed_at: Option<Position>,
+    /// What the agents' responses must agree on. `None` also if that is unknown.
+    pub digest: DigestOf,
+    /// Pointers to the fields that may differ.
+    pub ignored: Vec<String>,
+    pub ignores_field_order: bool,
 }
 
 /// `Display` gives a phrase such as "duplicate of position 7".

@@ -250,11 +250,15 @@ impl Note {
 
     /// The agent and the step, if the entry is a handover note for `class`. It parses no other note.
     pub(crate) fn handover(body: &Body, class: &str) -> Option<(String, HandoverNote)> {
-        let Body::Control(Control::Barrier(barrier)) = body else { return None };
-        match barrier.agent.contains("\"handover\":").then(|| Self::read(body, class))?? {
+        match Self::may_be_handover(body).then(|| Self::read(body, class))?? {
             Self { agent, content: Content::Handover(step), .. } => Some((agent, step)),
             _ => None,
         }
+    }
+
+    /// Rules out most other entries without parsing them.
+    pub(crate) fn may_be_handover(body: &Body) -> bool {
+        matches!(body, Body::Control(Control::Barrier(barrier)) if barrier.agent.contains("\"handover\":"))
     }
 
     /// The agent and its ballot, if the entry is one for `class`. It parses no other note.

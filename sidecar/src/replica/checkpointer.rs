@@ -42,26 +42,18 @@ pub(super) struct Current {
 impl Current {
     /// A core that continues from here.
     pub(super) fn core(&self, role: Role) -> Core {
-        let Self {
-            checkpoint: Checkpoint { last, log_time, chain, floor, .. },
-            settings,
-            totals,
-            schedules,
-            subscriptions,
-        } = self;
-        let (settings, totals, schedules) = (Arc::clone(settings), Arc::clone(totals), Arc::clone(schedules));
-        let decider = Decider::new(
-            role,
-            LogState {
-                log_time: *log_time,
-                floor: *floor,
-                settings,
-                totals,
-                schedules,
-                subscriptions: subscriptions.clone(),
-            },
-        );
-        Core::new(decider, *last, chain.clone())
+        Core::new(Decider::new(role, self.log_state()), self.checkpoint.last, self.checkpoint.chain.clone())
+    }
+
+    pub(super) fn log_state(&self) -> LogState {
+        LogState {
+            log_time: self.checkpoint.log_time,
+            floor: self.checkpoint.floor,
+            settings: Arc::clone(&self.settings),
+            totals: Arc::clone(&self.totals),
+            schedules: Arc::clone(&self.schedules),
+            subscriptions: self.subscriptions.clone(),
+        }
     }
 }
 

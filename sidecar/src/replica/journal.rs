@@ -201,6 +201,11 @@ impl Journal {
         Ok(self.window.get(position)?.is_some())
     }
 
+    /// The status of the response at `position`, if the window has it.
+    pub(super) fn status(&self, position: Position) -> Result<Option<u16>, Error> {
+        Ok(self.window.get(position)?.and_then(|row| row.response).map(|response| response.status()))
+    }
+
     fn add_to_window(&self, rows: &[WindowRow]) -> Result<(), Error> {
         self.window.write(rows)?;
         let mut identities = self.identities.lock();

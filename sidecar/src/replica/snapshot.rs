@@ -67,7 +67,7 @@ impl Values {
     }
 
     /// The state from which an agent of `class` decides the entries after the snapshot.
-    pub(super) fn log_state(&self, class: &str) -> LogState {
+    pub(crate) fn log_state(&self, class: &str) -> LogState {
         let settings = ActiveSettings::new(self.settings.clone(), class);
         LogState {
             log_time: self.log_time,

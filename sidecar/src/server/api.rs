@@ -16,7 +16,7 @@ mod commands;
 mod crdts;
 mod decisions;
 mod drain;
-mod event;
+mod inspect;
 mod snapshots;
 mod state;
 mod upstreams;
@@ -45,6 +45,9 @@ fn routes() -> Router<ApiState> {
         .route("/v1/commands", post(commands::propose))
         .route("/v1/commands/{*id}", get(commands::get_command))
         .route("/v1/decisions", get(decisions::stream))
+.route("/v1/inspect/commands", get(inspect::commands))
+.route("/v1/inspect/story", get(inspect::story))
+.route("/v1/inspect/responses/{position}", get(inspect::response))
         .route("/v1/barrier", post(barrier::wait))
         .route("/v1/snapshots", post(snapshots::request))
         .route("/v1/export", post(backup::export))
@@ -69,7 +72,7 @@ fn routes() -> Router<ApiState> {
             Problem::not_found(
                 "available endpoints: /v1/commands, /v1/commands/{id}, /v1/decisions, /v1/barrier, \
                  /v1/counters/{name}, /v1/sets/{name}, /v1/upstreams/{name}, /v1/snapshots, /v1/export, /v1/import, \
-                 /v1/status",
+                 /v1/inspect/commands, /v1/inspect/story, /v1/inspect/responses/{position}, /v1/status",
             )
         })
 }

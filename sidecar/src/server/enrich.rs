@@ -16,7 +16,6 @@ use crate::server::problem::Problem;
 use crate::util::ambient;
 
 mod call;
-mod decompress;
 mod splice;
 
 use call::Caller;

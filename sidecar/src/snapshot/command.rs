@@ -96,7 +96,7 @@ impl StoredCommand {
     }
 
     /// Encodes the command. Its own ID, source and head are left out, because deliveries do not use them.
-    pub(super) fn encode(self) -> io::Result<Vec<u8>> {
+    pub(crate) fn encode(self) -> io::Result<Vec<u8>> {
         let Self {
             position,
             log_time,
@@ -147,6 +147,11 @@ impl StoredCommand {
             response => postcard::to_stdvec(&(layout, trailer, calls, RESPONSE_FORMAT, response)),
         };
         encoded.map_err(io::Error::other)
+    }
+
+    /// Decodes only the position.
+    pub(crate) fn position_of(record: &[u8]) -> io::Result<Position> {
+        postcard::from_bytes(record).map(Position).map_err(io::Error::other)
     }
 
     pub(crate) fn decode(record: &[u8]) -> io::Result<Self> {

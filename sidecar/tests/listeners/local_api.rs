@@ -6,6 +6,7 @@ use super::agent::{Running, apply, start, start_listeners};
 use super::http::{TestResponse, send, stream};
 use super::wait::{eventually, until};
 use decree_sidecar::app::scripted::ScriptedResponse;
+use decree_sidecar::inspect::{Fate, FoundIn, Page, Query, Story};
 use decree_sidecar::log::Log;
 use decree_sidecar::log::memory::MemoryLog;
 use serde_json::Value;
@@ -51,6 +52,44 @@ async fn a_repeated_id_is_deduplicated_and_a_reused_one_is_rejected() {
 
     let two = propose(&agent, &[("ce-id", "k"), ("idempotency-key", "l")], "x").await;
     assert_eq!((two.status.as_u16(), two.problem().as_str()), (400, "bad-request"));
+}
+
+#[tokio::test]
+async fn commands_are_listed_and_explained_after_their_responses_and_entries_are_gone() {
+    let agent = start(apply(), 1).await; // retains three outcomes
+    agent.app.then([ScriptedResponse::Answer(402, "refused")]);
+    for id in ["old", "b", "c", "d", "e"] {
+        propose(&agent, &[("ce-id", id)], id).await;
+    }
+    let get = async |target: &str| send("GET", &format!("{}{target}", agent.api), &[], "").await;
+    let story: Story = serde_json::from_value(get("/v1/inspect/story?id=old").await.json()).unwrap();
+    assert_eq!((&story.classes[0].fate, story.classes[0].status), (&Fate::Applied, Some(402)));
+    assert_eq!(story.request.unwrap().body.text, "old");
+    assert_eq!(get("/v1/inspect/responses/1").await.json(), Value::Null);
+
+    let query = Query { status: Some("2xx".into()), limit: Some(3), ..Query::default() };
+    let page: Page = serde_json::from_value(get(&query.target()).await.json()).unwrap();
+    assert_eq!(page.commands.iter().map(|row| row.id.as_str()).collect::<String>(), "edc");
+    let newest = page.commands[0].position;
+    assert_eq!(get(&format!("/v1/inspect/responses/{newest}")).await.json()["body"]["text"], "e");
+    assert_eq!(get(&Query { before: page.next, ..query }.target()).await.json()["commands"][0]["id"], "b");
+
+    for (target, status) in [
+        ("story", 400),
+        ("story?position=x", 400),
+        ("commands?status=9", 400),
+        ("responses/x", 400),
+        ("story?id=none", 404),
+        ("story?position=999", 404),
+    ] {
+        assert_eq!(get(&format!("/v1/inspect/{target}")).await.status.as_u16(), status, "{target}");
+    }
+
+    agent.log.trim(newest).await.unwrap();
+    let story: Story = serde_json::from_value(get("/v1/inspect/story?id=old").await.json()).unwrap();
+    assert_eq!((story.found_in, story.request, story.classes[0].status), (FoundIn::Trimmed, None, Some(402)));
+    let page: Page = serde_json::from_value(get("/v1/inspect/commands").await.json()).unwrap();
+    assert_eq!((page.commands.len(), page.commands[0].outcomes[0].status), (1, Some(200)));
 }
 
 #[tokio::test]

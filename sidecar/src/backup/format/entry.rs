@@ -86,6 +86,11 @@ pub(crate) fn encode(
     postcard::to_stdvec(&Layout { position, log_time, mark, body }).map_err(Error::malformed)
 }
 
+/// Decodes only the position.
+pub(crate) fn position(bytes: &[u8]) -> Result<Position, Error> {
+    postcard::from_bytes(bytes).map_err(Error::malformed)
+}
+
 pub(crate) fn decode(bytes: Bytes) -> Result<StoredEntry, Error> {
     let Layout { position, log_time, mark, body } =
         postcard::from_bytes(&bytes).map_err(|_| Error::malformed("an entry cannot be decoded"))?;

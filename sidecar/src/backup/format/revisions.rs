@@ -31,6 +31,16 @@ pub struct ClassRevisions {
     pub crossed_handover: Option<Position>,
 }
 
+impl ClassRevisions {
+    /// The revision that applied `position`, if that is known.
+    pub(crate) fn at(&self, position: Position) -> Option<String> {
+        self.applied
+            .iter()
+            .find(|own| (own.first..=own.last).contains(&position))
+            .map(|own| own.revision.clone())
+    }
+}
+
 /// Consecutive positions that one revision applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -64,8 +74,13 @@ struct Timeline {
 
 impl RevisionTracker {
     pub(crate) fn at_start(header: &Header) -> Self {
-        let classes = header.snapshots().iter().map(|own| (own.id.class.clone(), Timeline::after(own)));
         let gaps = header.history().map(|history| history.origin.gaps.clone()).unwrap_or_default();
+        Self::new(header.snapshots(), gaps)
+    }
+
+    /// A class without one of the `snapshots` must be followed from its first settings.
+    pub(crate) fn new(snapshots: &[Manifest], gaps: Vec<Range<Position>>) -> Self {
+        let classes = snapshots.iter().map(|own| (own.id.class.clone(), Timeline::after(own)));
         Self { classes: classes.collect(), gaps }
     }
 

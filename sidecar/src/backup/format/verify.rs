@@ -145,7 +145,7 @@ impl<R: Read, F: FnMut(&Frame) -> Result<(), Error>> Read for Sections<R, F> {
     }
 }
 
-fn decompress(from: impl Read) -> io::Result<impl BufRead> {
+pub(crate) fn decompress(from: impl Read) -> io::Result<impl BufRead> {
     let mut decoder = zstd::Decoder::new(from)?;
     decoder.window_log_max(MAX_WINDOW_LOG)?;
     Ok(BufReader::with_capacity(64 << 10, decoder))
@@ -156,7 +156,7 @@ fn too_large() -> io::Error {
 }
 
 /// Copies the next record to `to`. Returns `false` at the end.
-fn copy_record(from: &mut impl BufRead, to: &mut impl io::Write) -> io::Result<bool> {
+pub(crate) fn copy_record(from: &mut impl BufRead, to: &mut impl io::Write) -> io::Result<bool> {
     if from.fill_buf()?.is_empty() {
         return Ok(false);
     }

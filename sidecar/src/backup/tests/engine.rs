@@ -35,24 +35,24 @@ use crate::snapshot::store::fetch_or_mark;
 pub(super) const BEFORE_STORED: i64 = 1 << 45;
 
 /// An engine with one class, whose agents the test plays.
-pub(super) struct Engine {
+pub(crate) struct Engine {
     pub(super) class: &'static str,
-    pub(super) settings: Settings,
-    pub(super) log: Arc<dyn Log>,
-    pub(super) snapshots: Snapshots,
+    pub(crate) settings: Settings,
+    pub(crate) log: Arc<dyn Log>,
+    pub(crate) snapshots: Snapshots,
     revisions: Revisions,
     area: StagingArea,
     _folder: TempDir,
 }
 
 impl Engine {
-    pub(super) async fn new(class: &'static str) -> Self {
+    pub(crate) async fn new(class: &'static str) -> Self {
         let mut engine = Self::with_empty_log(class);
         engine.set_handover(true).await;
         engine
     }
 
-    pub(super) fn with_empty_log(class: &'static str) -> Self {
+    pub(crate) fn with_empty_log(class: &'static str) -> Self {
         let (name, level) = (json!({"namespace": "n", "name": class}), decree_wire::PROTOCOL_LEVEL);
         let settings =
             json!({"engine": name, "cluster": "c", "level": level, "dedup": Dedup::default(), "classes": {}});
@@ -105,7 +105,7 @@ impl Engine {
     }
 
     /// Stores a snapshot of `v1`, by an agent that has read ahead to the log's end.
-    pub(super) async fn snapshot(&self, position: Position) -> String {
+    pub(crate) async fn snapshot(&self, position: Position) -> String {
         let (store, staging) = (self.snapshots.store().unwrap(), self.area.create().unwrap());
         let log = self.log.incarnation().await.unwrap();
         let id = SnapshotId { class: self.class.into(), log: log.clone(), position };
@@ -144,7 +144,7 @@ impl Engine {
         manifest.name()
     }
 
-    pub(super) async fn export(&self, since: Option<Point>, until: Option<Point>) -> Result<Vec<u8>, Error> {
+    pub(crate) async fn export(&self, since: Option<Point>, until: Option<Point>) -> Result<Vec<u8>, Error> {
         let source = Source {
             engine: self.settings.engine.clone(),
             log: Arc::clone(&self.log),
@@ -158,7 +158,7 @@ impl Engine {
         blocking(move || export.write(&mut file).map(|()| file)).await
     }
 
-    pub(super) async fn import(&mut self, file: &[u8], accepted: Option<u64>) -> Result<(), Error> {
+    pub(crate) async fn import(&mut self, file: &[u8], accepted: Option<u64>) -> Result<(), Error> {
         let import = Import::new(Target {
             engine: self.settings.engine.clone(),
             agent: "pod".into(),

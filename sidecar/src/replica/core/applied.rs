@@ -6,8 +6,6 @@ use decree_wire::comparison::ResponseFingerprint;
 use decree_wire::position::Position;
 
 use super::decision::Decided;
-use super::idempotent::idempotent;
-use super::step::Action;
 use crate::app::{Delivery, Outcome};
 use crate::log::note::Note;
 use crate::replica::schema::{ApplyResult, Chain};
@@ -41,7 +39,7 @@ impl Applied {
         let (mut response, mut is_redelivery) = (None, false);
         if let (Some(ApplyResult::Applied(outcome)), Some(command)) = (&delivery, entry.command()) {
             let coverage = class.treatment(command).digest;
-            if idempotent(command, class) {
+            if entry.is_idempotent() {
                 chain.skip_response(position, coverage);
                 is_redelivery = is_retry;
             } else {
@@ -54,12 +52,7 @@ impl Applied {
             chain = Chain::default();
         }
         chain.mark_stride(previous, position);
-        let result = match &entry.action {
-            Action::Duplicate(of) => Some(ApplyResult::Duplicate(*of)),
-            Action::Reused(of) => Some(ApplyResult::Reused(*of)),
-            Action::Void(why) => Some(ApplyResult::Void(why.clone())),
-            _ => delivery,
-        };
+        let result = entry.undelivered_result().or(delivery);
         Self {
             note: Note::read(entry.body(), &entry.role.class),
             entry,

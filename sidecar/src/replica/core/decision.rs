@@ -15,6 +15,7 @@ use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::settings::{ClassSettings, EngineSettings, NORMALIZED_CALLS_LEVEL, Settings};
 use decree_wire::{ancestor, record, validity};
 
+use super::idempotent::idempotent;
 use super::identity::IdentityKey;
 use super::schedules::{ActiveSchedules, Fired};
 use super::step::{self, Action, Context};
@@ -23,7 +24,7 @@ use crate::app::Delivery;
 use crate::calls::Recording;
 use crate::events::subscriptions::ledger::Ledger;
 use crate::log::{EntryFingerprint, StoredEntry};
-use crate::replica::schema::LastEntry;
+use crate::replica::schema::{ApplyResult, LastEntry};
 use crate::snapshot::manifest::Lineage;
 
 /// What decisions need to know about the agent and its log.
@@ -170,6 +171,21 @@ impl Decided {
     /// Whether the application receives the entry, unless it is skipped.
     pub(super) fn is_delivered(&self) -> bool {
         self.action == Action::Deliver
+    }
+
+    /// The result of a command that is refused without a delivery.
+    pub(crate) fn undelivered_result(&self) -> Option<ApplyResult> {
+        match &self.action {
+            Action::Duplicate(of) => Some(ApplyResult::Duplicate(*of)),
+            Action::Reused(of) => Some(ApplyResult::Reused(*of)),
+            Action::Void(why) => Some(ApplyResult::Void(why.clone())),
+            _ => None,
+        }
+    }
+
+    /// Whether its command may be delivered twice.
+    pub(crate) fn is_idempotent(&self) -> bool {
+        self.command().is_some_and(|command| idempotent(command, &self.settings.class))
     }
 
     /// What the application receives, if anything.

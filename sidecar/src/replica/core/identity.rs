@@ -24,7 +24,7 @@ impl IdentityKey {
     }
 
     /// The key of a scheduled command. No record has an empty source, so no client's command can have this key.
-    pub(super) fn of_scheduled(identity: &Identity) -> Self {
+    pub(crate) fn of_scheduled(identity: &Identity) -> Self {
         Self::of(&Identity { source: String::new(), id: identity.id.clone() })
     }
 }

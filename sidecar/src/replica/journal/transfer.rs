@@ -7,6 +7,7 @@
 
 use std::ops::RangeInclusive;
 
+use decree_wire::command::Fingerprint;
 use decree_wire::comparison::ResponseFingerprint;
 use decree_wire::position::Position;
 use tokio::sync::watch;
@@ -17,6 +18,7 @@ use super::{
     ATTEMPTS, Error, Journal, RESTORING, SCHEDULES, SETTINGS, SUBSCRIPTIONS, TOTALS, put, put_checkpoint,
 };
 use crate::app::instance::InstanceId;
+use crate::replica::core::identity::IdentityKey;
 use crate::replica::schema::{ApplyResult, Attempts, Checkpoint, DeliveryFlags};
 use crate::replica::snapshot::Values;
 use crate::snapshot::capture::RecordVisitor;
@@ -187,4 +189,11 @@ impl Journal {
 fn split_position(record: &[u8]) -> Result<(Position, &[u8]), Error> {
     let (position, rest) = record.split_first_chunk().ok_or_else(|| Error::corrupt("a position"))?;
     Ok((Position(u64::from_be_bytes(*position)), rest))
+}
+
+/// Decodes a record of a snapshot's deduplication window.
+pub(crate) fn decode_window_record(record: &[u8]) -> Result<(Position, IdentityKey, Fingerprint), Error> {
+    let (position, row) = split_position(record)?;
+    let row = WindowRow::decode(position, row).ok_or_else(|| Error::corrupt("an identity"))?;
+    Ok((position, row.key, row.fingerprint))
 }

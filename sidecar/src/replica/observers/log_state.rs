@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use crate::log::note::{Content, Note};
 use crate::replica::core::applied::Applied;
 use crate::replica::journal::Error;
+use crate::replica::log_index::{LogIndex, Sample};
 use crate::replica::observer::{Observer, Reset};
 use crate::replica::publisher::Writer;
 use crate::replica::status::LogFacts;
@@ -17,6 +18,7 @@ pub(super) struct LogStatePublisher(pub(super) Writer<LogFacts>);
 impl Observer for LogStatePublisher {
     fn applied(&mut self, Applied { entry, note, .. }: &Applied, _is_live: bool) -> Result<(), Error> {
         let mut facts = self.0.lock();
+        facts.index.lock().observe(entry);
         entry.totals.iter().for_each(|totals| facts.totals = Arc::clone(totals));
         entry.schedules.iter().for_each(|schedules| _ = facts.schedules.send_replace(Arc::clone(schedules)));
         entry.new_settings.iter().for_each(|settings| facts.set_settings(settings));
@@ -29,6 +31,8 @@ impl Observer for LogStatePublisher {
 
     fn reset(&mut self, reset: Reset<'_>) {
         let (mut facts, current) = (self.0.lock(), reset.current());
+        let start = current.map(|current| Sample::new(current.checkpoint.next(), current.log_state()));
+        *facts.index.lock() = start.map(LogIndex::starting_at).unwrap_or_default();
         facts.totals = current.map(|current| Arc::clone(&current.totals)).unwrap_or_default();
         facts
             .schedules

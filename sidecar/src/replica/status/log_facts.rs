@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::replica::core::decision::ActiveSettings;
 use crate::replica::core::schedules::ActiveSchedules;
 use crate::replica::core::totals::AppliedTotals;
+use crate::replica::log_index::LogIndex;
 
 #[derive(Debug, Default)]
 pub(crate) struct LogFacts {
@@ -18,6 +20,8 @@ pub(crate) struct LogFacts {
     pub(crate) schedules: watch::Sender<Arc<ActiveSchedules>>,
     /// When the replica last passed the note of a lagging agent of its class.
     pub(crate) lag_note_passed: Option<Instant>,
+    /// It has its own lock, so that a search does not hold up the status.
+    pub(crate) index: Arc<Mutex<LogIndex>>,
 }
 
 impl LogFacts {

@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tokio::time::timeout;
 
-use super::event;
 use super::state::ApiState;
 use crate::agent::Engine;
 use crate::agent::shutdown;
+use crate::inspect::json;
 use crate::proposal::{self, CommandState, MAX_PAYLOAD, Proxied};
 use crate::replica::Resolution;
 use crate::server::enrich::Enricher;
@@ -106,7 +106,7 @@ async fn look_up(engine: &Engine, id: String, source: Option<String>) -> Result<
             id,
             state: if known.skipped { "skipped" } else { "applied" },
             position: Some(known.position),
-            outcome: known.outcome.as_ref().map(event::outcome),
+            outcome: known.outcome.as_ref().map(json::outcome),
         },
     })
 }

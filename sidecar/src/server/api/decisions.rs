@@ -19,10 +19,10 @@ use serde::Deserialize;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
-use super::event::line;
 use super::state::ApiState;
 use crate::agent::shutdown::Phase;
 use crate::agent::{Agent, Engine};
+use crate::inspect::line;
 use crate::log::{self, Log, Reader, StoredEntry};
 use crate::server::problem::Problem;
 

@@ -10,10 +10,10 @@ use http::{HeaderValue, Method, Request, StatusCode, header};
 use opentelemetry::trace::SpanKind;
 use serde_json::value::RawValue;
 
-use super::decompress::decompress;
 use crate::agent::Agent;
 use crate::server::body::{BodyBudget, BodyLimit, BufferedRequest};
 use crate::upstream;
+use crate::util::decompress::decompress;
 
 /// Why a call produced no value. Each message continues the phrase "upstream NAME".
 #[derive(Debug, thiserror::Error)]

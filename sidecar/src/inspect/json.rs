@@ -2,9 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use decree_wire::attributes::{
-    CONTENT_TYPE, TYPE_COMMAND, TYPE_CONTROL_PREFIX, TYPE_HTTP, TYPE_SUBSCRIPTION, header, name,
-};
+use decree_wire::attributes::{CONTENT_TYPE, TYPE_CONTROL_PREFIX, TYPE_SUBSCRIPTION, name};
 use decree_wire::command::Command;
 use decree_wire::control::Control;
 use decree_wire::delivery::format_time;
@@ -12,9 +10,9 @@ use decree_wire::entry::{Body, Entry};
 use decree_wire::position::{EngineName, Incarnation};
 use serde_json::{Map, Value, json};
 
+use super::shown;
 use crate::app::Outcome;
 use crate::events::subscriptions::record::{Record, Step};
-use crate::mask;
 
 /// Largest payload included in a stream. For larger ones only the size is reported, because JSON escaping
 /// takes up to six times the memory, per stream. No sidecar proposes this much. If a topic allows larger
@@ -23,7 +21,7 @@ const MAX_INLINE_BYTES: usize = 1 << 20;
 
 /// Encodes a log entry as one line of JSON.
 #[must_use]
-pub(super) fn line(entry: &Entry, engine: &EngineName, incarnation: &Incarnation) -> String {
+pub fn line(entry: &Entry, engine: &EngineName, incarnation: &Incarnation) -> String {
     let mut out = Map::new();
     out.insert("position".into(), json!(entry.position));
     out.insert("time".into(), json!(format_time(entry.log_time)));
@@ -73,8 +71,7 @@ fn with_record(mut out: Map<String, Value>, Record { subscription, step, .. }: &
 }
 
 fn describe(out: &mut Map<String, Value>, command: &Command) {
-    let default_type = if command.request.is_some() { TYPE_HTTP } else { TYPE_COMMAND };
-    out.insert("type".into(), json!(command.kind.as_deref().unwrap_or(default_type)));
+    out.insert("type".into(), json!(shown::kind(command)));
     for (name, value) in [
         ("contenttype", &command.content_type),
         ("clienttime", &command.time),
@@ -130,21 +127,14 @@ fn is_json(content_type: Option<&str>) -> bool {
 
 /// Encodes the application's response.
 #[must_use]
-pub(super) fn outcome(outcome: &Outcome) -> Map<String, Value> {
+pub(crate) fn outcome(outcome: &Outcome) -> Map<String, Value> {
     let mut out = Map::new();
     out.insert("status".into(), json!(outcome.status));
     let content_type = outcome.headers.iter().find(|(name, _)| name == "content-type");
     if let Some(content_type) = content_type.and_then(|(_, value)| std::str::from_utf8(value).ok()) {
         out.insert("contenttype".into(), json!(content_type));
     }
-    let is_shown = |name: &str| {
-        [header::STREAM_STOPPED, header::ABORTED].contains(&name) || !name.starts_with(header::RESERVED)
-    };
-    let headers = outcome.headers.iter().filter(|(name, _)| is_shown(name));
-    out.insert(
-        "headers".into(),
-        headers.map(|(name, value)| json!([name, mask::header_value(name, value)])).collect(),
-    );
+    out.insert("headers".into(), json!(shown::response_headers(&outcome.headers)));
     match std::str::from_utf8(&outcome.body) {
         Ok(text) => out.insert("data".into(), json!(text)),
         Err(_) => out.insert("data_base64".into(), json!(STANDARD.encode(&outcome.body))),

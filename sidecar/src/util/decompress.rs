@@ -12,7 +12,7 @@ const MAX_ZSTD_WINDOW_LOG: u32 = 23;
 const MAX_CODINGS: usize = 2;
 
 /// Returns `None` if `body` is not compressed. Stops at one byte more than `limit`.
-pub(super) fn decompress(headers: &HeaderMap, body: &[u8], limit: usize) -> io::Result<Option<Vec<u8>>> {
+pub(crate) fn decompress(headers: &HeaderMap, body: &[u8], limit: usize) -> io::Result<Option<Vec<u8>>> {
     let values = headers.get_all(header::CONTENT_ENCODING).iter().filter_map(|value| value.to_str().ok());
     let codings: Vec<_> = values
         .flat_map(|value| value.split(','))

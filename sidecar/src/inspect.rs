@@ -1,0 +1,40 @@
+//! Explains and lists the commands of a running engine or an export. For `decree`; not a stable API.
+//!
+//! ```text
+//!   live ───┐                    ┌─ decide ─┬─ explain, with outcomes, calls and events ─▶ Story
+//!           ├─▶ Source ─▶ scan ──┘          └─ list, with outcomes ─────────────────────▶ Page
+//!   export ─┘
+//! ```
+//!
+//! A scan starts at the nearest sample of the log's state, decides the entries as a replica does, and reads on until
+//! the notes about them have appeared. It blocks, so it runs on its own thread.
+
+mod answer;
+mod decide;
+mod enrichment;
+mod events;
+mod explain;
+mod export;
+pub(crate) mod json;
+mod list;
+pub(crate) mod live;
+mod outcomes;
+mod query;
+mod scan;
+mod shown;
+mod source;
+mod story;
+#[cfg(test)]
+mod tests;
+mod trimmed;
+
+pub(crate) use explain::explain;
+pub use export::ExportFile;
+pub use json::line;
+pub(crate) use list::list;
+pub use query::{Error, Lookup, Page, Query, Row, RowOutcome};
+pub(crate) use scan::Scan;
+pub use story::{
+    AddedValue, Answer, Call, Cause, ClassStory, Delivery, Event, Fate, FoundIn, Payload, Request, Response,
+    Story, ToolCall,
+};

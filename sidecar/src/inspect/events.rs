@@ -1,0 +1,131 @@
+//! Follows one command's events through the subscriptions' ledger. No I/O.
+
+use std::collections::BTreeSet;
+
+use decree_wire::attributes::{CONTENT_TYPE, name};
+use decree_wire::entry::Entry;
+use decree_wire::position::Position;
+
+use super::shown::MAX_ITEMS;
+use super::story::{Delivery, Event, Payload, Story};
+use crate::events::subscriptions::ledger::{ActiveSubscription, Ledger};
+use crate::events::subscriptions::record::{Append, Cursor, Record, Step};
+
+pub(super) struct EventTracker {
+    cause: Position,
+    pub(super) ledger: Ledger,
+    /// The subscriptions that may still append events of the command.
+    pub(super) open: BTreeSet<String>,
+    /// Each event with its number in its subscription, counted from 1.
+    events: Vec<(u64, Event)>,
+    omitted: usize,
+}
+
+impl EventTracker {
+    /// `ledger` is the one just after the command.
+    pub(super) fn new(cause: Position, ledger: Ledger) -> Self {
+        let open = ledger.iter().map(|(name, _)| name.clone()).collect();
+        Self { cause, ledger, open, events: Vec::new(), omitted: 0 }
+    }
+
+    fn pending(&self) -> impl Iterator<Item = &(u64, Event)> {
+        self.events.iter().filter(|(_, event)| event.delivery == Delivery::Pending)
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.open.is_empty() && self.pending().next().is_none()
+    }
+
+    /// Whether nothing has happened to the command's events by the time of a `later` ledger.
+    pub(super) fn is_unchanged_in(&self, later: &Ledger) -> bool {
+        let cause = self.cause;
+        self.open
+            .iter()
+            .all(|name| active(later, name, cause).is_some_and(|own| own.cursor <= Cursor::at(cause)))
+            && self.pending().all(|(number, event)| {
+                active(later, &event.subscription, cause).is_some_and(|own| own.sent < *number)
+            })
+    }
+
+    pub(super) fn observe(&mut self, entry: &Entry) {
+        if self.ledger.observe(entry).is_none() {
+            return;
+        }
+        let mut refusal = None;
+        match Record::read(&entry.body) {
+            Some(Record { subscription, step: Step::Append(append), .. }) => {
+                self.add(&subscription, append, entry)
+            }
+            Some(Record { step: Step::Sent(sent), .. }) => {
+                refusal = sent.refusal.map(|(_, status)| (sent.count, status))
+            }
+            None => {}
+        }
+        let (ledger, cause) = (&self.ledger, self.cause);
+        self.open.retain(|name| active(ledger, name, cause).is_some_and(|own| own.cursor.cause <= cause));
+        for (number, event) in self.events.iter_mut().filter(|(_, event)| event.delivery == Delivery::Pending)
+        {
+            event.delivery = match (active(ledger, &event.subscription, cause), refusal) {
+                (None, _) => Delivery::Dropped,
+                (Some(own), _) if own.sent < *number => Delivery::Pending,
+                (_, Some((refused, status))) if refused == *number => Delivery::Refused { status },
+                _ => Delivery::Sent { time: entry.log_time },
+            };
+        }
+    }
+
+    /// Adds the command's events from a record that the ledger has just accepted.
+    fn add(&mut self, subscription: &str, append: Append, entry: &Entry) {
+        let Some(own) = self.ledger.get(subscription) else { return };
+        let delivery = match (own.class.clone(), own.last_refusal) {
+            (None, _) => Delivery::Pending,
+            (_, Some(refusal)) if own.last_command != Some(entry.position) => {
+                Delivery::Refused { status: refusal.status }
+            }
+            (Some(class), _) => Delivery::Command { class },
+        };
+        for (number, event) in
+            (append.sequence + 1..).zip(append.events).filter(|(_, event)| event.at.cause == self.cause)
+        {
+            if self.events.len() == MAX_ITEMS {
+                self.omitted += 1;
+                continue;
+            }
+            let [id, kind] = [name::ID, name::TYPE]
+                .map(|name| event.content.attribute(name).unwrap_or_default().to_owned());
+            let shown = Event {
+                subscription: subscription.to_owned(),
+                class: own.source.clone(),
+                id,
+                kind,
+                position: entry.position,
+                time: entry.log_time,
+                body: Payload::new(event.content.plain_header(CONTENT_TYPE), &event.content.data),
+                delivery: delivery.clone(),
+            };
+            self.events.push((number, shown));
+        }
+    }
+
+    /// `cut` is where the scan ended, if that was before the log's end.
+    pub(super) fn finish(self, story: &mut Story, cut: Option<Position>) {
+        match cut.filter(|_| !self.is_complete()) {
+            Some(cut) => story.note_incomplete(format!("The search for events and their delivery stopped at position {cut}.")),
+            None => story.notes.extend(self.open.iter().map(|name| {
+                format!("Subscription {name} has not recorded its progress past this command, so events may follow.")
+            })),
+        }
+        if self.omitted > 0 {
+            story.note_incomplete(format!("{} more events are left out.", self.omitted));
+        }
+        story.events.extend(self.events.into_iter().map(|(_, event)| match event.delivery {
+            Delivery::Pending if cut.is_some() => Event { delivery: Delivery::Unknown, ..event },
+            _ => event,
+        }));
+    }
+}
+
+/// The subscription, unless it was removed or created again after the command at `cause`.
+fn active<'a>(ledger: &'a Ledger, name: &str, cause: Position) -> Option<&'a ActiveSubscription> {
+    ledger.get(name).filter(|own| own.since < cause)
+}

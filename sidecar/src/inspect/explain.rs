@@ -1,0 +1,295 @@
+//! Finds a command, and assembles its story from its entry and the entries that follow it.
+
+use std::collections::BTreeMap;
+
+use decree_wire::command::{Identity, engine_source};
+use decree_wire::entry::{Body, Entry};
+use decree_wire::position::Position;
+use decree_wire::schedule::Trigger;
+use decree_wire::settings::DigestOf;
+use decree_wire::shown::truncate;
+
+use super::decide::{Deciders, Decision};
+use super::events::EventTracker;
+use super::list::list;
+use super::outcomes::Outcomes;
+use super::query::{Error, Lookup, Query, RowOutcome};
+use super::scan::{NoState, Scan};
+use super::story::{Call, Cause, ClassStory, Fate, Story};
+use super::{shown, trimmed};
+use crate::calls::Transcript;
+use crate::events::subscriptions::ledger::Ledger;
+use crate::events::subscriptions::record::{Record, Step};
+use crate::replica::log_index::weight;
+use crate::replica::{Decided, IdentityKey};
+
+/// The weight that is read after everything was found. Corrections and differing digests closely follow a record.
+const SETTLE_WEIGHT: u64 = 2048;
+const UNKNOWN_MODES: &str =
+    "The source does not say which classes take only HTTP requests. For those, this command was void.";
+
+pub(crate) fn explain(scan: &Scan<'_>, lookup: &Lookup) -> Result<Story, Error> {
+    let position = match (lookup.position, &lookup.id) {
+        (Some(position), _) => position,
+        (None, Some(id)) => locate(scan, id, lookup.source.as_deref())?,
+        (None, None) => return Err(Error::Invalid("name the command with position or id".into())),
+    };
+    let mut story = Story { position, imported: scan.facts.is_imported(position), ..Story::default() };
+    match position < scan.facts.positions.start {
+        true => trimmed::explain(scan, &mut story)?,
+        false => explain_entry(scan, &mut story)?,
+    }
+    if story.classes.iter().any(|own| !own.calls.is_empty()) {
+        story.notes.push("Only a hash of each call's request is recorded.".into());
+    }
+    Ok(story)
+}
+
+/// Tries the deduplication window, then the newest entries, then the snapshots.
+fn locate(scan: &Scan<'_>, id: &str, source: Option<&str>) -> Result<Position, Error> {
+    let own_source = engine_source(&scan.facts.origin.engine);
+    let identity = Identity { source: source.unwrap_or(&own_source).to_owned(), id: id.to_owned() };
+    let may_be_scheduled = id.contains('@')
+        && source.is_none_or(|source| source.strip_suffix("/schedules") == Some(own_source.as_str()));
+    let scheduled = may_be_scheduled.then(|| IdentityKey::of_scheduled(&identity));
+    for key in std::iter::once(IdentityKey::of(&identity)).chain(scheduled) {
+        if let Some((position, _)) = scan.source.find(&key, scan.facts.positions.end)? {
+            return Ok(position);
+        }
+    }
+    if let Some(position) = scan.source.find_other(id).filter(|_| source.is_none()) {
+        return Ok(position);
+    }
+    let has_source = |own: &str| source.is_none_or(|source| source == own);
+    let page = list(
+        scan,
+        &Query { id: Some(identity.id), limit: source.is_none().then_some(1), ..Query::default() },
+    )?;
+    if let Some(row) = page.commands.iter().find(|row| has_source(&row.source)) {
+        return Ok(row.position);
+    }
+    trimmed::locate(scan, |own| own.id == id && has_source(&own.source)).ok_or_else(|| {
+        Error::NotFound(format!(
+            "no command with the ID {:?} is in the deduplication window, or in the log from position {} on; for an \
+             older one, give its position or list the commands by time",
+            truncate(id),
+            page.next.unwrap_or(page.earliest)
+        ))
+    })
+}
+
+fn explain_entry(scan: &Scan<'_>, story: &mut Story) -> Result<(), Error> {
+    let (position, head) = (story.position, scan.facts.positions.end);
+    if position >= head {
+        return Err(Error::NotFound(format!("position {position} is past the end of the log ({head})")));
+    }
+    let sample = scan.state_near(position)?;
+    if let Err(why) = &sample {
+        story.incomplete = *why == NoState::TooFar;
+        story.notes.push(why.note());
+    }
+    let mut deciders = Deciders::new(scan, sample.as_ref().ok().map(|sample| &sample.state));
+    let mut found: Option<Effects> = None;
+    let (mut lookahead, mut settled) = (0, 0);
+    let next = scan.read(sample.map_or(position, |sample| sample.next)..head, |stored| {
+        if stored.entry.position < position {
+            deciders.pass(stored);
+            return Ok(true);
+        }
+        if stored.entry.position == position {
+            let decision = deciders.decide(stored)?;
+            let ledger = deciders.state().map(|state| state.subscriptions.clone()).unwrap_or_default();
+            return Ok(!found.insert(Effects::new(decision, ledger)).is_complete());
+        }
+        let Some(effects) = &mut found else { return Ok(false) };
+        effects.observe(&stored.entry);
+        lookahead += weight(&stored.entry.body);
+        settled += if effects.is_complete() { weight(&stored.entry.body) } else { 0 };
+        Ok(lookahead < scan.limit && settled < SETTLE_WEIGHT)
+    })?;
+    let effects =
+        found.ok_or_else(|| Error::NotFound(format!("the log has no entry at position {position}")))?;
+    let decision = &effects.decision;
+    story.time = Some(decision.time);
+    if !decision.is_command() {
+        story.notes.push(describe_other(&decision.entry.body));
+        return Ok(());
+    }
+    if deciders.state().is_some_and(|state| state.settings.log.events.is_some()) {
+        story.notes.push("The log does not hold the events that go to the Kafka topic.".into());
+    }
+    story.cause = cause(&decision.entry.body);
+    match decision.command() {
+        Some((identity, command)) => {
+            shown::add_request(story, identity, command);
+            if command.request.is_none() && scan.facts.replicating.is_none() && decision.classes.len() > 1 {
+                story.notes.push(UNKNOWN_MODES.into());
+            }
+        }
+        None => story.notes.push("The entry holds no valid request.".into()),
+    }
+    effects.finish(scan, story, next)
+}
+
+/// What the entries after a command say about it.
+struct Effects {
+    decision: Decision,
+    outcomes: Outcomes,
+    /// For each class that may record calls.
+    transcripts: BTreeMap<String, Transcript>,
+    events: EventTracker,
+}
+
+impl Effects {
+    fn new(decision: Decision, ledger: Ledger) -> Self {
+        let (position, mut outcomes, mut transcripts) =
+            (decision.entry.position, Outcomes::default(), BTreeMap::new());
+        for (verdict, decided) in &decision.classes {
+            outcomes.await_record(verdict, position);
+            let records = decided.iter().all(|decided| !decided.recording().upstreams.is_empty());
+            if records && matches!(verdict.fate, Fate::Ordered | Fate::Skipped) {
+                transcripts.insert(verdict.class.clone(), Transcript::new(verdict.class.clone(), position));
+            }
+        }
+        let mut effects =
+            Self { decision, outcomes, transcripts, events: EventTracker::new(position, ledger) };
+        effects.close_subscriptions();
+        effects
+    }
+
+    fn is_complete(&self) -> bool {
+        self.outcomes.is_complete()
+            && self.events.is_complete()
+            && self.transcripts.values().all(Transcript::is_finished)
+    }
+
+    fn observe(&mut self, entry: &Entry) {
+        self.outcomes.observe(entry);
+        self.transcripts.values_mut().for_each(|transcript| transcript.observe(entry));
+        self.events.observe(entry);
+        if matches!(entry.body, Body::Control(_)) {
+            self.close_subscriptions();
+        }
+    }
+
+    /// Stops waiting for the subscriptions that do not select the command, because their cursors may not move for long.
+    fn close_subscriptions(&mut self) {
+        for (verdict, decided) in &self.decision.classes {
+            let Some(decided) = decided else { continue };
+            let status = self.outcomes.statuses.get(&verdict.class, decided.position());
+            let command =
+                decided.command().filter(|_| verdict.fate == Fate::Ordered && decided.totals.is_none());
+            for (name, subscription) in &decided.settings.class.extensions.subscriptions {
+                if command
+                    .is_none_or(|command| status.is_some_and(|status| !subscription.selects(command, status)))
+                {
+                    self.events.open.remove(name);
+                }
+            }
+        }
+    }
+
+    /// `next` is the first entry that was not read.
+    fn finish(mut self, scan: &Scan<'_>, story: &mut Story, next: Position) -> Result<(), Error> {
+        let (position, head) = (story.position, scan.facts.positions.end);
+        for (verdict, decided) in self.decision.classes {
+            let RowOutcome { class, fate, status } =
+                self.outcomes.resolve(scan, verdict, position, next < head)?;
+            let transcript = self.transcripts.remove(&class);
+            let lacks_calls = transcript.as_ref().is_some_and(|own| !own.is_finished());
+            if next < head && decided.is_some() && (fate == Fate::Unknown || lacks_calls) {
+                story.note_incomplete(format!(
+                    "The search for the records of class {class} stopped at position {next}."
+                ));
+            }
+            let calls = transcript.map(|own| own.calls).unwrap_or_default().into_iter().map(|call| {
+                let (finished, encoded) = call.response.unzip();
+                Call { started: Some(call.started), finished, ..shown::call(call.id, encoded.as_deref()) }
+            });
+            let revision = status.and_then(|_| scan.source.revision(&class, position));
+            let hands_over =
+                decided.as_ref().is_some_and(|decided| decided.settings.class.extensions.handover);
+            if hands_over && status.is_some() && revision.is_none() {
+                story
+                    .notes
+                    .push(format!("The source does not say which revision of class {class} applied it."));
+            }
+            let own = ClassStory {
+                revision,
+                aborted: self.outcomes.statuses.is_aborted(&class, position),
+                disputed_at: status.and(self.outcomes.dispute(&class, position)),
+                calls: shown::first_calls(story, calls),
+                class,
+                fate,
+                status,
+                ..treatment(decided.as_ref())
+            };
+            story.classes.push(own);
+        }
+        let next = follow_backlog(scan, &mut self.events, next)?;
+        self.events.finish(story, (next < head).then_some(next));
+        Ok(())
+    }
+}
+
+/// The part of a class's story that its settings determine.
+fn treatment(decided: Option<&Decided>) -> ClassStory {
+    let Some((decided, command)) = decided.zip(decided.and_then(Decided::command)) else {
+        return ClassStory { digest: DigestOf::None, ..ClassStory::default() };
+    };
+    let class = &decided.settings.class;
+    ClassStory {
+        key: decided.key.map(|key| key.to_string()),
+        digest: if decided.is_idempotent() { DigestOf::None } else { class.treatment(command).digest },
+        ignored: class.ignored_fields(command).to_vec(),
+        ignores_field_order: class.extensions.ignore_field_order,
+        ..ClassStory::default()
+    }
+}
+
+/// An endpoint may respond much later, so this continues at the last sample in which it had not.
+fn follow_backlog(scan: &Scan<'_>, events: &mut EventTracker, next: Position) -> Result<Position, Error> {
+    let head = scan.facts.positions.end;
+    if events.is_complete() || next >= head {
+        return Ok(next);
+    }
+    let sample = scan.facts.index.lock().last_where(|own| {
+        (next..=head).contains(&own.next) && events.is_unchanged_in(&own.state.subscriptions)
+    });
+    let (from, may_read) = (sample.as_ref().map_or(next, |sample| sample.next), scan.step());
+    if let Some(sample) = sample {
+        events.ledger = sample.state.subscriptions;
+    }
+    scan.read(from..head, |stored| {
+        events.observe(&stored.entry);
+        Ok(!events.is_complete() && may_read())
+    })
+}
+
+fn cause(body: &Body) -> Option<Cause> {
+    match (body, Record::read(body)) {
+        (_, Some(Record { subscription, step: Step::Append(append), .. })) => {
+            Some(Cause::Event { subscription, position: append.events.first()?.at.cause })
+        }
+        (Body::Command(record), _) if record.is_trigger() => {
+            let Trigger { schedule, due, .. } = serde_json::from_slice(&record.payload).ok()?;
+            Some(Cause::Schedule { name: schedule, due })
+        }
+        _ => None,
+    }
+}
+
+fn describe_other(body: &Body) -> String {
+    let what = match (body, cause(body)) {
+        (_, Some(Cause::Event { subscription, position })) => {
+            format!(
+                "a record of subscription {subscription}, with events from the command at position {position} on"
+            )
+        }
+        (_, Some(Cause::Schedule { name, .. })) => format!("a trigger of schedule {name}"),
+        (Body::Command(record), None) => format!("a record of type {}", shown::kind(record)),
+        (Body::Control(control), None) => format!("a {} entry", control.kind()),
+        (Body::Void(why), None) => format!("void: {why}"),
+    };
+    format!("The source shows no command here. This is {what}.")
+}

@@ -1,0 +1,158 @@
+//! Lists commands. A log is only read forward, so a page is collected from chunks of growing width.
+
+use std::ops::Range;
+
+use decree_wire::entry::Body;
+use decree_wire::position::Position;
+
+use super::decide::{Deciders, Decision};
+use super::outcomes::Outcomes;
+use super::query::{Error, Page, Query, Row};
+use super::scan::{NoState, Scan};
+use super::shown;
+use super::story::Fate;
+use crate::replica::log_index::weight;
+
+const DEFAULT_ROWS: usize = 50;
+const MAX_ROWS: usize = 1000;
+const MAX_TARGET_BYTES: usize = 512;
+/// The number of positions in the first chunk.
+const FIRST_WIDTH: u64 = 128;
+/// Chunks grow until they have about this weight.
+const CHUNK_WEIGHT: u64 = 8192;
+
+pub(crate) fn list(scan: &Scan<'_>, query: &Query) -> Result<Page, Error> {
+    query.validate()?;
+    let limit = query.limit.unwrap_or(DEFAULT_ROWS).clamp(1, MAX_ROWS);
+    let Range { start: earliest, end: head } = scan.facts.positions.clone();
+    let mut page = Page { earliest, head, ..Page::default() };
+    let (mut rest, mut width, may_read) = (bounds(scan, query)?, FIRST_WIDTH, scan.step());
+    while !rest.is_empty() && page.commands.len() < limit && may_read() {
+        let chunk = take_chunk(&mut rest, width, query.oldest_first);
+        let chunk_weight = add_chunk(scan, query, chunk.clone(), &mut page)?;
+        width = (width * CHUNK_WEIGHT / chunk_weight.max(width)).clamp(1, width * 8);
+        if chunk_weight == 0 && query.oldest_first && !rest.is_empty() {
+            rest.start = Position(scan.read(rest.clone(), |_| Ok(false))?.0 - 1);
+        } else if chunk_weight == 0
+            && let Some(gap) = scan.facts.origin.gaps.iter().find(|gap| gap.contains(&chunk.start))
+        {
+            rest.end = rest.end.min(gap.start);
+        }
+    }
+    page.next = match page.commands.get(limit) {
+        Some(extra) => Some(if query.oldest_first { extra.position } else { extra.position.next() }),
+        None => (!rest.is_empty()).then_some(if query.oldest_first { rest.start } else { rest.end }),
+    };
+    page.commands.truncate(limit);
+    if let Some(next) = page.next.filter(|_| page.commands.len() < limit) {
+        note(&mut page, true, format!("The search stopped at position {next}. The next page continues it."));
+    }
+    Ok(page)
+}
+
+fn bounds(scan: &Scan<'_>, query: &Query) -> Result<Range<Position>, Error> {
+    let since = query.since.map(|time| scan.bisect(time)).transpose()?.map(|range| range.start);
+    let until =
+        query.until.map(|time| scan.bisect(time.saturating_add(1))).transpose()?.map(|range| range.end);
+    let start = [query.from, since].into_iter().flatten().fold(scan.facts.positions.start, Position::max);
+    let end = [query.before, until].into_iter().flatten().fold(scan.facts.positions.end, Position::min);
+    Ok(start..end)
+}
+
+fn take_chunk(rest: &mut Range<Position>, width: u64, from_start: bool) -> Range<Position> {
+    let (Range { start, end }, width) = (rest.clone(), width.min(rest.end.0 - rest.start.0));
+    if from_start {
+        rest.start.0 += width;
+        start..rest.start
+    } else {
+        rest.end.0 -= width;
+        rest.end..end
+    }
+}
+
+/// Adds the chunk's matching commands to the page. Returns the weight of its entries.
+fn add_chunk(scan: &Scan<'_>, query: &Query, chunk: Range<Position>, page: &mut Page) -> Result<u64, Error> {
+    let sample = scan.state_near(chunk.start)?;
+    let mut missing = sample.as_ref().err().copied();
+    let mut later = if missing.is_some() { scan.first_state_in(&chunk)? } else { None };
+    let mut deciders = Deciders::new(scan, sample.as_ref().ok().map(|sample| &sample.state));
+    let (mut outcomes, mut rows, mut chunk_weight, mut lookahead) = (Outcomes::default(), Vec::new(), 0, 0);
+    let next = scan.read(sample.map_or(chunk.start, |sample| sample.next)..page.head, |stored| {
+        let position = stored.entry.position;
+        if position < chunk.start {
+            deciders.pass(stored);
+            return Ok(true);
+        }
+        outcomes.observe(&stored.entry);
+        if position >= chunk.end {
+            lookahead += weight(&stored.entry.body);
+            return Ok(!outcomes.is_complete() && lookahead < scan.limit);
+        }
+        chunk_weight += weight(&stored.entry.body);
+        if let Some(sample) = later.take_if(|sample| sample.next <= position) {
+            (deciders, missing) = (Deciders::new(scan, Some(&sample.state)), None);
+        }
+        if let Some(why) = missing.take_if(|_| matches!(stored.entry.body, Body::Command(_))) {
+            note(page, why == NoState::TooFar, why.note());
+        }
+        let decision = deciders.decide(stored)?;
+        if let Some(row) = row(&decision).filter(|row| query.selects_request(row)) {
+            let verdicts = decision.classes.into_iter().map(|(verdict, _)| verdict);
+            let mut verdicts: Vec<_> = verdicts.filter(|verdict| verdict.fate != Fate::Filtered).collect();
+            // The collection has reused the much larger allocation of the decisions.
+            verdicts.shrink_to_fit();
+            verdicts.iter().for_each(|verdict| outcomes.await_record(verdict, position));
+            rows.push((row, verdicts));
+        }
+        Ok(true)
+    })?;
+    if !query.oldest_first {
+        rows.reverse();
+    }
+    for (mut row, verdicts) in rows {
+        for verdict in verdicts {
+            row.outcomes.push(outcomes.resolve(scan, verdict, row.position, next < page.head)?);
+        }
+        if lookahead >= scan.limit && row.outcomes.iter().any(|outcome| outcome.fate == Fate::Unknown) {
+            note(
+                page,
+                true,
+                "Some outcomes are unknown, because no record closely follows their commands.".into(),
+            );
+        }
+        if query.selects_outcomes(&row) {
+            page.commands.push(row);
+        }
+    }
+    Ok(chunk_weight)
+}
+
+fn row(decision: &Decision) -> Option<Row> {
+    let row = decision.is_command().then(|| Row {
+        position: decision.entry.position,
+        time: decision.time,
+        ..Row::default()
+    })?;
+    let Some((identity, command)) = decision.command() else { return Some(row) };
+    let request = command.request.as_ref();
+    Some(Row {
+        id: identity.id.clone(),
+        source: identity.source.clone(),
+        kind: shown::kind(command).to_owned(),
+        method: request.map(|request| request.method.clone()),
+        target: request.map(|request| match shown::target(&request.target) {
+            long if long.len() > MAX_TARGET_BYTES => {
+                format!("{}…", &long[..long.floor_char_boundary(MAX_TARGET_BYTES)])
+            }
+            short => short,
+        }),
+        ..row
+    })
+}
+
+fn note(page: &mut Page, is_incomplete: bool, note: String) {
+    page.incomplete |= is_incomplete;
+    if !page.notes.contains(&note) {
+        page.notes.push(note);
+    }
+}

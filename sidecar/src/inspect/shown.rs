@@ -1,0 +1,172 @@
+//! Turns requests and responses into what may be shown: without credentials or entropy, and of bounded size. No I/O.
+
+use bytes::Bytes;
+use decree_wire::attributes::{CONTENT_TYPE, TYPE_COMMAND, TYPE_HTTP, header, name};
+use decree_wire::command::{Command, Identity};
+use http::header::CONTENT_ENCODING;
+use http::{HeaderMap, HeaderValue};
+use percent_encoding::percent_decode_str;
+
+use super::story::{AddedValue, Call, Payload, Request, Response, Story};
+use super::{answer, enrichment};
+use crate::app::Outcome;
+use crate::calls::{MAX_RESPONSE_BYTES, RecordedResponse};
+use crate::log::note::CallId;
+use crate::mask;
+use crate::util::decompress::decompress;
+
+/// Limit on a story's events, and on each class's calls.
+pub(super) const MAX_ITEMS: usize = 64;
+const MAX_TEXT_BYTES: usize = 64 << 10;
+const MAX_BINARY_BYTES: usize = 256;
+/// Unlike [`mask::hide`], this has no hash, against which a password could be guessed.
+const HIDDEN: &str = "<hidden>";
+/// Prefixes of the request headers whose values are shown. The log does not say which others were credentials.
+const PLAIN_HEADERS: [&str; 14] = [
+    "accept",
+    "cache-control",
+    "ce-",
+    "content-",
+    header::DUE_TIME,
+    header::SCHEDULE,
+    "host",
+    header::IDEMPOTENCY_KEY,
+    "if-",
+    "prefer",
+    "trace",
+    "user-agent",
+    "x-correlation-id",
+    "x-request-id",
+];
+
+impl Payload {
+    /// Cuts a large or binary body.
+    #[must_use]
+    pub fn new(content_type: Option<&str>, body: &[u8]) -> Self {
+        let plain = str::from_utf8(body).ok().filter(|text| !text.contains('\0'));
+        let (text, limit) = match plain {
+            Some(text) => (text[..text.floor_char_boundary(MAX_TEXT_BYTES)].to_owned(), MAX_TEXT_BYTES),
+            None => (hex::encode(&body[..body.len().min(MAX_BINARY_BYTES)]), MAX_BINARY_BYTES),
+        };
+        let content_type = content_type.map(str::to_owned);
+        Self {
+            content_type,
+            bytes: body.len() as u64,
+            text,
+            binary: plain.is_none(),
+            cut: body.len() > limit,
+        }
+    }
+}
+
+impl Response {
+    /// Hides credentials, decompresses and cuts the body, and reassembles a model's stream. Names are in lower case.
+    #[must_use]
+    pub fn new(status: u16, headers: &[(String, Bytes)], body: &[u8]) -> Self {
+        let values =
+            |name: &'static str| headers.iter().filter(move |(own, _)| own == name).map(|(_, value)| value);
+        let encodings: HeaderMap = values("content-encoding")
+            .take(MAX_ITEMS)
+            .filter_map(|value| Some((CONTENT_ENCODING, HeaderValue::from_bytes(value).ok()?)))
+            .collect();
+        // A body that cannot be decompressed within the limit is shown as it is.
+        let decoded = decompress(&encodings, body, MAX_RESPONSE_BYTES).ok().flatten();
+        let body = decoded.as_deref().filter(|decoded| decoded.len() <= MAX_RESPONSE_BYTES).unwrap_or(body);
+        Self {
+            status,
+            headers: response_headers(headers),
+            body: Payload::new(values(CONTENT_TYPE).find_map(|value| str::from_utf8(value).ok()), body),
+            answer: answer::reassemble(&String::from_utf8_lossy(body), MAX_TEXT_BYTES),
+        }
+    }
+
+    pub(super) fn of_outcome(outcome: &Outcome) -> Self {
+        let mut response = Self::new(outcome.status, &outcome.headers, &outcome.body);
+        if let Some(omitted) = outcome.omitted {
+            (response.body.bytes, response.body.cut) = (omitted.bytes, true);
+        }
+        response
+    }
+}
+
+pub(super) fn response_headers(headers: &[(String, Bytes)]) -> Vec<(String, String)> {
+    let is_shown = |name: &str| {
+        [header::STREAM_STOPPED, header::ABORTED].contains(&name) || !name.starts_with(header::RESERVED)
+    };
+    let headers = headers.iter().filter(|(name, _)| is_shown(name));
+    headers.map(|(name, value)| (name.clone(), mask::header_value(name, value))).collect()
+}
+
+/// The command's CloudEvents type.
+pub(super) fn kind(command: &Command) -> &str {
+    command.kind.as_deref().unwrap_or(if command.request.is_some() { TYPE_HTTP } else { TYPE_COMMAND })
+}
+
+pub(super) fn target(target: &str) -> String {
+    let Some((path, query)) = target.split_once('?') else { return target.to_owned() };
+    let parameters = query.split('&').map(|parameter| match parameter.split_once('=') {
+        Some((name, _)) if mask::is_credential(&percent_decode_str(name).decode_utf8_lossy()) => {
+            format!("{name}={HIDDEN}")
+        }
+        _ => parameter.to_owned(),
+    });
+    format!("{path}?{}", parameters.collect::<Vec<_>>().join("&"))
+}
+
+/// Sets the story's request, enrichment and trace.
+pub(super) fn add_request(story: &mut Story, identity: &Identity, command: &Command) {
+    let is_enriched = command.extensions.contains_key(name::ENRICHED);
+    let (original, added) = is_enriched.then(|| enrichment::separate(command)).flatten().unzip();
+    if is_enriched && original.is_none() {
+        story.notes.push(
+            "The body includes enriched values, and the client's own body cannot be recovered from it."
+                .into(),
+        );
+    }
+    for (pointer, value) in added.into_iter().flatten() {
+        story
+            .enrichment
+            .push(AddedValue { pointer, value: Payload::new(Some("application/json"), value.as_bytes()) });
+    }
+    let command = original.as_ref().unwrap_or(command);
+    let request = command.request.as_ref();
+    let field = |name: &str, value: &[u8], is_plain: bool| match is_plain && !mask::is_credential(name) {
+        true => (name.to_owned(), String::from_utf8_lossy(value).into_owned()),
+        false => (name.to_owned(), HIDDEN.to_owned()),
+    };
+    let headers = request.into_iter().flat_map(|request| &request.headers);
+    let attributes = (command.extensions.iter().map(|(name, value)| (name.as_str(), value)))
+        .filter(|(own, _)| ![name::ENTROPY, name::ENRICHED, name::PROPOSER].contains(own))
+        .chain(command.time.iter().map(|time| (name::TIME, time)));
+    story.trace_id =
+        command.traceparent.as_deref().and_then(|parent| parent.split('-').nth(1)).map(str::to_owned);
+    story.request = Some(Request {
+        id: identity.id.clone(),
+        source: identity.source.clone(),
+        kind: kind(command).to_owned(),
+        method: request.map(|request| request.method.clone()),
+        target: request.map(|request| target(&request.target)),
+        headers: headers
+            .map(|(name, value)| {
+                field(name, value, PLAIN_HEADERS.iter().any(|plain| name.starts_with(plain)))
+            })
+            .collect(),
+        attributes: attributes.map(|(name, value)| field(name, value.as_bytes(), true)).collect(),
+        body: Payload::new(command.content_type.as_deref(), &command.payload),
+    });
+}
+
+pub(super) fn call(CallId { hash, occurrence }: CallId, encoded: Option<&[u8]>) -> Call {
+    let response = encoded
+        .and_then(RecordedResponse::decode)
+        .map(|own| Response::new(own.status, &own.headers, &own.body));
+    Call { request_hash: hash, occurrence, response, ..Call::default() }
+}
+
+/// Takes calls up to the limit, and notes how many are left.
+pub(super) fn first_calls(story: &mut Story, calls: impl ExactSizeIterator<Item = Call>) -> Vec<Call> {
+    if calls.len() > MAX_ITEMS {
+        story.note_incomplete(format!("{} more calls are left out.", calls.len() - MAX_ITEMS));
+    }
+    calls.take(MAX_ITEMS).collect()
+}
