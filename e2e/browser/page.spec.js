@@ -46,6 +46,9 @@ test('a payment leads from the list to its model scores and its webhook', async 
   await expect(section(page, 'Outcome in learner')).toBeVisible();
   await section(page, 'Cause').getByRole('link').click();
   await expect(section(page, 'Enrichment')).toContainText(decision.id);
+  // The learner's command has the same ID.
+  await search(page, 'order-4711');
+  await expect(section(page, 'Outcome in rules')).toBeVisible();
 
   await page.setViewportSize({ width: 375, height: 700 });
   for (const next of ['Overview', 'Commands', 'Engines']) {

@@ -33,7 +33,6 @@ pub use export::ExportFile;
 pub use json::line;
 pub(crate) use list::list;
 pub use query::{Error, Lookup, Page, Query, Row, RowOutcome};
-pub(crate) use scan::Scan;
 pub use story::{
     AddedValue, Answer, Call, Cause, ClassStory, Delivery, Event, Fate, FoundIn, Payload, Request, Response,
     Story, ToolCall,

@@ -7,6 +7,7 @@ use decree_wire::command::{Command, Identity};
 use decree_wire::position::Position;
 use serde_json::json;
 
+use super::scan::Scan;
 use super::*;
 use crate::backup::tests::engine::Engine;
 use crate::events::fixtures::event_record;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use decree_sidecar::inspect::{Error, FoundIn, Lookup, Page, Query, Story};
+use decree_sidecar::inspect::{Cause, Error, FoundIn, Lookup, Page, Query, Story};
 use decree_wire::position::Position;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
@@ -34,8 +34,25 @@ impl Engine {
         }
     }
 
-    /// Asks an agent of each class, because only those have the class's deduplication window and snapshots.
+    /// An outcome's event has its command's ID. Without a source, that ID means the first command of such a chain.
     pub(super) async fn story(&self, lookup: &Lookup) -> Result<Story> {
+        let mut story = Box::pin(self.merged_story(lookup)).await?;
+        while let (None, Some(id), None) = (lookup.position, &lookup.id, &lookup.source)
+            && let Some(Cause::Event { position, .. }) = story.cause
+            && position < story.position
+        {
+            let by_position = Lookup { position: Some(position), ..Lookup::default() };
+            match Box::pin(self.merged_story(&by_position)).await {
+                Ok(cause) if cause.request.as_ref().is_some_and(|own| own.id == *id) => story = cause,
+                Err(error) if !is_not_found(&error) => return Err(error),
+                _ => break,
+            }
+        }
+        Ok(story)
+    }
+
+    /// Asks an agent of each class, because only those have the class's deduplication window and snapshots.
+    async fn merged_story(&self, lookup: &Lookup) -> Result<Story> {
         if let Some(export) = &self.export {
             return Ok(Box::pin(export.file.story(lookup)).await?);
         }
