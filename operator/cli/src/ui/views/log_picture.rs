@@ -57,7 +57,7 @@ fn describe_lag(lag: Option<u64>, is_reachable: bool) -> String {
     match lag {
         Some(0) if is_reachable => "up to date".into(),
         Some(0) => "when last seen".into(),
-        Some(entries) => format!("{entries} behind"),
+        Some(entries) => format!("({entries} behind)"),
         None => "position unknown".into(),
     }
 }
