@@ -15,6 +15,16 @@ use crate::applications;
 const ENGINE: &str = "tally";
 const AGENTS: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// Prints each view of `decree ui` for `$engine`.
+const FETCH_PAGES: &str = r#"
+mkfifo address
+decree ui -n shop > address &
+trap "kill $!" EXIT
+read -r _ _ _ url _ < address
+for view in '' engine commands command divergence; do
+  curl -sS --fail-with-body "$url$view?engine=$engine&search=second"
+done
+"#;
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
@@ -120,6 +130,10 @@ fn compare_stories(namespace: &Namespace, engine: &Value) -> Result<()> {
     ensure!(live["responses"][0]["agreement"] == "equal" && body.is_object(), "{live}");
     let listed = cli.json(&["log", ENGINE, "--status=2xx", "--since", &live["position"].to_string()])?;
     ensure!(listed.iter().map(|entry| &entry["id"]).eq(["second", "third"]), "{listed:?}");
+    let pages = cli.script(&format!("engine={}/{ENGINE}\n{FETCH_PAGES}", namespace.name()))?;
+    for text in ["3 of 3", "Mean latency", "third", "Kept by"] {
+        ensure!(pages.contains(text), "no page shows {text:?}");
+    }
 
     cli.script(&format!("decree export {ENGINE} -n shop -o tally.decree"))?;
     let (programs, directory) = (applications::programs()?, tempfile::tempdir()?);
