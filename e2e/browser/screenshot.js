@@ -42,7 +42,9 @@ async function capturePayments(session) {
     await sleep(60 + 50 * Math.sin(number / 30));
   }
   if (!all) {
-    await page.screenshot({ path: README_IMAGE, fullPage: true });
+    // The footer names the temporary directory.
+    const height = (await page.getByText(/^Source: /).boundingBox())?.y ?? HEIGHT;
+    await page.screenshot({ path: README_IMAGE, fullPage: true, clip: { x: 0, y: 0, width: 1240, height } });
     return;
   }
   await capture('engine');
