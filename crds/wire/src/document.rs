@@ -41,6 +41,9 @@ pub const LEVEL: u32 = 1;
 pub const AUTHORIZE_LEVEL: u32 = 5;
 /// The [`Document::level`] of a configuration with [`Document::pulsar`].
 pub const PULSAR_LEVEL: u32 = 6;
+/// The [`Document::level`] of a configuration that verifies JWTs or restricts the local API. An older sidecar must
+/// reject it, because it would do neither.
+pub const ACCESS_LEVEL: u32 = 15;
 
 /// The sidecar configuration shared by all agents of an engine. See [`crate::pod`] for per-pod values.
 ///
