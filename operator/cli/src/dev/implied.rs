@@ -37,8 +37,8 @@ pub(super) fn engine(options: &Options, export: Option<&Export>) -> Result<Objec
     Ok(Object { source: source.unwrap_or_else(|| "--replicate".into()), value })
 }
 
-fn set_rules(options: &Options, class: &mut Value) {
-    if let Some(digest) = options.digest {
+pub(super) fn set_rules(options: &Options, class: &mut Value) {
+    if let Some(digest) = options.fields.digest {
         class["digest"] = json!(digest);
     }
     if !options.replicate.is_empty() {
@@ -46,7 +46,7 @@ fn set_rules(options: &Options, class: &mut Value) {
         let mut replicate = class["replicate"].as_object().cloned().unwrap_or_default();
         replicate.insert("rules".into(), json!(options.replicate));
         // It is invalid without the keys of the replaced rules.
-        if options.key.is_none() {
+        if options.fields.key.is_none() {
             replicate.remove("concurrency");
         }
         class["replicate"] = replicate.into();

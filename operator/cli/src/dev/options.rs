@@ -40,9 +40,6 @@ pub(crate) struct Options {
     /// Requests that change state, as methods and a path prefix: 'PUT,DELETE /v1/'. Repeat it for several rules
     #[arg(long, value_name = "RULE", value_parser = parse_rule, required_unless_present_any = ["filename", "from"])]
     pub(super) replicate: Vec<Rule>,
-    /// Without manifests, what to compare between the copies' responses [default: Outcome]
-    #[arg(long, value_enum, ignore_case = true)]
-    pub(super) digest: Option<Digest>,
     /// Manifests with a DecisionEngine and its Secrets: a file, a directory, or - for standard input
     #[arg(short, long, value_name = "FILE", conflicts_with_all = ["replicate", "digest"])]
     pub(super) filename: Vec<PathBuf>,
@@ -61,63 +58,20 @@ pub(crate) struct Options {
     /// The class that COMMAND runs, if the engine has several. With --run, the class whose fields the flags set
     #[arg(long, value_name = "NAME")]
     pub(super) class: Option<String>,
-    /// Give each command the same clock and random numbers in every copy: python or node
-    #[arg(long, value_name = "RUNTIME")]
-    pub(super) deterministic: Option<Runtime>,
-    /// Store this header with each command, although it holds credentials: Cookie. Repeat it for several
-    #[arg(long, value_name = "NAME", value_parser = parse_header)]
-    pub(super) store_header: Vec<String>,
-    /// Do not compare this JSON field of responses: /elapsed. Repeat it for several
-    #[arg(long, value_name = "POINTER", value_parser = parse_pointer)]
-    pub(super) digest_ignore: Vec<String>,
-    /// Requests that match a rule but only read, by a JSON field or a header: '/method=tools/list,ping' or
-    /// 'X-Mode=read'. Repeat it for several
-    #[arg(long, value_name = "FIELD=VALUES", value_parser = parse_exception)]
-    pub(super) except: Vec<Exception>,
-    /// Apply commands with different keys at the same time: segment:2, header:NAME or json:/pointer
-    #[arg(long, value_name = "SOURCE", value_parser = parse_key)]
-    pub(super) key: Option<KeySource>,
-    /// The most commands with different keys that run at once [default with --key: 64]
-    #[arg(long, value_name = "N", value_parser = parse_concurrency)]
-    pub(super) concurrency: Option<u32>,
+    #[command(flatten)]
+    pub(super) fields: SpecFlags,
     /// Do not check keys by delaying and reordering commands in the last copy. Use it for benchmarks
     #[arg(long)]
     pub(super) no_reorder: bool,
-    /// Compare the copies' responses to a GET of this path every second. It should return the whole state
-    #[arg(long, value_name = "PATH", value_parser = parse_path)]
-    pub(super) state_check: Option<String>,
-    /// Leave this JSON field out of the state check: '/runs/*/duration'. Repeat it for several
-    #[arg(long, value_name = "POINTER", value_parser = parse_pointer)]
-    pub(super) state_check_ignore: Vec<String>,
-    /// At SIGHUP, start the command again and hand the state over to it, without a replay. Needs snapshot.http or
-    /// snapshot.volume
-    #[arg(long)]
-    pub(super) handover: bool,
     /// Repeat each read on all copies at one position, and compare the responses
     #[arg(long)]
     pub(super) compare_reads: bool,
     /// At Ctrl-C, replay the history into a fresh copy, and fail if it differs from the copies that ran live
     #[arg(long)]
     pub(super) check_replay: bool,
-    /// Add an upstream, or replace its URL. Repeat it for several
-    #[arg(long, value_name = "NAME=URL")]
-    pub(super) upstream: Vec<Named<String>>,
     /// Start one copy of a program as this upstream. It must listen on {port}. Repeat it for several
     #[arg(long, value_name = "NAME=COMMAND")]
     pub(super) run_upstream: Vec<Named<Program>>,
-    /// Record the calls to this upstream, so that all copies get one response. Repeat it for several
-    #[arg(long, value_name = "NAME")]
-    pub(super) record: Vec<String>,
-    /// Add a header to an upstream's calls, with values from the environment: 'llm=Authorization: Bearer $KEY'.
-    /// Repeat it for several
-    #[arg(long, value_name = "NAME=HEADER")]
-    pub(super) upstream_header: Vec<Named<Header>>,
-    /// Reach this upstream through $HTTPS_PROXY, unless $NO_PROXY exempts it. Repeat it for several
-    #[arg(long, value_name = "NAME")]
-    pub(super) upstream_proxy: Vec<String>,
-    /// Sign an upstream's calls with the credentials in the AWS_* variables: llm=bedrock/us-east-1. Repeat it for several
-    #[arg(long, value_name = "NAME=SERVICE/REGION")]
-    pub(super) upstream_sigv4: Vec<Named<SigningScope>>,
     /// The number of copies, of every class or of one [default: 3]
     #[arg(long, value_name = "[CLASS=]N", value_parser = parse_agents)]
     agents: Vec<ForClass<u8>>,
@@ -145,6 +99,59 @@ pub(crate) struct Options {
     /// The application's command line
     #[arg(required_unless_present = "run", trailing_var_arg = true)]
     pub(super) command: Vec<OsString>,
+}
+
+/// The flags that stand for fields of an engine. `decree init` takes them too.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(crate) struct SpecFlags {
+    /// Without manifests, what to compare between the copies' responses [default: Outcome]
+    #[arg(long, value_enum, ignore_case = true)]
+    pub(super) digest: Option<Digest>,
+    /// Give each command the same clock and random numbers in every copy: python or node
+    #[arg(long, value_name = "RUNTIME")]
+    pub(super) deterministic: Option<Runtime>,
+    /// Store this header with each command, although it holds credentials: Cookie. Repeat it for several
+    #[arg(long, value_name = "NAME", value_parser = parse_header)]
+    pub(super) store_header: Vec<String>,
+    /// Do not compare this JSON field of responses: /elapsed. Repeat it for several
+    #[arg(long, value_name = "POINTER", value_parser = parse_pointer)]
+    pub(super) digest_ignore: Vec<String>,
+    /// Requests that match a rule but only read, by a JSON field or a header: '/method=tools/list,ping' or
+    /// 'X-Mode=read'. Repeat it for several
+    #[arg(long, value_name = "FIELD=VALUES", value_parser = parse_exception)]
+    pub(super) except: Vec<Exception>,
+    /// Apply commands with different keys at the same time: segment:2, header:NAME or json:/pointer
+    #[arg(long, value_name = "SOURCE", value_parser = parse_key)]
+    pub(super) key: Option<KeySource>,
+    /// The most commands with different keys that run at once [default with --key: 64]
+    #[arg(long, value_name = "N", value_parser = parse_concurrency)]
+    pub(super) concurrency: Option<u32>,
+    /// Compare the copies' responses to a GET of this path. It should return the whole state
+    #[arg(long, value_name = "PATH", value_parser = parse_path)]
+    pub(super) state_check: Option<String>,
+    /// Leave this JSON field out of the state check: '/runs/*/duration'. Repeat it for several
+    #[arg(long, value_name = "POINTER", value_parser = parse_pointer)]
+    pub(super) state_check_ignore: Vec<String>,
+    /// Hand the state over to each new version, without a replay. `decree dev` starts one at SIGHUP. Needs
+    /// snapshot.http or snapshot.volume
+    #[arg(long)]
+    pub(super) handover: bool,
+    /// Add an upstream, or replace its URL. Repeat it for several
+    #[arg(long, value_name = "NAME=URL")]
+    pub(super) upstream: Vec<Named<String>>,
+    /// Record the calls to this upstream, so that all copies get one response. Repeat it for several
+    #[arg(long, value_name = "NAME")]
+    pub(super) record: Vec<String>,
+    /// Add a header to an upstream's calls, with values from the environment: 'llm=Authorization: Bearer $KEY'.
+    /// Repeat it for several
+    #[arg(long, value_name = "NAME=HEADER")]
+    pub(super) upstream_header: Vec<Named<Header>>,
+    /// Reach this upstream through $HTTPS_PROXY, unless $NO_PROXY exempts it. Repeat it for several
+    #[arg(long, value_name = "NAME")]
+    pub(super) upstream_proxy: Vec<String>,
+    /// Sign an upstream's calls with the credentials in the AWS_* variables: llm=bedrock/us-east-1. Repeat it for several
+    #[arg(long, value_name = "NAME=SERVICE/REGION")]
+    pub(super) upstream_sigv4: Vec<Named<SigningScope>>,
 }
 
 /// `NAME=VALUE`.
@@ -218,7 +225,7 @@ impl FromStr for SigningScope {
 /// A rule as in `replicate.rules`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Rule {
+pub(crate) struct Rule {
     methods: Vec<String>,
     path_prefix: String,
 }
@@ -234,7 +241,7 @@ pub(super) enum Digest {
     None,
 }
 
-pub(super) fn parse_rule(text: &str) -> Result<Rule, String> {
+pub(crate) fn parse_rule(text: &str) -> Result<Rule, String> {
     let (methods, path) = text.split_at(text.find('/').unwrap_or(text.len()));
     let methods = methods.split([',', ' ']).filter(|method| !method.is_empty());
     let rule =

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::options::Options;
+use super::options::SpecFlags;
 
 /// The shortest that the CRD allows, so that a report follows its cause closely.
 pub(super) const STATE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -14,8 +14,8 @@ pub(super) const STATE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const DEFAULT_CONCURRENCY: u32 = 64;
 
 /// Whether any of these flags is given.
-pub(super) fn are_set(options: &Options) -> bool {
-    let Options { deterministic, state_check, store_header, digest_ignore, except, .. } = options;
+pub(super) fn are_set(options: &SpecFlags) -> bool {
+    let SpecFlags { deterministic, state_check, store_header, digest_ignore, except, .. } = options;
     let extends_lists = !(store_header.is_empty() && digest_ignore.is_empty() && except.is_empty());
     deterministic.is_some()
         || state_check.is_some()
@@ -27,7 +27,7 @@ pub(super) fn are_set(options: &Options) -> bool {
 }
 
 /// `class` is a valid entry of `spec.agents`. Lists are extended, and other fields are replaced.
-pub(super) fn apply(options: &Options, class: &mut Value) -> Result<()> {
+pub(super) fn apply(options: &SpecFlags, class: &mut Value) -> Result<()> {
     if let Some(runtime) = options.deterministic {
         class["app"]["deterministic"] = json!({"runtime": runtime.to_string()});
     }
@@ -91,10 +91,11 @@ fn extend(list: &mut Value, items: &[impl Serialize]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::dev::options::Options;
 
     fn applied(flags: &str, mut class: Value) -> Result<Value> {
         let options = Options::of(&format!("-f x {flags} app").split(' ').collect::<Vec<_>>())?;
-        apply(&options, &mut class).map(|()| class)
+        apply(&options.fields, &mut class).map(|()| class)
     }
 
     #[test]

@@ -57,12 +57,12 @@ impl LocalSpec {
 
         let mut changed =
             Object { source: format!("{} with the flags", object.source), value: object.value.clone() };
-        if overrides::are_set(options) {
+        if overrides::are_set(&options.fields) {
             let chosen =
                 choose(classes.iter().collect(), |class| &class.name, options.class.as_deref(), "class")
                     .context("some flags set the fields of one class")?;
             let index = declared.iter().take_while(|agent| agent.class != chosen.name).count();
-            overrides::apply(options, &mut changed.value["spec"]["agents"][index])?;
+            overrides::apply(&options.fields, &mut changed.value["spec"]["agents"][index])?;
         }
         let has_secret = |name: &str| find_secret(&objects, name).is_some();
         let upstream_flags::Effects { secrets, mut notices } =
@@ -97,7 +97,7 @@ impl LocalSpec {
             };
 
         for name in engine.spec.upstreams.iter().map(|upstream| &upstream.name) {
-            let has_url = options.upstream.iter().any(|flag| flag.name == *name)
+            let has_url = options.fields.upstream.iter().any(|flag| flag.name == *name)
                 || options.run_upstream.iter().any(|flag| flag.name == *name);
             if options.filename.is_empty() && !has_url {
                 notices.push(format!("new calls to upstream {name} fail without --upstream {name}=URL"));

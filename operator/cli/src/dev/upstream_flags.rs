@@ -29,7 +29,7 @@ pub(super) fn apply(
 ) -> Result<Effects> {
     let mut upstreams = spec["upstreams"].as_array().cloned().unwrap_or_default();
     let (mut effects, mut redirected) = (Effects::default(), BTreeSet::new());
-    let urls = options.upstream.iter().map(|flag| (&flag.name, Some(&flag.value)));
+    let urls = options.fields.upstream.iter().map(|flag| (&flag.name, Some(&flag.value)));
     for (name, url) in urls.chain(options.run_upstream.iter().map(|flag| (&flag.name, None))) {
         ensure!(redirected.insert(name), "upstream {name} has more than one --upstream or --run-upstream");
         if find(&mut upstreams, name).is_err() {
@@ -45,16 +45,16 @@ pub(super) fn apply(
             }
         }
     }
-    for name in &options.record {
+    for name in &options.fields.record {
         find(&mut upstreams, name)?["record"] = json!(true);
     }
-    for name in &options.upstream_proxy {
+    for name in &options.fields.upstream_proxy {
         find(&mut upstreams, name)?["useProxy"] = json!(true);
     }
-    for Named { name, value: scope } in &options.upstream_sigv4 {
+    for Named { name, value: scope } in &options.fields.upstream_sigv4 {
         find(&mut upstreams, name)?["sigv4"] = json!(scope);
     }
-    for Named { name, value: header } in &options.upstream_header {
+    for Named { name, value: header } in &options.fields.upstream_header {
         let secret = format!("upstream-header.{name}");
         find(&mut upstreams, name)?["headers"] = json!({"secret": {"name": secret}});
         let value = expand(&header.value, &variable)

@@ -128,14 +128,14 @@ impl Options {
         local.engine.clone_from(&self.engine);
         local.class.clone_from(&self.class);
         local.replicate.clone_from(&self.replicate);
-        local.digest_ignore.clone_from(&self.digest_ignore);
-        local.upstream.clone_from(&self.upstream);
-        local.upstream_header.clone_from(&self.upstream_header);
-        local.upstream_proxy.clone_from(&self.upstream_proxy);
-        local.upstream_sigv4.clone_from(&self.upstream_sigv4);
+        local.fields.digest_ignore.clone_from(&self.digest_ignore);
+        local.fields.upstream.clone_from(&self.upstream);
+        local.fields.upstream_header.clone_from(&self.upstream_header);
+        local.fields.upstream_proxy.clone_from(&self.upstream_proxy);
+        local.fields.upstream_sigv4.clone_from(&self.upstream_sigv4);
         local.command.clone_from(&self.command);
-        (local.key, local.concurrency) = (self.key.clone(), self.concurrency);
-        (local.digest, local.deterministic) = (self.digest, self.deterministic);
+        (local.fields.key, local.fields.concurrency) = (self.key.clone(), self.concurrency);
+        (local.fields.digest, local.fields.deterministic) = (self.digest, self.deterministic);
         (local.start_timeout, local.verbose) = (self.start_timeout, self.verbose);
         if self.filename.is_empty() && self.replicate.is_empty() && export.spec.is_none() {
             local.replicate.extend(parse_rule(DEFAULT_RULE));

@@ -84,9 +84,9 @@ impl Subject {
         let mut agents = Agent::create_all(&state, directory.path(), ports)?;
         agents.iter_mut().for_each(|agent| (agent.name, agent.reorders) = (name.into(), reorders));
         let mut configuration = Configuration::render(spec, &state.saved, &agents, &[])?;
-        let live_calls = (!options.upstream.is_empty()).then(|| {
+        let live_calls = (!options.fields.upstream.is_empty()).then(|| {
             let mut live = LiveCalls::default();
-            live.upstreams = options.upstream.iter().map(|flag| flag.name.clone()).collect();
+            live.upstreams = options.fields.upstream.iter().map(|flag| flag.name.clone()).collect();
             (live.limit, live.counter) = (max_calls, options.state_dir.join("calls"));
             live
         });
