@@ -15,6 +15,7 @@ pub mod enrich;
 pub mod extensions;
 pub mod features;
 pub mod group;
+pub mod jwt;
 mod keys;
 pub mod proxy;
 pub mod proxy_extensions;

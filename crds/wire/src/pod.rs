@@ -112,6 +112,9 @@ pub mod env {
     pub const VOLUME: &str = "DECREE_VOLUME";
     /// The runtime whose hook the sidecar installs. See [`crate::hook::Runtime`].
     pub const DETERMINISTIC: &str = "DECREE_DETERMINISTIC";
+    /// The directory with the files `token` and `ca.crt`, with which the sidecar reads the keys of ServiceAccount tokens
+    /// from the API server. Defaults to the one that Kubernetes mounts.
+    pub const SERVICE_ACCOUNT: &str = "DECREE_SERVICE_ACCOUNT_DIR";
     /// How the application's state is reset. See [`crate::probe::Restart`].
     pub const RESTART: &str = "DECREE_RESTART";
     /// The application's original liveness probe, as a JSON [`crate::probe::Liveness`]. Unset if there is

@@ -19,6 +19,7 @@ pub mod ports;
 pub(crate) mod pre_stop;
 pub mod rejection;
 pub mod select;
+pub(crate) mod service_account;
 pub mod sidecar;
 pub mod snapshot_volume;
 pub mod volumes;
@@ -102,6 +103,9 @@ pub(crate) fn complete_patch<E: Borrow<DecisionEngine>>(
         engine.and_then(|engine| engine.spec.agents.iter().find(|agent| agent.class == injection.class));
     if let Some(hook) = agent.and_then(|agent| agent.app.deterministic.as_ref()) {
         patch.0.extend(patch::load_hook(pod, injection, hook).0);
+    }
+    if agent.is_some_and(service_account::is_needed) {
+        patch.0.extend(patch::mount_service_account(pod).0);
     }
     if agent.is_some_and(|agent| agent.handover().is_some()) {
         patch.0.extend(patch::await_drain(pod, injection).0);

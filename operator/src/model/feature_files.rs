@@ -44,7 +44,7 @@ pub(crate) enum Server<'a> {
     /// The S3 server with the export that the engine imports.
     Import,
     Upstream(&'a str),
-    /// The forward-auth endpoint of a class.
+    /// The forward-auth endpoint or the token issuer of a class.
     Authorize(&'a str),
 }
 

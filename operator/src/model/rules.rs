@@ -1,11 +1,15 @@
-//! Converts a class's replication rules, their exceptions, its stored headers and its enrichments to the sidecar's types.
+//! Converts a class's replication rules, their exceptions, its stored headers, its enrichments and its JWT settings to
+//! the sidecar's types.
 
 use decree_crds::engine::agents::{self, Agent, Replicate};
 use decree_crds::engine::enrich;
 use decree_wire::document::Rule;
 use decree_wire::document::enrich::{Enrichment, Generate};
+use decree_wire::document::jwt::Jwt;
 use decree_wire::document::proxy_extensions::{Exception, ProxyExtensions, RuleExceptions};
 use decree_wire::pattern::plain_prefix;
+
+use crate::model::feature_files::Server;
 
 /// The rule as the proxy matches it.
 pub(super) fn rule(rule: &agents::Rule) -> Rule {
@@ -26,7 +30,18 @@ pub(super) fn prefix(rule: &agents::Rule) -> String {
 pub(super) fn class_extensions(agent: &Agent) -> ProxyExtensions {
     let mut extensions = agent.replicate.as_ref().map(proxy_extensions).unwrap_or_default();
     extensions.enrich = agent.apply.iter().flat_map(|apply| &apply.enrich).map(enrichment).collect();
+    extensions.jwt = jwt(agent);
     extensions
+}
+
+fn jwt(agent: &Agent) -> Option<Jwt> {
+    let authorize = agent.replicate.as_ref()?.authorize.as_ref()?;
+    let (source, mut jwt) = (authorize.jwt.clone()?, Jwt::default());
+    (jwt.audiences, jwt.subjects) = (source.audiences, source.subjects);
+    (jwt.issuer, jwt.jwks_url) = (source.issuer, source.jwks_url);
+    jwt.subject_header = source.subject_header;
+    jwt.tls = authorize.tls.as_ref().map(|tls| Server::Authorize(&agent.class).tls_files(tls));
+    Some(jwt)
 }
 
 /// `storeHeaders`, `rules[].except` and `rules[].enrich`.

@@ -13,6 +13,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use crate::admission::inject::metadata::Status;
 use crate::admission::inject::pinned::Pinned;
+use crate::admission::inject::service_account;
 use crate::admission::inject::sidecar::Sidecar;
 use crate::kubernetes::pods;
 use crate::model::conditions::Alert;
@@ -99,6 +100,9 @@ pub fn pods(object: &DecisionEngine, all_pods: &[Arc<Pod>], defaults: &Sidecar) 
         let mut fields = pinned.differing_fields(&current_pinned(agent, &status.application, &sidecar));
         if hook(pod) != agent.app.deterministic.as_ref().map(|settings| settings.runtime.into()) {
             fields.push("app.deterministic");
+        }
+        if service_account::is_needed(agent) && !service_account::is_injected(pod) {
+            fields.push("replicate.authorize.jwt");
         }
         if !fields.is_empty() {
             let name = pod.metadata.name.as_deref().unwrap_or_default();
@@ -209,5 +213,10 @@ mod tests {
         let newer = Sidecar::new("image:2");
         let message = super::pods(&object, &injected_with(8181), &newer).unwrap().message;
         assert!(message.contains("sidecar.image"), "{message}");
+        let mut secured = object.clone();
+        let replicate = json!({"rules": [], "authorize": {"jwt": {"audiences": ["a"], "subjects": ["*"]}}});
+        secured.spec.agents[0].replicate = serde_json::from_value(replicate).unwrap();
+        let message = super::pods(&secured, &injected_with(8181), &sidecar).unwrap().message;
+        assert!(message.contains("replicate.authorize.jwt"), "{message}");
     }
 }

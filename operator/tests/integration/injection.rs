@@ -122,6 +122,30 @@ fn with_handovers_an_application_without_a_pre_stop_hook_waits_for_the_drain() {
     }
 }
 
+#[test]
+fn only_a_sidecar_that_verifies_service_account_jwts_gets_api_server_credentials() {
+    for issuer in [None, Some("https://id.example")] {
+        let jwt = json!({"audiences": ["a"], "subjects": ["*"], "issuer": issuer});
+        let replicate =
+            json!({"rules": [{"methods": ["PUT"], "pathPrefix": "/"}], "authorize": {"jwt": jwt}});
+        let mut engines = engines();
+        for agent in engines.iter_mut().flat_map(|engine| &mut engine.spec.agents) {
+            (agent.apply, agent.replicate) = (None, serde_json::from_value(replicate.clone()).unwrap());
+        }
+        let mut pod: Value = serde_yaml::from_str(&read(&file("smallest", "yaml"))).unwrap();
+        let admission = admit(&Pod::deserialize(&pod).unwrap(), "shop", &engines, &defaults());
+        let Admission::Injected { patch, .. } = admission else { panic!("{admission:?}") };
+        json_patch::patch(&mut pod, &patch).unwrap();
+        let (spec, sidecar) = (&pod["spec"], &pod["spec"]["initContainers"][0]);
+        let has_credentials = |part: &Value| part.to_string().contains("decree-service-account");
+        let found = [&spec["volumes"], &sidecar["volumeMounts"], &sidecar["env"]].map(has_credentials);
+        assert_eq!(found, [issuer.is_none(); 3]);
+        assert!(!has_credentials(&spec["containers"]));
+        let reinvoked = admit(&Pod::deserialize(&pod).unwrap(), "shop", &engines, &defaults());
+        assert_eq!(reinvoked, Admission::Unchanged(Skip::AlreadyInjected));
+    }
+}
+
 fn golden(name: &str) {
     golden_of(name, &defaults());
 }

@@ -14,7 +14,7 @@ use super::egress::{self, Egress};
 use super::features::Upstream;
 use super::proxy_extensions::ProxyExtensions;
 use super::snapshots::S3;
-use super::{Document, Error, enrich};
+use super::{ACCESS_LEVEL, Document, Error, Tls, enrich};
 use crate::position::Position;
 use crate::rollout::Rollout;
 use crate::settings::{CLASSES_LEVEL, IMPORT_LEVEL};
@@ -203,6 +203,7 @@ impl Extensions {
             self.import.as_ref().map(|_| IMPORT_LEVEL),
             (!self.start_now.is_empty()).then_some(CLASSES_LEVEL),
             enriches.then_some(enrich::LEVEL),
+            self.proxies.values().any(|proxy| proxy.jwt.is_some()).then_some(ACCESS_LEVEL),
             (!self.upstream_egress.is_empty()).then_some(egress::LEVEL),
         ];
         needed.into_iter().flatten().max().unwrap_or(0)
@@ -213,7 +214,13 @@ impl Extensions {
         let buckets = self.previous_buckets.iter().chain(self.import.iter().flat_map(|import| &import.s3));
         let keys = self.upstream_egress.values().filter_map(Egress::access_key);
         let secrets = self.webhooks.values().flat_map(|webhook| &webhook.signing_secret);
-        buckets.flat_map(S3::files).chain(self.upstream_headers.values()).chain(keys).chain(secrets)
+        let issuers = self.proxies.values().filter_map(|proxy| proxy.jwt.as_ref()?.tls.as_ref());
+        buckets
+            .flat_map(S3::files)
+            .chain(issuers.flat_map(Tls::files))
+            .chain(self.upstream_headers.values())
+            .chain(keys)
+            .chain(secrets)
     }
 }
 
@@ -237,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn enrichment_raises_the_level_and_needs_its_upstream() {
+    fn jwt_and_enrichment_raise_the_level_and_enrichment_needs_its_upstream() {
         let document = json!({
             "level": 1, "engine": {"namespace": "a", "name": "b"}, "cluster": "c", "heartbeatMs": 1,
             "kafka": {"bootstrapServers": ["k:1"], "topic": "t"},
@@ -252,6 +259,7 @@ mod tests {
         let calling = |upstream: &str| json!([{"into": "/risk", "upstream": upstream}]);
         for (proxy, level) in [
             (json!({"storeHeaders": ["Cookie"]}), 1),
+            (json!({"jwt": {"audiences": ["a"], "subjects": ["*"]}}), 15),
             (json!({"enrich": calling("fraud")}), 9),
             (json!({"rules": [{"methods": ["PUT"], "pathPrefix": "/", "enrich": calling("fraud")}]}), 9),
         ] {

@@ -93,11 +93,7 @@ impl Authorize {
         errors.require(path.is_some() != url.is_some(), "authorize", "must have exactly one of path and url");
         errors.require(path.as_deref().is_none_or(is_target), "authorize.path", "must be a valid path");
         match url {
-            // Proxies such as oauth2-proxy take their conditions from the query.
-            Some(url) if url.parse::<http::Uri>().is_ok() => {
-                errors.url("authorize.url", url.split('?').next().unwrap_or_default(), "http", tls.as_ref());
-            }
-            Some(_) => errors.require(false, "authorize.url", "must be a valid URL"),
+            Some(url) => check_endpoint(errors, "authorize.url", url, tls.as_ref()),
             None => errors.require(tls.is_none(), "authorize.tls", "requires url"),
         }
         for name in identity_headers.iter().chain(credential_headers) {
@@ -105,13 +101,24 @@ impl Authorize {
             errors.require(is_valid, "authorize", &format!("has the invalid header name {name:?}"));
         }
         for name in identity_headers.iter().map(|name| name.to_ascii_lowercase()) {
-            let is_reserved = NOT_IDENTITY.contains(&name.as_str())
-                || name.starts_with(HTTP_PREFIX)
-                || name.starts_with(header::RESERVED)
+            let is_reserved = !is_identity_header(&name)
                 || credential_headers.iter().any(|credential| credential.eq_ignore_ascii_case(&name));
             errors.require(!is_reserved, "authorize.identityHeaders", &format!("must not contain {name}"));
         }
     }
+}
+
+/// Checks an HTTP URL that may have a query. Proxies such as oauth2-proxy take their conditions from it.
+pub(super) fn check_endpoint(errors: &mut ValidationErrors, field: &str, url: &str, tls: Option<&Tls>) {
+    match url.parse::<http::Uri>() {
+        Ok(_) => _ = errors.url(field, url.split('?').next().unwrap_or_default(), "http", tls),
+        Err(_) => errors.require(false, field, "must be a valid URL"),
+    }
+}
+
+/// Whether a header with this lowercase name may carry a client's identity.
+pub(super) fn is_identity_header(name: &str) -> bool {
+    !(NOT_IDENTITY.contains(&name) || name.starts_with(HTTP_PREFIX) || name.starts_with(header::RESERVED))
 }
 
 #[cfg(test)]

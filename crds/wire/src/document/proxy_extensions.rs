@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::Rule;
 use super::enrich::{self, Enrichment};
 use super::features::ValidationErrors;
+use super::jwt::Jwt;
 use crate::attributes::{HTTP_PREFIX, header, name};
 use crate::digest_ignore::is_pointer;
 
@@ -42,6 +43,9 @@ pub struct ProxyExtensions {
     /// Values for each command that is proposed through the local API.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub enrich: Vec<Enrichment>,
+    /// Verifies each client's bearer token before its request is ordered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jwt: Option<Jwt>,
 }
 
 /// A rule, the requests that it exempts, and the values that it adds to the others.
@@ -112,6 +116,12 @@ impl ProxyExtensions {
         let mut errors = ValidationErrors::default();
         for name in &self.store_headers {
             check_header(&mut errors, "storeHeaders", name);
+        }
+        if let Some(jwt) = &self.jwt {
+            let field = "authorize.jwt.subjectHeader";
+            jwt.check(&mut errors);
+            check_header(&mut errors, field, jwt.header());
+            errors.require(!self.stores(jwt.header()), field, "must not be in storeHeaders");
         }
         for Exception { header, json, values } in self.rules.iter().flat_map(|rule| &rule.except) {
             let field = "rules[].except[]";

@@ -56,7 +56,7 @@ const ENGINE_FAULTS: [Fault; 24] = [
     (
         "an authorization endpoint without an address",
         |e| class(e)["replicate"]["authorize"] = json!({}),
-        &["replicate.authorize", "exactly one of authorize.path and authorize.url"],
+        &["replicate.authorize", "exactly one of authorize.jwt, authorize.path and authorize.url"],
     ),
     (
         "a prefix with a query",

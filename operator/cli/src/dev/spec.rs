@@ -209,6 +209,14 @@ fn localize(engine: &mut DecisionEngine, notices: &mut Vec<String>) {
     if spec.agents.iter().any(|class| class.app.on_divergence == Some(OnDivergence::Rebuild)) {
         notices.push("onDivergence: Rebuild is ignored: locally, a divergence is only reported".into());
     }
+    for replicate in spec.agents.iter_mut().flat_map(|class| &mut class.replicate) {
+        if replicate.authorize.take_if(|authorize| authorize.uses_service_accounts()).is_some() {
+            notices.push(
+                "authorize.jwt is ignored: locally, there are no ServiceAccounts, so writes need no token"
+                    .into(),
+            );
+        }
+    }
     spec.consensus_group = Some(ConsensusGroupRef { name: "local".into() });
     spec.snapshots.iter_mut().for_each(|snapshots| snapshots.trim_log = false);
     // An adopted hash is outside the run's own key prefix, so it may hold production data.
@@ -275,4 +283,24 @@ fn read_secrets(engine: &DecisionEngine, objects: &[Object], secrets: &mut Secre
         secrets.insert(name, Some(encoded.chain(plain).collect()));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{DecisionEngine, localize};
+
+    #[test]
+    fn jwts_are_verified_locally_only_if_they_have_their_own_issuer() {
+        for (issuer, is_kept) in [(None, false), (Some("https://id.example"), true)] {
+            let jwt = serde_json::json!({"audiences": ["a"], "subjects": ["*"], "issuer": issuer});
+            let spec = serde_json::json!({"agents": [
+                {"class": "a", "app": {"port": 80}, "replicate": {"rules": [], "authorize": {"jwt": jwt}}},
+            ]});
+            let mut engine = DecisionEngine::new("e", serde_json::from_value(spec).unwrap());
+            let mut notices = Vec::new();
+            localize(&mut engine, &mut notices);
+            let authorize = &engine.spec.agents[0].replicate.as_ref().unwrap().authorize;
+            assert_eq!((authorize.is_some(), notices.is_empty()), (is_kept, is_kept));
+        }
+    }
 }

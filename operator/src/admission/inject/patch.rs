@@ -19,7 +19,7 @@ use super::injection::Injection;
 use super::liveness::LivenessMode;
 use super::metadata::Status;
 use super::sidecar::USER;
-use super::{hook, metadata, ports, pre_stop, volumes};
+use super::{hook, metadata, ports, pre_stop, service_account, volumes};
 
 /// The patch that applies `injection` to `pod`.
 #[must_use]
@@ -82,6 +82,15 @@ pub(super) fn load_hook(pod: &Pod, injection: &Injection, settings: &Determinist
         }
         edit.add(&["spec", "containers", &index.to_string(), "env"], variables);
     }
+    Patch(edit.0)
+}
+
+/// The patch, to follow [`patch`], that gives only the sidecar credentials for the API server.
+pub(super) fn mount_service_account(pod: &Pod) -> Patch {
+    let (mut edit, sidecar) = (Edit::default(), sidecar_index(pod).to_string());
+    edit.add(&["spec", "volumes", "-"], service_account::volume());
+    edit.add(&["spec", "initContainers", &sidecar, "volumeMounts", "-"], service_account::mount());
+    edit.add(&["spec", "initContainers", &sidecar, "env", "-"], service_account::variable());
     Patch(edit.0)
 }
 

@@ -71,7 +71,18 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
         format!("spec.agents[{name}].app.stateCheck must have a valid path and an interval of at least 1s"),
     );
     let proxy = agent.replicate.as_ref().map_or_else(Proxy::default, |replicate| proxy(name, replicate));
-    let proxy_extensions = agent.replicate.as_ref().map(rules::proxy_extensions).unwrap_or_default();
+    let proxy_extensions = rules::class_extensions(agent);
+    if let Some(authorize) = agent.replicate.as_ref().and_then(|replicate| replicate.authorize.as_ref()) {
+        let has_endpoint = authorize.path.is_some() || authorize.url.is_some();
+        let has_headers = !authorize.identity_headers.is_empty() || !authorize.credential_headers.is_empty();
+        errors.require(
+            authorize.jwt.is_none() || !(has_endpoint || has_headers),
+            format!(
+                "spec.agents[{name}].replicate.authorize.jwt cannot be combined with path, url, identityHeaders or \
+                 credentialHeaders"
+            ),
+        );
+    }
     for header in proxy.authorize.iter().flat_map(|authorize| &authorize.identity_headers) {
         errors.require(
             !proxy_extensions.stores(header),
@@ -141,7 +152,8 @@ pub(super) fn check_enrichments(spec: &DecisionEngineSpec, errors: &mut Validati
 }
 
 fn proxy(class: &str, replicate: &Replicate) -> Proxy {
-    let authorize = replicate.authorize.as_ref().map(|authorize| Authorize {
+    let endpoint = replicate.authorize.as_ref().filter(|authorize| authorize.jwt.is_none());
+    let authorize = endpoint.map(|authorize| Authorize {
         path: authorize.path.clone(),
         url: authorize.url.clone(),
         tls: authorize.tls.as_ref().map(|tls| Server::Authorize(class).tls_files(tls)),
@@ -283,6 +295,30 @@ mod tests {
         ] {
             let error = class_of(replicate).unwrap_err();
             assert!(error.starts_with(&format!("spec.agents[a].replicate.{field} ")), "{error}");
+        }
+    }
+
+    #[test]
+    fn jwt_settings_that_cannot_work_are_rejected() {
+        let convert = |jwt: &str, other: &str| {
+            class_of(&format!("{{rules: [], authorize: {{jwt: {{audiences: [a], {jwt}}}, {other}}}}}"))
+        };
+        let tls = "tls: {caSecret: {name: ca}}";
+        assert_eq!(convert("subjects: ['system:serviceaccount:a:*']", "").unwrap().proxy.authorize, None);
+        convert("subjects: [bob], issuer: id, jwksUrl: 'https://id/keys?p=1'", tls).unwrap();
+        for (jwt, other, expected) in [
+            ("subjects: []", "", "subjects must list"),
+            ("subjects: [bob]", "", "must be system:serviceaccount:NAMESPACE:NAME"),
+            ("subjects: ['system:serviceaccount:*:a']", "", "only at the end"),
+            ("subjects: ['*'], issuer: id", "", "issuer must be http"),
+            ("subjects: ['*'], jwksUrl: 'https://id'", "", "requires issuer"),
+            ("subjects: ['*'], subjectHeader: Cookie", "", "must not be Cookie"),
+            ("subjects: ['*']", tls, "tls requires"),
+            ("subjects: ['*']", "path: /check", "cannot be combined"),
+            ("subjects: ['*']", "credentialHeaders: [X-Key]", "cannot be combined"),
+        ] {
+            let error = convert(jwt, other).unwrap_err();
+            assert!(error.contains(expected), "{error}");
         }
     }
 
