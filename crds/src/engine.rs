@@ -174,4 +174,8 @@ pub struct DecisionEngineSpec {
     /// false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
+    /// Limits the sidecar's local API to what each class's application needs; see `agents[].localApi`. All other routes
+    /// require the token in the Secret `decree-ENGINE.api`. Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restrict_local_api: bool,
 }

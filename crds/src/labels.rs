@@ -87,6 +87,16 @@ pub fn config_secret(engine: &str) -> String {
     format!("decree-{engine}")
 }
 
+/// Name of the Secret with the token for a restricted local API. It is separate from the configuration, so that its
+/// readers get no other credentials.
+#[must_use]
+pub fn api_secret(engine: &str) -> String {
+    format!("decree-{engine}.api")
+}
+
+/// The token's key in the [`api_secret`].
+pub const API_TOKEN_KEY: &str = "token";
+
 /// Name of a per-engine object.
 #[must_use]
 pub fn engine_object(engine: &str) -> String {

@@ -10,6 +10,7 @@ pub mod extensions;
 pub mod feature_files;
 #[cfg(feature = "controller")]
 pub(crate) mod import;
+pub mod local_api;
 #[cfg(not(decree_quickstart))]
 pub mod mesh;
 pub mod pulsar;

@@ -60,9 +60,22 @@ pub struct Agent {
     /// that you add to an existing engine requires Now. Cannot be changed. Default: Beginning.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_at: Option<StartAt>,
+    /// What the application may use under `spec.restrictLocalApi`, besides the status, barriers, counters, sets and
+    /// upstreams. Commands: propose and look up commands, without `authorize`. Decisions: stream the whole log.
+    /// Default: Commands with `apply`, and neither with `replicate`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 8))]
+    pub local_api: Option<Vec<LocalRoutes>>,
 }
 
 impl Agent {
+    /// Whether `replicate.isolate` or `apply.isolate` is set.
+    #[must_use]
+    pub fn isolates(&self) -> bool {
+        self.replicate.as_ref().is_some_and(|replicate| replicate.isolate)
+            || self.apply.as_ref().is_some_and(|apply| apply.isolate)
+    }
+
     /// Whether `startAt` is `Now`.
     #[must_use]
     pub fn starts_now(&self) -> bool {
@@ -74,6 +87,16 @@ impl Agent {
     pub fn handover(&self) -> Option<&Rollout> {
         self.rollout.as_ref().filter(|rollout| rollout.strategy == Strategy::Handover)
     }
+}
+
+/// Routes of a restricted local API that can be opened to the application.
+#[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum LocalRoutes {
+    /// Propose and look up commands.
+    Commands,
+    /// Stream the log.
+    Decisions,
 }
 
 /// The application in an agent's pod.
@@ -462,6 +485,10 @@ pub struct Apply {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub enrich: Vec<Enrichment>,
+    /// Like `replicate.isolate`: creates a NetworkPolicy that blocks `app.port` from outside the pod, so that only the
+    /// sidecar can deliver commands. The application must serve its clients on another port. Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub isolate: bool,
 }
 
 /// Limits on a batch. The sidecar never waits for one to fill.

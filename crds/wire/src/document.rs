@@ -17,6 +17,7 @@ pub mod features;
 pub mod group;
 pub mod jwt;
 mod keys;
+pub mod local_api;
 pub mod proxy;
 pub mod proxy_extensions;
 mod pulsar;

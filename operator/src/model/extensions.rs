@@ -20,7 +20,7 @@ use serde::Deserialize;
 
 use crate::model::credentials::Data;
 use crate::model::feature_files::{self, Server};
-use crate::model::{rules, subscriptions};
+use crate::model::{local_api, rules, subscriptions};
 
 /// A longer list means that most of these buckets never worked. The oldest one is kept, because it did.
 const MAX_PREVIOUS_BUCKETS: usize = 4;
@@ -51,6 +51,7 @@ pub fn render(object: &DecisionEngine) -> Extensions {
         import.created_ms = object.metadata.creation_timestamp.as_ref().map(|time| time.0.as_millisecond());
     }
     extensions.read_only = object.spec.read_only;
+    extensions.local_api = local_api::render(&object.spec);
     if let Some(snapshots) = &object.spec.snapshots {
         extensions.retain_ms = snapshots.retain.map(milliseconds);
         extensions.max_replay_ms = snapshots.max_replay.map(milliseconds);

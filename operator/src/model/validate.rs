@@ -52,6 +52,10 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
         spec.upstreams.iter().filter(|upstream| upstream.record).map(|upstream| upstream.name.clone());
     classes.iter_mut().for_each(|class| class.settings.extensions.recorded = recorded.clone().collect());
     class::check_enrichments(spec, &mut errors);
+    errors.require(
+        spec.restrict_local_api || spec.agents.iter().all(|agent| agent.local_api.is_none()),
+        "spec.agents[].localApi requires spec.restrictLocalApi, without which every route is open",
+    );
     errors.require(!spec.agents.is_empty(), "spec.agents must have at least one class");
     unique(classes.iter().map(|class| &class.name), "spec.agents[].class", &mut errors);
     let services = classes.iter().filter_map(|class| class.service.as_ref()).map(|service| &service.name);

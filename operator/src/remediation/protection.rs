@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use decree_crds::labels;
+use decree_wire::document::Mode;
 use decree_wire::pod::port;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
@@ -264,12 +265,13 @@ fn other_budgets_of_group(max_unavailable: usize, others: &[String]) -> Alert {
 fn isolation_missing(class: &Class, pinned: &BTreeSet<u16>, others: &[String]) -> Alert {
     let closed: BTreeSet<u16> = pinned.iter().copied().chain([class.port]).collect();
     let closed = closed.iter().map(u16::to_string).collect::<Vec<_>>().join(" and ");
+    let mode = if matches!(class.mode, Mode::Apply { .. }) { "apply" } else { "replicate" };
     Alert {
         reason: "IsolationMissing",
         message: format!(
             "NetworkPolicy {} selects agents of class {}. Decree does not add its own, because policies \
              are additive and it would open every port except {closed}. Make your policy block port \
-             {closed} and allow ports {} to {}, then set replicate.isolate to false.",
+             {closed} and allow ports {} to {}, then set {mode}.isolate to false.",
             pods::format_names(others.iter().map(String::as_str)),
             class.name,
             port::HEALTH,
@@ -462,6 +464,20 @@ mod tests {
         assert!(beside.alerts[0].message.contains("NetworkPolicy deny"));
         engine.classes[0].isolate = false;
         assert_eq!(plan(&engine, &pods, &[], &[managed], None).policies_gone[0].0, "decree-policy.opa");
+    }
+
+    #[test]
+    fn a_command_endpoint_is_isolated_on_request() {
+        for isolate in [false, true] {
+            let class =
+                json!({"class": "a", "app": {"port": 9000}, "apply": {"path": "/", "isolate": isolate}});
+            let object = json!({
+                "metadata": {"name": "policy", "namespace": "shop", "uid": "u"},
+                "spec": {"consensusGroup": {"name": "policy"}, "agents": [class]},
+            });
+            let engine = crate::model::validate::validate(&serde_json::from_value(object).unwrap()).unwrap();
+            assert_eq!(plan(&engine, &[], &[], &[], None).policies.len(), usize::from(isolate));
+        }
     }
 
     #[test]

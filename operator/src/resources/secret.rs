@@ -1,4 +1,4 @@
-//! Renders the Secret that delivers the sidecar configuration.
+//! Renders the Secrets with the sidecar configuration and the local API's token.
 
 use decree_crds::labels;
 use decree_wire::document::extensions::Extensions;
@@ -35,6 +35,17 @@ pub(crate) fn secret_with_extensions(
         type_: Some("decree.dev/document".into()),
         ..Secret::default()
     })
+}
+
+/// The Secret from which users read the token for a restricted local API.
+pub(crate) fn api_token(engine: &Engine, token: &[u8]) -> Secret {
+    Secret {
+        metadata: metadata(engine, &labels::api_secret(&engine.name.name)),
+        data: Some([(labels::API_TOKEN_KEY.to_owned(), ByteString(token.to_vec()))].into()),
+        // The type is immutable, so the API server refuses to overwrite someone else's Secret of this name.
+        type_: Some("decree.dev/api-token".into()),
+        ..Secret::default()
+    }
 }
 
 /// The part of the sidecar configuration that lists skipped commands.

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::backtest::{Backtest, LiveCalls};
 use super::egress::{self, Egress};
 use super::features::Upstream;
+use super::local_api::LocalApi;
 use super::proxy_extensions::ProxyExtensions;
 use super::snapshots::S3;
 use super::{ACCESS_LEVEL, Document, Error, Tls, enrich};
@@ -67,6 +68,9 @@ pub struct Extensions {
     /// The lag in milliseconds above which an agent is not ready, if at least half of its class keeps up. Zero is off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_lag_ms: Option<u64>,
+    /// Set if the local API is restricted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub local_api: Option<LocalApi>,
     /// Set only by `decree replay`.
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -200,6 +204,7 @@ impl Extensions {
     fn level(&self) -> u32 {
         let enriches = self.proxies.values().any(ProxyExtensions::enriches);
         let needed = [
+            self.local_api.as_ref().map(|_| ACCESS_LEVEL),
             self.import.as_ref().map(|_| IMPORT_LEVEL),
             (!self.start_now.is_empty()).then_some(CLASSES_LEVEL),
             enriches.then_some(enrich::LEVEL),
@@ -221,6 +226,7 @@ impl Extensions {
             .chain(self.upstream_headers.values())
             .chain(keys)
             .chain(secrets)
+            .chain(self.local_api.iter().flat_map(|api| &api.token))
     }
 }
 

@@ -18,7 +18,7 @@ use crate::controller::cache::sidecar_configs;
 use crate::controller::context::Context;
 use crate::kubernetes::{client, evictor};
 use crate::model::credentials::{self, Credentials};
-use crate::model::{feature_files, pulsar};
+use crate::model::{feature_files, local_api, pulsar};
 use crate::resources::{self, revoked};
 
 /// A failure to fetch an engine's state.
@@ -112,10 +112,14 @@ async fn credentials(
     let mut referenced = credentials::names(spec);
     referenced.extend(feature_files::secret_names(spec));
     referenced.extend(spec.pulsar.iter().flat_map(pulsar::secret_names));
+    let api_secret = labels::api_secret(&name.name);
+    referenced.extend(spec.restrict_local_api.then(|| api_secret.clone()));
     let secrets = context.secrets.get(&context.client, &name.namespace, referenced, refresh).await?;
     let mut credentials = credentials::resolve(spec, &secrets);
     feature_files::resolve(spec, &secrets, &mut credentials);
     spec.pulsar.iter().for_each(|spec| pulsar::resolve(spec, &secrets, &mut credentials));
+    let token = secrets.get(&api_secret).and_then(|data| data.as_ref()?.get(labels::API_TOKEN_KEY));
+    local_api::add_token(spec, token.map(Vec::as_slice), &mut credentials.files);
     Ok(credentials)
 }
 

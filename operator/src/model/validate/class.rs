@@ -131,7 +131,7 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
         batch,
         deliver_headers: app.deliver_headers.as_ref().map(|headers| headers.secret.name.clone()),
         service,
-        isolate: agent.replicate.as_ref().is_some_and(|replicate| replicate.isolate),
+        isolate: agent.isolates(),
         skips: app.on_poison == OnPoison::Skip,
         rebuilds_diverged: app.on_divergence == Some(OnDivergence::Rebuild),
         state_check,

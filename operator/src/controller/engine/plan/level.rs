@@ -1,6 +1,7 @@
 //! Decides the protocol level in the log's settings, and reports the pods that block an increase. No I/O.
 
 use decree_crds::engine::status::SettingsStatus;
+use decree_wire::document::ACCESS_LEVEL;
 use decree_wire::heartbeat::{Heartbeat, reason};
 use decree_wire::schedule::INTERVAL_LEVEL;
 use decree_wire::settings::{
@@ -123,6 +124,15 @@ fn pending_intervals(engine: &Engine, fetched: &Fetched) -> Option<String> {
     })
 }
 
+/// Names the sidecars that reject a configuration with a restricted local API, and so keep their previous one.
+fn pending_restriction(fetched: &Fetched) -> Option<String> {
+    let behind = outdated::below_level(&fetched.view, &fetched.pods, ACCESS_LEVEL);
+    (fetched.object.spec.restrict_local_api && !behind.is_empty()).then(|| {
+        let behind = pods::format_names(behind);
+        format!("The local API stays open below protocol level {ACCESS_LEVEL}. Waiting for {behind}.")
+    })
+}
+
 /// Whether the spec or an annotation asks for something that needs [`RULES_LEVEL`].
 fn uses_rules_level(engine: &Engine) -> bool {
     engine.classes.iter().any(|class| {
@@ -211,6 +221,7 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
         }
     }
     messages.extend(pending_intervals(engine, fetched));
+    messages.extend(pending_restriction(fetched));
     let alert = (!messages.is_empty()).then(|| Alert {
         reason: "ProtocolLevelPending",
         message: format!(

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use decree_crds::labels;
 use decree_wire::document::Document;
+use decree_wire::document::local_api::TOKEN_FILE;
 use decree_wire::hook::Runtime;
 use decree_wire::shown::truncate;
 use k8s_openapi::api::core::v1::Pod;
@@ -80,6 +81,7 @@ pub(super) fn plan(
         }
         Some(_) | None => {
             plan.actions.extend(env_defaults(engine, fetched));
+            plan.actions.extend(api_token(engine, fetched));
             plan.actions.push(Action::ApplySecret(Box::new(desired)));
             // Agents are blocked until they see these changes, or go on with writes or events that should stop.
             let stored = fetched.stored_extensions().unwrap_or_default();
@@ -87,6 +89,7 @@ pub(super) fn plan(
                 || extensions.accept_replay != stored.accept_replay
                 || extensions.import != stored.import
                 || extensions.read_only != stored.read_only
+                || extensions.local_api != stored.local_api
                 || extensions.rollouts != stored.rollouts
                 || extensions.webhooks != stored.webhooks
                 || backend.needs_refresh(&document, fetched.secret.as_ref());
@@ -104,6 +107,15 @@ fn env_defaults(engine: &Engine, fetched: &Fetched) -> Option<Action> {
         secret.metadata.owner_references.get_or_insert_default().extend(secret_owners(&fetched.pods));
         Action::ApplySecret(Box::new(secret))
     })
+}
+
+/// Stores a token that the sidecars do not have yet. If this write fails, the next reconcile generates another.
+fn api_token(engine: &Engine, fetched: &Fetched) -> Option<Action> {
+    let token = fetched.credentials.files.get(TOKEN_FILE)?;
+    let mounted = fetched.secret.as_ref().and_then(|secret| secret.data.as_ref()?.get(TOKEN_FILE));
+    mounted
+        .is_none_or(|mounted| mounted.0 != *token)
+        .then(|| Action::ApplySecret(Box::new(resources::secret::api_token(engine, token))))
 }
 
 fn invalid_acceptance(fetched: &Fetched) -> Option<Alert> {
@@ -161,8 +173,8 @@ mod tests {
 
     use super::super::tests::{action_names, fetched, importing, provisioned};
     use super::*;
-    use crate::model::feature_files;
     use crate::model::spec::example;
+    use crate::model::{feature_files, local_api};
 
     #[test]
     fn the_secret_has_the_headers_of_an_upstream() {
@@ -193,6 +205,29 @@ mod tests {
         assert!(defaults.data.as_ref().unwrap()["NODE_OPTIONS"].0.is_empty());
         fetched.secret = Some(config.as_ref().clone());
         assert!(!action_names(&super::super::plan(&example(), &fetched)).contains(&"secret"));
+    }
+
+    #[test]
+    fn the_local_api_token_is_kept_until_its_secret_is_deleted() {
+        let mut fetched = fetched(Some(Ok(provisioned())));
+        fetched.object.spec.restrict_local_api = true;
+        let mut written = |stored: Option<&[u8]>| {
+            local_api::add_token(&fetched.object.spec, stored, &mut fetched.credentials.files);
+            let plan = super::super::plan(&example(), &fetched);
+            let [Action::ApplySecret(api), Action::ApplySecret(config), ..] = plan.actions.as_slice() else {
+                assert!(!action_names(&plan).contains(&"secret"));
+                return None;
+            };
+            let (token, files) = (&api.data.as_ref().unwrap()["token"], config.data.as_ref().unwrap());
+            assert_eq!((api.name_any().as_str(), token), ("decree-policy.api", &files[TOKEN_FILE]));
+            assert_eq!(Document::read(&files[FILE].0).unwrap().level, 15, "older sidecars must reject it");
+            fetched.secret = Some(config.as_ref().clone());
+            Some(token.0.clone())
+        };
+        let first = written(None).unwrap();
+        assert_eq!(written(Some(first.as_slice())), None);
+        assert_ne!(written(None).unwrap(), first);
+        assert_eq!(written(Some(b"short".as_slice())).unwrap().len(), 32);
     }
 
     /// Stores the planned Secret, and returns whether the change is urgent.

@@ -1,0 +1,28 @@
+//! The restriction of the local API.
+
+use serde::{Deserialize, Serialize};
+
+/// The usual value of [`LocalApi::token`].
+pub const TOKEN_FILE: &str = "local-api-token";
+
+const MIN_TOKEN_LENGTH: usize = 32;
+
+/// Who may use a restricted local API. Needs [`super::ACCESS_LEVEL`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct LocalApi {
+    /// Name of the file with the bearer token for all routes. If it is missing or invalid, no token is accepted.
+    pub token: Option<String>,
+    /// The classes that may propose and look up commands without the token.
+    pub commands: Vec<String>,
+    /// The classes that may stream the log without the token.
+    pub decisions: Vec<String>,
+}
+
+/// The token in a file: at least 32 visible ASCII characters. Surrounding whitespace is ignored.
+#[must_use]
+pub fn parse_token(bytes: &[u8]) -> Option<&str> {
+    let token = std::str::from_utf8(bytes).ok()?.trim();
+    (token.len() >= MIN_TOKEN_LENGTH && token.bytes().all(|byte| byte.is_ascii_graphic())).then_some(token)
+}
