@@ -8,6 +8,7 @@ use decree_wire::document::{Class, Mode, Reads};
 use decree_wire::pod::{env, path, port, state_share};
 use decree_wire::probe::{Liveness, Restart};
 
+pub(crate) mod api_access;
 pub mod credentials;
 pub(crate) mod signing_key;
 pub mod watcher;

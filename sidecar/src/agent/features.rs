@@ -17,6 +17,7 @@ use crate::app::http::live::LiveResponses;
 use crate::backup::import::Import;
 use crate::calls::Calls;
 use crate::config::Pod;
+use crate::config::api_access::ApiAccess;
 use crate::config::credentials::FeatureCredentials;
 use crate::config::watcher::LoadedExtensions;
 use crate::crdt::{self, Crdts};
@@ -62,6 +63,11 @@ impl Features {
 
     pub(crate) fn proxy_extensions(&self) -> Arc<ProxyExtensions> {
         self.extensions.get().map(|updates| Arc::clone(&updates.borrow().proxy)).unwrap_or_default()
+    }
+
+    /// `None` unless the local API is restricted.
+    pub(crate) fn api_access(&self) -> Option<ApiAccess> {
+        self.extensions.get()?.borrow().api_access
     }
 
     pub(crate) fn is_backtest(&self) -> bool {

@@ -59,6 +59,8 @@ pub struct Status {
     rollout: Option<RolloutReport>,
     #[serde(skip_serializing_if = "SkipFacts::is_empty")]
     skip: SkipFacts,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    local_api_restricted: bool,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -176,6 +178,7 @@ pub fn status(agent: &Agent) -> Status {
         ready: unready.is_empty(),
         unready,
         skip: agent.engine().map(|engine| engine.replica.skip_facts()).unwrap_or_default(),
+        local_api_restricted: agent.features().api_access().is_some(),
         troubles: agent.troubles(),
         document: ConfigStatus {
             known: config_updates.current.is_some(),

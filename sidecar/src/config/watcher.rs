@@ -13,6 +13,7 @@ use http::HeaderMap;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::api_access::ApiAccess;
 use super::credentials::{self, Credentials};
 use super::signing_key::SigningKey;
 use crate::backup::import;
@@ -51,6 +52,8 @@ pub(crate) struct LoadedExtensions {
     pub(crate) import: import::Settings,
     /// This class's entry in [`Extensions::proxies`], shared with the requests that use it.
     pub(crate) proxy: Arc<ProxyExtensions>,
+    /// [`Extensions::local_api`] for this class, with its token.
+    pub(crate) api_access: Option<ApiAccess>,
 }
 
 /// Receives configuration updates.
@@ -162,6 +165,10 @@ fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials, L
     let signing_keys = signing_keys.collect();
     let proxy = document.class(class).and_then(|class| extensions.proxies.get(&class.name));
     let proxy = Arc::new(proxy.cloned().unwrap_or_default());
+    let api_access = extensions.local_api.as_ref().map(|api| {
+        let token = api.token.as_ref().and_then(|file| read_sibling(file.as_str()));
+        ApiAccess::new(api, document.class(class).map(|class| class.name.as_str()), token)
+    });
     let configured = extensions.import.clone().unwrap_or_default();
     let object = configured.s3.as_ref().map(|s3| credentials::load_bucket(s3, &text)).transpose()?;
     let import = import::Settings {
@@ -180,6 +187,7 @@ fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials, L
             signing_keys,
             import,
             proxy,
+            api_access,
         },
     ))
 }

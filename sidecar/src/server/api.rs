@@ -1,6 +1,7 @@
 //! The local API for the application (port 7070 and a Unix socket): commands, decisions, barriers, counters,
 //! sets, upstreams, snapshots, exports and status.
 
+use axum::middleware::from_fn_with_state;
 use axum::routing::{any, get, post, put};
 use axum::{Json, Router};
 use http::StatusCode;
@@ -16,6 +17,7 @@ mod commands;
 mod crdts;
 mod decisions;
 mod drain;
+mod guard;
 mod inspect;
 mod snapshots;
 mod state;
@@ -33,11 +35,12 @@ pub const CONNECTIONS: usize = 256;
 /// Returns the routers for localhost TCP and for the Unix socket.
 ///
 /// Only the socket has the drain endpoint that the `preStop` hook calls. Over TCP, a browser or a
-/// misconfigured proxy in the pod could reach it.
+/// misconfigured proxy in the pod could reach it. It never needs a token, because it affects only this pod.
 pub fn routers(agent: Agent, budget: BodyBudget) -> (Router, Router) {
+    let guarded = routes().route_layer(from_fn_with_state(agent.clone(), guard::check));
     let state = ApiState::new(agent, budget);
-    let socket = routes().route(drain::PATH, post(drain::drain)).with_state(state.clone());
-    (routes().with_state(state), socket)
+    let socket = guarded.clone().route(drain::PATH, post(drain::drain)).with_state(state.clone());
+    (guarded.with_state(state), socket)
 }
 
 fn routes() -> Router<ApiState> {
