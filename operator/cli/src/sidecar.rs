@@ -2,12 +2,14 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
+use decree_wire::document::local_api::{TOKEN_FILE, parse_token};
 use http::request::Builder;
-use http::{Method, Request, Response, header};
+use http::{HeaderValue, Method, Request, Response, header};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
@@ -59,18 +61,40 @@ pub(crate) fn status_code(error: &anyhow::Error) -> Option<u16> {
 type Body = UnsyncBoxBody<Bytes, io::Error>;
 
 #[derive(Debug)]
-pub(crate) struct Connection(SendRequest<Body>);
+pub(crate) struct Connection {
+    sender: SendRequest<Body>,
+    authorization: Option<HeaderValue>,
+}
 
 impl Connection {
     pub(crate) async fn over(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Result<Self> {
         let (sender, connection) = http1::handshake(TokioIo::new(ReadErrorsOnly(stream))).await?;
         // Its errors also reach the request. It ends once the sender and the last response are dropped.
         tokio::spawn(connection);
-        Ok(Self(sender))
+        Ok(Self { sender, authorization: None })
     }
 
     pub(crate) async fn to(address: SocketAddr) -> Result<Self> {
         Self::over(timeout(STATUS_TIMEOUT, TcpStream::connect(address)).await??).await
+    }
+
+    /// Connects to a local sidecar, with the token in its configuration directory if there is one.
+    pub(crate) async fn local(api: SocketAddr, config_dir: &Path) -> Result<Self> {
+        let (connection, file) = (Self::to(api).await?, config_dir.join(TOKEN_FILE));
+        match std::fs::read(&file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(connection),
+            token => {
+                connection.with_token(&token.with_context(|| format!("cannot read {}", file.display()))?)
+            }
+        }
+    }
+
+    /// Sends the token of a restricted local API with every request.
+    pub(crate) fn with_token(self, token: &[u8]) -> Result<Self> {
+        let token = parse_token(token).context("the local API's token is invalid")?;
+        let mut value = HeaderValue::try_from(format!("Bearer {token}"))?;
+        value.set_sensitive(true);
+        Ok(Self { authorization: Some(value), ..self })
     }
 
     pub(crate) async fn status(&mut self) -> Result<Status> {
@@ -107,10 +131,13 @@ impl Connection {
 
     /// Like [`Self::send`], with a body and without a timeout.
     async fn exchange(&mut self, head: Builder, body: Body) -> Result<Response<Incoming>> {
-        let request = head.header(header::HOST, "localhost").body(body)?;
+        let mut request = head.header(header::HOST, "localhost").body(body)?;
+        if let Some(value) = &self.authorization {
+            request.headers_mut().insert(header::AUTHORIZATION, value.clone());
+        }
         let exchange = async {
-            self.0.ready().await?;
-            self.0.send_request(request).await
+            self.sender.ready().await?;
+            self.sender.send_request(request).await
         };
         let response = exchange.await.context("the sidecar does not respond")?;
         if response.status().is_success() {

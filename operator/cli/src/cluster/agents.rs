@@ -4,11 +4,11 @@ use anyhow::{Context, Result, anyhow};
 use decree_crds::{DecisionEngine, labels};
 use decree_wire::pod::{CONTAINER, port};
 use futures::StreamExt;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt;
 use kube::api::ListParams;
 
-use super::client::Cluster;
+use super::client::{Cluster, refusal_code};
 use crate::sidecar::Connection;
 use crate::sidecar::status::Status;
 
@@ -31,7 +31,7 @@ pub(crate) async fn list(cluster: &Cluster, engine: &DecisionEngine) -> Result<V
     pods.retain(|pod| !matches!(phase(pod), "Succeeded" | "Failed"));
     pods.sort_by_key(Pod::name_any);
     let query = |pod: Pod| async move {
-        let status = async { connect(cluster, &pod).await?.status().await }.await;
+        let status = async { connect_to(cluster, &pod, port::API).await?.status().await }.await;
         Agent { name: pod.name_any(), status: status.map_err(|error| format!("{error:#}")), pod }
     };
     Ok(futures::stream::iter(pods).map(query).buffered(CONCURRENT_QUERIES).collect().await)
@@ -51,9 +51,36 @@ pub(super) fn furthest<'a>(
     })
 }
 
-/// Connects to the pod's local API.
-pub(super) async fn connect(cluster: &Cluster, pod: &Pod) -> Result<Connection> {
-    connect_to(cluster, pod, port::API).await
+/// Connects to the pod's local API. Reads the engine's token only if the sidecar's `status` says that it needs one.
+pub(crate) async fn connect(
+    cluster: &Cluster,
+    pod: &Pod,
+    status: &Result<Status, String>,
+) -> Result<Connection> {
+    let connection = connect_to(cluster, pod, port::API).await?;
+    match status {
+        Ok(status) if status.local_api_restricted => {
+            connection.with_token(&Box::pin(api_token(cluster, pod)).await?)
+        }
+        _ => Ok(connection),
+    }
+}
+
+async fn api_token(cluster: &Cluster, pod: &Pod) -> Result<Vec<u8>> {
+    let name = labels::api_secret(pod.labels().get(labels::ENGINE).context("it has no engine")?);
+    let namespace = pod.namespace().unwrap_or_default();
+    let secret = cluster.call(cluster.api::<Secret>(&namespace).get(&name)).await.map_err(|error| {
+        let need = match refusal_code(&error) {
+            Some(403) => "you need the permission get on",
+            Some(404) => "the operator must first create",
+            _ => "this command must read",
+        };
+        error.context(format!(
+            "the local API is restricted, so {need} secrets/{name} in namespace {namespace}"
+        ))
+    })?;
+    let token = secret.data.unwrap_or_default().remove(labels::API_TOKEN_KEY);
+    Ok(token.with_context(|| format!("Secret {namespace}/{name} has no token"))?.0)
 }
 
 /// Connects to a port of the pod's sidecar.
@@ -99,4 +126,47 @@ pub(super) fn waiting_reason(pod: &Pod) -> &str {
 
 pub(super) fn phase(pod: &Pod) -> &str {
     pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or("Pending")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_token_is_read_from_the_pods_namespace_or_the_missing_permission_is_named() {
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let api_server = tiny_http::Server::http("127.0.0.1:0").unwrap();
+        let server = format!("http://{}", api_server.server_addr());
+        std::thread::spawn(move || {
+            for request in api_server.incoming_requests() {
+                let (code, body) = match request.url().trim_end_matches('?') {
+                    "/api/v1/namespaces/shop/secrets/decree-policy.api" => {
+                        (200, json!({"metadata": {}, "data": {"token": "YWJj"}}))
+                    }
+                    _ => (
+                        403,
+                        json!({"status": "Failure", "reason": "Forbidden", "message": "no", "code": 403}),
+                    ),
+                };
+                request
+                    .respond(tiny_http::Response::from_string(body.to_string()).with_status_code(code))
+                    .unwrap();
+            }
+        });
+        let client = kube::Client::try_from(kube::Config::new(server.parse().unwrap())).unwrap();
+        let cluster = Cluster { client, namespace: "default".into(), is_scoped: false, server };
+        let pod = |namespace: &str| -> Pod {
+            let metadata = json!({"namespace": namespace, "labels": {labels::ENGINE: "policy"}});
+            serde_json::from_value(json!({"metadata": metadata})).unwrap()
+        };
+        assert_eq!(Box::pin(api_token(&cluster, &pod("shop"))).await.unwrap(), b"abc");
+        let error = Box::pin(api_token(&cluster, &pod("bank"))).await.unwrap_err();
+        assert!(
+            error.to_string().ends_with("get on secrets/decree-policy.api in namespace bank"),
+            "{error:#}"
+        );
+        assert_eq!(refusal_code(&error), Some(403), "an import must not retry this");
+    }
 }

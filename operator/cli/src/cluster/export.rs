@@ -50,7 +50,8 @@ impl Engine {
         let attempt = async || {
             let agents = agents::list(&self.cluster, &self.object).await?;
             let (agent, _) = agents::furthest(agents.iter())?;
-            let download = agents::connect(&self.cluster, &agent.pod).await?.export(&request).await;
+            let download =
+                agents::connect(&self.cluster, &agent.pod, &agent.status).await?.export(&request).await;
             download.with_context(|| format!("pod {}", agent.name))
         };
         Download::start(attempt).await

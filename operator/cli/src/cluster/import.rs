@@ -140,7 +140,7 @@ async fn upload_once(cluster: &Cluster, engine: &DecisionEngine, file: &Input, t
         // This says why no agent responds.
         None => agents::furthest(agents.iter())?.0,
     };
-    let imported = agents::connect(cluster, &agent.pod).await?.import(file.path()).await;
+    let imported = agents::connect(cluster, &agent.pod, &agent.status).await?.import(file.path()).await;
     imported.map(drop).with_context(|| format!("pod {}", agent.name))
 }
 

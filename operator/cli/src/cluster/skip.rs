@@ -117,7 +117,8 @@ async fn poison_command(
     let halted_at =
         blocked.or(reported).context("no agent has halted at a command, so there is nothing to skip")?;
     let from = named.unwrap_or(halted_at);
-    let mut entries = agents::connect(cluster, &source.pod).await?.entries(Some(from)).await?;
+    let mut entries =
+        agents::connect(cluster, &source.pod, &source.status).await?.entries(Some(from)).await?;
     let entry = timeout(READ_TIMEOUT, entries.next()).await.ok().transpose()?;
     let entry = entry.filter(|entry| entry.id.is_some() && entry.position == from);
     let entry = entry.with_context(|| format!("there is no command at position {from}"))?;

@@ -63,7 +63,7 @@ async fn take(cluster: &Cluster, agents: &[Agent], class: &str, wait: &Wait) -> 
         |agent: &&Agent| agent.status.as_ref().is_ok_and(|status| status.class.as_deref() == Some(class));
     let (agent, before) = agents::furthest(agents.iter().filter(is_member))?;
     ensure!(before.is_active(), "no pod of the active revision responds. Try again after the handover.");
-    let mut connection = agents::connect(cluster, &agent.pod).await?;
+    let mut connection = agents::connect(cluster, &agent.pod, &agent.status).await?;
     let accepted = connection.json(Method::POST, "/v1/snapshots").await;
     let Accepted { position } = accepted.with_context(|| format!("pod {}", agent.name))?;
     let failures = |status: &Status| status.snapshots.as_ref().map(|snapshots| snapshots.failed);

@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 
 use super::ports::Ports;
 use super::state::StateDir;
+use crate::sidecar::Connection;
 
 /// The revision of a spare. It is never wanted.
 const NO_REVISION: &str = "none";
@@ -111,6 +112,11 @@ impl Agent {
 
     pub(super) fn is_spare(&self) -> bool {
         self.duty.get() == Duty::Spare
+    }
+
+    /// Connects to the local API, with access to every route.
+    pub(super) async fn connect(&self) -> Result<Connection> {
+        Connection::local(self.api, &self.config_dir()).await
     }
 
     /// The sidecar's Unix socket.

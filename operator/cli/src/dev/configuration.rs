@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 use decree_operator::model::credentials::Data;
 use decree_operator::model::extensions::{self, StoredLocations};
+use decree_operator::model::local_api;
 use decree_operator::model::sidecar_config::{self, Log};
 use decree_operator::model::spec::Engine;
 use decree_operator::model::validate::validate;
@@ -107,6 +108,7 @@ impl Configuration {
         upstreams: &[LocalUpstream],
     ) -> Result<Self> {
         let (mut object, mut files) = (spec.engine.clone(), spec.files()?);
+        local_api::add_token(&object.spec, None, &mut files);
         for upstream in &mut object.spec.upstreams {
             if let Some(local) = upstreams.iter().find(|local| local.name == upstream.name) {
                 upstream.url = local.replace_origin(&upstream.url);

@@ -10,7 +10,6 @@ use serde_json::Value;
 use super::agent::Agent;
 use super::class::{Class, Statuses};
 use super::progress::Progress;
-use crate::sidecar::Connection;
 use crate::sidecar::status::Status;
 
 /// Adds them to the unaffected classes. The caller limits the time.
@@ -41,13 +40,13 @@ async fn has_filtered(
     receive: &Receive,
     settings: Option<&Settings>,
 ) -> Result<bool> {
-    let entry = Connection::to(agent.api).await?.entries(Some(position)).await?.next().await?;
+    let entry = agent.connect().await?.entries(Some(position)).await?.next().await?;
     // A scheduled command does not have its trigger's ID.
     if entry.is_trigger() {
         let mut schedules = settings.into_iter().flat_map(|own| own.schedules());
         return Ok(!schedules
             .any(|(_, own)| receive.matches(TYPE_SCHEDULE, Some((own.method.as_str(), own.path.as_str())))));
     }
-    let found: Value = Connection::to(agent.api).await?.json(Method::GET, &entry.lookup_path()).await?;
+    let found: Value = agent.connect().await?.json(Method::GET, &entry.lookup_path()).await?;
     Ok(found["state"] == "unknown")
 }

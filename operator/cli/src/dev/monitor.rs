@@ -76,13 +76,13 @@ pub(super) async fn run(
                 .unwrap_or_else(|error| announce(&format!("cannot list the processes: {error}")));
         }
         // Before the statuses are published, so that the front holds back clients too.
-        let ready = |(agent, status): (&&Agent, &Option<Status>)| {
-            Some((agent.api, status.as_ref().filter(|status| status.ready)?.position()?))
+        let ready = |(index, status): (usize, &Option<Status>)| {
+            Some((index, status.as_ref().filter(|status| status.ready)?.position()?))
         };
-        if let Some((api, position)) = agents.iter().zip(&statuses).find_map(ready)
+        if let Some((index, position)) = statuses.iter().enumerate().find_map(ready)
             && let Some(wanted) = awaited_settings.take()
         {
-            settings::wait_until_current(api, position, wanted).await;
+            settings::wait_until_current(agents[index], position, wanted).await;
         }
         let mut first = 0;
         for class in classes {
@@ -142,7 +142,7 @@ async fn find_unaffected_classes(
         let Some((agent, _)) = past.filter(|_| !progress.unaffected.contains_key(&position)) else {
             continue;
         };
-        let read = async { Connection::to(agent.api).await?.entries(Some(position)).await?.next().await };
+        let read = async { agent.connect().await?.entries(Some(position)).await?.next().await };
         if let Ok(Ok(entry)) = timeout(STATUS_TIMEOUT, Box::pin(read)).await {
             let launches = classes.iter().map(|class| class.launch);
             let unaffected =
@@ -231,7 +231,7 @@ fn report_dropped_credentials(statuses: &Statuses, advised_flags: &mut BTreeSet<
 async fn poll(agent: &Agent, open: &mut Option<Connection>) -> Option<Status> {
     let mut connection = match open.take() {
         Some(connection) => connection,
-        None => Connection::to(agent.api).await.ok()?,
+        None => agent.connect().await.ok()?,
     };
     let status = timeout(STATUS_TIMEOUT, connection.status()).await.ok()?.ok()?;
     *open = Some(connection);

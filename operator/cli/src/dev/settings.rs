@@ -3,24 +3,23 @@
 //! The leader appends them soon after its election, but an agent can be ready before that. A command that came first
 //! would be applied with the last run's settings, such as without the hook.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::Result;
 use decree_wire::settings::Settings;
 use tokio::time::timeout;
 
-use crate::sidecar::Connection;
+use super::agent::Agent;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns once the latest settings are `wanted`, or after [`TIMEOUT`]. The agent at `api` is ready at `position`.
-pub(super) async fn wait_until_current(api: SocketAddr, position: u64, wanted: &Settings) {
-    let _ = timeout(TIMEOUT, follow(api, position, wanted)).await;
+/// Returns once the latest settings are `wanted`, or after [`TIMEOUT`]. `agent` is ready at `position`.
+pub(super) async fn wait_until_current(agent: &Agent, position: u64, wanted: &Settings) {
+    let _ = timeout(TIMEOUT, follow(agent, position, wanted)).await;
 }
 
-async fn follow(api: SocketAddr, position: u64, wanted: &Settings) -> Result<()> {
-    let mut entries = Connection::to(api).await?.entries(None).await?;
+async fn follow(agent: &Agent, position: u64, wanted: &Settings) -> Result<()> {
+    let mut entries = agent.connect().await?.entries(None).await?;
     // A snapshot may have replaced the entry.
     let mut is_outdated = false;
     loop {

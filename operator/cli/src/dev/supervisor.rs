@@ -205,7 +205,7 @@ impl<'a> Supervisor<'a> {
 
     async fn needs_restart(&self) -> Result<bool> {
         if self.launch.has_volume {
-            let replica = Connection::to(self.agent.api).await?.status().await?.replica;
+            let replica = self.agent.connect().await?.status().await?.replica;
             return Ok(replica.is_some_and(|replica| replica.calls_for.is_some()));
         }
         let probe =

@@ -31,6 +31,9 @@ pub(crate) fn portable(spec: &DecisionEngineSpec) -> Value {
         subscriptions.iter_mut().for_each(|own| (own.to.signing_secret, own.paused) = (None, None));
         portable["subscriptions"] = json!(subscriptions);
     }
+    if spec.restrict_local_api {
+        portable["restrictLocalApi"] = json!(true);
+    }
     if spec.snapshots.is_some() {
         portable["snapshots"] = json!({});
     }

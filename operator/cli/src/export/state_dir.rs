@@ -16,6 +16,7 @@ use crate::sidecar::backup::Download;
 /// An entry of `agents.json`.
 #[derive(Deserialize)]
 struct Agent {
+    name: String,
     api: SocketAddr,
 }
 
@@ -41,20 +42,20 @@ pub(super) async fn export(root: &Path, mut request: Request, scratch: &Path, ou
 async fn furthest(root: &Path) -> Result<Connection> {
     let agents: Vec<Agent> = read_json(&root.join("agents.json"))?.unwrap_or_default();
     let mut responding = Vec::new();
-    for Agent { api } in agents {
+    for Agent { name, api } in agents {
         if let Ok(mut connection) = Connection::to(api).await
             && let Ok(status) = connection.status().await
         {
-            responding.push((status.rank(), api));
+            responding.push((status.rank(), api, name));
         }
     }
-    let (_, api) = responding.into_iter().max().with_context(|| {
+    let (_, api, name) = responding.into_iter().max().with_context(|| {
         format!(
             "{} is in use, but no agent responds. Wait until decree dev is ready, or stop it.",
             root.display()
         )
     })?;
-    Connection::to(api).await
+    Connection::local(api, &root.join(name).join("config")).await
 }
 
 fn agent_dirs(root: &Path) -> Result<Vec<AgentDirs>> {

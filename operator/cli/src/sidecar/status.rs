@@ -24,6 +24,9 @@ pub(crate) struct Status {
     pub(crate) snapshots: Option<Snapshots>,
     pub(crate) events: Option<Events>,
     pub(crate) skip: SkipFacts,
+    #[cfg(not(decree_quickstart))]
+    #[serde(rename = "localApiRestricted")]
+    pub(crate) local_api_restricted: bool,
     pub(crate) subscriptions: Vec<SubscriptionReport>,
     #[serde(deserialize_with = "known_rollout")]
     pub(crate) rollout: Option<RolloutReport>,

@@ -1,11 +1,11 @@
 //! One agent of a running engine, and how to reach its sidecar.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use decree_crds::engine::status::Digests;
 use decree_wire::heartbeat::Digest;
-use decree_wire::pod::port;
 use http::Method;
 use serde::de::DeserializeOwned;
 
@@ -30,13 +30,20 @@ pub(super) enum Address {
     Local {
         api: SocketAddr,
         health: SocketAddr,
+        config_dir: PathBuf,
     },
 }
 
 impl Agent {
     /// Connects to the local API.
     pub(crate) async fn connect(&self) -> Result<Connection> {
-        self.connect_to(port::API).await
+        match &self.address {
+            #[cfg(not(decree_quickstart))]
+            Address::Pod(cluster, pod) => {
+                Box::pin(crate::cluster::agents::connect(cluster, pod, &self.status)).await
+            }
+            Address::Local { api, config_dir, .. } => Connection::local(*api, config_dir).await,
+        }
     }
 
     /// Reads JSON from the local API.
@@ -53,20 +60,15 @@ impl Agent {
 
     /// The sidecar's metrics in OpenMetrics text.
     pub(crate) async fn metrics(&self) -> Result<String> {
-        self.connect_to(port::HEALTH).await?.metrics().await
-    }
-
-    /// `number` is the port's number in a pod.
-    async fn connect_to(&self, number: u16) -> Result<Connection> {
-        match &self.address {
+        let mut connection = match &self.address {
             #[cfg(not(decree_quickstart))]
             Address::Pod(cluster, pod) => {
-                Box::pin(crate::cluster::agents::connect_to(cluster, pod, number)).await
+                Box::pin(crate::cluster::agents::connect_to(cluster, pod, decree_wire::pod::port::HEALTH))
+                    .await?
             }
-            Address::Local { api, health } => {
-                Connection::to(if number == port::API { *api } else { *health }).await
-            }
-        }
+            Address::Local { health, .. } => Connection::to(*health).await?,
+        };
+        connection.metrics().await
     }
 
     pub(super) fn is_in(&self, class: &str) -> bool {
@@ -81,7 +83,7 @@ impl Agent {
     pub(crate) fn with_status(status: serde_json::Value) -> Self {
         let (status, api): (Status, _) =
             (serde_json::from_value(status).unwrap(), SocketAddr::from(([127, 0, 0, 1], 0)));
-        let address = Address::Local { api, health: api };
+        let address = Address::Local { api, health: api, config_dir: PathBuf::new() };
         Self {
             name: "pod".into(),
             class: status.class.clone(),

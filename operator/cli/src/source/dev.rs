@@ -62,7 +62,7 @@ pub(super) async fn engine(root: &Path, name: &EngineName) -> Result<Engine> {
              earliest -o FILE` and pass --export FILE."
         )
     })?;
-    let agents = join_all(listed.iter().map(|listed| query(listed, name))).await;
+    let agents = join_all(listed.iter().map(|listed| query(root, listed, name))).await;
     let classes: BTreeSet<_> = listed.iter().map(|own| own.class.as_str()).collect();
 
     let mut findings: Vec<_> =
@@ -101,7 +101,7 @@ pub(super) async fn engine(root: &Path, name: &EngineName) -> Result<Engine> {
     })
 }
 
-async fn query(listed: &Listed, engine: &EngineName) -> Agent {
+async fn query(root: &Path, listed: &Listed, engine: &EngineName) -> Agent {
     let status = async {
         let status = Connection::to(listed.api).await.context("its sidecar is not running")?.status().await?;
         // A `decree dev` that was killed leaves agents.json behind, and another may have its ports by now.
@@ -114,7 +114,11 @@ async fn query(listed: &Listed, engine: &EngineName) -> Agent {
         class: Some(listed.class.clone()),
         ready: status.as_ref().is_ok_and(|status| status.ready),
         status,
-        address: Address::Local { api: listed.api, health: listed.health },
+        address: Address::Local {
+            api: listed.api,
+            health: listed.health,
+            config_dir: root.join(&listed.name).join("config"),
+        },
     }
 }
 

@@ -18,6 +18,7 @@ mod explain;
 mod export;
 mod export_bucket;
 mod keys;
+mod local_api;
 mod proxy;
 mod replay;
 mod replay_calls;

@@ -83,7 +83,7 @@ pub(super) async fn compare_range(
     let connections = agents.iter().map(|_| None).collect();
     let mut comparison = Comparison { agents, connections, statuses, launch, next: None, reports };
     let source = agents.first().context("no agent runs")?;
-    let (mut entries, mut count) = (Connection::to(source.api).await?.entries(None).await?, 0);
+    let (mut entries, mut count) = (source.connect().await?.entries(None).await?, 0);
     while let Ok(entry) = timeout(END_OF_LOG_TIMEOUT, entries.next()).await {
         let entry = entry?;
         if let Some(command) = launch.command(&entry).filter(|_| positions.contains(&entry.position)) {
@@ -107,7 +107,7 @@ fn digests(statuses: &Statuses) -> Vec<(usize, Digest)> {
 impl Comparison<'_> {
     async fn compare_entries(&mut self) -> Result<std::convert::Infallible> {
         let (source, _) = digests(&self.statuses.borrow()).pop().context("no agent is ready")?;
-        let mut entries = Connection::to(self.agents[source].api).await?.entries(self.next).await?;
+        let mut entries = self.agents[source].connect().await?.entries(self.next).await?;
         loop {
             let entry = entries.next().await?;
             if let Some(command) = self.launch.command(&entry) {
@@ -166,7 +166,7 @@ impl Comparison<'_> {
         let path = entry.lookup_path();
         let mut connection = match self.connections[index].take() {
             Some(connection) => connection,
-            None => Connection::to(self.agents[index].api).await?,
+            None => self.agents[index].connect().await?,
         };
         let lookup = match connection.json::<Lookup>(Method::GET, &path).await {
             // Retrying would block the comparison of all later commands.

@@ -23,7 +23,6 @@ use crate::compare::difference::{Difference, Place, between};
 use crate::compare::response::Response;
 use crate::dev::agent::Agent;
 use crate::dev::class::Statuses;
-use crate::sidecar::Connection;
 
 pub(in crate::dev) const MAX_RESPONSE_BYTES: usize = 8 << 20;
 /// A copy that takes longer to catch up is left out.
@@ -118,7 +117,7 @@ impl Sampler<'_> {
 
 /// Waits until the agent has applied everything that is committed, and returns that position.
 async fn barrier(agent: &Agent) -> Result<u64> {
-    let request = async { Connection::to(agent.api).await?.send(Method::POST, "/v1/barrier").await };
+    let request = async { agent.connect().await?.send(Method::POST, "/v1/barrier").await };
     let response = timeout(BARRIER_TIMEOUT, request).await??;
     Ok(response.headers().get(POSITION).context("no position")?.to_str()?.parse()?)
 }

@@ -12,7 +12,6 @@ use tokio::time::{sleep, timeout};
 use crate::dev::agent::Duty;
 use crate::dev::class::Class;
 use crate::dev::monitor;
-use crate::sidecar::Connection;
 
 /// How long the agent may take to finish its requests, and then its commands.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -59,8 +58,7 @@ fn is_applying(class: &Class<'_>, index: usize) -> bool {
 /// Waits until the group has a leader, and the agent has applied all commands, unless it cannot. The
 /// caller limits the time.
 async fn barrier(class: &Class<'_>, index: usize) {
-    let attempt =
-        async || Connection::to(class.agents[index].api).await?.send(Method::POST, "/v1/barrier").await;
+    let attempt = async || class.agents[index].connect().await?.send(Method::POST, "/v1/barrier").await;
     while is_applying(class, index) && attempt().await.is_err() {
         sleep(RETRY_DELAY).await;
     }

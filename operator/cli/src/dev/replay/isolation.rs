@@ -18,8 +18,15 @@ const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 /// upstreams of `--upstream` remain. The sidecar has no address for any other, and fails its calls that have no record.
 /// It has no endpoint for any subscription either.
 pub(super) fn isolate(spec: &mut DecisionEngineSpec, options: &Options) {
-    let DecisionEngineSpec { version, consensus_group, mut agents, snapshots, mut upstreams, .. } =
-        std::mem::take(spec);
+    let DecisionEngineSpec {
+        version,
+        consensus_group,
+        mut agents,
+        snapshots,
+        mut upstreams,
+        restrict_local_api,
+        ..
+    } = std::mem::take(spec);
     upstreams.retain(|upstream| options.upstream.iter().any(|flag| flag.name == upstream.name));
     for upstream in &mut upstreams {
         upstream.record = false;
@@ -50,6 +57,7 @@ pub(super) fn isolate(spec: &mut DecisionEngineSpec, options: &Options) {
         agents,
         snapshots,
         upstreams,
+        restrict_local_api,
         ..DecisionEngineSpec::default()
     };
 }

@@ -23,7 +23,6 @@ use crate::dev::spec::LocalSpec;
 use crate::dev::state::StateDir;
 use crate::dev::supervisor::Supervisor;
 use crate::dev::{hook, runtime};
-use crate::sidecar::Connection;
 use crate::sidecar::status::Status;
 
 /// The log's identity. Seeds derive from it, so both programs need the same one.
@@ -130,12 +129,12 @@ impl Subject {
     /// Imports the export, and waits until the program has received all of it. If it fails at a command instead,
     /// returns what it did, such as "exited with status 1".
     pub(super) async fn replay(&self, export: &Export, command_timeout: Duration) -> Result<Option<String>> {
-        export.upload(self.agent.api).await?;
+        export.upload(&self.agent).await?;
         let (mut advanced, mut problem_since, mut has_delivered) = (Instant::now(), None, false);
         let mut order_bytes = None;
         loop {
             sleep(POLL_INTERVAL).await;
-            let status = async { Connection::to(self.agent.api).await?.status().await };
+            let status = async { self.agent.connect().await?.status().await };
             let status = status.await.unwrap_or_default();
             let progress = (status.position().max(self.position.get()), self.outcome_file.exists());
             if progress != (self.position.replace(progress.0), has_delivered) {

@@ -1,0 +1,85 @@
+//! `spec.restrictLocalApi` under `decree dev`: what the application can call, and that the commands still work.
+
+use crate::session::{Agent, client};
+use crate::support::{ENGINE, assert_script, assert_spent, example, start};
+
+const RESTRICT: &str = "  restrictLocalApi: true\n";
+const ALWAYS_OPEN: [&str; 5] =
+    ["GET status", "POST barrier", "GET counters/a", "PUT sets/a/b", "GET upstreams/a"];
+const COMMANDS: [&str; 2] = ["GET commands/a", "POST commands"];
+const DECISIONS: [&str; 1] = ["GET decisions"];
+const NEVER_OPEN: [&str; 6] = [
+    "POST export",
+    "PUT import",
+    "POST snapshots",
+    "GET inspect/commands",
+    "GET inspect/story",
+    "GET inspect/responses/1",
+];
+
+/// The routes that do not respond with 401.
+fn served(agent: &Agent, token: Option<&str>) -> Vec<&'static str> {
+    let mut routes = [&ALWAYS_OPEN[..], &COMMANDS, &DECISIONS, &NEVER_OPEN].concat();
+    routes.retain(|route| {
+        let (method, path) = route.split_once(' ').unwrap();
+        let mut request =
+            ureq::http::Request::builder().method(method).uri(format!("http://{}/v1/{path}", agent.api));
+        if let Some(token) = token {
+            request = request.header("Authorization", format!("Bearer {token}"));
+        }
+        // The handler refuses a command of this type, so the log stays as it is.
+        let request = request.header("Content-Type", "application/cloudevents+json");
+        let response = match method {
+            "GET" => client().run(request.body(()).unwrap()),
+            _ => client().run(request.body("").unwrap()),
+        };
+        response.unwrap().status() != 401
+    });
+    routes
+}
+
+#[test]
+fn each_class_gets_only_its_own_routes() {
+    let (directory, credit) = (tempfile::tempdir().unwrap(), example("credit"));
+    let (directory, manifest) = (directory.path(), directory.path().join("engine.yaml"));
+    let writer = "  - {class: writer, app: {port: 8000}, apply: {path: /}}\n";
+    let reader = "  - {class: reader, app: {port: 8000}, apply: {path: /}, localApi: [Decisions]}\n";
+    std::fs::write(&manifest, format!("{ENGINE}{reader}")).unwrap();
+    assert_script(directory, "decree validate -f engine.yaml", 1, "requires spec.restrictLocalApi");
+
+    std::fs::write(&manifest, format!("{ENGINE}{writer}{reader}{RESTRICT}")).unwrap();
+    let runs = ["credit", "writer", "reader"].map(|class| format!("--run={class}='{credit}'"));
+    let session =
+        start(directory, &["-f", manifest.to_str().unwrap(), "--agents=1", &runs[0], &runs[1], &runs[2]]);
+    let agents = session.agents().unwrap();
+    for (name, own) in [("credit-0", &[][..]), ("writer-0", &COMMANDS[..]), ("reader-0", &DECISIONS[..])] {
+        let agent = agents.iter().find(|agent| agent.name == name).unwrap();
+        assert_eq!(agent.status().unwrap()["localApiRestricted"], true);
+        for token in [None, Some("0123456789abcdef0123456789abcdef")] {
+            assert_eq!(served(agent, token), [&ALWAYS_OPEN[..], own].concat(), "{name}");
+        }
+    }
+}
+
+#[test]
+fn the_commands_find_the_token_and_an_export_keeps_the_restriction() {
+    let (directory, credit) = (tempfile::tempdir().unwrap(), example("credit"));
+    let directory = directory.path();
+    let [manifest, export] = ["engine.yaml", "history.decree"].map(|name| directory.join(name));
+    std::fs::write(&manifest, format!("{ENGINE}{RESTRICT}")).unwrap();
+    let session = start(directory, &["-f", manifest.to_str().unwrap(), "--agents=1", &credit]);
+    session.write("POST", "/payments/ann", "first", "100").unwrap();
+    session.settled().unwrap();
+    for script in [
+        "decree log --state-dir=state",
+        "decree explain --state-dir=state first",
+        "decree export --state-dir=state -o=history.decree && decree log --export=history.decree",
+    ] {
+        assert_script(directory, script, 0, "/payments/ann");
+    }
+    drop(session);
+
+    let session = start(directory, &["--reset", "--from", export.to_str().unwrap(), "--agents=1", &credit]);
+    assert_spent(&session, 100);
+    assert_eq!(served(&session.agents().unwrap()[0], None), ALWAYS_OPEN);
+}
