@@ -140,7 +140,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     let start = async {
         if let Some((export, agent)) = export.as_ref().filter(|_| state.is_importing()).zip(agents.first()) {
             console::announce(&format!("importing {}", export.file.name));
-            export.upload(agent).await?;
+            export.upload(agent.api, &agent.config_dir()).await?;
             state.finish_import()?;
         }
         monitor::run(&classes, &upstreams, &state, configuration.settings()).await;

@@ -8,7 +8,7 @@ use super::options::Options;
 use crate::manifest::{ENGINE, Object};
 
 /// The fields of an export's spec that are used. Others could make a file choose the sidecar's environment or bucket.
-const EXPORTED_FIELDS: [&str; 4] = ["version", "agents", "upstreams", "subscriptions"];
+const EXPORTED_FIELDS: [&str; 5] = ["version", "agents", "upstreams", "subscriptions", "restrictLocalApi"];
 
 pub(super) fn engine(options: &Options, export: Option<&Export>) -> Result<Object> {
     // The port is replaced for each agent.

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::BufReader;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,9 +11,8 @@ use decree_sidecar::backup::{self, SnapshotSummary, Summary};
 use decree_wire::entry::Entry;
 use tokio::time::{Instant, sleep};
 
-use super::agent::Agent;
 use crate::input::Input;
-use crate::sidecar::status_code;
+use crate::sidecar::{Connection, status_code};
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long failed uploads are repeated.
@@ -48,12 +48,12 @@ impl Export {
         snapshots.find(|snapshot| snapshot.class.as_deref().is_none_or(|own| own == self.class(class)))
     }
 
-    /// Returns once all of the export is in the log of `agent`, which may still be starting.
-    pub(super) async fn upload(&self, agent: &Agent) -> Result<()> {
+    /// Returns once all of the export is in the log of the sidecar at `api`, which may still be starting.
+    pub(super) async fn upload(&self, api: SocketAddr, config_dir: &Path) -> Result<()> {
         let mut spent = Duration::ZERO;
         loop {
             let started = Instant::now();
-            let attempt = async { agent.connect().await?.import(self.file.path()).await };
+            let attempt = async { Connection::local(api, config_dir).await?.import(self.file.path()).await };
             let error = match Box::pin(attempt).await {
                 Ok(summary) => {
                     ensure!(summary.id == self.summary.id, "{} has been replaced", self.file.name);

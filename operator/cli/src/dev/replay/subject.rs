@@ -129,7 +129,7 @@ impl Subject {
     /// Imports the export, and waits until the program has received all of it. If it fails at a command instead,
     /// returns what it did, such as "exited with status 1".
     pub(super) async fn replay(&self, export: &Export, command_timeout: Duration) -> Result<Option<String>> {
-        export.upload(&self.agent).await?;
+        export.upload(self.agent.api, &self.agent.config_dir()).await?;
         let (mut advanced, mut problem_since, mut has_delivered) = (Instant::now(), None, false);
         let mut order_bytes = None;
         loop {
