@@ -1,6 +1,9 @@
 # Number of operator replicas, 1 to 10. All serve the webhook; only the Lease holder reconciles.
 replicas: 2
 
+# Limits the operator to these namespaces, with a Role in each. They must exist. By default it serves all namespaces.
+watchNamespaces: []
+
 # Operator image.
 image:
   # Repository, without a tag. Required, because images are not published yet. See docs/how-to/install.md.
@@ -64,7 +67,7 @@ serviceMonitor:
   # Extra labels, to match your Prometheus serviceMonitorSelector.
   labels: {}
 
-# PodMonitors for the Prometheus Operator: one for the sidecars in every namespace and, unless serviceMonitor is enabled,
+# PodMonitors for the Prometheus Operator: one for the sidecars in watched namespaces and, unless serviceMonitor is enabled,
 # one for the operator. See docs/how-to/monitor.md.
 podMonitor:
   # Requires the PodMonitor CRD.

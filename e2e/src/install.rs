@@ -11,6 +11,7 @@ use crate::cluster::images::{self, Image};
 pub use crate::cluster::{OPERATOR as RELEASE, OPERATOR_NAMESPACE as NAMESPACE};
 use crate::parts::progress::Progress;
 use crate::util::command::run_uncaptured;
+use crate::util::wait;
 
 /// Output directory of the Cargo profile that tests use.
 const TEST_PROFILE: &str = "debug";
@@ -148,7 +149,44 @@ fn image_values(cluster: &TestCluster, operator: &str, sidecar: &str) -> Vec<Str
 
 /// Installs or upgrades both charts and waits until the operator is ready.
 pub fn helm(cluster: &TestCluster, progress: &Progress) -> Result<()> {
-    helm_of(cluster, TEST_PROFILE, progress)
+    helm_of(cluster, TEST_PROFILE, &[], progress)
+}
+
+/// Runs `work` while the operator is limited to `namespaces`, which must exist. No other test may run meanwhile.
+pub fn with_limited_operator<T>(
+    cluster: &TestCluster,
+    namespaces: &[&str],
+    work: impl FnOnce() -> Result<T>,
+) -> Result<T> {
+    let install = |values: &[String]| {
+        helm_of(cluster, TEST_PROFILE, values, &Progress::new())?;
+        wait_for_rollout(cluster)
+    };
+    let result = install(&[format!("watchNamespaces={{{}}}", namespaces.join(","))]).and_then(|()| work());
+    let restored = install(&[]);
+    result.and_then(|value| restored.map(|()| value))
+}
+
+/// Waits until the operator's pods are ready, and the previous ones are gone.
+pub fn wait_for_rollout(cluster: &TestCluster) -> Result<()> {
+    cluster.kubectl(&[
+        "--namespace",
+        NAMESPACE,
+        "rollout",
+        "status",
+        "deployment",
+        RELEASE,
+        "--timeout=100s",
+    ])?;
+    wait::until_every(
+        Duration::from_secs(1),
+        "the old operator pods to terminate",
+        Duration::from_secs(120),
+        || {
+            let pods = cluster.list(NAMESPACE, "pods", "app.kubernetes.io/component=operator")?;
+            Ok(pods.iter().all(|pod| pod["metadata"]["deletionTimestamp"].is_null()).then_some(()))
+        },
+    )
 }
 
 /// Builds, loads and installs only the operator, with the release image profile.
@@ -157,7 +195,7 @@ pub fn release_operator(cluster: &TestCluster, progress: &Progress) -> Result<()
     progress.step("loading the operator image onto the nodes", None, || {
         images::load(cluster, &operator_image(cluster, RELEASE_PROFILE)?)
     })?;
-    helm_of(cluster, RELEASE_PROFILE, progress)
+    helm_of(cluster, RELEASE_PROFILE, &[], progress)
 }
 
 /// Replaces the installation with the first release, which [`crate::parts::Parts::ensure_release`] builds.
@@ -182,9 +220,10 @@ fn install_release(cluster: &TestCluster, release: &Path, progress: &Progress) -
     })
 }
 
-fn helm_of(cluster: &TestCluster, profile: &str, progress: &Progress) -> Result<()> {
+fn helm_of(cluster: &TestCluster, profile: &str, extra: &[String], progress: &Progress) -> Result<()> {
     progress.step("installing Decree with Helm", None, || {
         let mut values = values(cluster);
+        values.extend_from_slice(extra);
         if cluster.as_external().is_none() {
             // The tag is reused across builds, so annotate the pods with the digest to trigger a rollout.
             let image = operator_image(cluster, profile)?.digest();

@@ -1,5 +1,7 @@
 //! Wires up the operator process: its watches, controllers, background tasks and listeners.
 
+mod merged_store;
+mod scope;
 mod shutdown;
 pub mod uninstall;
 mod watches;
@@ -23,6 +25,7 @@ use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
+use self::scope::Scope;
 use self::watches::affected_engines;
 use crate::admission::webhook;
 use crate::backend::kafka::topics::Clusters;
@@ -60,7 +63,7 @@ use shutdown::{ShutdownTokens, TaskExit, supervise};
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct Config {
-    /// Watch only this namespace. Default: all namespaces.
+    /// Watch only these namespaces, separated by commas. Default: all namespaces.
     #[arg(long, env = "DECREE_WATCH_NAMESPACE")]
     pub namespace: Option<String>,
     /// Sidecar image for engines that do not specify one.
@@ -136,7 +139,9 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
     let leader_polls = leader_poll::run(heartbeats.clone(), peer_client.clone(), stop.clone());
     tasks.spawn(infallible("leaders", leader_polls));
     tasks.spawn(infallible("pulsar heartbeats", pulsar::run(heartbeats.clone(), stop.clone())));
-    let watches = watches::create(&client, namespace.as_deref());
+    let scope = Scope::resolve(&client, namespace.as_deref()).await;
+    let watches = watches::create(&client, scope.namespaces.as_ref());
+    tasks.spawn(exit_when_scope_grows(scope, client.clone(), stop.clone()));
     let limited_client = client::limited_client().await?;
     let engines = watches.engines.0.clone();
     metrics.watch_conditions(engines.clone(), watches.groups.0.clone());
@@ -204,6 +209,15 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
 async fn infallible(name: &'static str, task: impl Future<Output = ()>) -> TaskExit {
     task.await;
     (name, Ok(()))
+}
+
+/// Restarts the operator when it can read a namespace that it skipped. Adding that namespace to the running watches would
+/// let a reconcile see a group before its pods.
+async fn exit_when_scope_grows(scope: Scope, client: Client, stop: CancellationToken) -> TaskExit {
+    match stop.run_until_cancelled(scope.newly_allowed(client)).await {
+        Some(namespace) => ("namespaces", Err(format!("restarting to watch namespace {namespace}").into())),
+        None => ("namespaces", Ok(())),
+    }
 }
 
 /// Runs the engine controller.

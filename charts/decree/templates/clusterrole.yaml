@@ -6,70 +6,13 @@ metadata:
   labels:
     {{- include "decree.labels" . | nindent 4 }}
 rules:
-# Watch engines, update their status, and manage the finalizer for kafka.deletionPolicy Delete.
-- apiGroups: [decree.dev]
-  resources: [decisionengines]
-  verbs: [get, list, watch, patch]
-- apiGroups: [decree.dev]
-  resources: [decisionengines/status]
-  verbs: [patch]
-# Watch groups and update their status.
-- apiGroups: [decree.dev]
-  resources: [consensusgroups]
-  verbs: [get, list, watch]
-- apiGroups: [decree.dev]
-  resources: [consensusgroups/status]
-  verbs: [patch]
-# Track agent pods.
-- apiGroups: [""]
-  resources: [pods]
-  verbs: [get, list, watch]
-# Set the member readiness gate and the pod deletion cost, label uninjected pods, and prompt the kubelet to refresh the
-# configuration Secret.
-- apiGroups: [""]
-  resources: [pods/status]
-  verbs: [patch]
-# Check whether a deleted member's volume still exists.
-- apiGroups: [""]
-  resources: [persistentvolumeclaims]
-  verbs: [get]
-# Check whether that member's pod will be recreated, in which case it keeps its vote.
-- apiGroups: [apps]
-  resources: [statefulsets]
-  verbs: [get]
-# Find the revision that is being rolled out, for rollout.strategy Handover. This reads StatefulSets too.
-- apiGroups: [apps]
-  resources: [deployments, replicasets]
-  verbs: [get]
-# Evict agents that need a new pod. The operator never deletes pods, so disruption budgets are respected.
-- apiGroups: [""]
-  resources: [pods/eviction]
-  verbs: [create]
-# Manage each engine's disruption budgets and detect others that select its pods.
-- apiGroups: [policy]
-  resources: [poddisruptionbudgets]
-  verbs: [get, list, watch, create, patch, delete]
-# Manage the policies for replicate.isolate and detect others that select the same pods.
-- apiGroups: [networking.k8s.io]
-  resources: [networkpolicies]
-  verbs: [get, list, watch, create, patch, delete]
-# Manage each engine's Services and detect others that bypass the log.
-- apiGroups: [""]
-  resources: [services]
-  verbs: [get, list, watch, create, patch, delete]
-# Manage the sidecar configuration Secrets and read the Secrets that engines reference, by name only. The operator never
-# deletes one, but clusters that enforce owner reference permissions require `delete` to set a Secret's owners.
-- apiGroups: [""]
-  resources: [secrets]
-  verbs: [get, create, patch, delete]
+{{- if not .Values.watchNamespaces }}
+{{ include "decree.engineRules" . }}
+{{- end }}
 # Authenticate sidecars that request a certificate.
 - apiGroups: [authentication.k8s.io]
   resources: [tokenreviews]
   verbs: [create]
-# Record Events.
-- apiGroups: [events.k8s.io]
-  resources: [events]
-  verbs: [create, patch]
 # Identify the cluster by the UID of kube-system.
 - apiGroups: [""]
   resources: [namespaces]

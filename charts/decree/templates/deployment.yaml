@@ -78,6 +78,10 @@ spec:
           value: {{ toJson .Values.sidecar.resources | quote }}
         - name: DECREE_CLUSTER_GIVES_USERS
           value: {{ include "decree.givesUsers" . | quote }}
+        {{- with .Values.watchNamespaces }}
+        - name: DECREE_WATCH_NAMESPACE
+          value: {{ join "," . | quote }}
+        {{- end }}
         - name: DECREE_LEASE
           value: {{ include "decree.name" . }}
         - name: DECREE_WEBHOOK_SERVICE

@@ -1,5 +1,5 @@
 {{- if (.Values.podMonitor).enabled }}
-# Scrapes the sidecars in every namespace.
+# Scrapes the sidecars in every watched namespace.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
@@ -9,7 +9,11 @@ metadata:
     {{- include "decree.labelsWith" (list . .Values.podMonitor.labels) | nindent 4 }}
 spec:
   namespaceSelector:
+    {{- with .Values.watchNamespaces }}
+    matchNames: {{ toJson . }}
+    {{- else }}
     any: true
+    {{- end }}
   selector:
     matchExpressions:
     - {key: decree.dev/engine, operator: Exists}

@@ -16,6 +16,13 @@ rules:
 - apiGroups: [""]
   resources: [pods]
   verbs: [create]
+{{- if .Values.watchNamespaces }}
+# The webhook looks up the engine that the dry-run pod names.
+- apiGroups: [decree.dev]
+  resources: [decisionengines]
+  resourceNames: [decree-injection-check]
+  verbs: [get]
+{{- end }}
 # Leader election. RBAC cannot restrict `create` by resource name.
 - apiGroups: [coordination.k8s.io]
   resources: [leases]

@@ -50,6 +50,10 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.namespace
+        {{- with .Values.watchNamespaces }}
+        - name: DECREE_WATCH_NAMESPACE
+          value: {{ join "," . | quote }}
+        {{- end }}
         - name: DECREE_LEASE
           value: {{ include "decree.name" . }}
         - name: RUST_LOG

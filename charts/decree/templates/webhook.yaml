@@ -60,6 +60,12 @@ webhooks:
     operations: [CREATE]
     resources: [pods]
     scope: Namespaced
+  {{- with .Values.watchNamespaces }}
+  # The operator's own namespace is included, because it tests the webhook there with a dry run.
+  namespaceSelector:
+    matchExpressions:
+    - {key: kubernetes.io/metadata.name, operator: In, values: {{ append . $.Release.Namespace | uniq | toJson }}}
+  {{- end }}
   # Unlabeled pods are never affected, even while the webhook is down.
   objectSelector:
     matchExpressions:

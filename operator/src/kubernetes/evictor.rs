@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 /// Timeout for one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The nonexistent engine that the dry-run pod refers to.
+/// The nonexistent engine that the dry-run pod refers to. The chart's Role names it too.
 const DRY_RUN_ENGINE: &str = "decree-injection-check";
 /// The phrase by which the dry run recognizes the webhook's rejection. Do not reword it: during an upgrade, an
 /// operator of another version may serve the request.

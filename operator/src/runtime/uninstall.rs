@@ -6,6 +6,7 @@ use decree_crds::DecisionEngine;
 use kube::api::{ListParams, Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
 
+use super::scope::Scope;
 use crate::kubernetes::finalizers;
 use crate::kubernetes::lease;
 
@@ -21,7 +22,7 @@ const PAGE: u32 = 200;
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct Config {
-    /// Remove finalizers only from engines in this namespace. Default: all namespaces.
+    /// Remove finalizers only from engines in these namespaces, separated by commas. Default: all namespaces.
     #[arg(long, env = "DECREE_WATCH_NAMESPACE")]
     pub namespace: Option<String>,
     /// Namespace that the operator runs in.
@@ -56,29 +57,35 @@ pub async fn uninstall(config: Config) -> Result<(), Error> {
         hold_lease(UNINSTALL_TIMEOUT).await?;
         // The previous leader may have just renewed and then lost its connection. Wait out its deadline.
         tokio::time::sleep(lease::RENEW_DEADLINE).await;
-        let engines = match &config.namespace {
-            Some(namespace) => Api::namespaced(client.clone(), namespace),
-            None => Api::all(client.clone()),
-        };
-        let mut page = ListParams::default().limit(PAGE);
-        loop {
-            let listed: kube::core::ObjectList<DecisionEngine> = match engines.list(&page).await {
-                // The CRD is already deleted, so no engines remain.
-                Err(kube::Error::Api(status)) if status.code == 404 => {
-                    return Ok(hold_lease(LEASE_HOLD).await?);
+        match Scope::resolve(&client, config.namespace.as_deref()).await.namespaces {
+            None => remove_finalizers(&client, Api::all(client.clone())).await?,
+            Some(namespaces) => {
+                for namespace in namespaces {
+                    remove_finalizers(&client, Api::namespaced(client.clone(), &namespace)).await?;
                 }
-                listed => listed?,
-            };
-            for engine in &listed.items {
-                remove_finalizer(&client, engine).await?;
-            }
-            match listed.metadata.continue_.filter(|token| !token.is_empty()) {
-                Some(token) => page = page.continue_token(&token),
-                None => return Ok(hold_lease(LEASE_HOLD).await?),
             }
         }
+        Ok(hold_lease(LEASE_HOLD).await?)
     };
     tokio::time::timeout(UNINSTALL_TIMEOUT, work).await.map_err(|_| Error::Late)?
+}
+
+async fn remove_finalizers(client: &Client, engines: Api<DecisionEngine>) -> Result<(), kube::Error> {
+    let mut page = ListParams::default().limit(PAGE);
+    loop {
+        let listed = match engines.list(&page).await {
+            // The CRD is already deleted, so no engines remain.
+            Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
+            listed => listed?,
+        };
+        for engine in &listed.items {
+            Box::pin(remove_finalizer(client, engine)).await?;
+        }
+        match listed.metadata.continue_.filter(|token| !token.is_empty()) {
+            Some(token) => page = page.continue_token(&token),
+            None => return Ok(()),
+        }
+    }
 }
 
 async fn remove_finalizer(client: &Client, engine: &DecisionEngine) -> Result<(), kube::Error> {

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
-use std::hash::Hash;
 
 use decree_crds::{ConsensusGroup, DecisionEngine, labels};
 use decree_wire::pod::CONTAINER;
 use decree_wire::pod::env::DETERMINISTIC;
 use decree_wire::rollout::REVISION_VARIABLE;
-use futures::stream::BoxStream;
+use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
 use k8s_openapi::api::core::v1::{Container, Pod, Service};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
@@ -20,6 +19,7 @@ use kube::{Api, Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
+use super::merged_store::MergedWriter;
 use crate::admission::inject::pre_stop::awaits_drain;
 use crate::backend::raft::name::GroupName;
 use crate::controller::context::Stores;
@@ -87,23 +87,23 @@ fn queue_group(engine: Option<&DecisionEngine>, group_trigger: &mpsc::Sender<Gro
     }
 }
 
-/// Creates the watches. They start when first polled.
-pub(super) fn create(client: &Client, namespace: Option<&str>) -> Watches {
+/// Creates the watches of `namespaces`, or of all. They start when first polled.
+pub(super) fn create(client: &Client, namespaces: Option<&BTreeSet<String>>) -> Watches {
     let config = || watcher::Config::default().timeout(WATCH_SECONDS);
-    let (engines, stream) = watch::<DecisionEngine>(client, namespace, config(), keep_own_annotations);
+    let (engines, stream) = watch::<DecisionEngine>(client, namespaces, config(), keep_own_annotations);
     // Ignore the operator's own status updates, which change neither generation nor annotations.
     let changed = predicates::generation.combine(predicates::annotations);
     let stream = stream.predicate_filter(changed, PredicateConfig::default()).boxed();
-    let (groups, group_stream) = watch::<ConsensusGroup>(client, namespace, config(), keep_own_annotations);
+    let (groups, group_stream) = watch::<ConsensusGroup>(client, namespaces, config(), keep_own_annotations);
     let changed = predicates::generation.combine(predicates::annotations);
     let group_stream = group_stream.predicate_filter(changed, PredicateConfig::default()).boxed();
     Watches {
         engines: (engines, stream),
         groups: (groups, group_stream),
-        pods: watch(client, namespace, config().labels(labels::ENGINE), slim),
-        services: watch(client, namespace, config(), trim_unmanaged(slim_service)),
-        budgets: watch(client, namespace, config(), trim_budget),
-        policies: watch(client, namespace, config(), trim_unmanaged(slim_policy)),
+        pods: watch(client, namespaces, config().labels(labels::ENGINE), slim),
+        services: watch(client, namespaces, config(), trim_unmanaged(slim_service)),
+        budgets: watch(client, namespaces, config(), trim_budget),
+        policies: watch(client, namespaces, config(), trim_unmanaged(slim_policy)),
     }
 }
 
@@ -121,28 +121,39 @@ fn slim_policy(policy: &mut NetworkPolicy) {
 
 fn watch<K>(
     client: &Client,
-    namespace: Option<&str>,
+    namespaces: Option<&BTreeSet<String>>,
     config: watcher::Config,
     mut keep: impl FnMut(&mut K) + Send + 'static,
 ) -> Watch<K>
 where
-    K: Resource<Scope = NamespaceResourceScope> + Clone + DeserializeOwned + Debug + Send + Sync + 'static,
-    K::DynamicType: Default + Eq + Hash + Clone + Send + Sync,
+    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
+    K: Clone + DeserializeOwned + Debug + Send + Sync + 'static,
 {
-    let api: Api<K> = match namespace {
-        Some(namespace) => Api::namespaced(client.clone(), namespace),
-        None => Api::all(client.clone()),
+    let (store, writer) = reflector::store::<K>();
+    let events = |api: Api<K>| watcher(api, config.clone()).default_backoff().boxed();
+    let mut trim = move |object: &mut K| {
+        object.managed_fields_mut().clear();
+        keep(object);
     };
-    let (store, writer) = reflector::store();
-    let stream = watcher(api, config)
-        .default_backoff()
-        .modify(move |object| {
-            object.managed_fields_mut().clear();
-            keep(object);
-        })
-        .reflect(writer)
-        .touched_objects();
-    (store, logged(stream).boxed())
+    let changes = if let Some(namespaces) = namespaces {
+        let watches = stream::select_all(namespaces.iter().cloned().map(|namespace| {
+            let api = Api::namespaced(client.clone(), &namespace);
+            events(api).map(move |event| (namespace.clone(), event)).boxed()
+        }));
+        let mut writer = MergedWriter::new(writer, namespaces.clone());
+        let changes = watches.flat_map(move |(namespace, event)| {
+            let changes: Vec<watcher::Result<watcher::Event<K>>> = match event {
+                Ok(event) => writer.apply(&namespace, event.modify(&mut trim)).into_iter().map(Ok).collect(),
+                Err(error) => vec![Err(error)],
+            };
+            stream::iter(changes)
+        });
+        // A watch never ends, even if it has no namespaces.
+        changes.chain(stream::pending()).boxed()
+    } else {
+        events(Api::all(client.clone())).modify(trim).reflect(writer).boxed()
+    };
+    (store, logged(changes.touched_objects()).boxed())
 }
 
 /// Logs and drops watch errors. The watcher retries by itself, and passing errors to the controller would

@@ -1,4 +1,4 @@
-//! The chart's optional monitoring objects and their values.
+//! The chart's optional objects and their values.
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
@@ -52,6 +52,37 @@ fn the_pod_monitors_select_the_real_pods_and_ports() -> Result<()> {
     let names: Vec<_> =
         of_kind(&both, "PodMonitor").iter().map(|monitor| text(&monitor["metadata"]["name"])).collect();
     assert_eq!(names, ["decree-sidecar"], "the ServiceMonitor already scrapes the operator");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs Helm: cargo verify"]
+fn watch_namespaces_moves_every_namespaced_permission_into_roles() -> Result<()> {
+    let (default, limited) = (render("")?, render("watchNamespaces={shop,bank}")?);
+    assert_eq!(render("watchNamespaces=null")?, default);
+    let cluster_rules = |objects: &[Value]| -> Vec<Value> {
+        let roles = of_kind(objects, "ClusterRole").into_iter();
+        let own = roles.filter(|role| role["metadata"]["name"] == "decree");
+        own.flat_map(|role| items(&role["rules"])).cloned().collect()
+    };
+    let kept = cluster_rules(&limited);
+    let resources: Vec<_> = kept.iter().flat_map(|rule| items(&rule["resources"])).map(text).collect();
+    assert_eq!(resources, ["tokenreviews", "namespaces", "mutatingwebhookconfigurations"]);
+    let moved: Value = cluster_rules(&default).into_iter().filter(|rule| !kept.contains(rule)).collect();
+    for namespace in ["shop", "bank"] {
+        let role =
+            of_kind(&limited, "Role").into_iter().find(|role| role["metadata"]["namespace"] == namespace);
+        assert_eq!(role.context(namespace)?["rules"], moved);
+    }
+
+    let selector = &of_kind(&limited, "MutatingWebhookConfiguration")[0]["webhooks"][0]["namespaceSelector"];
+    assert_eq!(selector["matchExpressions"][0]["values"], json!(["shop", "bank", "decree-system"]));
+    let operator = &of_kind(&limited, "Deployment")[0]["spec"]["template"]["spec"]["containers"][0];
+    let expected = json!({"name": "DECREE_WATCH_NAMESPACE", "value": "shop,bank"});
+    assert!(items(&operator["env"]).any(|variable| *variable == expected), "{operator}");
+    for invalid in ["shop", "{shop,shop}", "{shop-*}"] {
+        assert!(render(&format!("watchNamespaces={invalid}")).is_err(), "{invalid}");
+    }
     Ok(())
 }
 
