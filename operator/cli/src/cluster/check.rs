@@ -13,6 +13,7 @@ pub(crate) mod engine;
 mod finding;
 mod installation;
 mod pod;
+mod scope;
 mod workloads;
 
 use super::client::{Cluster, refusal_code};
@@ -39,10 +40,15 @@ pub(super) async fn run(cluster: &Cluster, options: &Options) -> Result<ExitCode
     let mut findings = installation::check(cluster).await?;
     let (engines, namespace) = engines(cluster, &mut findings).await?;
     let workloads = &Box::pin(Workloads::fetch(cluster, namespace, &mut findings)).await;
+    // An error here is among the installation's findings.
+    let operators = &installation::operators(cluster).await.unwrap_or_default();
     let orphaned = workloads.without_engine(&engines);
     let mut sections = vec![Section { subject: "Installation".into(), findings }];
     let check = |object: DecisionEngine| async move {
         let subject = format!("Engine {}/{}", object.namespace().unwrap_or_default(), object.name_any());
+        if let Some(finding) = scope::check(operators, &object.namespace().unwrap_or_default()) {
+            return Section { subject, findings: vec![finding] };
+        }
         let findings = Box::pin(engine::check(cluster, &object, workloads.failures(&object))).await;
         Section {
             subject,

@@ -153,7 +153,7 @@ impl Subject {
             findings.push(Finding::warning(
                 "NotReconciled",
                 message,
-                "If this lasts, make sure that the operator runs.",
+                "If this lasts, make sure that the operator runs and watches this namespace.",
             ));
         }
         findings.extend(self.uninjected(agents));

@@ -57,10 +57,16 @@ async fn crds(cluster: &Cluster) -> Result<Finding> {
     })
 }
 
+/// The Deployments that run an operator.
+pub(super) async fn operators(cluster: &Cluster) -> Result<Vec<Deployment>> {
+    let selector = ListParams::default().labels(OPERATOR_LABELS);
+    Ok(cluster.call(Api::<Deployment>::all(cluster.client.clone()).list(&selector)).await?.items)
+}
+
 async fn operator(cluster: &Cluster) -> Result<Finding> {
     let selector = ListParams::default().labels(OPERATOR_LABELS);
-    let deployments = cluster.call(Api::<Deployment>::all(cluster.client.clone()).list(&selector)).await?;
-    let Some(deployment) = deployments.items.first() else {
+    let deployments = operators(cluster).await?;
+    let Some(deployment) = deployments.first() else {
         return Ok(Finding::failure("OperatorMissing", "No Deployment runs the operator.", INSTALL));
     };
     let (namespace, name) = (deployment.namespace().unwrap_or_default(), deployment.name_any());
