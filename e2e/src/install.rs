@@ -208,6 +208,11 @@ pub fn snapshots_release(cluster: &TestCluster, progress: &Progress) -> Result<(
     install_release(cluster, &cluster.parts.snapshots_release, progress)
 }
 
+/// Like [`last_release`], for the first release with exports.
+pub fn exports_release(cluster: &TestCluster, progress: &Progress) -> Result<()> {
+    install_release(cluster, &cluster.parts.exports_release(), progress)
+}
+
 fn install_release(cluster: &TestCluster, release: &Path, progress: &Progress) -> Result<()> {
     progress.step("installing a release with Helm", None, || {
         for (image, program) in

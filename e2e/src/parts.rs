@@ -273,9 +273,19 @@ impl Parts {
         self.ensure_commit(release::WITH_SNAPSHOTS, compiled, progress)
     }
 
+    /// Like [`Self::ensure_release`], for the first release with exports. It includes the `decree` command.
+    pub fn ensure_exports_release(&self, compiled: &Path, progress: &Progress) -> Result<()> {
+        self.ensure_commit(release::WITH_EXPORTS, compiled, progress)
+    }
+
+    /// The directory that [`Self::ensure_exports_release`] fills.
+    pub fn exports_release(&self) -> PathBuf {
+        directory(&self.cache, &release::recipe(release::WITH_EXPORTS))
+    }
+
     /// Only the sidecar of a release, with the profile of released images. Returns its binary.
     pub fn ensure_released_sidecar(&self, commit: &str, progress: &Progress) -> Result<PathBuf> {
-        let releases = [release::FIRST, release::WITH_SNAPSHOTS];
+        let releases = [release::FIRST, release::WITH_SNAPSHOTS, release::WITH_EXPORTS];
         let found = releases.into_iter().find(|known| *known == commit);
         let commit =
             found.with_context(|| format!("{commit} is not a release; use {}", releases.join(" or ")))?;

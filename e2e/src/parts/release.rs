@@ -1,4 +1,4 @@
-//! The released operator, sidecar and charts, built from Git history for the upgrade test and the benchmarks.
+//! The released programs and charts, built from Git history for the upgrade tests and the benchmarks.
 
 use std::fs;
 use std::path::Path;
@@ -12,7 +12,8 @@ use super::cache::{BuildContext, Recipe};
 pub(super) const FIRST: &str = "768797b";
 /// The commit of the first release with snapshots.
 pub(super) const WITH_SNAPSHOTS: &str = "b4f0fd5";
-const PROGRAMS: [&str; 2] = ["decree-operator", "decree-sidecar"];
+/// The commit of 0.2.0, the first release with exports.
+pub(super) const WITH_EXPORTS: &str = "04099b7a";
 
 /// Compiles the release's crates quickly, and most of their dependencies with this checkout's settings.
 const PROFILE: [&str; 3] = [
@@ -67,7 +68,13 @@ pub(super) fn build(context: &BuildContext<'_>, commit: &str, compiled: &Path) -
     let mut cargo = Command::new("cargo");
     // With the test harness selected too, Cargo resolves the same features as for this checkout.
     cargo.args(["build", "--locked", "--package", "decree-e2e"]).current_dir(context.source);
-    PROGRAMS.iter().for_each(|program| _ = cargo.args(["--package", program, "--bin", program]));
+    let mut programs = vec![("decree-operator", "decree-operator"), ("decree-sidecar", "decree-sidecar")];
+    if commit == WITH_EXPORTS {
+        programs.push(("decree-cli", "decree"));
+    }
+    for &(package, program) in &programs {
+        cargo.args(["--package", package, "--bin", program]);
+    }
     PROFILE.iter().for_each(|setting| _ = cargo.args(["--config", setting]));
     cargo
         .env("CARGO_TARGET_DIR", &target)
@@ -77,7 +84,7 @@ pub(super) fn build(context: &BuildContext<'_>, commit: &str, compiled: &Path) -
         .env("CARGO_INCREMENTAL", "0");
     context.run(&mut cargo)?;
 
-    for program in PROGRAMS {
+    for (_, program) in programs {
         fs::copy(target.join("debug").join(program), context.output.join(program))?;
     }
     Ok(fs::rename(context.source.join("charts"), context.output.join("charts"))?)

@@ -16,6 +16,7 @@ mod recorded_calls;
 #[allow(dead_code)] // The quickstart uses the rest.
 #[path = "../../../operator/cli/examples/quickstart/session.rs"]
 pub(crate) mod session;
+mod upgrade;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -101,12 +101,16 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) ->
         cargo(&cluster, progress, "doctests", &["test", "--locked", "--quiet", "--workspace", "--doc"])?;
     }
 
+    let selected = |module: &str| tests(&binaries).iter().any(|test| test.name.starts_with(module));
+    // The local tests cannot build it themselves: they run in a copy of the checkout without its history.
+    if ["applications::upgrade::", "serial::upgrade::release_0_2_"].into_iter().any(selected) {
+        cluster.parts().ensure_exports_release(&install::target_directory(&cluster)?, progress)?;
+    }
     let runner = Runner { cluster: &cluster, binaries: &binaries, environment: Vec::new(), progress, tally };
     if !runner.has(|stage| stage != Stage::Local) {
         return runner.run(Stage::Local, OutputMode::Streamed);
     }
     TestCluster::ensure_possible()?;
-    let selected = |module: &str| tests(&binaries).iter().any(|test| test.name.starts_with(module));
     fetch_parts(&cluster, progress, selected, runner.has(Stage::needs_kubernetes))?;
     if arguments.bed.is_some() {
         return on_test_cluster(&runner);

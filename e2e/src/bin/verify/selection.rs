@@ -47,6 +47,8 @@ const SLOW_LOCAL: &[&str] = &[
     // These install packages in every run.
     "applications::payments::the_script_installs",
     "applications::recipes::",
+    // These compile an earlier release.
+    "applications::upgrade::",
     // These need Chromium and Playwright.
     "applications::browser::",
     // The default tier runs the same application in `guarantees::deterministic`.

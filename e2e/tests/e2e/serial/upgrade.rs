@@ -22,6 +22,7 @@ use super::repair;
 const ENGINES: [&str; 2] = ["kafka", "raft"];
 const RELEASED_LEVEL: u32 = 2;
 const SNAPSHOTS_RELEASE_LEVEL: u32 = 6;
+const EXPORTS_RELEASE_LEVEL: u32 = 10;
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 #[test]
@@ -33,7 +34,17 @@ fn an_upgrade_under_load_loses_nothing_on_either_backend() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn snapshots_and_trimmed_logs_of_a_release_survive_an_upgrade_under_load() -> Result<()> {
-    upgrade_from(install::snapshots_release, SNAPSHOTS_RELEASE_LEVEL, upgrade_with_snapshots)
+    upgrade_from(install::snapshots_release, SNAPSHOTS_RELEASE_LEVEL, |namespace, tallies| {
+        upgrade_with_snapshots(namespace, tallies, SNAPSHOTS_RELEASE_LEVEL)
+    })
+}
+
+#[test]
+#[ignore = "needs a cluster: cargo verify"]
+fn release_0_2_keeps_its_logs_journals_and_snapshots_in_an_upgrade_under_load() -> Result<()> {
+    upgrade_from(install::exports_release, EXPORTS_RELEASE_LEVEL, |namespace, tallies| {
+        upgrade_with_snapshots(namespace, tallies, EXPORTS_RELEASE_LEVEL)
+    })
 }
 
 type Steps = fn(&Namespace, [&Tally; 2]) -> Result<()>;
@@ -123,7 +134,7 @@ fn upgrade(namespace: &Namespace, tallies: [&Tally; 2]) -> Result<()> {
 }
 
 /// The release takes snapshots and trims both logs. New pods restore those snapshots and work beside the old ones.
-fn upgrade_with_snapshots(namespace: &Namespace, tallies: [&Tally; 2]) -> Result<()> {
+fn upgrade_with_snapshots(namespace: &Namespace, tallies: [&Tally; 2], level: u32) -> Result<()> {
     let more_commands = || tallies.iter().try_for_each(|tally| tally.wait_more(50, TIMEOUT));
     for engine in ENGINES {
         let mut snapshots = s3::snapshots(100);
@@ -138,8 +149,11 @@ fn upgrade_with_snapshots(namespace: &Namespace, tallies: [&Tally; 2]) -> Result
     })?;
     install::helm(namespace.cluster(), &Progress::new())?;
     for engine in ENGINES {
-        restore_one(namespace, engine, &namespace.wait_agents(engine, 3, TIMEOUT)?)?;
-        wait_levels(namespace, engine, [SNAPSHOTS_RELEASE_LEVEL, SNAPSHOTS_RELEASE_LEVEL, PROTOCOL_LEVEL])?;
+        let agents = namespace.wait_agents(engine, 3, TIMEOUT)?;
+        restore_one(namespace, engine, &agents)?;
+        wait_levels(namespace, engine, [level, level, PROTOCOL_LEVEL])?;
+        upgrade_in_place(namespace, &agents[1])?;
+        wait_levels(namespace, engine, [level, PROTOCOL_LEVEL, PROTOCOL_LEVEL])?;
     }
     more_commands()?;
     for engine in ENGINES {
@@ -169,19 +183,28 @@ fn restore_one(namespace: &Namespace, engine: &str, agents: &[Agent]) -> Result<
     Ok(())
 }
 
-/// Upgrades one sidecar in place, so that it opens the journal and the Raft store that the release wrote. Its
-/// counters work at once, but the log's level waits for the other two pods.
-fn run_mixed_versions(namespace: &Namespace, engine: &str) -> Result<()> {
-    let agents = namespace.wait_agents(engine, 3, TIMEOUT)?;
-    let (upgraded, member) = (&agents[0], agents[0].status()?["group"]["member"].take());
+/// Replaces only the sidecar, so that it opens the journal and the Raft store that the release wrote.
+fn upgrade_in_place(namespace: &Namespace, agent: &Agent) -> Result<()> {
+    let member = agent.status()?["group"]["member"].take();
     let image = format!("{CONTAINER}={}", namespace.cluster().image("sidecar"));
-    namespace.kubectl(&["set", "image", &format!("pod/{}", upgraded.pod), &image])?;
+    namespace.kubectl(&["set", "image", &format!("pod/{}", agent.pod), &image])?;
     let status = namespace.wait("the new sidecar", TIMEOUT, || {
-        let status = upgraded.status()?;
-        ensure!(status["ready"] == true && status["conflictFree"]["connected"] == true, "{status}");
+        let status = agent.status()?;
+        ensure!(status["ready"] == true && status["level"] == PROTOCOL_LEVEL, "{status}");
         Ok(Some(status))
     })?;
     ensure!(status["group"]["member"] == member && status["replica"]["tally"]["rebuilds"] == 0, "{status}");
+    Ok(())
+}
+
+/// Upgrades one sidecar. Its counters work at once, but the log's level waits for the other two pods.
+fn run_mixed_versions(namespace: &Namespace, engine: &str) -> Result<()> {
+    let agents = namespace.wait_agents(engine, 3, TIMEOUT)?;
+    let upgraded = &agents[0];
+    upgrade_in_place(namespace, upgraded)?;
+    namespace.wait("the connection to Redis", TIMEOUT, || {
+        Ok((upgraded.status()?["conflictFree"]["connected"] == true).then_some(()))
+    })?;
 
     let request = Request {
         method: "POST",
