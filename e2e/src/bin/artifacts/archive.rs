@@ -37,7 +37,15 @@ impl Binary {
 }
 
 /// Writes the archive to `out` and returns its name. It holds one directory, which is named like the archive.
-pub(crate) fn write(binary: &Binary, version: &str, checkout: &Path, out: &Path) -> Result<String> {
+///
+/// `notices` are files in `out` to include.
+pub(crate) fn write(
+    binary: &Binary,
+    version: &str,
+    checkout: &Path,
+    notices: &[String],
+    out: &Path,
+) -> Result<String> {
     let name = format!("{PROGRAM}-{version}-linux-{}", binary.architecture);
     let path = out.join(format!("{name}.tar"));
     let mut tar = Builder::new(File::create(&path).with_context(|| format!("create {}", path.display()))?);
@@ -66,6 +74,9 @@ pub(crate) fn write(binary: &Binary, version: &str, checkout: &Path, out: &Path)
             0o644,
             &fs::read(checkout.join(document)).with_context(|| format!("read {document}"))?,
         )?;
+    }
+    for notice in notices {
+        add(notice, 0o644, &fs::read(out.join(notice)).with_context(|| format!("read {notice}"))?)?;
     }
     for link in LINKS {
         tar.append_link(&mut header(EntryType::Symlink, 0o777, 0), format!("{name}/{link}"), PROGRAM)?;

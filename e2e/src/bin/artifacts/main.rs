@@ -1,8 +1,12 @@
 //! `cargo artifacts`: builds the files of a release. It needs neither root nor a cluster.
 
 mod archive;
+mod bundled;
 mod charts;
 mod checksums;
+mod dependencies;
+mod notices;
+mod sbom;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,7 +23,7 @@ use charts::Images;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Build the release artifacts: an archive of the decree command, both Helm charts, install.yaml and SHA256SUMS.
+/// Build the release artifacts: the decree command, both Helm charts, install.yaml, SBOMs, license notices and SHA256SUMS.
 #[derive(Debug, Parser)]
 #[command(name = "cargo artifacts")]
 struct Arguments {
@@ -56,7 +60,14 @@ fn run(Arguments { out, cli, images }: &Arguments, progress: &Progress) -> Resul
     // Write to a temporary directory first, so that a failure leaves the previous artifacts as they were.
     let staging = tempfile::tempdir_in(out).with_context(|| format!("write to {}", out.display()))?;
     let checkout = install::workspace();
-    let mut names = vec![archive::write(&binary, VERSION, &checkout, staging.path())?];
+    let programs = dependencies::read(&checkout)?;
+    let notices =
+        notices::write(&programs, &dependencies::rust_documents(&checkout)?, VERSION, staging.path())?;
+    let mut names = vec![archive::write(&binary, VERSION, &checkout, &notices, staging.path())?];
+    names.extend(notices);
+    for program in &programs {
+        names.push(sbom::write(program, staging.path())?);
+    }
     names.extend(charts::write(&helm, VERSION, images, &checkout, staging.path())?);
     names.push(checksums::write(&names, staging.path())?);
     names.iter().map(|name| publish(staging.path(), name, out)).collect()

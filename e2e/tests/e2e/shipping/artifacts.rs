@@ -16,7 +16,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 #[test]
 #[ignore = "needs Helm: cargo verify"]
-fn a_release_has_the_command_the_charts_a_manifest_and_checksums() -> Result<()> {
+fn a_release_has_the_command_the_charts_a_manifest_sboms_notices_and_checksums() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let options = ["--cli", PROGRAM, "--registry", "registry.example:5000/team/", "--tag", "123"];
     run(Command::new(PROGRAM).args(options).current_dir(&directory))?;
@@ -25,7 +25,10 @@ fn a_release_has_the_command_the_charts_a_manifest_and_checksums() -> Result<()>
     let root = format!("decree-{VERSION}-linux-{}", std::env::consts::ARCH);
     let [archive, crds, chart] =
         [format!("{root}.tar.gz"), format!("decree-crds-{VERSION}.tgz"), format!("decree-{VERSION}.tgz")];
-    let files = [archive.as_str(), &crds, &chart, "install.yaml"];
+    let [notices, rust] = ["notices.txt", "notices-rust.html"].map(|name| format!("decree-{VERSION}-{name}"));
+    let [cli, operator, sidecar] =
+        ["cli", "operator", "sidecar"].map(|name| format!("decree-{name}-{VERSION}.cdx.json"));
+    let files = [archive.as_str(), &crds, &chart, "install.yaml", &notices, &rust, &cli, &operator, &sidecar];
     assert_eq!(names(&dist)?, files.into_iter().chain(["SHA256SUMS"]).map(str::to_owned).collect());
     let checked =
         run(Command::new("sha256sum").args(["--check", "--strict", "SHA256SUMS"]).current_dir(&dist))?;
@@ -34,9 +37,45 @@ fn a_release_has_the_command_the_charts_a_manifest_and_checksums() -> Result<()>
     for packed in [&archive, &chart] {
         run(Command::new("tar").arg("-xzf").arg(dist.join(packed)).current_dir(&directory))?;
     }
-    check_command(&directory.path().join(root))?;
+    let unpacked = directory.path().join(root);
+    check_command(&unpacked)?;
+    assert!(fs::read_to_string(unpacked.join(rust))?.contains("Rust Standard Library"));
+    let notices = fs::read_to_string(unpacked.join(notices))?;
+    // The copyright holders of librdkafka, zlib, LZ4 and zstd.
+    for holder in ["Magnus Edenhill", "Jean-loup Gailly", "Yann Collet", "Meta Platforms"] {
+        assert!(notices.contains(holder), "no notice of {holder}");
+    }
+    check_sbom(&dist.join(cli), &notices, &["cargo/kube", "github/facebook/zstd"], "rdkafka")?;
+    check_sbom(&dist.join(operator), &notices, &["github/confluentinc/librdkafka"], "openraft")?;
+    check_sbom(&dist.join(sidecar), &notices, &["cargo/openraft", "github/madler/zlib"], "proptest")?;
     assert_eq!(names(&directory.path().join("decree/files"))?, names(&tools::path("charts/decree/files"))?);
     check_manifest(&tools::objects(&fs::read_to_string(dist.join("install.yaml"))?)?);
+    Ok(())
+}
+
+/// The graph must lead to exactly the listed components, and the notices must cover every crate.
+fn check_sbom(path: &Path, notices: &str, present: &[&str], absent: &str) -> Result<()> {
+    let sbom: Value = serde_json::from_slice(&fs::read(path)?)?;
+    let listed: BTreeSet<_> =
+        items(&sbom["components"]).map(|component| text(&component["bom-ref"])).collect();
+    let used: BTreeSet<_> =
+        items(&sbom["dependencies"]).flat_map(|node| items(&node["dependsOn"])).map(text).collect();
+    assert_eq!(listed, used);
+    for name in present {
+        assert!(listed.iter().any(|url| url.starts_with(&format!("pkg:{name}@"))), "no {name} in {listed:?}");
+    }
+    assert!(!listed.iter().any(|url| url.contains(absent)), "{absent} is in {listed:?}");
+
+    let with_text: BTreeSet<_> = notices.lines().filter_map(|line| Some(line.split_once(", ")?.0)).collect();
+    for component in items(&sbom["components"]) {
+        let (version, license) = (text(&component["version"]), text(&component["licenses"][0]["expression"]));
+        assert!(version.starts_with(|first: char| first.is_ascii_digit()), "{component}");
+        assert!(!license.is_empty() && !license.contains('/'), "{component}");
+        if text(&component["purl"]).starts_with("pkg:cargo/") && license != "0BSD" {
+            let title = format!("{} {version}", text(&component["name"]));
+            assert!(with_text.contains(title.as_str()), "no license text for {title}");
+        }
+    }
     Ok(())
 }
 
