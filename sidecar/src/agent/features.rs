@@ -18,7 +18,7 @@ use crate::backup::import::Import;
 use crate::calls::Calls;
 use crate::config::Pod;
 use crate::config::api_access::ApiAccess;
-use crate::config::credentials::FeatureCredentials;
+use crate::config::credentials::{FeatureCredentials, LoadedJwt};
 use crate::config::watcher::LoadedExtensions;
 use crate::crdt::{self, Crdts};
 use crate::events::Events;
@@ -68,6 +68,10 @@ impl Features {
     /// `None` unless the local API is restricted.
     pub(crate) fn api_access(&self) -> Option<ApiAccess> {
         self.extensions.get()?.borrow().api_access
+    }
+
+    pub(crate) fn jwt(&self) -> Option<Arc<LoadedJwt>> {
+        self.extensions.get()?.borrow().jwt.clone()
     }
 
     pub(crate) fn is_backtest(&self) -> bool {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use decree_kafka::{ClientCertificate, Connection, Mechanism, OAuth, Sasl, Tls};
 use decree_wire::document::features::Features;
 use decree_wire::document::group::IdentityFiles;
+use decree_wire::document::jwt::Jwt;
 use decree_wire::document::snapshots::{AccessKey, S3};
 use decree_wire::document::{self, Document};
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -40,6 +41,13 @@ pub struct Credentials {
     pub authorize_tls: Tls,
     /// Credentials for Redis, upstreams, the trace collector and S3.
     pub features: FeatureCredentials,
+}
+
+/// A class's `authorize.jwt`, with the certificates for its issuer.
+#[derive(Debug)]
+pub(crate) struct LoadedJwt {
+    pub(crate) settings: Jwt,
+    pub(crate) tls: Tls,
 }
 
 /// Why a credential file cannot be used.
@@ -135,6 +143,11 @@ pub(super) fn load_bucket(s3: &S3, text: ReadText<'_>) -> Result<Bucket, Error> 
     let access_key = s3.access_key.as_ref().map(|name| load_access_key(name, text));
     let tls = s3.tls.as_ref().map(|files| load_tls(files, text)).transpose()?.unwrap_or_default();
     Ok(Bucket { s3: s3.clone(), access_key: access_key.transpose()?, tls })
+}
+
+pub(super) fn load_jwt(settings: &Jwt, text: ReadText<'_>) -> Result<LoadedJwt, Error> {
+    let tls = settings.tls.as_ref().map(|files| load_tls(files, text)).transpose()?.unwrap_or_default();
+    Ok(LoadedJwt { settings: settings.clone(), tls })
 }
 
 fn load_tls(document::Tls { ca, client }: &document::Tls, text: ReadText<'_>) -> Result<Tls, Error> {

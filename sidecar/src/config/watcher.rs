@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::api_access::ApiAccess;
-use super::credentials::{self, Credentials};
+use super::credentials::{self, Credentials, LoadedJwt};
 use super::signing_key::SigningKey;
 use crate::backup::import;
 use crate::snapshot::settings::Bucket;
@@ -36,7 +36,7 @@ pub struct State {
     pub trouble: Option<String>,
 }
 
-/// The part of the configuration that [`State`] has no fields for. It is updated just before that.
+/// The part of the configuration that [`State`] has no fields for. It does not change while that is borrowed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LoadedExtensions {
     pub(crate) extensions: Extensions,
@@ -52,6 +52,8 @@ pub(crate) struct LoadedExtensions {
     pub(crate) import: import::Settings,
     /// This class's entry in [`Extensions::proxies`], shared with the requests that use it.
     pub(crate) proxy: Arc<ProxyExtensions>,
+    /// [`ProxyExtensions::jwt`] of this class.
+    pub(crate) jwt: Option<Arc<LoadedJwt>>,
     /// [`Extensions::local_api`] for this class, with its token.
     pub(crate) api_access: Option<ApiAccess>,
 }
@@ -119,10 +121,12 @@ impl Watch {
         };
         match parsed {
             Ok((document, credentials, extensions)) => {
-                self.extensions.send_replace(extensions);
                 tracing::info!(engine = %document.engine, "loaded the sidecar configuration");
                 let (current, credentials) = (Some(Arc::new(document)), Arc::new(credentials));
-                self.sender.send_replace(State { current, credentials, trouble: None });
+                self.sender.send_modify(|state| {
+                    self.extensions.send_replace(extensions);
+                    *state = State { current, credentials, trouble: None };
+                });
             }
             Err(trouble) => {
                 tracing::warn!(%trouble, "cannot load the sidecar configuration; keeping any previous one");
@@ -165,6 +169,7 @@ fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials, L
     let signing_keys = signing_keys.collect();
     let proxy = document.class(class).and_then(|class| extensions.proxies.get(&class.name));
     let proxy = Arc::new(proxy.cloned().unwrap_or_default());
+    let jwt = proxy.jwt.as_ref().map(|jwt| credentials::load_jwt(jwt, &text)).transpose()?.map(Arc::new);
     let api_access = extensions.local_api.as_ref().map(|api| {
         let token = api.token.as_ref().and_then(|file| read_sibling(file.as_str()));
         ApiAccess::new(api, document.class(class).map(|class| class.name.as_str()), token)
@@ -187,6 +192,7 @@ fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials, L
             signing_keys,
             import,
             proxy,
+            jwt,
             api_access,
         },
     ))

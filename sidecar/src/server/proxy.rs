@@ -1,7 +1,6 @@
 //! The replicating HTTP proxy (port 7072). Requests that match a rule go through the log, unless it exempts them. All
 //! others are forwarded directly to the application. A retired agent forwards both kinds to an active one.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use axum::Router;
@@ -19,6 +18,7 @@ use crate::agent::readiness;
 use crate::agent::shutdown::Phase;
 use crate::agent::{Agent, Engine};
 use crate::server::body::{BodyBudget, RequestBody};
+use crate::server::header_names::{is_same_header, remove_if};
 use crate::server::prefer;
 use crate::server::problem::Problem;
 
@@ -30,6 +30,7 @@ mod exceptions;
 mod forward;
 mod forwarded_for;
 mod json_field;
+mod jwt;
 mod order;
 mod pool;
 mod reads;
@@ -56,19 +57,21 @@ struct Proxy {
     budget: BodyBudget,
     forward: Forwarder,
     authorizer: Authorizer,
+    verifier: jwt::Verifier,
     tunnels: Tunnels,
     relay: Relay,
 }
 
 /// Builds the router that handles every request on the proxy port.
 pub fn router(agent: Agent, budget: BodyBudget) -> Router {
-    let (forward, authorizer, tunnels) = Default::default();
+    let (forward, authorizer, verifier, tunnels) = Default::default();
     let relay = Relay::new(agent.clone());
     Router::new().fallback(handle).with_state(Arc::new(Proxy {
         agent,
         budget,
         forward,
         authorizer,
+        verifier,
         tunnels,
         relay,
     }))
@@ -112,11 +115,21 @@ impl Proxy {
             Box::pin(relayed::admit(&self.agent, header, &mut request)).await?;
         }
         let waiting = |why| Trouble { reason: "WaitingForDocument".into(), message: why };
+        // Read under one lock, so that a switch between an endpoint and JWTs leaves no request unchecked.
+        let (document, jwt) = {
+            let updates = self.agent.config_updates();
+            let state = updates.borrow();
+            (state.current.clone(), self.agent.features().jwt())
+        };
         // Borrowed from the shared configuration, because a copy costs several allocations for each rule.
-        let (document, name) = (self.agent.document(), self.agent.pod().class.as_deref());
-        let class = match document.as_ref().and_then(|document| document.class(name)) {
-            Some(class) => Cow::Borrowed(class),
-            None => Cow::Owned(self.agent.class().map_err(|why| Problem::from_trouble(&waiting(why)))?),
+        let name = self.agent.pod().class.as_deref();
+        let Some(class) = document.as_ref().and_then(|document| document.class(name)) else {
+            let why = self
+                .agent
+                .class()
+                .err()
+                .unwrap_or_else(|| "the configuration has just changed; try again".into());
+            return Err(Problem::from_trouble(&waiting(why)));
         };
         let (rules, reads) = match &class.mode {
             Mode::Replicate { rules, reads } => (&rules[..], *reads),
@@ -140,6 +153,9 @@ impl Proxy {
         if let Some(endpoint) = &class.proxy.authorize {
             authorize::remove_identity(endpoint, request.headers_mut());
         }
+        if let Some(jwt) = &jwt {
+            remove_if(request.headers_mut(), |sent| is_same_header(sent, jwt.settings.header()));
+        }
         let (method, uri, headers) = (request.method(), request.uri(), request.headers());
         let matches = rules::matches(rules, method, uri, headers);
         let is_form =
@@ -154,7 +170,7 @@ impl Proxy {
             if !is_exempt {
                 let cause = if matches { Cause::Rule } else { Cause::Precaution };
                 // Boxed, so that reads do not allocate and copy this large future.
-                return Box::pin(self.order((parts, body), &class.proxy, cause)).await;
+                return Box::pin(self.order((parts, body), &class.proxy, jwt.as_deref(), cause)).await;
             }
             request = Request::from_parts(parts, body.into_body());
         }

@@ -3,4 +3,5 @@
 mod credentials;
 mod exceptions;
 mod fixture;
+mod jwt;
 mod streaming;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use decree_wire::attributes::header::DROPPED_HEADERS;
 use decree_wire::command::Command;
 use decree_wire::document::Document;
@@ -23,6 +23,7 @@ use super::rules::Cause;
 use super::{Proxy, capture, credentials, enrichments, forward, forwarded_for, streamed, upgrade};
 use crate::agent::Engine;
 use crate::agent::shutdown::ProposalListener;
+use crate::config::credentials::LoadedJwt;
 use crate::proposal::{self, Failure, Proxied, Wait};
 use crate::server::body::{BodyLimit, BufferedRequest, RequestBody};
 use crate::server::enrich::{Enricher, not_enrichable};
@@ -42,6 +43,7 @@ impl Proxy {
         &self,
         (mut parts, body): (Parts, RequestBody),
         settings: &Settings,
+        jwt: Option<&LoadedJwt>,
         cause: Cause,
     ) -> Result<Response, Problem> {
         if upgrade::is_websocket(&parts.headers) || forward::is_grpc(&parts) {
@@ -58,6 +60,10 @@ impl Proxy {
         }
         let engine = engine?;
         // Before the ID is looked up, so that a repeat cannot fetch an outcome without credentials.
+        let subject = match self.verifier.check(jwt, &parts.headers).await {
+            Ok(subject) => subject,
+            Err(refusal) => return Ok(refusal.into_response()),
+        };
         let mut identity = HeaderMap::new();
         if let Some(endpoint) = &settings.authorize {
             let tls = self.agent.config_updates().borrow().credentials.authorize_tls.clone();
@@ -82,6 +88,9 @@ impl Proxy {
         let dropped = credentials::remove(&mut command, settings, &extensions);
         if let Some(endpoint) = &settings.authorize {
             authorize::apply_identity(endpoint, &identity, &mut command);
+        }
+        if let (Some(jwt), Some(subject), Some(request)) = (jwt, subject, &mut command.request) {
+            request.headers.push((jwt.settings.header().to_ascii_lowercase(), subject.into_bytes().into()));
         }
         headers_fit(&command)?;
         let limit = settings.max_body();

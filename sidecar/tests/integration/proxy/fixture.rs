@@ -18,15 +18,25 @@ pub(super) struct Proxied {
 impl Proxied {
     /// `settings` are the class's entry in the configuration's `proxies`.
     pub(super) fn start(application: Router, settings: &Value) -> Self {
+        Self::start_with(application, settings, |_| ())
+    }
+
+    /// Calls `prepare` before the sidecar starts.
+    pub(super) fn start_with(
+        application: Router,
+        settings: &Value,
+        prepare: impl FnOnce(&mut Member),
+    ) -> Self {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let port = runtime.block_on(web::serve(application)).port();
-        let members = Members::fixed(1, Durability::Quorum, |document| {
+        let mut members = Members::fixed(1, Durability::Quorum, |document| {
             let rules = vec![Rule { methods: vec!["POST".into()], path_prefix: "/w".into() }];
             document.classes[0].port = port;
             document.classes[0].mode = Mode::Replicate { rules, reads: Reads::Local };
         });
         members.all[0].extend("proxies", serde_json::json!({"a": settings}));
+        prepare(&mut members.all[0]);
         Self { members: members.running(), _application: runtime }
     }
 

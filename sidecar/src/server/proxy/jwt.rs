@@ -1,0 +1,59 @@
+//! Verifies a client's bearer token before its request is ordered. Replicas and replays see only its subject.
+
+use std::sync::Arc;
+
+use http::HeaderMap;
+use parking_lot::Mutex;
+
+use crate::config::credentials::LoadedJwt;
+
+mod cache;
+mod crypto;
+mod keys;
+mod refusal;
+mod source;
+mod token;
+
+use cache::KeyCache;
+use refusal::Refusal;
+use source::Source;
+use token::Token;
+
+#[derive(Debug, Default)]
+pub(super) struct Verifier {
+    /// The keys outlive any change of the configuration that keeps their source.
+    cache: Mutex<Option<(Source, Arc<KeyCache>)>>,
+}
+
+impl Verifier {
+    /// Returns the subject of the request's token, or `None` if the class requires no token.
+    pub(super) async fn check(
+        &self,
+        jwt: Option<&LoadedJwt>,
+        headers: &HeaderMap,
+    ) -> Result<Option<String>, Refusal> {
+        let Some(jwt) = jwt else {
+            *self.cache.lock() = None;
+            return Ok(None);
+        };
+        let (token, cache) = (Token::parse(headers)?, self.cache_for(jwt));
+        let verified = match cache.current().map(|keys| token.verify(&keys, &jwt.settings)) {
+            None | Some(Err(Refusal::UnknownKey)) => {
+                let keys = cache.refresh().await.map_err(Refusal::NoKeys)?;
+                token.verify(&keys, &jwt.settings)
+            }
+            Some(verified) => verified,
+        };
+        verified.map(Some)
+    }
+
+    fn cache_for(&self, jwt: &LoadedJwt) -> Arc<KeyCache> {
+        let mut current = self.cache.lock();
+        current.take_if(|(source, _)| !source.matches(jwt));
+        let (_, cache) = current.get_or_insert_with(|| {
+            let source = Source::new(jwt);
+            (source.clone(), Arc::new(KeyCache::start(move || source.clone().fetch())))
+        });
+        Arc::clone(cache)
+    }
+}
