@@ -124,12 +124,20 @@ fn pending_intervals(engine: &Engine, fetched: &Fetched) -> Option<String> {
     })
 }
 
-/// Names the sidecars that reject a configuration with a restricted local API, and so keep their previous one.
+/// Names the sidecars that reject a configuration with JWTs or a restricted local API, and so keep their previous one.
 fn pending_restriction(fetched: &Fetched) -> Option<String> {
     let behind = outdated::below_level(&fetched.view, &fetched.pods, ACCESS_LEVEL);
-    (fetched.object.spec.restrict_local_api && !behind.is_empty()).then(|| {
+    let spec = &fetched.object.spec;
+    let mut checks = spec.agents.iter().filter_map(|agent| agent.replicate.as_ref()?.authorize.as_ref());
+    let effect = match (spec.restrict_local_api, checks.any(|authorize| authorize.jwt.is_some())) {
+        (true, true) => "The local API stays open and authorize.jwt is not enforced",
+        (true, false) => "The local API stays open",
+        (false, true) => "Sidecars do not enforce authorize.jwt",
+        (false, false) => return None,
+    };
+    (!behind.is_empty()).then(|| {
         let behind = pods::format_names(behind);
-        format!("The local API stays open below protocol level {ACCESS_LEVEL}. Waiting for {behind}.")
+        format!("{effect} below protocol level {ACCESS_LEVEL}. Waiting for {behind}.")
     })
 }
 
@@ -287,6 +295,15 @@ mod tests {
         assert_eq!(next(&engine, &agents(&[11, 11]), Some(9)), (Some(9), None));
         let message = next(&engine, &agents(&[11, 10]), Some(9)).1.unwrap().message;
         assert!(message.contains("@every. Waiting for opa-1."), "{message}");
+    }
+
+    #[test]
+    fn sidecars_that_cannot_verify_jwts_are_named() {
+        let mut fetched = agents(&[15, 14]);
+        let agents = "[{class: a, app: {port: 80}, replicate: {rules: [], authorize: {jwt: {audiences: [a], subjects: [b]}}}}]";
+        fetched.object.spec.agents = serde_yaml::from_str(agents).unwrap();
+        let message = next(&example(), &fetched, Some(11)).1.unwrap().message;
+        assert!(message.contains("authorize.jwt below protocol level 15. Waiting for opa-1."), "{message}");
     }
 
     #[test]
