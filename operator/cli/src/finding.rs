@@ -1,5 +1,7 @@
 //! A statement about an engine's health, with what to do about it.
 
+use std::fmt;
+
 use serde::Serialize;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -13,7 +15,7 @@ pub(crate) enum Level {
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Finding {
     pub(crate) level: Level,
-    /// A heading of the troubleshooting page.
+    /// A heading of the troubleshooting page, or a row of the production guide.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
     pub(crate) message: String,
@@ -37,6 +39,19 @@ impl Finding {
 
     pub(crate) fn warning(reason: &str, message: impl Into<String>, fix: impl Into<String>) -> Self {
         Self { level: Level::Warning, ..Self::failure(reason, message, fix) }
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let label = match self.level {
+            Level::Ok => "ok",
+            Level::Warning => "warn",
+            Level::Failure => "FAIL",
+        };
+        let reason = self.reason.as_ref().map(|reason| format!("{reason}: ")).unwrap_or_default();
+        write!(f, "  {label:4}  {reason}{}", self.message)?;
+        self.fix.iter().try_for_each(|fix| write!(f, "\n        Fix: {fix}"))
     }
 }
 

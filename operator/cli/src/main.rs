@@ -10,7 +10,8 @@
 //! | `compare`, `html` | Find the differences between responses, and show them and other data as HTML |
 //! | `manifest` | Reads manifests and validates them as the cluster would |
 //! | `requests`, `method` | Reads requests in JSON Lines, and finds misspelled methods |
-//! | `validate`, `dev`, `status`, `log`, `explain`, `ui`, `cluster`, `export`, `inspect`, `completion` | The subcommands |
+//! | `workload`, `production` | Queries on workloads, and the production checks |
+//! | `init`, `validate`, `dev`, `status`, `log`, `explain`, `ui`, `cluster`, `export`, `inspect`, `completion` | The subcommands |
 
 // The quickstart leaves out the subcommands that need kube, and with them some callers of the shared modules.
 #![cfg_attr(decree_quickstart, allow(dead_code))]
@@ -41,6 +42,8 @@ mod export {
 }
 mod finding;
 mod html;
+#[cfg(not(decree_quickstart))]
+mod init;
 mod input;
 mod inspect;
 mod log;
@@ -48,6 +51,8 @@ mod manifest;
 mod method;
 mod object_name;
 mod output;
+#[cfg(not(decree_quickstart))]
+mod production;
 mod progress;
 mod requests;
 mod sidecar;
@@ -58,6 +63,8 @@ mod time;
 mod ui;
 #[cfg(not(decree_quickstart))]
 mod validate;
+#[cfg(not(decree_quickstart))]
+mod workload;
 
 /// Runs an application replicated on this machine, and inspects Decree engines on Kubernetes.
 #[derive(Debug, Parser)]
@@ -76,6 +83,9 @@ enum Command {
     Dev(Box<dev::Options>),
     /// Deliver an export's history to a program, and report which outcomes differ
     Replay(Box<dev::replay::Options>),
+    /// Write a Kustomize directory that runs a Deployment as a production engine
+    #[cfg(not(decree_quickstart))]
+    Init(Box<init::Options>),
     /// Check manifests without a cluster
     #[cfg(not(decree_quickstart))]
     Validate(validate::Options),
@@ -126,6 +136,10 @@ fn run(arguments: Arguments) -> Result<ExitCode> {
         Command::Replay(options) => block_on(async { Ok(dev::replay::run(*options).await) }),
         #[cfg(not(decree_quickstart))]
         Command::Validate(options) => validate::run(&options),
+        #[cfg(not(decree_quickstart))]
+        Command::Init(options) => {
+            init::run(arguments.target.namespace(), &options).map(|()| ExitCode::SUCCESS)
+        }
         Command::Status(options) => {
             block_on(status::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS)
         }

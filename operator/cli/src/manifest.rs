@@ -13,6 +13,7 @@ use crate::method;
 
 #[cfg(not(decree_quickstart))]
 mod cel;
+pub(crate) mod dialect;
 mod pasted;
 mod read;
 mod schema;
@@ -22,12 +23,12 @@ mod without_cel;
 #[cfg(decree_quickstart)]
 use without_cel as cel;
 
-const API_VERSION: &str = "decree.dev/v1alpha1";
+pub(crate) const API_VERSION: &str = "decree.dev/v1alpha1";
 pub(crate) const ENGINE: &str = "DecisionEngine";
 pub(crate) const GROUP: &str = "ConsensusGroup";
 pub(crate) const SECRET: &str = "Secret";
 
-/// One of Decree's objects, or a Secret.
+/// A Kubernetes object.
 #[derive(Debug)]
 pub(crate) struct Object {
     /// Where it comes from, for messages.
@@ -39,11 +40,24 @@ pub(crate) struct Object {
 pub(crate) fn load(paths: &[PathBuf]) -> Result<Vec<Object>> {
     #[cfg(decree_quickstart)]
     anyhow::ensure!(paths.is_empty(), decree_sidecar::left_out("manifests (-f)"));
-    let is_relevant = |api_version: &str, kind: &str| {
-        api_version.starts_with("decree.dev/")
-            || [ENGINE, GROUP].contains(&kind)
-            || (api_version, kind) == ("v1", SECRET)
-    };
+    load_kinds(paths, |api_version, kind| {
+        is_decree(api_version, kind) || (api_version, kind) == ("v1", SECRET)
+    })
+}
+
+/// Like [`load`], but keeps every Kubernetes object.
+pub(crate) fn load_all(paths: &[PathBuf]) -> Result<Vec<Object>> {
+    let mut objects =
+        load_kinds(paths, |api_version, kind| is_decree(api_version, kind) || !kind.is_empty())?;
+    objects.iter_mut().filter_map(|object| object.value.get_mut("spec")).for_each(dialect::normalize);
+    Ok(objects)
+}
+
+fn is_decree(api_version: &str, kind: &str) -> bool {
+    api_version.starts_with("decree.dev/") || [ENGINE, GROUP].contains(&kind)
+}
+
+fn load_kinds(paths: &[PathBuf], is_relevant: fn(&str, &str) -> bool) -> Result<Vec<Object>> {
     let mut objects = Vec::new();
     for path in read::files(paths)? {
         let source = if path.as_os_str() == "-" { "stdin".to_owned() } else { path.display().to_string() };
@@ -82,6 +96,16 @@ impl Object {
 
     pub(crate) fn name(&self) -> &str {
         self.value["metadata"]["name"].as_str().unwrap_or_default()
+    }
+
+    /// Whether this is meant as one of Decree's objects, even with a mistake in its type.
+    pub(crate) fn is_decree(&self) -> bool {
+        is_decree(self.value["apiVersion"].as_str().unwrap_or_default(), self.kind())
+    }
+
+    /// False only if both namespaces are known and differ.
+    pub(crate) fn may_be_in(&self, namespace: Option<&str>) -> bool {
+        self.value["metadata"]["namespace"].as_str().zip(namespace).is_none_or(|(own, other)| own == other)
     }
 
     /// The source, kind and name.

@@ -9,8 +9,10 @@ use decree_wire::schedule::Timetable;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::manifest::{self, ENGINE, GROUP, Object, SECRET};
+use crate::finding::{Finding, Level};
+use crate::manifest::{self, ENGINE, GROUP, Object};
 use crate::output::Output;
+use crate::production;
 
 const SHOWN_DUE_TIMES: usize = 3;
 
@@ -19,6 +21,9 @@ pub(crate) struct Options {
     /// Manifests: files, directories, or - for standard input
     #[arg(short, long, required = true, num_args = 1.., value_name = "FILE")]
     filename: Vec<PathBuf>,
+    /// Also run the production checks. Include the workloads, Services and NetworkPolicies
+    #[arg(long)]
+    production: bool,
     #[command(flatten)]
     output: Output,
 }
@@ -39,6 +44,8 @@ struct Verdict<'a> {
     warnings: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     schedules: Vec<Upcoming>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    findings: Vec<Finding>,
 }
 
 /// A schedule's next due times, in its own zone.
@@ -52,19 +59,38 @@ struct Upcoming {
 }
 
 pub(crate) fn run(options: &Options) -> Result<ExitCode> {
-    let mut objects = manifest::load(&options.filename)?;
-    objects.retain(|object| object.kind() != SECRET);
+    let all = if options.production {
+        manifest::load_all(&options.filename)?
+    } else {
+        manifest::load(&options.filename)?
+    };
+    let related = options.production.then_some(all.as_slice());
+    let objects: Vec<_> =
+        all.iter().filter(|object| object.is_decree()).map(|object| verdict(object, related)).collect();
     ensure!(!objects.is_empty(), "the manifests contain no {ENGINE} or {GROUP}");
-    let objects: Vec<_> = objects.iter().map(verdict).collect();
-    let report = Report { valid: objects.iter().all(|object| object.errors.is_empty()), objects };
+    ensure!(
+        !options.production || objects.iter().any(|object| object.kind == ENGINE),
+        "the manifests contain no {ENGINE}"
+    );
+    let report = Report {
+        valid: objects.iter().all(|object| object.errors.is_empty() && passes(&object.findings)),
+        objects,
+    };
     options.output.print(&report, |report| report.objects.iter().map(describe).collect());
     Ok(if report.valid { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn verdict(object: &Object) -> Verdict<'_> {
-    let spec =
-        (object.kind() == ENGINE).then(|| object.engine()).and_then(Result::ok).map(|engine| engine.spec);
+fn passes(findings: &[Finding]) -> bool {
+    findings.iter().all(|finding| finding.level != Level::Failure)
+}
+
+/// With `related`, includes the production checks.
+fn verdict<'a>(object: &'a Object, related: Option<&[Object]>) -> Verdict<'a> {
+    let engine = (object.kind() == ENGINE).then(|| object.engine()).and_then(Result::ok);
+    let findings = engine.as_ref().zip(related).map(|(engine, related)| production::check(engine, related));
+    let spec = engine.map(|engine| engine.spec);
     Verdict {
+        findings: findings.unwrap_or_default(),
         file: &object.source,
         kind: object.kind(),
         name: object.name(),
@@ -85,13 +111,19 @@ fn upcoming(schedule: &Schedule) -> Option<Upcoming> {
     Some(Upcoming { name: schedule.name.clone(), next, readable })
 }
 
-fn describe(Verdict { file, kind, name, errors, warnings, schedules }: &Verdict<'_>) -> String {
-    let verdict = if errors.is_empty() { "valid" } else { "invalid" };
+fn describe(Verdict { file, kind, name, errors, warnings, schedules, findings }: &Verdict<'_>) -> String {
+    let verdict = match (errors.is_empty(), passes(findings)) {
+        (true, true) => "valid",
+        (true, false) => "not ready for production",
+        (false, _) => "invalid",
+    };
     let mut lines = vec![format!("{file}: {kind} {name} is {verdict}")];
     lines.extend_from_slice(errors);
     lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
     for Upcoming { name, readable, .. } in schedules {
         lines.push(format!("schedule {name} is next due: {}", readable.join(", ")));
     }
-    lines.join("\n  ") + "\n"
+    let mut parts = vec![lines.join("\n  ")];
+    parts.extend(findings.iter().map(Finding::to_string));
+    parts.join("\n") + "\n"
 }

@@ -13,6 +13,7 @@ pub(crate) mod engine;
 mod finding;
 mod installation;
 mod pod;
+mod production;
 mod scope;
 mod workloads;
 
@@ -25,6 +26,9 @@ const CONCURRENT_ENGINES: usize = 4;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
+    /// Also run the production checks
+    #[arg(long)]
+    production: bool,
     #[command(flatten)]
     output: Output,
 }
@@ -42,6 +46,9 @@ pub(super) async fn run(cluster: &Cluster, options: &Options) -> Result<ExitCode
     let workloads = &Box::pin(Workloads::fetch(cluster, namespace, &mut findings)).await;
     // An error here is among the installation's findings.
     let operators = &installation::operators(cluster).await.unwrap_or_default();
+    if options.production {
+        findings.extend(operators.iter().flat_map(crate::production::check_operator));
+    }
     let orphaned = workloads.without_engine(&engines);
     let mut sections = vec![Section { subject: "Installation".into(), findings }];
     let check = |object: DecisionEngine| async move {
@@ -50,10 +57,11 @@ pub(super) async fn run(cluster: &Cluster, options: &Options) -> Result<ExitCode
             return Section { subject, findings: vec![finding] };
         }
         let findings = Box::pin(engine::check(cluster, &object, workloads.failures(&object))).await;
-        Section {
-            subject,
-            findings: findings.unwrap_or_else(|error| vec![Finding::unchecked("the engine", &error)]),
+        let mut findings = findings.unwrap_or_else(|error| vec![Finding::unchecked("the engine", &error)]);
+        if options.production {
+            Box::pin(production::extend(cluster, &object, &mut findings)).await;
         }
+        Section { subject, findings }
     };
     sections.extend(
         futures::stream::iter(engines).map(check).buffered(CONCURRENT_ENGINES).collect::<Vec<_>>().await,

@@ -122,7 +122,7 @@ impl Errors {
 }
 
 /// kubectl reads YAML 1.1, which has more words for booleans.
-fn yaml_1_1_boolean(word: &str) -> Option<bool> {
+pub(super) fn yaml_1_1_boolean(word: &str) -> Option<bool> {
     match word.to_ascii_lowercase().as_str() {
         "yes" | "y" | "on" => Some(true),
         "no" | "n" | "off" => Some(false),

@@ -17,6 +17,7 @@ mod dev_subscriptions;
 mod explain;
 mod export;
 mod export_bucket;
+mod init;
 mod keys;
 mod local_api;
 mod proxy;

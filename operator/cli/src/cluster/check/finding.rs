@@ -31,18 +31,6 @@ impl Finding {
 impl fmt::Display for Section {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.subject)?;
-        for Finding { level, reason, message, fix } in &self.findings {
-            let label = match level {
-                Level::Ok => "ok",
-                Level::Warning => "warn",
-                Level::Failure => "FAIL",
-            };
-            let reason = reason.as_ref().map(|reason| format!("{reason}: ")).unwrap_or_default();
-            writeln!(f, "  {label:4}  {reason}{message}")?;
-            if let Some(fix) = fix {
-                writeln!(f, "        Fix: {fix}")?;
-            }
-        }
-        Ok(())
+        self.findings.iter().try_for_each(|finding| writeln!(f, "{finding}"))
     }
 }

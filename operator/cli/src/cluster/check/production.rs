@@ -1,0 +1,77 @@
+//! Fetches the objects that the production checks need.
+
+use anyhow::Result;
+use decree_crds::DecisionEngine;
+use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
+use kube::{Api, ResourceExt};
+use serde_json::json;
+
+use super::finding::{Finding, Level};
+use crate::cluster::client::Cluster;
+use crate::manifest::{GROUP, Object};
+use crate::production;
+
+/// The API group, version and kind.
+const KINDS: [(&str, &str, &str); 6] = [
+    ("decree.dev", "v1alpha1", GROUP),
+    ("apps", "v1", "Deployment"),
+    ("apps", "v1", "StatefulSet"),
+    ("autoscaling", "v2", "HorizontalPodAutoscaler"),
+    ("", "v1", "Service"),
+    ("networking.k8s.io", "v1", "NetworkPolicy"),
+];
+
+/// Warnings that mean that the running pods may lack settings which the spec has.
+const NOT_IN_EFFECT: [&str; 4] = ["Paused", "PodsOutdated", "ProtocolLevelPending", "SidecarsOutdated"];
+
+/// Adds to the findings about an engine's health.
+pub(super) async fn extend(cluster: &Cluster, engine: &DecisionEngine, findings: &mut Vec<Finding>) {
+    let added = match objects(cluster, &engine.namespace().unwrap_or_default()).await {
+        Ok(objects) => production::check(engine, &objects),
+        // An engine must not pass for lack of a permission.
+        Err(error) => {
+            vec![Finding { level: Level::Failure, ..Finding::unchecked("the production settings", &error) }]
+        }
+    };
+    merge(findings, added);
+}
+
+fn merge(findings: &mut Vec<Finding>, added: Vec<Finding>) {
+    findings.retain(|old| old.level == Level::Failure || added.iter().all(|new| new.reason != old.reason));
+    for finding in findings.iter_mut() {
+        if finding.reason.as_deref().is_some_and(|reason| NOT_IN_EFFECT.contains(&reason)) {
+            finding.level = Level::Failure;
+        }
+    }
+    findings.extend(added);
+}
+
+async fn objects(cluster: &Cluster, namespace: &str) -> Result<Vec<Object>> {
+    let mut objects = Vec::new();
+    for (group, version, kind) in KINDS {
+        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
+        let api = Api::<DynamicObject>::namespaced_with(cluster.client.clone(), namespace, &resource);
+        for item in cluster.call(api.list(&ListParams::default())).await?.items {
+            let mut value = serde_json::to_value(item)?;
+            // The items of a built-in kind's list have no type.
+            value["apiVersion"] = json!(resource.api_version);
+            value["kind"] = json!(kind);
+            objects.push(Object { source: namespace.to_owned(), value });
+        }
+    }
+    Ok(objects)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outdated_pods_fail_and_no_reason_is_repeated() {
+        let mut findings =
+            ["PodsOutdated", "Bypassed", "Changing"].map(|reason| Finding::warning(reason, "", "")).to_vec();
+        merge(&mut findings, vec![Finding::failure("Bypassed", "", "")]);
+        let levels: Vec<_> = findings.iter().map(|finding| finding.level).collect();
+        assert_eq!(levels, [Level::Failure, Level::Warning, Level::Failure]);
+    }
+}

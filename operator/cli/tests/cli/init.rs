@@ -1,0 +1,132 @@
+//! `decree init`, and `decree validate --production` on what it writes.
+
+use std::fs;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::support::{ENGINE, assert_script};
+
+const INIT: &str = "decree init -f in.yaml --replicate 'PUT /v1/'";
+const VALIDATE: &str = "decree validate --production -f decree";
+const DEPLOYMENT: &str = "\
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: opa, namespace: shop}
+spec:
+  strategy: {type: Recreate}
+  selector: {matchLabels: {app: opa}}
+  template:
+    metadata: {labels: {app: opa}}
+    spec:
+      volumes: [{name: key, secret: {secretName: key, defaultMode: 0400}}]
+      containers:
+      - name: opa
+        image: opa:1
+        env: [{name: DEBUG, value: 'on'}]
+        resources: {limits: {cpu: 0.5}}
+        volumeMounts: [{name: key, mountPath: /key, readOnly: yes}]
+        ports: [{name: api, containerPort: 8181}]
+        readinessProbe: {httpGet: {path: /health, port: api}}
+";
+const SECOND_CONTAINER: &str = "      - {name: logs, image: logs}\n";
+/// As from `kubectl get -o yaml`.
+const LIST: &str = "\
+---
+apiVersion: v1
+kind: List
+items:
+- apiVersion: v1
+  kind: Service
+  metadata: {name: opa, uid: u, resourceVersion: '7'}
+  spec: {clusterIP: 10.0.0.9, selector: {app: opa}, ports: [{port: 8181}]}
+  status: {loadBalancer: {}}
+- apiVersion: autoscaling/v2
+  kind: HorizontalPodAutoscaler
+  metadata: {name: opa}
+  spec: {scaleTargetRef: {kind: Deployment, name: opa}, maxReplicas: 9}
+- {apiVersion: v1, kind: Pod, metadata: {name: opa-1, ownerReferences: [{name: opa}]}}
+- {apiVersion: v1, kind: Secret, metadata: {name: key}}
+";
+
+fn directory_with(manifests: &str) -> TempDir {
+    let directory = TempDir::new().unwrap();
+    fs::write(directory.path().join("in.yaml"), manifests).unwrap();
+    directory
+}
+
+fn written<const N: usize>(directory: &TempDir, file: &str) -> [Value; N] {
+    let text = fs::read_to_string(directory.path().join("decree").join(file)).unwrap();
+    let documents =
+        serde_yaml::Deserializer::from_str(&text).map(|document| Value::deserialize(document).unwrap());
+    documents.collect::<Vec<_>>().try_into().unwrap()
+}
+
+#[test]
+fn everyday_manifests_become_an_engine_that_passes_the_production_checks() {
+    let directory =
+        directory_with(&format!("\u{feff}{DEPLOYMENT}{SECOND_CONTAINER}{LIST}").replace('\n', "\r\n"));
+    let flags = "--container opa --state-check /v1/data --key segment:3 --writer ci/deploy --restricted \
+                 --upstream llm=https://llm.example --upstream-header 'llm=X-Key: hidden'";
+    assert_script(directory.path(), &format!("{INIT} {flags}"), 0, "Create the Secret upstream-header.llm");
+    assert_script(directory.path(), VALIDATE, 0, "DecisionEngine opa is valid");
+    assert_script(directory.path(), "! grep -r hidden decree && cat decree/workload.yaml", 0, "value: 'on'");
+
+    let [_group, engine] = written(&directory, "engine.yaml");
+    let class = &engine["spec"]["agents"][0];
+    let app = json!({"container": "opa", "port": 8181, "health": {"path": "/health"}, "stateCheck": {"path": "/v1/data"}});
+    assert_eq!(class["app"], app);
+    let replicate = json!({
+        "rules": [{"methods": ["PUT"], "pathPrefix": "/v1/", "key": {"segment": 3}}], "concurrency": 64, "isolate": true,
+        "authorize": {"jwt": {"audiences": ["opa.shop"], "subjects": ["system:serviceaccount:ci:deploy"]}},
+    });
+    assert_eq!(class["replicate"], replicate);
+
+    let [set] = written(&directory, "workload.yaml");
+    assert_eq!((set["kind"].as_str(), set["spec"].get("strategy")), (Some("StatefulSet"), None));
+    let pod = &set["spec"]["template"]["spec"];
+    assert_eq!(pod["volumes"][0]["secret"]["defaultMode"], 0o400);
+    assert_eq!(pod["containers"][1]["securityContext"]["capabilities"]["drop"], json!(["ALL"]));
+
+    let [service, autoscaler] = written(&directory, "resources.yaml");
+    let spec = json!({"selector": {"app": "opa", "decree.dev/engine": "opa"}, "ports": [{"port": 8181, "targetPort": 7072}]});
+    assert_eq!(
+        service,
+        json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "opa"}, "spec": spec})
+    );
+    assert_eq!(autoscaler["spec"]["scaleTargetRef"]["kind"], "StatefulSet");
+}
+
+#[test]
+fn an_engine_is_completed_open_points_are_reported_and_no_file_is_overwritten() {
+    let directory = directory_with(&format!("{ENGINE}---\n{DEPLOYMENT}"));
+    let path = directory.path();
+    assert_script(path, "decree init -f - < in.yaml", 0, "FAIL  NoStateCheck");
+    assert_script(path, &format!("{VALIDATE} -o json"), 1, r#""reason":"NoStateCheck""#);
+    let [_group, writer, engine] = written(&directory, "engine.yaml");
+    assert_eq!(writer["metadata"]["name"], "credit-writer");
+    assert_eq!(engine["spec"]["agents"][0]["replicate"]["service"]["name"], "credit-decree");
+
+    assert_script(path, "rm decree/engine.yaml; decree init -f in.yaml", 1, "workload.yaml already exists");
+    assert!(!path.join("decree/engine.yaml").exists());
+}
+
+#[test]
+fn ambiguous_or_unfit_manifests_write_nothing() {
+    for (manifests, expected) in [
+        (LIST.to_owned(), "no Deployment or StatefulSet"),
+        (format!("{DEPLOYMENT}---\n{}", DEPLOYMENT.replace("opa", "web")), "--workload: opa, web"),
+        (format!("{DEPLOYMENT}{SECOND_CONTAINER}"), "--container: opa, logs"),
+        (DEPLOYMENT.replace("8181}", "8181}, {containerPort: 9000}"), "--port: [8181, 9000]"),
+        (DEPLOYMENT.replace("{name: api, containerPort: 8181}", ""), "name no port"),
+        (DEPLOYMENT.replace("8181", "7071"), "the sidecar's port 7071"),
+        (DEPLOYMENT.replace("port: api", "port: api, scheme: HTTPS"), "serves HTTPS"),
+        (DEPLOYMENT.replace("{labels: {app: opa}}", "{labels: [a]}"), "Deployment opa is invalid"),
+        (DEPLOYMENT.replace("app: opa", "decree.dev/engine: old"), "already belongs to engine old"),
+    ] {
+        let directory = directory_with(&manifests);
+        assert_script(directory.path(), INIT, 1, expected);
+        assert!(!directory.path().join("decree").exists());
+    }
+}
