@@ -1,6 +1,7 @@
 //! Decree installs with Helm or plain `kubectl apply`, and applying it twice changes nothing.
 
 mod namespaces;
+mod production;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
