@@ -369,6 +369,11 @@ spec:
                             and rebuilding the application. Changes are recorded in the log and apply from that position. Default:
                             false.
                           type: boolean
+                        isolate:
+                          description: |-
+                            Like `replicate.isolate`: creates a NetworkPolicy that blocks `app.port` from outside the pod, so that only the
+                            sidecar can deliver commands. The application must serve its clients on another port. Default: false.
+                          type: boolean
                         path:
                           description: Path that receives each command as a POST. Must begin with `/`.
                           maxLength: 1024
@@ -398,6 +403,20 @@ spec:
                       - Status
                       - None
                       type: string
+                    localApi:
+                      description: |-
+                        What the application may use under `spec.restrictLocalApi`, besides the status, barriers, counters, sets and
+                        upstreams. Commands: propose and look up commands, without `authorize`. Decisions: stream the whole log.
+                        Default: Commands with `apply`, and neither with `replicate`.
+                      items:
+                        description: Routes of a restricted local API that can be opened to the application.
+                        enum:
+                        - Commands
+                        - Decisions
+                        type: string
+                      maxItems: 8
+                      nullable: true
+                      type: array
                     receive:
                       description: |-
                         Limits the commands that the class receives. It always receives those of its own clients, and the events of
@@ -474,6 +493,59 @@ spec:
                                 type: string
                               maxItems: 16
                               type: array
+                            jwt:
+                              description: |-
+                                Verifies the client's bearer token in the sidecar. Cannot be combined with `path`, `url`, `identityHeaders` or
+                                `credentialHeaders`.
+                              nullable: true
+                              properties:
+                                audiences:
+                                  description: The `aud` claim must have one of these 1 to 16 values. Choose one that no other service accepts.
+                                  items:
+                                    maxLength: 256
+                                    minLength: 1
+                                    type: string
+                                  maxItems: 16
+                                  minItems: 1
+                                  type: array
+                                issuer:
+                                  description: |-
+                                    The exact `iss` claim. Default: the issuer of this cluster's ServiceAccount tokens, whose keys come from the
+                                    API server.
+                                  maxLength: 512
+                                  minLength: 1
+                                  nullable: true
+                                  type: string
+                                jwksUrl:
+                                  description: 'The URL of the issuer''s keys. Requires `issuer`. Default: found through OpenID Connect discovery.'
+                                  maxLength: 512
+                                  minLength: 1
+                                  nullable: true
+                                  type: string
+                                subjectHeader:
+                                  description: |-
+                                    The command's header for the subject. It is removed from every client request, so that no client can set it.
+                                    Default: X-Forwarded-User.
+                                  maxLength: 128
+                                  minLength: 1
+                                  nullable: true
+                                  pattern: ^[A-Za-z0-9_-]+$
+                                  type: string
+                                subjects:
+                                  description: |-
+                                    The `sub` claim must match one of these 1 to 64 values, such as `system:serviceaccount:shop:writer`. A final `*`
+                                    matches any suffix.
+                                  items:
+                                    maxLength: 512
+                                    minLength: 1
+                                    type: string
+                                  maxItems: 64
+                                  minItems: 1
+                                  type: array
+                              required:
+                              - audiences
+                              - subjects
+                              type: object
                             path:
                               description: A path of the local application. Must begin with `/`.
                               maxLength: 1024
@@ -484,7 +556,7 @@ spec:
                               - message: authorize.path must begin with /
                                 rule: self.startsWith('/')
                             tls:
-                              description: Certificates for an `https://` URL.
+                              description: Certificates for an `https://` URL, including that of `jwt.issuer` or `jwt.jwksUrl`.
                               nullable: true
                               properties:
                                 caSecret:
@@ -532,8 +604,8 @@ spec:
                                 rule: self.matches('^https?://[^/@?# ]+([/?][^# ]*)?$')
                           type: object
                           x-kubernetes-validations:
-                          - message: exactly one of authorize.path and authorize.url must be set. Use path for the application itself, or url for another service.
-                            rule: has(self.path) != has(self.url)
+                          - message: exactly one of authorize.jwt, authorize.path and authorize.url must be set. Use jwt for bearer tokens, path for the application itself, or url for another service.
+                            rule: 'has(self.jwt) ? (!has(self.path) && !has(self.url)) : (has(self.path) != has(self.url))'
                         concurrency:
                           description: |-
                             Maximum number of commands with different keys that are applied at the same time. Set it if and only if a rule
@@ -1859,6 +1931,11 @@ spec:
                 description: |-
                   Refuses all writes, while reads continue. The condition `ReadOnly` is true once that is in the log. Default:
                   false.
+                type: boolean
+              restrictLocalApi:
+                description: |-
+                  Limits the sidecar's local API to what each class's application needs; see `agents[].localApi`. All other routes
+                  require the token in the Secret `decree-ENGINE.api`. Default: false.
                 type: boolean
               schedules:
                 description: Commands that are proposed at set times, at most 32. Use them instead of the application's own timers.
