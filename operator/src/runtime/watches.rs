@@ -5,7 +5,7 @@ use std::fmt::Debug;
 
 use decree_crds::{ConsensusGroup, DecisionEngine, labels};
 use decree_wire::pod::CONTAINER;
-use decree_wire::pod::env::DETERMINISTIC;
+use decree_wire::pod::env::{DETERMINISTIC, SERVICE_ACCOUNT};
 use decree_wire::rollout::REVISION_VARIABLE;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
@@ -202,7 +202,8 @@ fn slim(pod: &mut Pod) {
         let slim = |Container { name, ports, image, env, lifecycle, .. }| {
             let (image, mut env) = if name == CONTAINER { (image, env) } else { (None, None) };
             if let Some(env) = &mut env {
-                env.retain(|variable| [DETERMINISTIC, REVISION_VARIABLE].contains(&variable.name.as_str()));
+                let needed = [DETERMINISTIC, REVISION_VARIABLE, SERVICE_ACCOUNT];
+                env.retain(|variable| needed.contains(&variable.name.as_str()));
                 env.shrink_to_fit();
             }
             let lifecycle = lifecycle.filter(awaits_drain);
@@ -255,14 +256,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cached_pod_keeps_the_sidecars_image_and_hook() {
+    fn a_cached_pod_keeps_the_sidecars_image_hook_and_service_account() {
+        let account = json!({"name": SERVICE_ACCOUNT, "value": "/a"});
         let hook = json!({"name": DETERMINISTIC, "value": "Node"});
-        let container =
-            |name| json!({"name": name, "image": "a:1", "env": [{"name": "OTHER", "value": "b"}, hook]});
+        let container = |name| json!({"name": name, "image": "a:1", "env": [{"name": "OTHER", "value": "b"}, hook, account]});
         let spec = json!({"containers": [container("app")], "initContainers": [container(CONTAINER)]});
         let mut pod: Pod = serde_json::from_value(json!({"spec": spec})).unwrap();
         slim(&mut pod);
-        let sidecar = json!({"name": CONTAINER, "image": "a:1", "env": [hook]});
+        let sidecar = json!({"name": CONTAINER, "image": "a:1", "env": [hook, account]});
         assert_eq!(json!(pod.spec), json!({"containers": [{"name": "app"}], "initContainers": [sidecar]}));
     }
 
