@@ -30,8 +30,8 @@ pub(super) const BUILD: &[&str] = &[
 pub(super) const SHIPPING: &[&str] = &["prometheus", "lua5.1", "python3", "python3-pip"];
 /// Needed for the network namespaces of any test cluster.
 pub(super) const NETWORK: &[&str] = &["iproute2", "iptables", "kmod", "ca-certificates"];
-/// Needed for Kubernetes nodes.
-pub(super) const NODES: &[&str] = &["containerd", "runc", "containernetworking-plugins", "conntrack"];
+/// Needed for Kubernetes nodes, and for the scripts that tests run beside them.
+pub(super) const NODES: &[&str] = &["containerd", "runc", "containernetworking-plugins", "conntrack", "curl"];
 /// Needed to test the web page.
 pub(super) const BROWSER: &[&str] = &["chromium", "fonts-inter", "fonts-liberation"];
 /// Needed to compile the Drools recipe.
