@@ -3,7 +3,7 @@
 
 use decree_crds::engine::agents::Agent;
 use decree_crds::engine::authorize::Authorize;
-use decree_wire::pod::env;
+use decree_wire::pod::env::SERVICE_ACCOUNT;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
@@ -15,7 +15,9 @@ pub(crate) fn is_needed(agent: &Agent) -> bool {
 }
 
 pub(crate) fn is_injected(pod: &Pod) -> bool {
-    pod.spec.iter().flat_map(|spec| &spec.volumes).flatten().any(|volume| volume.name == VOLUME)
+    // Cached pods have no volumes.
+    let containers = pod.spec.iter().flat_map(|spec| &spec.init_containers).flatten();
+    containers.flat_map(|own| &own.env).flatten().any(|variable| variable.name == SERVICE_ACCOUNT)
 }
 
 pub(super) fn volume() -> Value {
@@ -30,5 +32,5 @@ pub(super) fn mount() -> Value {
 }
 
 pub(super) fn variable() -> Value {
-    json!({"name": env::SERVICE_ACCOUNT, "value": DIRECTORY})
+    json!({"name": SERVICE_ACCOUNT, "value": DIRECTORY})
 }
