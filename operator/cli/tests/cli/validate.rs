@@ -155,7 +155,12 @@ fn the_manifests_in_the_manual_are_valid() {
     let (directory, docs) =
         (tempfile::tempdir().unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs"));
     let pages = ["", "how-to", "reference"].map(|folder| docs.join(folder).read_dir().unwrap());
-    for page in pages.into_iter().flatten().flatten().filter(|page| page.path().is_file()) {
+    for page in pages
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter(|page| page.path().extension().is_some_and(|own| own == "md"))
+    {
         let text = std::fs::read_to_string(page.path()).unwrap();
         let blocks = text.split("\n```yaml\n").skip(1).map(|rest| rest.split("```").next().unwrap());
         for (number, block) in
