@@ -66,7 +66,7 @@ fn a_plain_deployment_becomes_a_production_engine() -> Result<()> {
             namespace.get_json("networkpolicy", "decree-opa.app")?;
 
             only_the_writer_writes(namespace, &other, &agents)?;
-            the_application_cannot_export(&agents[0])?;
+            the_application_cannot_export(namespace, &agents[0])?;
             cli.script("decree export opa -n shop -o opa.decree && decree inspect opa.decree")?;
             the_operator_reads_only_its_own_secrets(namespace, &other)?;
 
@@ -146,18 +146,26 @@ fn sign(key: &KeyPair, header: &str, payload: &str) -> Result<String> {
     Ok(format!("{message}.{}", BASE64.encode(integers.concat())))
 }
 
-/// Makes OPA itself call its sidecar.
-fn the_application_cannot_export(agent: &Agent) -> Result<()> {
+/// Makes OPA itself call its sidecar. It allows `http.send` only in a policy.
+fn the_application_cannot_export(namespace: &Namespace, agent: &Agent) -> Result<()> {
+    let audience = format!("{ENGINE}.{}", namespace.name());
+    let token = namespace.kubectl(&["create", "token", WRITER, "--audience", &audience])?;
+    let policy = Request {
+        path: "/v1/policies/call".into(),
+        body: "package call\nresponse := http.send(input)".into(),
+        ..put("policy", Some(token.trim().into()))
+    };
+    agent.replicated().send_acknowledged(&policy, TIMEOUT)?;
     for path in ["/v1/export", "/v1/commands"] {
         let call = json!({"method": "POST", "url": format!("http://127.0.0.1:7070{path}"), "body": {}});
         let reply = agent.replicated().send(&Request {
             method: "POST",
-            path: "/v1/query".into(),
+            path: "/v1/data/call".into(),
             headers: vec![("content-type", "application/json".into())],
-            body: json!({"query": format!("response := http.send({call})")}).to_string(),
+            body: json!({"input": call}).to_string(),
             id: None,
         })?;
-        ensure!(reply.json()?["result"][0]["response"]["status_code"] == 401, "{path}: {reply:?}");
+        ensure!(reply.json()?["result"]["response"]["status_code"] == 401, "{path}: {reply:?}");
     }
     Ok(())
 }
