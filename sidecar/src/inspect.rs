@@ -34,6 +34,6 @@ pub use json::line;
 pub(crate) use list::list;
 pub use query::{Error, Lookup, Page, Query, Row, RowOutcome};
 pub use story::{
-    AddedValue, Answer, Call, Cause, ClassStory, Delivery, Event, Fate, FoundIn, Payload, Request, Response,
-    Story, ToolCall,
+    AddedValue, Answer, Call, Cause, ClassStory, CommandResult, Delivery, Event, FoundIn, Payload, Request,
+    Response, Story, ToolCall,
 };

@@ -6,7 +6,7 @@ use decree_wire::position::Position;
 
 use super::query::Error;
 use super::scan::Scan;
-use super::story::Fate;
+use super::story::CommandResult;
 use crate::log::StoredEntry;
 use crate::replica::{ApplyResult, Decided, Decider, IdentityKey, LogState};
 
@@ -23,8 +23,8 @@ pub(super) struct Decision {
 /// A class's decision, before its outcome is known.
 pub(super) struct Verdict {
     pub(super) class: String,
-    /// [`Fate::Ordered`] if the class receives the command.
-    pub(super) fate: Fate,
+    /// [`CommandResult::Ordered`] if the class receives the command.
+    pub(super) result: CommandResult,
     /// The command is known not to repeat an ID.
     pub(super) is_first: bool,
 }
@@ -42,7 +42,7 @@ impl Decision {
     /// Whether a client sent the entry, or a class receives or voids it.
     pub(super) fn is_command(&self) -> bool {
         self.command().is_some_and(|(_, command)| !command.is_totals())
-            || self.classes.iter().any(|(verdict, _)| verdict.fate != Fate::Filtered)
+            || self.classes.iter().any(|(verdict, _)| verdict.result != CommandResult::Filtered)
     }
 }
 
@@ -88,15 +88,15 @@ impl<'a> Deciders<'a> {
         let is_skipped = facts.origin.skipped.contains(&position);
 
         let Some(shared) = &mut self.shared else {
-            let fate = match &stored.entry.body {
-                Body::Void(why) => Fate::Void { why: why.clone() },
-                _ if identity.is_none() => Fate::Filtered,
-                _ if is_skipped => Fate::Skipped,
-                _ if is_in_window => Fate::Ordered,
-                _ => Fate::Unknown,
+            let result = match &stored.entry.body {
+                Body::Void(why) => CommandResult::Void { why: why.clone() },
+                _ if identity.is_none() => CommandResult::Filtered,
+                _ if is_skipped => CommandResult::Skipped,
+                _ if is_in_window => CommandResult::Ordered,
+                _ => CommandResult::Unknown,
             };
             let own =
-                facts.class.clone().map(|class| (Verdict { class, fate, is_first: is_in_window }, None));
+                facts.class.clone().map(|class| (Verdict { class, result, is_first: is_in_window }, None));
             let (time, classes) = (stored.entry.log_time, own.into_iter().collect());
             return Ok(Decision { entry: stored.entry, time, identity, classes });
         };
@@ -122,7 +122,7 @@ impl<'a> Deciders<'a> {
             let is_first = command.is_none_or(|own| own.id.is_none())
                 || is_in_window && (owns_window || window_is_whole);
             classes.push((
-                Verdict { class: class.clone(), fate: fate(&decided, is_skipped), is_first },
+                Verdict { class: class.clone(), result: result(&decided, is_skipped), is_first },
                 Some(decided),
             ));
         }
@@ -141,13 +141,13 @@ fn has_received(decider: &Decider, command: &Command, (_, earlier): &(Position, 
         && class.receive.iter().all(|receive| receive.selects(command) && command.fingerprint() == *earlier)
 }
 
-fn fate(decided: &Decided, is_skipped: bool) -> Fate {
+fn result(decided: &Decided, is_skipped: bool) -> CommandResult {
     match decided.undelivered_result() {
-        Some(ApplyResult::Duplicate(of)) => Fate::Duplicate { of },
-        Some(ApplyResult::Reused(of)) => Fate::Reused { of },
-        Some(ApplyResult::Void(why)) => Fate::Void { why },
-        _ if decided.command().is_none() => Fate::Filtered,
-        _ if is_skipped => Fate::Skipped,
-        _ => Fate::Ordered,
+        Some(ApplyResult::Duplicate(of)) => CommandResult::Duplicate { of },
+        Some(ApplyResult::Reused(of)) => CommandResult::Reused { of },
+        Some(ApplyResult::Void(why)) => CommandResult::Void { why },
+        _ if decided.command().is_none() => CommandResult::Filtered,
+        _ if is_skipped => CommandResult::Skipped,
+        _ => CommandResult::Ordered,
     }
 }

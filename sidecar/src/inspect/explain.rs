@@ -15,7 +15,7 @@ use super::list::list;
 use super::outcomes::Outcomes;
 use super::query::{Error, Lookup, Query, RowOutcome};
 use super::scan::{NoState, Scan};
-use super::story::{Call, Cause, ClassStory, Fate, Story};
+use super::story::{Call, Cause, ClassStory, CommandResult, Story};
 use super::{shown, trimmed};
 use crate::calls::Transcript;
 use crate::events::subscriptions::ledger::Ledger;
@@ -147,7 +147,7 @@ impl Effects {
         for (verdict, decided) in &decision.classes {
             outcomes.await_record(verdict, position);
             let records = decided.iter().all(|decided| !decided.recording().upstreams.is_empty());
-            if records && matches!(verdict.fate, Fate::Ordered | Fate::Skipped) {
+            if records && matches!(verdict.result, CommandResult::Ordered | CommandResult::Skipped) {
                 transcripts.insert(verdict.class.clone(), Transcript::new(verdict.class.clone(), position));
             }
         }
@@ -177,8 +177,9 @@ impl Effects {
         for (verdict, decided) in &self.decision.classes {
             let Some(decided) = decided else { continue };
             let status = self.outcomes.statuses.get(&verdict.class, decided.position());
-            let command =
-                decided.command().filter(|_| verdict.fate == Fate::Ordered && decided.totals.is_none());
+            let command = decided
+                .command()
+                .filter(|_| verdict.result == CommandResult::Ordered && decided.totals.is_none());
             for (name, subscription) in &decided.settings.class.extensions.subscriptions {
                 if command
                     .is_none_or(|command| status.is_some_and(|status| !subscription.selects(command, status)))
@@ -193,11 +194,11 @@ impl Effects {
     fn finish(mut self, scan: &Scan<'_>, story: &mut Story, next: Position) -> Result<(), Error> {
         let (position, head) = (story.position, scan.facts.positions.end);
         for (verdict, decided) in self.decision.classes {
-            let RowOutcome { class, fate, status } =
+            let RowOutcome { class, result, status } =
                 self.outcomes.resolve(scan, verdict, position, next < head)?;
             let transcript = self.transcripts.remove(&class);
             let lacks_calls = transcript.as_ref().is_some_and(|own| !own.is_finished());
-            if next < head && decided.is_some() && (fate == Fate::Unknown || lacks_calls) {
+            if next < head && decided.is_some() && (result == CommandResult::Unknown || lacks_calls) {
                 story.note_incomplete(format!(
                     "The search for the records of class {class} stopped at position {next}."
                 ));
@@ -220,7 +221,7 @@ impl Effects {
                 disputed_at: status.and(self.outcomes.dispute(&class, position)),
                 calls: shown::first_calls(story, calls),
                 class,
-                fate,
+                result,
                 status,
                 ..treatment(decided.as_ref())
             };

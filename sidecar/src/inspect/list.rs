@@ -10,7 +10,7 @@ use super::outcomes::Outcomes;
 use super::query::{Error, Page, Query, Row};
 use super::scan::{NoState, Scan};
 use super::shown;
-use super::story::Fate;
+use super::story::CommandResult;
 use crate::replica::log_index::weight;
 
 const DEFAULT_ROWS: usize = 50;
@@ -98,7 +98,8 @@ fn add_chunk(scan: &Scan<'_>, query: &Query, chunk: Range<Position>, page: &mut 
         let decision = deciders.decide(stored)?;
         if let Some(row) = row(&decision).filter(|row| query.selects_request(row)) {
             let verdicts = decision.classes.into_iter().map(|(verdict, _)| verdict);
-            let mut verdicts: Vec<_> = verdicts.filter(|verdict| verdict.fate != Fate::Filtered).collect();
+            let mut verdicts: Vec<_> =
+                verdicts.filter(|verdict| verdict.result != CommandResult::Filtered).collect();
             // The collection has reused the much larger allocation of the decisions.
             verdicts.shrink_to_fit();
             verdicts.iter().for_each(|verdict| outcomes.await_record(verdict, position));
@@ -113,7 +114,9 @@ fn add_chunk(scan: &Scan<'_>, query: &Query, chunk: Range<Position>, page: &mut 
         for verdict in verdicts {
             row.outcomes.push(outcomes.resolve(scan, verdict, row.position, next < page.head)?);
         }
-        if lookahead >= scan.limit && row.outcomes.iter().any(|outcome| outcome.fate == Fate::Unknown) {
+        if lookahead >= scan.limit
+            && row.outcomes.iter().any(|outcome| outcome.result == CommandResult::Unknown)
+        {
             note(
                 page,
                 true,

@@ -8,7 +8,7 @@ use decree_wire::position::Position;
 use super::decide::Verdict;
 use super::query::{Error, RowOutcome};
 use super::scan::Scan;
-use super::story::Fate;
+use super::story::CommandResult;
 use crate::backup::RecordedStatuses;
 use crate::log::note::{Content, Note};
 
@@ -23,7 +23,7 @@ pub(super) struct Outcomes {
 
 impl Outcomes {
     pub(super) fn await_record(&mut self, verdict: &Verdict, position: Position) {
-        if verdict.fate == Fate::Ordered {
+        if verdict.result == CommandResult::Ordered {
             self.awaited.insert(verdict.class.clone(), position);
         }
     }
@@ -63,9 +63,9 @@ impl Outcomes {
         position: Position,
         is_cut: bool,
     ) -> Result<RowOutcome, Error> {
-        let Verdict { class, fate, mut is_first } = verdict;
-        if fate != Fate::Ordered {
-            return Ok(RowOutcome { class, fate, status: None });
+        let Verdict { class, result, mut is_first } = verdict;
+        if result != CommandResult::Ordered {
+            return Ok(RowOutcome { class, result, status: None });
         }
         // A record's runs also span the duplicates between its commands, so a status alone proves no delivery.
         let mut status = self.statuses.get(&class, position);
@@ -73,12 +73,12 @@ impl Outcomes {
             let own = scan.source.status(position)?;
             (status, is_first) = (status.or(own), is_first || own.is_some());
         }
-        let fate = match status {
-            Some(_) if is_first => Fate::Applied,
-            Some(_) => Fate::Unverified,
-            None if is_cut && self.awaited.contains_key(&class) => Fate::Unknown,
-            None => Fate::Ordered,
+        let result = match status {
+            Some(_) if is_first => CommandResult::Applied,
+            Some(_) => CommandResult::Unverified,
+            None if is_cut && self.awaited.contains_key(&class) => CommandResult::Unknown,
+            None => CommandResult::Ordered,
         };
-        Ok(RowOutcome { class, fate, status })
+        Ok(RowOutcome { class, result, status })
     }
 }

@@ -3,7 +3,7 @@
 use decree_wire::position::Position;
 use serde::{Deserialize, Serialize};
 
-use super::story::Fate;
+use super::story::CommandResult;
 
 /// Names a command by its position, or else by its ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,7 +70,7 @@ pub struct Row {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowOutcome {
     pub class: String,
-    pub fate: Fate,
+    pub result: CommandResult,
     pub status: Option<u16>,
 }
 
@@ -130,12 +130,12 @@ impl Query {
 
     pub(super) fn selects_outcomes(&self, row: &Row) -> bool {
         let Some(wanted) = &self.status else { return true };
-        row.outcomes.iter().any(|outcome| match (&outcome.fate, outcome.status) {
+        row.outcomes.iter().any(|outcome| match (&outcome.result, outcome.status) {
             (_, Some(status)) => status.to_string().starts_with(wanted.trim_end_matches('x')),
-            (Fate::Ordered, _) => wanted == "ordered",
-            (Fate::Duplicate { .. } | Fate::Reused { .. }, _) => wanted == "duplicate",
-            (Fate::Void { .. }, _) => wanted == "void",
-            (Fate::Skipped, _) => wanted == "skipped",
+            (CommandResult::Ordered, _) => wanted == "ordered",
+            (CommandResult::Duplicate { .. } | CommandResult::Reused { .. }, _) => wanted == "duplicate",
+            (CommandResult::Void { .. }, _) => wanted == "void",
+            (CommandResult::Skipped, _) => wanted == "skipped",
             _ => false,
         })
     }

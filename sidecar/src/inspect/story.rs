@@ -92,7 +92,7 @@ pub enum Cause {
 #[serde(rename_all = "camelCase", default)]
 pub struct ClassStory {
     pub class: String,
-    pub fate: Fate,
+    pub result: CommandResult,
     pub status: Option<u16>,
     /// The application aborted its response after the status.
     pub aborted: bool,
@@ -114,7 +114,7 @@ pub struct ClassStory {
 /// `Display` gives a phrase such as "duplicate of position 7".
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", tag = "state")]
-pub enum Fate {
+pub enum CommandResult {
     Applied,
     /// Applied with the given status, unless it repeated an ID. The source cannot check that.
     Unverified,
@@ -224,7 +224,8 @@ pub enum Delivery {
 impl Story {
     /// Takes what an agent of `class` says about that class. Only its own agents have its deduplication window.
     pub fn merge_class(&mut self, class: &str, other: Self) {
-        let known = other.classes.into_iter().find(|own| own.class == class && own.fate != Fate::Unknown);
+        let known =
+            other.classes.into_iter().find(|own| own.class == class && own.result != CommandResult::Unknown);
         if let Some((own, known)) = self.classes.iter_mut().find(|own| own.class == class).zip(known) {
             *own = known;
         }
@@ -236,7 +237,7 @@ impl Story {
     }
 }
 
-impl std::fmt::Display for Fate {
+impl std::fmt::Display for CommandResult {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Applied => f.write_str("applied"),

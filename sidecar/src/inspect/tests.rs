@@ -36,8 +36,8 @@ async fn by_id(file: &ExportFile, id: &str) -> Story {
     file.story(&Lookup { id: Some(id.into()), ..Lookup::default() }).await.unwrap()
 }
 
-fn fates(story: &Story) -> Vec<(Fate, Option<u16>)> {
-    story.classes.iter().map(|own| (own.fate.clone(), own.status)).collect()
+fn results(story: &Story) -> Vec<(CommandResult, Option<u16>)> {
+    story.classes.iter().map(|own| (own.result.clone(), own.status)).collect()
 }
 
 /// The positions on all pages, and whether any page was incomplete.
@@ -88,7 +88,7 @@ async fn a_story_follows_a_payment_through_its_calls_and_events_and_shows_no_cre
     let text = serde_json::to_string(&story).unwrap();
     assert!(!text.contains("hunter2") && text.contains("curl") && !story.incomplete, "{text}");
     assert_eq!(serde_json::from_str::<Story>(&text).unwrap(), story);
-    assert_eq!(fates(&story), [(Fate::Applied, Some(402)), (Fate::Filtered, None)]);
+    assert_eq!(results(&story), [(CommandResult::Applied, Some(402)), (CommandResult::Filtered, None)]);
     assert_eq!((story.time, story.trace_id), (Some(20), Some("a".repeat(32))));
     assert_eq!(story.request.unwrap().body.text, r#"{"n":1}"#);
     assert_eq!([&story.enrichment[0].pointer, &story.enrichment[0].value.text], ["/risk", "0.9"]);
@@ -106,7 +106,7 @@ async fn a_story_follows_a_payment_through_its_calls_and_events_and_shows_no_cre
     );
 
     let caused = by_id(&file, "x").await;
-    assert_eq!(fates(&caused), [(Fate::Filtered, None), (Fate::Applied, Some(201))]);
+    assert_eq!(results(&caused), [(CommandResult::Filtered, None), (CommandResult::Applied, Some(201))]);
     assert_eq!(caused.cause, Some(Cause::Event { subscription: "book".into(), position: payment }));
     assert_eq!(at(&file, repeated).request, None);
     assert_eq!(pages(&file, Query::default()).0, [booking.0, payment.0]);
@@ -136,15 +136,15 @@ async fn only_delivered_commands_get_the_status_of_the_run_that_spans_them() {
     file.facts.origin.skipped.push(skipped);
 
     assert_eq!(by_id(&file, "1").await.position, of);
-    for (position, fate) in [
-        (duplicate, Fate::Duplicate { of }),
-        (reused, Fate::Reused { of }),
-        (skipped, Fate::Skipped),
-        (open, Fate::Ordered),
+    for (position, result) in [
+        (duplicate, CommandResult::Duplicate { of }),
+        (reused, CommandResult::Reused { of }),
+        (skipped, CommandResult::Skipped),
+        (open, CommandResult::Ordered),
     ] {
-        assert_eq!(fates(&at(&file, position)), [(fate, None)]);
+        assert_eq!(results(&at(&file, position)), [(result, None)]);
     }
-    assert!(matches!(fates(&by_id(&file, "void").await)[..], [(Fate::Void { .. }, None)]));
+    assert!(matches!(results(&by_id(&file, "void").await)[..], [(CommandResult::Void { .. }, None)]));
     let scheduled = by_id(&file, &at(&file, fired).request.unwrap().id).await;
     assert_eq!(scheduled.cause, Some(Cause::Schedule { name: "expire".into(), due: 5 }));
     assert_eq!(at(&file, outdated).request, None);
@@ -225,13 +225,13 @@ async fn a_command_before_the_log_comes_from_a_snapshot_or_is_reported_as_trimme
     let file = history.open().await;
     let story = by_id(&file, "2").await;
     assert_eq!(
-        (story.found_in, story.time, fates(&story)),
-        (FoundIn::Snapshot, Some(20), vec![(Fate::Applied, None)])
+        (story.found_in, story.time, results(&story)),
+        (FoundIn::Snapshot, Some(20), vec![(CommandResult::Applied, None)])
     );
     assert!(!format!("{story:?}").contains("hunter2"));
     let gone = at(&file, compacted);
     assert_eq!((gone.found_in, gone.request, gone.notes.len()), (FoundIn::Trimmed, None, 1));
-    assert_eq!(fates(&at(&file, later)), [(Fate::Applied, Some(200))]);
+    assert_eq!(results(&at(&file, later)), [(CommandResult::Applied, Some(200))]);
 }
 
 #[tokio::test]
@@ -245,8 +245,11 @@ async fn an_imported_command_keeps_its_id_and_is_listed_across_the_gap() {
 
     let file = ExportFile::open(&engine.export(None, None).await.unwrap()[..]).unwrap();
     let (story, retried) = (by_id(&file, "old").await, at(&file, retry));
-    assert_eq!((story.imported, fates(&story)), (true, vec![(Fate::Applied, Some(200))]));
-    assert_eq!((retried.imported, fates(&retried)), (false, vec![(Fate::Duplicate { of: old }, None)]));
+    assert_eq!((story.imported, results(&story)), (true, vec![(CommandResult::Applied, Some(200))]));
+    assert_eq!(
+        (retried.imported, results(&retried)),
+        (false, vec![(CommandResult::Duplicate { of: old }, None)])
+    );
     assert_eq!(pages(&file, Query::default()).0, [retry.0, old.0]);
     assert_eq!(pages(&file, Query { oldest_first: true, ..Query::default() }).0, [old.0, retry.0]);
 }

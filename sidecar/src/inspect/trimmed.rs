@@ -9,7 +9,7 @@ use decree_wire::settings::DigestOf;
 use super::query::Error;
 use super::scan::Scan;
 use super::shown;
-use super::story::{ClassStory, Fate, FoundIn, Story};
+use super::story::{ClassStory, CommandResult, FoundIn, Story};
 use crate::snapshot::command::StoredCommand;
 use crate::snapshot::manifest::{AppState, Segment};
 
@@ -112,5 +112,11 @@ fn add(story: &mut Story, class: &str, stored: StoredCommand) {
 }
 
 fn applied(class: String, status: Option<u16>) -> ClassStory {
-    ClassStory { class, fate: Fate::Applied, status, digest: DigestOf::None, ..ClassStory::default() }
+    ClassStory {
+        class,
+        result: CommandResult::Applied,
+        status,
+        digest: DigestOf::None,
+        ..ClassStory::default()
+    }
 }

@@ -6,7 +6,7 @@ use super::agent::{Running, apply, start, start_listeners};
 use super::http::{TestResponse, send, stream};
 use super::wait::{eventually, until};
 use decree_sidecar::app::scripted::ScriptedResponse;
-use decree_sidecar::inspect::{Fate, FoundIn, Page, Query, Story};
+use decree_sidecar::inspect::{CommandResult, FoundIn, Page, Query, Story};
 use decree_sidecar::log::Log;
 use decree_sidecar::log::memory::MemoryLog;
 use serde_json::Value;
@@ -63,7 +63,7 @@ async fn commands_are_listed_and_explained_after_their_responses_and_entries_are
     }
     let get = async |target: &str| send("GET", &format!("{}{target}", agent.api), &[], "").await;
     let story: Story = serde_json::from_value(get("/v1/inspect/story?id=old").await.json()).unwrap();
-    assert_eq!((&story.classes[0].fate, story.classes[0].status), (&Fate::Applied, Some(402)));
+    assert_eq!((&story.classes[0].result, story.classes[0].status), (&CommandResult::Applied, Some(402)));
     assert_eq!(story.request.unwrap().body.text, "old");
     assert_eq!(get("/v1/inspect/responses/1").await.json(), Value::Null);
 

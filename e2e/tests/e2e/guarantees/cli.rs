@@ -79,7 +79,7 @@ fn a_poison_command_on_kafka_is_diagnosed_and_skipped() -> Result<()> {
         cli.wait_healthy(2 * TIMEOUT)?;
         ensure!(cli.run(&["log", ENGINE], "")?.stdout.ends_with("poison  (skipped) POST /die poison\n"));
         let story = cli.json(&["explain", ENGINE, "poison"])?.remove(0);
-        ensure!(story["classes"][0]["fate"]["state"] == "skipped", "{story}");
+        ensure!(story["classes"][0]["result"]["state"] == "skipped", "{story}");
         Ok(())
     })
 }

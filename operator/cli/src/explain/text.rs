@@ -124,7 +124,7 @@ impl Text {
     fn class(&mut self, class: &ClassStory) {
         let status = class.status.map(|status| format!(", status {status}")).unwrap_or_default();
         let aborted = if class.aborted { ", response aborted" } else { "" };
-        self.heading(&format!("Class {}: {}{status}{aborted}", class.class, class.fate));
+        self.heading(&format!("Class {}: {}{status}{aborted}", class.class, class.result));
         class.revision.iter().for_each(|revision| self.line(1, &format!("Revision: {revision}")));
         class.key.iter().for_each(|key| self.line(1, &format!("Key: {key}")));
         class.calls.iter().zip(1..).for_each(|(call, number)| self.call(number, call));
@@ -240,8 +240,8 @@ mod tests {
             "request": {"id": "a\nb", "body": {"text": "\u{1b}[2J\nClass b: skipped", "bytes": 2048, "cut": true}},
             "enrichment": [{"pointer": "/score", "value": {"text": "0.9"}}],
             "classes": [
-                {"class": "a", "fate": {"state": "applied"}, "status": 402, "revision": "v2", "calls": [call]},
-                {"class": "b", "fate": {"state": "duplicate", "of": 7}},
+                {"class": "a", "result": {"state": "applied"}, "status": 402, "revision": "v2", "calls": [call]},
+                {"class": "b", "result": {"state": "duplicate", "of": 7}},
             ],
             "events": [{"subscription": "pay", "class": "a", "id": "e", "type": "paid", "delivery": {"state": "pending"}}],
         });

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use decree_crds::engine::status::Digests;
-use decree_sidecar::inspect::{ClassStory, Fate, Lookup, Response, Story};
+use decree_sidecar::inspect::{ClassStory, CommandResult, Lookup, Response, Story};
 use decree_wire::position::Position;
 use decree_wire::settings::DigestOf;
 use futures::StreamExt;
@@ -58,8 +58,13 @@ impl Engine {
         let (story, mut responses) = (Box::pin(self.story(lookup)).await?, Vec::new());
         for class in &story.classes {
             let agents: Vec<_> = self.agents.iter().filter(|agent| agent.is_in(&class.class)).collect();
-            let may_have_applied =
-                matches!(class.fate, Fate::Applied | Fate::Unverified | Fate::Ordered | Fate::Unknown);
+            let may_have_applied = matches!(
+                class.result,
+                CommandResult::Applied
+                    | CommandResult::Unverified
+                    | CommandResult::Ordered
+                    | CommandResult::Unknown
+            );
             if may_have_applied && !agents.is_empty() {
                 responses.push(Box::pin(class_responses(class, &agents, story.position)).await);
             }

@@ -1,7 +1,9 @@
 //! One command's story as a timeline.
 
 use decree_crds::engine::status::Digests;
-use decree_sidecar::inspect::{AddedValue, Call, Cause, ClassStory, Delivery, Event, Fate, Request, Story};
+use decree_sidecar::inspect::{
+    AddedValue, Call, Cause, ClassStory, CommandResult, Delivery, Event, Request, Story,
+};
 use decree_wire::position::{EngineName, Position};
 use jiff::Timestamp;
 use maud::{Markup, html};
@@ -24,13 +26,13 @@ pub(in crate::ui) fn render(engine: &EngineName, explanation: &Explanation) -> C
         .as_ref()
         .map(|own| request_line(own.method.as_deref(), own.target.as_deref(), &own.kind));
     let (filtered, receiving): (Vec<_>, Vec<_>) =
-        story.classes.iter().partition(|own| own.fate == Fate::Filtered);
+        story.classes.iter().partition(|own| own.result == CommandResult::Filtered);
     let filtered: Vec<_> = filtered.iter().map(|own| own.class.as_str()).collect();
     let body = html! {
         div.row {
             h1 { (heading.as_ref().unwrap_or(&title)) }
             @for class in &receiving {
-                @let (tone, text) = outcome(&class.fate, class.status);
+                @let (tone, text) = outcome(&class.result, class.status);
                 (badge(tone, format!("{}: {text}", class.class)))
             }
             @if story.imported { (badge(Tone::Neutral, "Imported")) }
@@ -58,7 +60,7 @@ pub(in crate::ui) fn render(engine: &EngineName, explanation: &Explanation) -> C
 }
 
 fn may_change(story: &Story) -> bool {
-    let is_unfinished = story.classes.iter().any(|class| class.fate == Fate::Ordered)
+    let is_unfinished = story.classes.iter().any(|class| class.result == CommandResult::Ordered)
         || story.events.iter().any(|event| event.delivery == Delivery::Pending);
     story.time > Some(Timestamp::now().as_millisecond() - RECENT_MS) || is_unfinished && !story.incomplete
 }
@@ -129,7 +131,7 @@ fn call_step(class: &str, call: &Call) -> Markup {
 }
 
 fn outcome_step(engine: &EngineName, class: &ClassStory, responses: Option<&ClassResponses>) -> Markup {
-    let (tone, text) = outcome(&class.fate, class.status);
+    let (tone, text) = outcome(&class.result, class.status);
     let labels = html! {
         (badge(tone, text))
         @if class.aborted { (badge(Tone::Bad, "Response aborted")) }
@@ -138,10 +140,10 @@ fn outcome_step(engine: &EngineName, class: &ClassStory, responses: Option<&Clas
         @if let Some(key) = &class.key { span.muted { "Key " code { (key) } } }
     };
     let content = html! {
-        @match &class.fate {
-            Fate::Applied => {},
-            Fate::Duplicate { of } => { p { "It repeats " (link(engine, *of)) ", and was not applied again." } },
-            Fate::Reused { of } => { p { "It was refused, because " (link(engine, *of)) " has the same ID." } },
+        @match &class.result {
+            CommandResult::Applied => {},
+            CommandResult::Duplicate { of } => { p { "It repeats " (link(engine, *of)) ", and was not applied again." } },
+            CommandResult::Reused { of } => { p { "It was refused, because " (link(engine, *of)) " has the same ID." } },
             other => { p { "State: " (other.to_string()) "." } },
         }
         @if let Some(position) = class.disputed_at {

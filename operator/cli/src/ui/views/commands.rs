@@ -84,7 +84,7 @@ fn row(engine: &EngineName, command: &Row) -> Markup {
             td.wrap { a href=(command_link(engine, command.position)) { (request) } }
             td {
                 @for own in &command.outcomes {
-                    @let (tone, text) = outcome(&own.fate, own.status);
+                    @let (tone, text) = outcome(&own.result, own.status);
                     div { (badge(tone, text)) " " span.muted { (own.class) } }
                 }
             }

@@ -1,7 +1,7 @@
 //! Short labels that several views show.
 
 use decree_crds::engine::status::Digests;
-use decree_sidecar::inspect::Fate;
+use decree_sidecar::inspect::CommandResult;
 use jiff::Timestamp;
 use maud::{Markup, html};
 
@@ -27,14 +27,14 @@ pub(super) fn request_line(method: Option<&str>, target: Option<&str>, kind: &st
     }
 }
 
-pub(super) fn outcome(fate: &Fate, status: Option<u16>) -> (Tone, String) {
-    match (fate, status) {
-        (Fate::Duplicate { .. }, _) => (Tone::Neutral, "duplicate".into()),
-        (Fate::Reused { .. }, _) => (Tone::Warning, "reused ID".into()),
-        (Fate::Void { .. }, _) => (Tone::Warning, "void".into()),
-        (Fate::Skipped, _) => (Tone::Bad, "skipped".into()),
+pub(super) fn outcome(result: &CommandResult, status: Option<u16>) -> (Tone, String) {
+    match (result, status) {
+        (CommandResult::Duplicate { .. }, _) => (Tone::Neutral, "duplicate".into()),
+        (CommandResult::Reused { .. }, _) => (Tone::Warning, "reused ID".into()),
+        (CommandResult::Void { .. }, _) => (Tone::Warning, "void".into()),
+        (CommandResult::Skipped, _) => (Tone::Bad, "skipped".into()),
         (_, Some(status)) => (Tone::of_status(status), status.to_string()),
-        (Fate::Ordered, None) => (Tone::Info, "ordered".into()),
+        (CommandResult::Ordered, None) => (Tone::Info, "ordered".into()),
         (other, None) => (Tone::Neutral, other.to_string()),
     }
 }
