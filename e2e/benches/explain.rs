@@ -5,6 +5,8 @@
 
 #[path = "export/application.rs"]
 mod application;
+#[path = "export/dev_arguments.rs"]
+mod dev_arguments;
 #[path = "group/rounds.rs"]
 #[allow(dead_code)] // only the check of the disk is used here
 mod rounds;
@@ -12,15 +14,13 @@ mod rounds;
 #[allow(dead_code)] // the quickstart uses the rest
 mod session;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::{Parser, value_parser};
 use decree_e2e::client::{Client, Request};
-use decree_e2e::parts::progress::Progress;
-use decree_e2e::{TestCluster, install};
 use decree_wire::attributes::header::POSITION;
 use serde_json::json;
 
@@ -43,28 +43,16 @@ struct Arguments {
     /// The number of agents
     #[arg(long, default_value_t = 1)]
     agents: u8,
-    /// Use this decree binary instead of building one
-    #[arg(long)]
-    decree: Option<PathBuf>,
-    /// Run as the application, on this port
-    #[arg(long, hide = true)]
-    serve: Option<u16>,
-    /// Passed by Cargo to every benchmark
-    #[arg(long, hide = true)]
-    bench: bool,
+    #[command(flatten)]
+    dev: dev_arguments::DevArguments,
 }
 
 fn main() -> Result<()> {
-    let Arguments { commands, agents, decree, serve, .. } = Arguments::parse();
-    if let Some(port) = serve {
+    let Arguments { commands, agents, dev } = Arguments::parse();
+    if let Some(port) = dev.serve {
         return application::serve(port, Path::new("."));
     }
-    rounds::ensure_on_disk(&std::env::temp_dir())?;
-    let decree = match decree {
-        Some(decree) => decree,
-        None => install::build_release(&TestCluster::named("bench")?, &["decree-cli"], &Progress::new())?
-            .join("decree"),
-    };
+    let decree = dev.prepare()?;
     let (state, program) = (tempfile::tempdir()?, std::env::current_exe()?.display().to_string());
     let agents = format!("--agents={agents}");
     let flags = [agents.as_str(), "--replicate=POST /", "--", program.as_str(), "--serve", "{port}"];

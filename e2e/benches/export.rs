@@ -5,6 +5,8 @@
 
 #[path = "export/application.rs"]
 mod application;
+#[path = "export/dev_arguments.rs"]
+mod dev_arguments;
 #[path = "group/rounds.rs"]
 #[allow(dead_code)] // only the check of the disk is used here
 mod rounds;
@@ -23,9 +25,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Parser;
 use decree_e2e::client::{Client, Request};
-use decree_e2e::parts::progress::Progress;
 use decree_e2e::util::{usage, wait};
-use decree_e2e::{TestCluster, install};
 use serde_json::{Value, json};
 
 use session::{Agent, Session};
@@ -46,31 +46,19 @@ struct Arguments {
     /// The total size of the log's commands, in MiB
     #[arg(long, default_value_t = 100)]
     log_mib: usize,
-    /// Use this decree binary instead of building one
-    #[arg(long)]
-    decree: Option<PathBuf>,
-    /// Run as the application, on this port
-    #[arg(long, hide = true)]
-    serve: Option<u16>,
+    #[command(flatten)]
+    dev: dev_arguments::DevArguments,
     /// The application's directory
     #[arg(long, hide = true, default_value = ".")]
     directory: PathBuf,
-    /// Passed by Cargo to every benchmark
-    #[arg(long, hide = true)]
-    bench: bool,
 }
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
-    if let Some(port) = arguments.serve {
+    if let Some(port) = arguments.dev.serve {
         return application::serve(port, &arguments.directory);
     }
-    rounds::ensure_on_disk(&std::env::temp_dir())?;
-    let decree = match arguments.decree {
-        Some(decree) => decree,
-        None => install::build_release(&TestCluster::named("bench")?, &["decree-cli"], &Progress::new())?
-            .join("decree"),
-    };
+    let decree = arguments.dev.prepare()?;
     println!("| Data | Work | Time | Peak memory of `decree` | Peak memory of the sidecar |");
     println!("| --- | --- | --- | --- | --- |");
     arguments.state_mib.iter().try_for_each(|mebibytes| volume(&decree, *mebibytes))?;

@@ -5,6 +5,8 @@
 
 #[path = "handover/application.rs"]
 mod application;
+#[path = "export/dev_arguments.rs"]
+mod dev_arguments;
 #[path = "group/rounds.rs"]
 #[allow(dead_code)] // only the check of the disk is used here
 mod rounds;
@@ -13,14 +15,12 @@ mod rounds;
 mod session;
 
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use decree_e2e::client::{self, Client, Request};
-use decree_e2e::parts::progress::Progress;
-use decree_e2e::{TestCluster, install};
 use decree_wire::rollout::RolloutReport;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
@@ -42,28 +42,16 @@ struct Arguments {
     /// The number of handovers for each size
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     times: u32,
-    /// Use this decree binary instead of building one
-    #[arg(long)]
-    decree: Option<PathBuf>,
-    /// Run as the application, on this port
-    #[arg(long, hide = true)]
-    serve: Option<u16>,
-    /// Passed by Cargo to every benchmark
-    #[arg(long, hide = true)]
-    bench: bool,
+    #[command(flatten)]
+    dev: dev_arguments::DevArguments,
 }
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
-    if let Some(port) = arguments.serve {
+    if let Some(port) = arguments.dev.serve {
         return application::serve(&application::listen(port)?);
     }
-    rounds::ensure_on_disk(&std::env::temp_dir())?;
-    let decree = match arguments.decree {
-        Some(decree) => decree,
-        None => install::build_release(&TestCluster::named("bench")?, &["decree-cli"], &Progress::new())?
-            .join("decree"),
-    };
+    let decree = arguments.dev.prepare()?;
     println!("Each cell has the median and the maximum of {} rounds.\n", arguments.times);
     println!("| State | Save and load alone | Pause in the log | Write at the handover | Slowest write |");
     println!("| --- | --- | --- | --- | --- |");

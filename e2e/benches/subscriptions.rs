@@ -3,6 +3,8 @@
 //! `cargo bench -p decree-e2e --bench subscriptions` runs four engines with `decree dev` on loopback, and loads them in
 //! turn. Pass `-- --decree PATH` for another binary, which is the sidecar too.
 
+#[path = "export/dev_arguments.rs"]
+mod dev_arguments;
 #[path = "subscriptions/engine.rs"]
 mod engine;
 #[path = "order/http.rs"]
@@ -20,14 +22,11 @@ mod rounds;
 mod session;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Parser;
-use decree_e2e::parts::progress::Progress;
-use decree_e2e::{TestCluster, install};
 use http_body_util::Full;
 use hyper::Request;
 use tokio::runtime::Runtime;
@@ -62,15 +61,8 @@ struct Arguments {
     /// The number of concurrent clients
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..))]
     clients: u16,
-    /// Use this decree binary instead of building one
-    #[arg(long)]
-    decree: Option<PathBuf>,
-    /// Run as the application, on this port
-    #[arg(long, hide = true)]
-    serve: Option<u16>,
-    /// Passed by Cargo to every benchmark
-    #[arg(long, hide = true)]
-    bench: bool,
+    #[command(flatten)]
+    dev: dev_arguments::DevArguments,
 }
 
 #[derive(Default)]
@@ -84,16 +76,11 @@ struct Measurements {
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-    if let Some(port) = arguments.serve {
+    if let Some(port) = arguments.dev.serve {
         runtime.block_on(receiver::start_on(port, Busy::default()))?;
         return runtime.block_on(std::future::pending());
     }
-    rounds::ensure_on_disk(&std::env::temp_dir())?;
-    let decree = match arguments.decree {
-        Some(decree) => decree,
-        None => install::build_release(&TestCluster::named("bench")?, &["decree-cli"], &Progress::new())?
-            .join("decree"),
-    };
+    let decree = arguments.dev.prepare()?;
     // With its own thread, the endpoint does not queue behind the clients.
     let endpoint_runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;

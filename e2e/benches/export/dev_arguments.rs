@@ -1,0 +1,32 @@
+//! The flags of the benchmarks that run `decree dev`, with their own binary as the application.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use decree_e2e::parts::progress::Progress;
+use decree_e2e::{TestCluster, install};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct DevArguments {
+    /// Use this decree binary instead of building one
+    #[arg(long)]
+    decree: Option<PathBuf>,
+    /// Run as the application, on this port
+    #[arg(long, hide = true)]
+    pub(crate) serve: Option<u16>,
+    /// Passed by Cargo to every benchmark
+    #[arg(long, hide = true)]
+    bench: bool,
+}
+
+impl DevArguments {
+    /// Checks the temporary directory, and returns the `decree` to measure.
+    pub(crate) fn prepare(self) -> Result<PathBuf> {
+        crate::rounds::ensure_on_disk(&std::env::temp_dir())?;
+        if let Some(decree) = self.decree {
+            return Ok(decree);
+        }
+        Ok(install::build_release(&TestCluster::named("bench")?, &["decree-cli"], &Progress::new())?
+            .join("decree"))
+    }
+}
