@@ -32,6 +32,10 @@ impl Input {
             object.kind() != "Kustomization" && items(&object.value["metadata"]["ownerReferences"]).is_empty()
         });
         others.iter_mut().for_each(|object| clean(&mut object.value));
+        // kubectl would run each one at once, even one that is meant for the release's deletion.
+        for hook in others.extract_if(.., |object| is_hook_for_later(object)) {
+            notes.push(format!("{} was not copied, because it is a Helm hook.", hook.title()));
+        }
         let workload = take_workload(&mut others, options.workload.as_deref())?;
         ensure!(workload.may_be_in(namespace), "{} is in another namespace than -n says", workload.title());
         let namespace = namespace.or(workload.value["metadata"]["namespace"].as_str());
@@ -65,6 +69,12 @@ impl Input {
         let name = wanted.or(engine["metadata"]["name"].as_str()).unwrap_or(workload.name()).to_owned();
         Ok(Self { namespace, name, workload, engine, others })
     }
+}
+
+/// Whether `object` is a Helm hook that `helm install` does not create.
+fn is_hook_for_later(object: &Object) -> bool {
+    let events = object.value["metadata"]["annotations"]["helm.sh/hook"].as_str();
+    events.is_some_and(|events| !events.contains("-install"))
 }
 
 fn take_workload(objects: &mut Vec<Object>, wanted: Option<&str>) -> Result<Object> {

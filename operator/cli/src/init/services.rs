@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::application::Application;
 use super::input::Input;
-use crate::workload::{is_service_of, is_tcp, pod_labels, port_number, target_port};
+use crate::workload::{is_service_of, is_tcp, items, pod_labels, pod_spec, port_number, target_port, text};
 
 /// Returns the name of a Service that the operator should create, if the manifests have none for clients.
 pub(super) fn redirect(
@@ -17,6 +17,14 @@ pub(super) fn redirect(
     let class = &input.engine["spec"]["agents"][0];
     if class["apply"].is_object() {
         return None;
+    }
+    let containers = items(&pod_spec(&input.workload)["containers"]);
+    for other in containers.iter().filter(|other| other["name"] != application.container["name"]) {
+        notes.push(format!(
+            "If container {} sends or forwards writes to port {}, change that to {REPLICATE}. Otherwise they miss the log.",
+            text(&other["name"]),
+            application.port
+        ));
     }
     let mut has_service = class["replicate"]["service"].is_object();
     let own = pod_labels(&input.workload);

@@ -15,6 +15,7 @@ const STORAGE: &str = "10Gi";
 pub(super) fn convert(input: &mut Input, engine: &Value, options: &Options, notes: &mut Vec<String>) {
     notes.extend(migration(input));
     scale(input);
+    retarget(input, notes);
     let (name, workload) = (input.workload.name().to_owned(), &mut input.workload.value);
     if workload["kind"] == "Deployment" {
         workload["apiVersion"] = json!("apps/v1");
@@ -64,7 +65,9 @@ fn migration(input: &Input) -> Vec<String> {
         )
     };
     vec![
-        "The pods start empty. To keep existing data, follow docs/how-to/adopt.md first.".into(),
+        "The pods start empty. To keep existing data, add `import: {}` to the engine's spec, which you cannot do \
+         later. docs/how-to/adopt.md shows how to import it."
+            .into(),
         replacement,
     ]
 }
@@ -80,6 +83,23 @@ fn scale(input: &mut Input) {
             remove(&mut input.workload.value, "/spec", &["replicas"]);
         }
         None => raise(&mut input.workload.value["spec"]["replicas"]),
+    }
+}
+
+/// Points other autoscalers, such as KEDA and the vertical one, at the StatefulSet.
+fn retarget(input: &mut Input, notes: &mut Vec<String>) {
+    for object in &mut input.others {
+        for pointer in ["/spec/scaleTargetRef", "/spec/targetRef"] {
+            // KEDA's default kind is Deployment.
+            if let Some(target) = object.value.pointer_mut(pointer)
+                && target["name"] == input.workload.name()
+                && target["kind"].as_str().is_none_or(|kind| kind == "Deployment")
+            {
+                target["kind"] = json!("StatefulSet");
+                let title = object.title();
+                notes.push(format!("{title} now targets the StatefulSet. It must keep {MIN_REPLICAS} pods."));
+            }
+        }
     }
 }
 

@@ -99,6 +99,30 @@ fn everyday_manifests_become_an_engine_that_passes_the_production_checks() {
 }
 
 #[test]
+fn helm_hooks_are_left_out_and_other_autoscalers_follow_the_workload() {
+    let others = "\
+--- {apiVersion: v1, kind: Pod, metadata: {name: test, annotations: {helm.sh/hook: test}}}
+--- {apiVersion: batch/v1, kind: Job, metadata: {name: wipe, annotations: {helm.sh/hook: pre-delete}}}
+--- {apiVersion: v1, kind: ConfigMap, metadata: {name: setup, annotations: {helm.sh/hook: pre-install}}}
+--- {apiVersion: keda.sh/v1alpha1, kind: ScaledObject, metadata: {name: a}, spec: {scaleTargetRef: {name: opa}}}
+--- {apiVersion: keda.sh/v1alpha1, kind: ScaledObject, metadata: {name: b}, spec: {scaleTargetRef: {name: web}}}
+";
+    let directory = directory_with(&format!("{DEPLOYMENT}{}", others.replace("--- ", "---\n")));
+    assert_script(directory.path(), INIT, 0, "Job wipe was not copied");
+    let [setup, own, unrelated] = written(&directory, "resources.yaml");
+    assert_eq!(setup["metadata"]["name"], "setup");
+    assert_eq!(own["spec"]["scaleTargetRef"], json!({"kind": "StatefulSet", "name": "opa"}));
+    assert_eq!(unrelated["spec"]["scaleTargetRef"], json!({"name": "web"}));
+}
+
+#[test]
+fn a_container_that_could_bypass_the_log_is_named() {
+    let directory = directory_with(&format!("{DEPLOYMENT}{SECOND_CONTAINER}"));
+    let expected = "container logs sends or forwards writes to port 8181, change that to 7072";
+    assert_script(directory.path(), &format!("{INIT} --container opa"), 0, expected);
+}
+
+#[test]
 fn an_engine_is_completed_open_points_are_reported_and_no_file_is_overwritten() {
     let directory = directory_with(&format!("{ENGINE}---\n{DEPLOYMENT}"));
     let path = directory.path();
