@@ -5,7 +5,9 @@
 use decree_crds::DecisionEngine;
 use k8s_openapi::api::apps::v1::Deployment;
 use kube::ResourceExt;
+use serde_json::json;
 
+mod budget;
 mod class;
 mod network;
 mod pods;
@@ -15,12 +17,13 @@ mod tests;
 
 use crate::finding::{Finding, Level};
 use crate::manifest::Object;
+use crate::workload::{items, text};
 use class::Class;
 
 /// On an engine: the reasons, separated by commas, whose findings are accepted.
 const ACCEPT: &str = "decree.dev/accept-findings";
 
-/// Checks an engine, with its group, workloads, autoscalers, Services and NetworkPolicies among `objects`.
+/// Checks an engine, with its group, workloads, autoscalers, budgets, Services and NetworkPolicies among `objects`.
 pub(crate) fn check(engine: &DecisionEngine, objects: &[Object]) -> Vec<Finding> {
     let objects: Vec<&Object> =
         objects.iter().filter(|object| object.may_be_in(engine.metadata.namespace.as_deref())).collect();
@@ -55,6 +58,30 @@ pub(crate) fn check_operator(deployment: &Deployment) -> Vec<Finding> {
             "OperatorPreemptible",
             "The operator has no priority class, so a full cluster may not run it.",
             "Set the Helm value priorityClassName, for example to system-cluster-critical.",
+        ));
+    }
+    findings
+}
+
+/// Checks the NetworkPolicies and PrometheusRules in the operator's namespace. These are warnings, because other
+/// tools can replace both.
+pub(crate) fn check_operator_namespace(deployment: &Deployment, objects: &[Object]) -> Vec<Finding> {
+    let labels = deployment.spec.as_ref().and_then(|spec| spec.template.metadata.as_ref()?.labels.as_ref());
+    let (labels, mut findings) = (json!(labels), Vec::new());
+    if !objects.iter().any(|object| network::restricts(object, network::INGRESS, &labels)) {
+        findings.push(Finding::warning(
+            "OperatorExposed",
+            "No NetworkPolicy selects the operator, so any pod can reach its webhook and its metrics.",
+            "Add one that admits the traffic in docs/how-to/install.md#network-access.",
+        ));
+    }
+    let groups = objects.iter().flat_map(|object| items(&object.value["spec"]["groups"]));
+    let mut rules = groups.flat_map(|group| items(&group["rules"]));
+    if !rules.any(|rule| text(&rule["alert"]).starts_with("Decree")) {
+        findings.push(Finding::warning(
+            "NoAlerts",
+            "The operator's namespace has no PrometheusRule with Decree's alerts, so a halt may go unnoticed.",
+            "Set the Helm value prometheusRule.enabled to true, unless you load the alerts in another way.",
         ));
     }
     findings

@@ -2,6 +2,11 @@
 //!
 //! They work on JSON, so that fields of newer Kubernetes versions and other controllers' kinds are kept.
 
+use std::collections::BTreeMap;
+
+use decree_crds::labels::{FIELD_MANAGER, MANAGED_BY};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kube::core::{Selector, SelectorExt};
 use serde_json::Value;
 
 use crate::manifest::Object;
@@ -47,6 +52,21 @@ pub(crate) fn is_service_of(object: &Object, labels: &Value) -> bool {
     let selector = object.value["spec"]["selector"].as_object().filter(|selector| !selector.is_empty());
     object.kind() == "Service"
         && selector.is_some_and(|selector| selector.iter().all(|(key, value)| labels[key] == *value))
+}
+
+/// Whether a label selector matches these labels. Null matches all.
+pub(crate) fn selects(selector: &Value, labels: &Value) -> bool {
+    let labels = labels.as_object().into_iter().flatten();
+    let labels: BTreeMap<String, String> =
+        labels.map(|(key, value)| (key.clone(), text(value).to_owned())).collect();
+    let selector = serde_json::from_value::<Option<LabelSelector>>(selector.clone()).ok();
+    let selector = selector.and_then(|selector| Selector::try_from(selector.unwrap_or_default()).ok());
+    selector.is_some_and(|selector| selector.matches(&labels))
+}
+
+/// Whether the operator created `object`.
+pub(crate) fn is_managed(object: &Object) -> bool {
+    object.value["metadata"]["labels"][MANAGED_BY] == FIELD_MANAGER
 }
 
 pub(crate) fn is_autoscaler_of(object: &Object, workload: &Object) -> bool {

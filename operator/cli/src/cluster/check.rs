@@ -47,7 +47,9 @@ pub(super) async fn run(cluster: &Cluster, options: &Options) -> Result<ExitCode
     // An error here is among the installation's findings.
     let operators = &installation::operators(cluster).await.unwrap_or_default();
     if options.production {
-        findings.extend(operators.iter().flat_map(crate::production::check_operator));
+        for operator in operators {
+            findings.extend(Box::pin(production::operator(cluster, operator)).await);
+        }
     }
     let orphaned = workloads.without_engine(&engines);
     let mut sections = vec![Section { subject: "Installation".into(), findings }];

@@ -27,6 +27,13 @@ impl<'a> Class<'a> {
         Self { agent, workloads: objects.iter().copied().filter(is_member).collect() }
     }
 
+    /// The labels of a workload's pods after injection.
+    pub(super) fn pod_labels(&self, workload: &Object) -> Value {
+        let mut own = pod_labels(workload).clone();
+        own[labels::CLASS] = self.agent.class.as_str().into();
+        own
+    }
+
     /// The application's container, or null.
     pub(super) fn container<'w>(&self, workload: &'w Object) -> &'w Value {
         let containers = &pod_spec(workload)["containers"];

@@ -1,17 +1,16 @@
 //! Checks which ports of a class other pods can reach.
 
-use std::collections::BTreeMap;
-
-use decree_crds::{DecisionEngineSpec, labels};
+use decree_crds::DecisionEngineSpec;
 use decree_wire::pod::port;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use kube::core::{Selector, SelectorExt};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::class::Class;
 use crate::finding::Finding;
 use crate::manifest::Object;
-use crate::workload::{is_service_of, is_tcp, items, pod_labels, port_number, target_port, text};
+use crate::workload::{is_managed, is_service_of, is_tcp, items, port_number, selects, target_port, text};
+
+pub(super) const INGRESS: &str = "ingress";
+const EGRESS: &str = "egress";
 
 pub(super) fn check(spec: &DecisionEngineSpec, class: &Class<'_>, objects: &[&Object]) -> Vec<Finding> {
     let (agent, mut findings) = (class.agent, Vec::new());
@@ -20,24 +19,14 @@ pub(super) fn check(spec: &DecisionEngineSpec, class: &Class<'_>, objects: &[&Ob
         findings.extend(exposure(class, &[], &Value::Null));
     }
     for workload in &class.workloads {
-        // Injection adds the class label.
-        let mut own = pod_labels(workload).clone();
-        own[labels::CLASS] = json!(name);
-        let policies: Vec<&Object> =
-            objects.iter().copied().filter(|object| restricts_ingress(object, &own)).collect();
-        findings.extend(exposure(class, &policies, class.container(workload)));
-        if spec.consensus_group.is_some()
-            && let Some(first) = policies.first()
-            && !policies.iter().any(|policy| allows(policy, port::PEERS.into(), &Value::Null))
-        {
-            findings.push(Finding::failure(
-                "PeersBlocked",
-                format!(
-                    "NetworkPolicy {} selects class {name}, and no policy allows its Raft traffic.",
-                    first.name()
-                ),
-                "Allow port 7073 from the engine's pods and the operator, and port 7072 from clients.",
-            ));
+        let own = class.pod_labels(workload);
+        let [ingress, egress] = [INGRESS, EGRESS].map(|direction| {
+            objects.iter().copied().filter(|object| restricts(object, direction, &own)).collect::<Vec<_>>()
+        });
+        findings.extend(exposure(class, &ingress, class.container(workload)));
+        if spec.consensus_group.is_some() {
+            findings.extend(blocked_peers(name, INGRESS, &ingress));
+            findings.extend(blocked_peers(name, EGRESS, &egress));
         }
         for service in
             objects.iter().filter(|object| agent.replicate.is_some() && is_service_of(object, &own))
@@ -57,6 +46,23 @@ pub(super) fn check(spec: &DecisionEngineSpec, class: &Class<'_>, objects: &[&Ob
     findings
 }
 
+fn blocked_peers(class: &str, direction: &str, policies: &[&Object]) -> Option<Finding> {
+    let first = policies.first()?.name();
+    if policies.iter().any(|policy| allows(policy, direction, port::PEERS.into(), &Value::Null)) {
+        return None;
+    }
+    let message = format!(
+        "NetworkPolicy {first} restricts the {direction} of class {class}. No policy allows Raft, so no write can commit."
+    );
+    let fix = if direction == INGRESS {
+        "Allow port 7073 from the engine's pods and the operator, and port 7072 from clients."
+    } else {
+        "Allow port 7073 to the engine's pods, and the other egress in \
+         docs/how-to/connect-an-application.md#network-policies."
+    };
+    Some(Finding::failure("PeersBlocked", message, fix))
+}
+
 /// `isolate` counts only without `policies`, because the operator otherwise adds no policy of its own.
 fn exposure(class: &Class<'_>, policies: &[&Object], container: &Value) -> Option<Finding> {
     let (name, port) = (&class.agent.class, class.agent.app.port);
@@ -72,7 +78,7 @@ fn exposure(class: &Class<'_>, policies: &[&Object], container: &Value) -> Optio
     let fix = if policies.is_empty() && !class.agent.isolates() {
         advice.to_owned()
     } else {
-        let open = policies.iter().find(|policy| allows(policy, port.into(), container))?;
+        let open = policies.iter().find(|policy| allows(policy, INGRESS, port.into(), container))?;
         format!("List the allowed ports in NetworkPolicy {}, without {port}.", open.name())
     };
     let message =
@@ -80,35 +86,27 @@ fn exposure(class: &Class<'_>, policies: &[&Object], container: &Value) -> Optio
     Some(Finding::failure(reason, message, fix))
 }
 
-/// Whether `object` is one of the user's ingress policies, and selects pods with these labels.
-fn restricts_ingress(object: &Object, pod: &Value) -> bool {
-    let (spec, manager) = (&object.value["spec"], &object.value["metadata"]["labels"][labels::MANAGED_BY]);
-    if object.kind() != "NetworkPolicy"
-        || object.value["apiVersion"] != "networking.k8s.io/v1"
-        || manager == labels::FIELD_MANAGER
-    {
-        return false;
-    }
-    let pod: BTreeMap<String, String> = pod
-        .as_object()
-        .into_iter()
-        .flatten()
-        .map(|(key, value)| (key.clone(), text(value).to_owned()))
-        .collect();
-    let selector = serde_json::from_value::<Option<LabelSelector>>(spec["podSelector"].clone()).ok();
-    let selector = selector.and_then(|selector| Selector::try_from(selector.unwrap_or_default()).ok());
-    let types = items(&spec["policyTypes"]);
-    (types.is_empty() || types.contains(&json!("Ingress")))
-        && selector.is_some_and(|selector| selector.matches(&pod))
+/// Whether `object` is one of the user's policies for this direction, and selects pods with these labels.
+pub(super) fn restricts(object: &Object, direction: &str, pod: &Value) -> bool {
+    let spec = &object.value["spec"];
+    let has_direction = match items(&spec["policyTypes"]) {
+        [] => direction == INGRESS || !items(&spec[direction]).is_empty(),
+        types => types.iter().any(|listed| text(listed).eq_ignore_ascii_case(direction)),
+    };
+    object.kind() == "NetworkPolicy"
+        && object.value["apiVersion"] == "networking.k8s.io/v1"
+        && !is_managed(object)
+        && has_direction
+        && selects(&spec["podSelector"], pod)
 }
 
-/// Whether any peer may reach this TCP port. Names are resolved in `container`.
-fn allows(policy: &Object, port: i64, container: &Value) -> bool {
+/// Whether this TCP port is open for any peer. Names are resolved in `container`.
+fn allows(policy: &Object, direction: &str, port: i64, container: &Value) -> bool {
     let covers = |entry: &Value| {
         let range = port_number(container, &entry["port"])
             .map(|first| first..=entry["endPort"].as_i64().unwrap_or(first));
         is_tcp(entry) && (entry["port"].is_null() || range.is_some_and(|range| range.contains(&port)))
     };
-    let mut rules = items(&policy.value["spec"]["ingress"]).iter().map(|rule| items(&rule["ports"]));
+    let mut rules = items(&policy.value["spec"][direction]).iter().map(|rule| items(&rule["ports"]));
     rules.any(|ports| ports.is_empty() || ports.iter().any(covers))
 }

@@ -3,6 +3,7 @@
 use decree_crds::{DecisionEngineSpec, labels};
 use serde_json::Value;
 
+use super::budget;
 use super::class::Class;
 use crate::finding::Finding;
 use crate::manifest::{GROUP, Object};
@@ -75,6 +76,10 @@ fn group(
             "The group has fewer than three voters, so one failure stops all writes.",
             "Run at least three pods, and set the group's spec.voters to 3 or 5.",
         ));
+    }
+    let voters = group["spec"]["voters"].as_u64().unwrap_or(3).min(pods);
+    if voters >= 3 {
+        findings.extend(budget::check((voters - 1) / 2, classes, objects));
     }
     let is_on_claims = spec.sidecar.volume.as_ref().is_some_and(|volume| {
         classes

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use k8s_openapi::api::apps::v1::Deployment;
 use serde_json::{Value, json};
 
-use super::{check, check_operator};
+use super::{check, check_operator, check_operator_namespace};
 use crate::finding::Level;
 use crate::manifest::Object;
 
 const GUIDE: &str = include_str!("../../../../docs/how-to/production.md");
-/// `class` and `container` are inserted into `engine` and `pods`. The policy selects other pods.
+/// `class` and `container` are inserted into `engine` and `pods`. The policy and the budget select other pods.
 const SOUND: &str = "
 class:
   class: a
@@ -37,7 +38,10 @@ pods:
       spec: {topologySpreadConstraints: [{maxSkew: 1}], volumes: [{name: data, nfs: {}}, {name: tmp, emptyDir: {}}]}
 service: {kind: Service, spec: {selector: {decree.dev/class: a}, ports: [{port: 80, targetPort: http}]}}
 policy: {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, spec: {podSelector: {matchLabels: {a: b}}}}
-operator: {spec: {replicas: 2, template: {spec: {priorityClassName: high}}}}
+budget: {kind: PodDisruptionBudget, spec: {selector: {matchLabels: {a: b}}, minAvailable: 1}}
+operator: {spec: {replicas: 2, template: {metadata: {labels: {app: o}}, spec: {priorityClassName: high}}}}
+operatorPolicy: {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, spec: {podSelector: {matchLabels: {app: o}}}}
+alerts: {kind: PrometheusRule, spec: {groups: [{rules: [{alert: DecreeAgentHalted}]}]}}
 ";
 /// The expected reasons, and a merge patch.
 const CASES: &str = "
@@ -78,12 +82,19 @@ AppPortExposed | {policy: {spec: {podSelector: null, ingress: [{}]}}}
 AppPortExposed | {policy: {spec: {podSelector: null, ingress: [{ports: [{port: 1, endPort: 9000}]}]}}}
 | {class: {replicate: {isolate: false}}, policy: {spec: {podSelector: null, ingress: [{ports: [{port: http}, {port: 7073}]}]}}}
 PeersBlocked | {policy: {spec: {podSelector: null}}}
-| {policy: {spec: {podSelector: null, policyTypes: [Egress]}}}
+PeersBlocked | {policy: {spec: {podSelector: null, policyTypes: [Egress]}}}
+PeersBlocked | {policy: {spec: {podSelector: null, ingress: [{ports: [{port: 7073}]}], egress: [{ports: [{port: 53}]}]}}}
+| {policy: {spec: {podSelector: null, policyTypes: [Egress], egress: [{ports: [{port: 7073}]}]}}}
+QuorumUnprotected | {budget: {spec: {selector: {matchLabels: null}}}}
+QuorumUnprotected | {budget: {spec: {selector: {matchLabels: null}, minAvailable: null, maxUnavailable: 50%}}}
+| {budget: {spec: {selector: {matchLabels: null}, minAvailable: 50%}}}
+| {budget: {spec: {selector: {matchLabels: null}, minAvailable: 3}}, group: {spec: {voters: 5}}, pods: {spec: {replicas: 5}}}
 ApplyEndpointExposed | {class: {replicate: null, apply: {path: /}}}
 | {class: {replicate: null, apply: {path: /, isolate: true}}}
 ApplyEndpointExposed PeersBlocked | {class: {replicate: null, apply: {path: /}}, policy: {spec: {podSelector: null, ingress: [{ports: [{port: http}]}]}}}
 Bypassed | {service: {spec: {ports: [{port: 80}]}}}
-OperatorNotRedundant OperatorPreemptible | {operator: {spec: null}}
+OperatorNotRedundant OperatorPreemptible OperatorExposed | {operator: {spec: null}}
+OperatorExposed NoAlerts | {operatorPolicy: null, alerts: {spec: {groups: [{rules: [{alert: Other}]}]}}}
 ";
 
 fn merge(target: &mut Value, patch: &Value) {
@@ -109,7 +120,9 @@ fn each_finding_is_provoked_and_has_its_row_in_the_guide() {
         let objects: Vec<_> = values.map(|value| Object { source: String::new(), value }).collect();
 
         let mut findings = check(&serde_json::from_value(all["engine"].clone()).unwrap(), &objects);
-        findings.extend(check_operator(&serde_json::from_value(all["operator"].clone()).unwrap()));
+        let operator: Deployment = serde_json::from_value(all["operator"].clone()).unwrap();
+        findings.extend(check_operator(&operator));
+        findings.extend(check_operator_namespace(&operator, &objects));
         findings.retain(|finding| finding.level != Level::Ok);
         let reasons: Vec<_> = findings.iter().map(|finding| finding.reason.as_deref().unwrap()).collect();
         assert_eq!(reasons.join(" "), expected.trim(), "{patch}");
