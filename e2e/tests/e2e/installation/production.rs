@@ -66,7 +66,10 @@ fn a_plain_deployment_becomes_a_production_engine() -> Result<()> {
             namespace.get_json("networkpolicy", "decree-opa.app")?;
 
             only_the_writer_writes(namespace, &other, &agents)?;
-            the_application_cannot_export(namespace, &agents[0])?;
+            install_calling_policy(namespace, &agents[0])?;
+            the_application_cannot_export(&agents[0])?;
+            data_and_restrictions_survive_the_deletion_of_all_pods(namespace, &cli)?;
+            namespace.wait("the production checks to pass again", TIMEOUT, || cli.script(check).map(Some))?;
             cli.script("decree export opa -n shop -o opa.decree && decree inspect opa.decree")?;
             the_operator_reads_only_its_own_secrets(namespace, &other)?;
 
@@ -146,16 +149,58 @@ fn sign(key: &KeyPair, header: &str, payload: &str) -> Result<String> {
     Ok(format!("{message}.{}", BASE64.encode(integers.concat())))
 }
 
-/// Makes OPA itself call its sidecar. It allows `http.send` only in a policy.
-fn the_application_cannot_export(namespace: &Namespace, agent: &Agent) -> Result<()> {
+fn writer_token(namespace: &Namespace) -> Result<String> {
     let audience = format!("{ENGINE}.{}", namespace.name());
-    let token = namespace.kubectl(&["create", "token", WRITER, "--audience", &audience])?;
+    Ok(namespace.kubectl(&["create", "token", WRITER, "--audience", &audience])?.trim().to_owned())
+}
+
+fn data_and_restrictions_survive_the_deletion_of_all_pods(
+    namespace: &Namespace,
+    cli: &Cli<'_>,
+) -> Result<()> {
+    let (service, token) = (namespace.service_client(ENGINE)?, writer_token(namespace)?);
+    cli.script("decree snapshot opa -n shop")?;
+    service.send_acknowledged(&put("after-snapshot", Some(token.clone())), TIMEOUT)?;
+
+    let deleted = namespace.list_json("pods", "")?;
+    namespace.kubectl(&["delete", "pod", "--all", "--wait=false"])?;
+    namespace.wait("the deleted pods to disappear", TIMEOUT, || {
+        let is_new = |pod: &Value| deleted.iter().all(|old| old["metadata"]["uid"] != pod["metadata"]["uid"]);
+        Ok(namespace.list_json("pods", "")?.iter().all(is_new).then_some(()))
+    })?;
+    let agents = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
+    let statuses = agents.iter().map(Agent::status).collect::<Result<Vec<_>>>()?;
+    ensure!(statuses.iter().any(|status| status["snapshots"]["restored"].is_number()), "{statuses:?}");
+
+    // `call` is the policy's package.
+    let mut expected = json!({"issued": 1, "signed": 1, "call": {}, "after-snapshot": 1});
+    // Each sidecar fetches the API server's keys for itself.
+    for agent in &agents {
+        agent.replicated().send_acknowledged(&put(&agent.pod, Some(token.clone())), TIMEOUT)?;
+        expected[agent.pod.as_str()] = json!(1);
+        let reply = agent.replicated().send(&put("missing", None))?;
+        ensure!(reply.status == 401, "{}: {reply:?}", agent.pod);
+        the_application_cannot_export(agent)?;
+    }
+    for agent in &agents {
+        let data = agent.read_after_barrier("/v1/data")?;
+        ensure!(data["result"] == expected, "{}: {data}", agent.pod);
+    }
+    Ok(())
+}
+
+/// OPA allows `http.send` only in a policy.
+fn install_calling_policy(namespace: &Namespace, agent: &Agent) -> Result<()> {
     let policy = Request {
         path: "/v1/policies/call".into(),
         body: "package call\nresponse := http.send(input)".into(),
-        ..put("policy", Some(token.trim().into()))
+        ..put("policy", Some(writer_token(namespace)?))
     };
-    agent.replicated().send_acknowledged(&policy, TIMEOUT)?;
+    agent.replicated().send_acknowledged(&policy, TIMEOUT).map(drop)
+}
+
+/// Makes OPA itself call its sidecar.
+fn the_application_cannot_export(agent: &Agent) -> Result<()> {
     for path in ["/v1/export", "/v1/commands"] {
         let call = json!({"method": "POST", "url": format!("http://127.0.0.1:7070{path}"), "body": {}});
         let reply = agent.replicated().send(&Request {
