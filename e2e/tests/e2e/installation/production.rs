@@ -169,8 +169,6 @@ fn data_and_restrictions_survive_the_deletion_of_all_pods(
         Ok(namespace.list_json("pods", "")?.iter().all(is_new).then_some(()))
     })?;
     let agents = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
-    let statuses = agents.iter().map(Agent::status).collect::<Result<Vec<_>>>()?;
-    ensure!(statuses.iter().any(|status| status["snapshots"]["restored"].is_number()), "{statuses:?}");
 
     // `call` is the policy's package.
     let mut expected = json!({"issued": 1, "signed": 1, "call": {}, "after-snapshot": 1});
@@ -186,6 +184,8 @@ fn data_and_restrictions_survive_the_deletion_of_all_pods(
         let data = agent.read_after_barrier("/v1/data")?;
         ensure!(data["result"] == expected, "{}: {data}", agent.pod);
     }
+    let statuses = agents.iter().map(Agent::status).collect::<Result<Vec<_>>>()?;
+    ensure!(statuses.iter().any(|status| status["snapshots"]["restored"].is_number()), "{statuses:?}");
     Ok(())
 }
 
