@@ -25,6 +25,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Parser;
 use decree_e2e::client::{Client, Request};
+use decree_e2e::install;
 use decree_e2e::util::{usage, wait};
 use serde_json::{Value, json};
 
