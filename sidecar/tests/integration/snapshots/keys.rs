@@ -120,6 +120,8 @@ fn a_stopped_sidecar_does_not_deliver_an_early_result_again() {
     stores.hold_commands(false);
     stores.members.until_ready();
     stores.assert_duplicate(0, "b");
+    // The duplicate has another key, so it does not wait for the retry.
+    until("the refused command is applied", || stores.look_up(0, "refused")["state"] == "applied");
     assert_eq!(json!(stores.app(0).data()), json!({"poison": "x", "b": "x"}));
 }
 
