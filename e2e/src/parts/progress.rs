@@ -81,6 +81,19 @@ fn lines_of(log: &Path) -> String {
 }
 
 fn pretty(time: Duration) -> String {
-    let (minutes, seconds) = (time.as_secs() / 60, time.as_secs_f64() % 60.0);
-    if minutes == 0 { format!("{seconds:.1} s") } else { format!("{minutes}m {seconds:02.0}s") }
+    match time.as_secs() {
+        ..60 => format!("{:.1} s", time.as_secs_f64()),
+        seconds => format!("{}m {:02}s", seconds / 60, seconds % 60),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_seconds_after_a_minute_stay_below_sixty() {
+        let printed = [7_840, 60_000, 119_900].map(|ms| pretty(Duration::from_millis(ms)));
+        assert_eq!(printed, ["7.8 s", "1m 00s", "1m 59s"]);
+    }
 }
