@@ -13,6 +13,7 @@ spec:
       - name: opa
         image: openpolicyagent/opa:1.22.2
         args: [run, --server, "--addr=127.0.0.1:8181", --log-level=error, --skip-version-check, /policy/policy.rego]
+        resources: {requests: {cpu: 100m}}
         volumeMounts: [{name: policy, mountPath: /policy, readOnly: true}]
       volumes: [{name: policy, configMap: {name: policy}}]
 ---
@@ -27,7 +28,11 @@ spec:
       labels: {app: learner, decree.dev/engine: payments, decree.dev/class: learner}
     spec:
       containers:
-      - {name: learner, image: payments, args: [/app/learner.py], env: [{name: BIND, value: 0.0.0.0}]}
+      - name: learner
+        image: payments
+        args: [/app/learner.py]
+        resources: {requests: {cpu: 100m}}
+        env: [{name: BIND, value: 0.0.0.0}]
 ---
 apiVersion: v1
 kind: Service
@@ -47,7 +52,11 @@ spec:
       labels: {app: audit, decree.dev/engine: payments, decree.dev/class: audit}
     spec:
       containers:
-      - {name: audit, image: payments, args: [/app/audit.py], env: [{name: BIND, value: 0.0.0.0}]}
+      - name: audit
+        image: payments
+        args: [/app/audit.py]
+        resources: {requests: {cpu: 100m}}
+        env: [{name: BIND, value: 0.0.0.0}]
 ---
 apiVersion: v1
 kind: Service
@@ -70,6 +79,7 @@ spec:
       - name: model
         image: payments
         args: [/app/models.py, fraud]
+        resources: {requests: {cpu: 100m}}
         env: [{name: BIND, value: 0.0.0.0}]
         readinessProbe: {tcpSocket: {port: 8000}, periodSeconds: 2}
 ---
@@ -93,6 +103,7 @@ spec:
       - name: model
         image: payments
         args: [/app/models.py, anomaly]
+        resources: {requests: {cpu: 100m}}
         env: [{name: BIND, value: 0.0.0.0}]
         readinessProbe: {tcpSocket: {port: 8000}, periodSeconds: 2}
 ---
@@ -116,6 +127,7 @@ spec:
       - name: payouts
         image: payments
         args: [/app/payouts.py]
+        resources: {requests: {cpu: 100m}}
         env: [{name: BIND, value: 0.0.0.0}]
         readinessProbe: {tcpSocket: {port: 8000}, periodSeconds: 2}
 ---
