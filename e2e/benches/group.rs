@@ -32,6 +32,8 @@ mod growth;
 mod http;
 #[path = "order/numbers.rs"]
 mod numbers;
+#[path = "group/ports.rs"]
+mod ports;
 #[path = "order/receiver.rs"]
 mod receiver;
 #[path = "group/rounds.rs"]

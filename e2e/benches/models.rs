@@ -19,6 +19,8 @@ mod keys;
 mod model;
 #[path = "order/numbers.rs"]
 mod numbers;
+#[path = "group/ports.rs"]
+mod ports;
 #[path = "order/receiver.rs"]
 mod receiver;
 #[path = "models/recorded.rs"]

@@ -28,6 +28,8 @@ mod kafka_baseline;
 mod load;
 #[path = "order/numbers.rs"]
 mod numbers;
+#[path = "group/ports.rs"]
+mod ports;
 #[path = "order/propose.rs"]
 mod propose;
 #[path = "order/pulsar.rs"]

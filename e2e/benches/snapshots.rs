@@ -19,6 +19,8 @@ mod history;
 #[path = "order/http.rs"]
 #[allow(dead_code)] // shared with other benchmarks
 mod http;
+#[path = "group/ports.rs"]
+mod ports;
 #[path = "group/rounds.rs"]
 #[allow(dead_code)] // shared with other benchmarks
 mod rounds;

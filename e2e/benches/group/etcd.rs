@@ -13,7 +13,8 @@ use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
 
-use crate::rounds::{MEMBERS, PAYLOAD, Round, free_address, repeat_for, run_clients};
+use crate::ports::free_address;
+use crate::rounds::{MEMBERS, PAYLOAD, Round, repeat_for, run_clients};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const PUT_TIMEOUT: Duration = Duration::from_secs(20);

@@ -10,8 +10,9 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use crate::numbers::{median, ms, percentile};
+use crate::ports::free_address;
 use crate::receiver::{self, Busy};
-use crate::rounds::{MEMBERS, Round, free_address};
+use crate::rounds::{MEMBERS, Round};
 use crate::sidecars::Group;
 
 /// More rounds than the other tables, because the cost of tracing is close to the noise.

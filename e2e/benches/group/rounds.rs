@@ -1,6 +1,5 @@
 //! Timed rounds of concurrent clients, which the benchmarks of a group share.
 
-use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -62,8 +61,4 @@ where
         latencies.push(sent.elapsed());
     }
     Ok(latencies)
-}
-
-pub(crate) fn free_address() -> Result<SocketAddr> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?)
 }

@@ -10,7 +10,7 @@ use decree_e2e::util::wait;
 use tempfile::TempDir;
 
 use crate::agents::{Process, opa_command};
-use crate::rounds::free_address;
+use crate::ports::free_address;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -2,12 +2,12 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use decree_e2e::util::usage;
 use serde_json::{Value, json};
@@ -16,8 +16,9 @@ use tokio::sync::Mutex;
 use crate::ca::CertificateAuthority;
 use crate::config::{config, install, peer, pod};
 use crate::http::HttpConnection;
+use crate::ports::free_address;
 use crate::receiver::{self, Busy};
-use crate::rounds::{MEMBERS, PAYLOAD, Round, free_address, repeat_for, run_clients};
+use crate::rounds::{MEMBERS, PAYLOAD, Round, repeat_for, run_clients};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -92,7 +93,7 @@ impl Group {
                 .env("DECREE_POD", pod(n))
                 .env("DECREE_CLASS", "bench")
                 .env("DECREE_RESTART", "Container")
-                .env("DECREE_LOG", "warn");
+                .env("DECREE_LOG", "error");
             for flag in ["document", "state", "run"] {
                 command.arg(format!("--{flag}")).arg(at.join(flag));
             }
@@ -100,7 +101,7 @@ impl Group {
             for (flag, at) in [("api", api), ("health", health), ("replicate", replicate), ("peers", peers)] {
                 command.arg(format!("--{flag}")).arg(at.to_string());
             }
-            command.stdout(Stdio::null());
+            command.stdout(std::io::stderr());
             children.push(command.spawn().with_context(|| format!("start {}", sidecar.display()))?);
         }
         let mut group = Self { children, _directory: directory, endpoints, busy };
@@ -113,6 +114,9 @@ impl Group {
         let (started, count) = (Instant::now(), self.endpoints.len());
         loop {
             for n in 0..count {
+                if let Some(exit) = self.children[n].try_wait()? {
+                    bail!("the sidecar of {} ended with {exit}", pod(n));
+                }
                 let url = format!("http://{}/status", self.endpoints[n].health);
                 let status = tokio::task::spawn_blocking(move || status(&url)).await?.unwrap_or_default();
                 let group = &status["group"];

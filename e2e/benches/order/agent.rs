@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
@@ -20,6 +20,7 @@ use decree_wire::settings::EVENTS_LEVEL;
 use serde_json::{Value, json};
 
 use crate::http::HttpConnection;
+use crate::ports::free_address;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -196,8 +197,4 @@ impl Agent {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
-}
-
-fn free_address() -> Result<SocketAddr> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?)
 }

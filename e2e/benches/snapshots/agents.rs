@@ -1,6 +1,6 @@
 //! A static group of sidecars on loopback, each with an Open Policy Agent.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -15,6 +15,7 @@ use tempfile::TempDir;
 use crate::builds::Build;
 use crate::ca::CertificateAuthority;
 use crate::config::{config, install, peer, pod};
+use crate::ports::free_address;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -63,7 +64,7 @@ struct Agent {
 }
 
 pub(crate) fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
+    Ok(free_address()?.port())
 }
 
 pub(crate) fn opa_command(program: &Path, port: u16) -> Command {
