@@ -82,6 +82,7 @@ pub(super) fn build(context: &BuildContext<'_>, commit: &str, compiled: &Path) -
         // Each of these gives the release's crates other artifact names than this checkout's.
         .env_remove("RUSTC_WORKSPACE_WRAPPER")
         .env("CARGO_INCREMENTAL", "0");
+    decree_start::remove_package_variables(&mut cargo);
     context.run(&mut cargo)?;
 
     for (_, program) in programs {

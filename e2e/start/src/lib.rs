@@ -58,15 +58,19 @@ pub fn prepare(cargo: &mut Command, checkout: &Path, target: &Path) -> Result<Op
     cargo.env("CARGO_TARGET_DIR", target);
     // The wrapper's path is part of the artifacts' names, so use the copy's. Clippy sets its own wrapper.
     cargo.env("RUSTC_WORKSPACE_WRAPPER", std::path::absolute(copy.join(RUSTC_WRAPPER))?);
-    // Remove variables inherited from the parent Cargo. They describe another package, and build scripts read
-    // them.
+    remove_package_variables(cargo);
+    Ok(Some(copy))
+}
+
+/// Removes the variables inherited from the parent Cargo. They describe another package, and a build script that
+/// watches them would run again.
+pub fn remove_package_variables(cargo: &mut Command) {
     for (name, _) in env::vars_os() {
         let bytes = name.as_encoded_bytes();
         if bytes.starts_with(b"CARGO_PKG_") || bytes.starts_with(b"CARGO_MANIFEST_") || bytes == b"OUT_DIR" {
             cargo.env_remove(&name);
         }
     }
-    Ok(Some(copy))
 }
 
 #[cfg(test)]
