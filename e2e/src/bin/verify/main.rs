@@ -213,11 +213,13 @@ fn fetch_parts(
     cluster.parts().ensure_kafka_python(progress)
 }
 
-/// Runs every stage. The local tests overlap with the cluster's start and the installation tests, which mostly wait.
+/// Runs every stage. The local tests overlap with the installation tests, which mostly wait.
 fn on_test_cluster(runner: &Runner<'_>) -> Result<()> {
+    // Nothing runs meanwhile: on two cores, the API server and the brokers need all the CPU to start in time.
+    let started = start_cluster(runner);
     let (local, installed) = concurrently(
         || runner.run(Stage::Local, OutputMode::Buffered),
-        || start_cluster(runner).and_then(|()| runner.run(Stage::Installation, OutputMode::Streamed)),
+        || started.and_then(|()| runner.run(Stage::Installation, OutputMode::Streamed)),
     );
     // The remaining stages rely on a working installation.
     if installed.is_err() {

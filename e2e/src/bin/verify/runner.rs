@@ -20,7 +20,7 @@ const THREADS: usize = 4;
 const EXTERNAL_CLUSTER_THREADS: usize = 3;
 /// The local tests in this directory wait for timeouts and use little CPU, so they run beside the others.
 const MOSTLY_IDLE: &str = "sidecar/kafka/";
-/// The binaries that need the most CPU. They run last, when the cluster has started.
+/// The binaries that need the most CPU. They run last, to avoid the installation tests.
 const BUSIEST: [&str; 2] = ["e2e/tests/e2e/main.rs", "sidecar/tests/integration/main.rs"];
 
 /// The selected tests and what they run on.
