@@ -8,10 +8,10 @@ use anyhow::{Context, Result, ensure};
 use decree_e2e::{TestCluster, install};
 use serde_json::Value;
 
-use crate::selection::Test;
+use crate::selection::{Stage, Test};
 
 /// A compiled test binary.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Binary {
     /// The path of its root source file in the workspace.
     pub(crate) source: String,
@@ -19,6 +19,15 @@ pub(crate) struct Binary {
     /// Its package's directory, which is where Cargo would run it.
     pub(crate) package: PathBuf,
     pub(crate) tests: Vec<Test>,
+}
+
+impl Binary {
+    /// Two copies that list the first and the second half of a stage's tests.
+    pub(crate) fn halves(&self, stage: Stage) -> (Self, Self) {
+        let mut front: Vec<Test> = self.tests.iter().filter(|test| test.stage == stage).cloned().collect();
+        let back = front.split_off(front.len() / 2);
+        (Self { tests: front, ..self.clone() }, Self { tests: back, ..self.clone() })
+    }
 }
 
 /// Runs `cargo build` for `targets` and returns the test binaries among them, in a stable order.

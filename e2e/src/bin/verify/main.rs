@@ -41,6 +41,8 @@ struct Arguments {
 
 /// The test cluster that a run without `--bed` creates and removes.
 const TEMPORARY_CLUSTER: &str = "verify";
+/// Another temporary cluster, for half of the serial tests.
+const SECOND_CLUSTER: &str = "second-verify";
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
@@ -113,12 +115,14 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) ->
     TestCluster::ensure_possible()?;
     fetch_parts(&cluster, progress, selected, runner.has(Stage::needs_kubernetes))?;
     if arguments.bed.is_some() {
-        return on_test_cluster(&runner);
+        return on_test_cluster(&runner, None);
     }
-    // A run that was killed may have left its cluster behind.
-    cluster.down()?;
-    let result = on_test_cluster(&runner);
-    all([result, progress.step("removing the test cluster", None, || cluster.down())])
+    let second = TestCluster::named(SECOND_CLUSTER)?;
+    let remove = || all([cluster.down(), second.down()]);
+    // A run that was killed may have left its clusters behind.
+    remove()?;
+    let result = on_test_cluster(&runner, (selection.full && selection.filter.is_none()).then_some(&second));
+    all([result, progress.step("removing the test cluster", None, remove)])
 }
 
 /// Runs Clippy. With `full`, also checks the reduced builds and the documentation, which a change rarely breaks.
@@ -214,7 +218,7 @@ fn fetch_parts(
 }
 
 /// Runs every stage. The local tests overlap with the installation tests, which mostly wait.
-fn on_test_cluster(runner: &Runner<'_>) -> Result<()> {
+fn on_test_cluster(runner: &Runner<'_>, second: Option<&TestCluster>) -> Result<()> {
     // Nothing runs meanwhile: on two cores, the API server and the brokers need all the CPU to start in time.
     let started = start_cluster(runner);
     let (local, installed) = concurrently(
@@ -225,9 +229,30 @@ fn on_test_cluster(runner: &Runner<'_>) -> Result<()> {
     if installed.is_err() {
         return all([local, installed]);
     }
-    let stages =
-        [Stage::Kafka, Stage::Parallel, Stage::Serial].map(|stage| runner.run(stage, OutputMode::Streamed));
-    all([local].into_iter().chain(stages))
+    let [kafka, parallel] =
+        [Stage::Kafka, Stage::Parallel].map(|stage| runner.run(stage, OutputMode::Streamed));
+    let serial = match second {
+        Some(second) => serial_on_two_clusters(runner, second),
+        None => runner.run(Stage::Serial, OutputMode::Streamed),
+    };
+    all([local, kafka, parallel, serial])
+}
+
+/// Runs half of the serial tests on `second`. Each needs a cluster to itself, but mostly waits.
+fn serial_on_two_clusters(runner: &Runner<'_>, second: &TestCluster) -> Result<()> {
+    let (front, back): (Vec<Binary>, Vec<Binary>) =
+        runner.binaries.iter().map(|binary| binary.halves(Stage::Serial)).unzip();
+    let [first, second] = [(runner.cluster, &front), (second, &back)].map(|(cluster, binaries)| Runner {
+        cluster,
+        binaries,
+        ..runner.clone()
+    });
+    start_cluster(&second)?;
+    let (on_second, on_first) = concurrently(
+        || second.run(Stage::Serial, OutputMode::Buffered),
+        || first.run(Stage::Serial, OutputMode::Streamed),
+    );
+    all([on_first, on_second])
 }
 
 /// Starts the brokers and, if a selected test needs it, Kubernetes with Decree installed.
@@ -313,6 +338,21 @@ fn cargo(cluster: &TestCluster, progress: &Progress, step: &str, arguments: &[&s
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_serial_test_runs_on_exactly_one_of_two_clusters() {
+        let names = ["guarantees::a", "serial::b", "serial::c", "serial::d"];
+        let binary = Binary {
+            source: "main.rs".into(),
+            executable: E2E_BINARY.into(),
+            package: "e2e".into(),
+            tests: names.iter().filter_map(|name| Test::new(E2E_BINARY, name, true)).collect(),
+        };
+        let (front, back) = binary.halves(Stage::Serial);
+        let names = |half: Binary| half.tests.into_iter().map(|test| test.name).collect::<Vec<_>>();
+        assert_eq!(names(front), ["serial::b"]);
+        assert_eq!(names(back), ["serial::c", "serial::d"]);
+    }
 
     #[test]
     fn a_test_that_needs_ipv6_is_counted_as_skipped_and_not_run() {

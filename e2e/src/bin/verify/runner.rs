@@ -24,7 +24,7 @@ const MOSTLY_IDLE: &str = "sidecar/kafka/";
 const BUSIEST: [&str; 2] = ["e2e/tests/e2e/main.rs", "sidecar/tests/integration/main.rs"];
 
 /// The selected tests and what they run on.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Runner<'a> {
     pub(crate) cluster: &'a TestCluster,
     /// Each lists only its selected tests.
