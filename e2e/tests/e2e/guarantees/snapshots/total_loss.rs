@@ -91,9 +91,13 @@ fn a_crash_after_a_resume_needs_approval_because_the_seal_was_consumed() -> Resu
         scale(namespace, 3)?;
         engine.write_snapshots(2)?;
         engine.write(7)?;
+        engine.ensure_nothing_lost()?;
         let position = engine.agents()?[0].replica()?["position"].as_u64();
         namespace.wait("the upload of the last command", TIMEOUT, || {
-            let segments = bucket.list(&format!("{ENGINE}/_log"))?;
+            // A segment is uploaded first, and is part of the archive only once the head lists it.
+            let head = String::from_utf8(bucket.read(&format!("{ENGINE}/_log/head"))?)?;
+            let mut segments = bucket.list(&format!("{ENGINE}/_log"))?;
+            segments.retain(|name| head.contains(name));
             let archived =
                 segments.iter().filter_map(|name| name.split_once('-')?.0.parse::<u64>().ok()).max();
             Ok((archived >= position).then_some(()))
