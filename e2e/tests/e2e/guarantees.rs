@@ -26,7 +26,6 @@ mod handover;
 mod healing;
 mod jobs;
 mod kafka_clients;
-mod large_bodies;
 mod lost_logs;
 mod manifests;
 mod payments;

@@ -1,4 +1,4 @@
-//! Tests that break shared infrastructure: brokers, nodes or the operator.
+//! Tests that break shared brokers, nodes or the operator, or that need most of the CPU.
 //!
 //! `cargo verify` runs them last and one at a time. Each repairs what it broke, even if it fails.
 
@@ -16,6 +16,7 @@ mod group_faults;
 mod group_outage;
 mod group_restore;
 mod group_rollouts;
+mod large_bodies;
 mod pulsar;
 mod recorded_calls;
 mod upgrade;

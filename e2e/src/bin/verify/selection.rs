@@ -105,7 +105,7 @@ pub(crate) enum Stage {
     Kafka,
     /// Works in a namespace of its own.
     Parallel,
-    /// Breaks shared brokers, nodes or the operator.
+    /// Breaks shared brokers, nodes or the operator, or needs most of the CPU.
     Serial,
 }
 
