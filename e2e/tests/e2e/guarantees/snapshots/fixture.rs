@@ -59,7 +59,9 @@ impl Application {
             Self::OpaOnDisk => manifests::opa_on_disk(ENGINE, 3),
             Self::Counter => manifests::counters(ENGINE, 3),
         };
-        pods["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = json!(15);
+        // The counters seal their log when they scale to zero, so they get the time that the guide advises.
+        let grace_period = if self == Self::Counter { 30 } else { 15 };
+        pods["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = json!(grace_period);
         pods
     }
 
