@@ -17,7 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(75 * 60);
 const LONG_TIMEOUT: Duration = Duration::from_secs(3 * 60 * 60);
 /// Tests that run at once, even on fewer cores: most of their time is spent waiting.
 const THREADS: usize = 4;
-const EXTERNAL_CLUSTER_THREADS: usize = 3;
+/// The same for tests that start their own pods. With four on two cores, sidecars miss probes and heartbeats.
+const PARALLEL_THREADS: usize = 3;
 /// The local tests in this directory wait for timeouts and use little CPU, so they run beside the others.
 const MOSTLY_IDLE: &str = "sidecar/kafka/";
 /// The binaries that need the most CPU. They run last, to avoid the installation tests.
@@ -67,11 +68,11 @@ impl Runner<'_> {
         if names.is_empty() {
             return Ok(());
         }
-        let threads = if self.cluster.is_local() { THREADS } else { EXTERNAL_CLUSTER_THREADS };
         let (threads, output) = match stage {
-            Stage::Local => (threads, "--quiet"),
-            Stage::Installation => (threads, "--nocapture"),
-            Stage::Kafka | Stage::Parallel => (threads, "--show-output"),
+            Stage::Local => (THREADS, "--quiet"),
+            Stage::Installation => (THREADS, "--nocapture"),
+            Stage::Kafka => (THREADS, "--show-output"),
+            Stage::Parallel => (PARALLEL_THREADS, "--show-output"),
             Stage::Serial => (1, "--nocapture"),
         };
         let mut command = match stage {
