@@ -48,13 +48,20 @@ fn release_0_2_keeps_its_logs_journals_and_snapshots_in_an_upgrade_under_load() 
 }
 
 type Steps = fn(&Namespace, [&Tally; 2]) -> Result<()>;
+type Installer = fn(&TestCluster, &Progress) -> Result<()>;
 
-fn upgrade_from(release: fn(&TestCluster, &Progress) -> Result<()>, level: u32, steps: Steps) -> Result<()> {
+/// Helm returns while an old operator pod may still inject its own sidecar, so this also waits for that pod to exit.
+fn replace_operator(namespace: &Namespace, installer: Installer) -> Result<()> {
+    installer(namespace.cluster(), &Progress::new())?;
+    install::wait_for_rollout(namespace.cluster())
+}
+
+fn upgrade_from(release: Installer, level: u32, steps: Steps) -> Result<()> {
     repair::in_namespace("upgrade", |namespace| {
-        let installed = release(namespace.cluster(), &Progress::new());
+        let installed = replace_operator(namespace, release);
         let result = installed.and_then(|()| upgrade_under_load(namespace, level, steps));
         // The remaining tests need this checkout's operator, however far the upgrade got.
-        result.and(install::helm(namespace.cluster(), &Progress::new()))
+        result.and(replace_operator(namespace, install::helm))
     })
 }
 
@@ -89,7 +96,7 @@ fn load(service: &Client) -> Posting<'_> {
 fn upgrade(namespace: &Namespace, tallies: [&Tally; 2]) -> Result<()> {
     let more_commands = || tallies.iter().try_for_each(|tally| tally.wait_more(50, TIMEOUT));
     more_commands()?;
-    install::helm(namespace.cluster(), &Progress::new())?;
+    replace_operator(namespace, install::helm)?;
     let conflict_free = json!({
         "redis": {"url": "redis://redis", "secret": {"name": "redis"}},
         "aggregateEvery": "1s",
@@ -147,7 +154,7 @@ fn upgrade_with_snapshots(namespace: &Namespace, tallies: [&Tally; 2], level: u3
         let trimmed = namespace.get_json("decisionengine", "kafka")?["status"]["topic"]["trimmed"].as_u64();
         Ok((trimmed.min(member.status()?["group"]["first"].as_u64()) > Some(0)).then_some(()))
     })?;
-    install::helm(namespace.cluster(), &Progress::new())?;
+    replace_operator(namespace, install::helm)?;
     for engine in ENGINES {
         let agents = namespace.wait_agents(engine, 3, TIMEOUT)?;
         restore_one(namespace, engine, &agents)?;
