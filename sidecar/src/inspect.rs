@@ -24,6 +24,7 @@ mod scan;
 mod shown;
 mod source;
 mod story;
+mod subscription;
 #[cfg(test)]
 mod tests;
 mod trimmed;
@@ -37,3 +38,5 @@ pub use story::{
     AddedValue, Answer, Call, Cause, ClassStory, CommandResult, Delivery, Event, FoundIn, Payload, Request,
     Response, Story, ToolCall,
 };
+pub(crate) use subscription::list_events;
+pub use subscription::{EventList, ListedEvent};

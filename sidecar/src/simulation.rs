@@ -242,6 +242,18 @@ impl Sidecar {
         self.events.subscriptions().state().reports()
     }
 
+    /// The causes of the events that a subscription lists as refused.
+    #[must_use]
+    pub fn refused_events(&self, subscription: &str) -> Vec<Position> {
+        let state = self.events.subscriptions().state();
+        let controls = state.ledger.get(subscription).and_then(|active| active.controls.as_ref());
+        controls
+            .iter()
+            .flat_map(|controls| &controls.refused.listed)
+            .map(|listed| listed.event.cause)
+            .collect()
+    }
+
     /// The state of the subscriptions, for the message of a failure.
     #[must_use]
     pub fn describe_subscriptions(&self) -> String {
@@ -351,6 +363,14 @@ impl Sidecar {
         let is_active = self.handover.report().is_none_or(|own| own.role == Role::Active);
         let (commands, cursor) = self.events.outbox().unemitted(limit).filter(|_| is_active && !is_wrong)?;
         Some((commands.iter().map(|command| (command.position, command.outcome.clone())).collect(), cursor))
+    }
+
+    /// Lets the agent emit the outcome of a second delivery, if the cursor is at one.
+    pub fn accept_redeliveries(&self) {
+        let mut outbox = self.events.outbox();
+        if outbox.defers_to_others() {
+            outbox.accept_redeliveries();
+        }
     }
 
     /// Starts a rebuild if the replica is running and lacks the outcomes after the cursor. Returns whether it did.

@@ -2250,8 +2250,8 @@ spec:
                           type: array
                         pathPrefix:
                           description: |-
-                            Path prefix of that request, in whole segments. A segment such as `*`, `:id` or `{id}` matches any one segment.
-                            Default: any.
+                            Path prefix of that request, in any spelling that a server may accept. A segment such as `*`, `:id` or `{id}`
+                            matches any one segment. Default: any.
                           maxLength: 1024
                           minLength: 1
                           nullable: true
@@ -2303,6 +2303,13 @@ spec:
                           minLength: 1
                           nullable: true
                           type: string
+                        contentMode:
+                          description: The content modes of CloudEvents in HTTP.
+                          enum:
+                          - Binary
+                          - Structured
+                          nullable: true
+                          type: string
                         path:
                           description: |-
                             Path and query of the POST. Must begin with `/`. It is appended to an upstream's URL, required for a `replicate`
@@ -2316,7 +2323,9 @@ spec:
                           nullable: true
                           properties:
                             key:
-                              description: Key in the Secret. Its value is `whsec_` followed by the signing key in base64.
+                              description: |-
+                                Key in the Secret. Its value is `whsec_` followed by the signing key in base64. During a rotation, list the old
+                                and the new secret, separated by a space.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[-._a-zA-Z0-9]+$
@@ -2981,7 +2990,7 @@ spec:
                       type: string
                     refused:
                       default: 0
-                      description: How many of them were refused and passed over.
+                      description: How many of them were passed over, and have not been sent again.
                       format: int64
                       type: integer
                   type: object

@@ -40,8 +40,8 @@ pub struct Source {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8), inner(length(min = 1, max = 20), pattern(r"^[A-Za-z][A-Za-z-]*$")))]
     pub methods: Vec<String>,
-    /// Path prefix of that request, in whole segments. A segment such as `*`, `:id` or `{id}` matches any one segment.
-    /// Default: any.
+    /// Path prefix of that request, in any spelling that a server may accept. A segment such as `*`, `:id` or `{id}`
+    /// matches any one segment. Default: any.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
     pub path_prefix: Option<String>,
@@ -78,6 +78,19 @@ pub struct Destination {
     /// Signs each request according to the Standard Webhooks specification. Only with `upstream`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub signing_secret: Option<SigningSecret>,
+    /// How a request carries the event. Only with `upstream`. Default: `Binary`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content_mode: Option<ContentMode>,
+}
+
+/// The content modes of CloudEvents in HTTP.
+#[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ContentMode {
+    /// The body is the event's data, and the attributes are headers.
+    Binary,
+    /// The body is the whole event in JSON, so a signature also covers the attributes.
+    Structured,
 }
 
 /// Reference to a webhook's signing secret.
@@ -87,7 +100,8 @@ pub struct SigningSecret {
     /// Name of a Secret in the engine's namespace.
     #[schemars(length(min = 1, max = 253), pattern(r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"))]
     pub name: String,
-    /// Key in the Secret. Its value is `whsec_` followed by the signing key in base64.
+    /// Key in the Secret. Its value is `whsec_` followed by the signing key in base64. During a rotation, list the old
+    /// and the new secret, separated by a space.
     #[schemars(length(min = 1, max = 253), pattern(r"^[-._a-zA-Z0-9]+$"))]
     pub key: String,
 }
@@ -103,6 +117,6 @@ pub struct SubscriptionStatus {
     pub events: i64,
     /// How many of them wait for the endpoint.
     pub backlog: i64,
-    /// How many of them were refused and passed over.
+    /// How many of them were passed over, and have not been sent again.
     pub refused: i64,
 }

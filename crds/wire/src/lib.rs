@@ -3,7 +3,7 @@
 //!
 //! | Path | Modules |
 //! | --- | --- |
-//! | Client to sidecar (HTTP) | [`proposal`], [`command`], [`attributes`], [`path`], [`pattern`], [`json_pointer`] |
+//! | Client to sidecar (HTTP) | [`proposal`], [`command`], [`attributes`], [`path`], [`pattern`], [`spelling`], [`json_pointer`] |
 //! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`position`], [`crdt`], [`schedule`], [`snapshot`], [`subscription`], [`origin`] |
 //! | Sidecar to application (HTTP) | [`delivery`], [`receive`], [`key`], [`hook`], [`entropy`], [`digest_ignore`], [`json_order`], [`validity`] |
 //! | Operator to sidecar (Secret, pod spec) | [`document`], [`pod`], [`probe`] |
@@ -46,6 +46,7 @@ pub mod schedule;
 pub mod settings;
 pub mod shown;
 pub mod snapshot;
+pub mod spelling;
 pub mod subscription;
 pub mod treatment;
 pub mod validity;
@@ -53,4 +54,4 @@ pub mod validity;
 /// The newest format of configurations, records and heartbeats that this build reads and writes.
 ///
 /// Sidecars report their level in heartbeats. Nothing is written above the lowest level of any live agent.
-pub const PROTOCOL_LEVEL: u32 = 15;
+pub const PROTOCOL_LEVEL: u32 = 16;

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::attributes::{TYPE_COMMAND, TYPE_HTTP};
 use crate::command::Command;
 use crate::pattern::may_match;
+use crate::spelling::may_reach;
 
 /// What a class receives besides its own clients' commands and the events that subscriptions address to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +18,9 @@ pub struct Receive {
     /// The HTTP requests that match one of these rules.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<ReceiveRule>,
+    /// The rules match every [spelling](crate::spelling) of a path. Needs [`crate::settings::SPELLINGS_LEVEL`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub any_spelling: bool,
 }
 
 /// Selects HTTP requests.
@@ -43,16 +47,19 @@ impl Receive {
     /// Like [`Self::selects`], for a command's type and its request's method and target.
     #[must_use]
     pub fn matches(&self, kind: &str, request: Option<(&str, &str)>) -> bool {
-        self.types.iter().any(|own| own == kind)
-            || request
-                .is_some_and(|(method, target)| self.rules.iter().any(|rule| rule.matches(method, target)))
+        if self.types.iter().any(|listed| listed == kind) {
+            return true;
+        }
+        let Some((method, target)) = request else { return false };
+        let path = target.split('?').next().unwrap_or_default();
+        let matches_path = if self.any_spelling { may_reach } else { may_match };
+        self.rules.iter().any(|rule| rule.has_method(method) && matches_path(&rule.path_prefix, path))
     }
 }
 
 impl ReceiveRule {
-    fn matches(&self, method: &str, target: &str) -> bool {
-        (self.methods.is_empty() || self.methods.iter().any(|own| own.eq_ignore_ascii_case(method)))
-            && may_match(&self.path_prefix, target.split('?').next().unwrap_or_default())
+    fn has_method(&self, method: &str) -> bool {
+        self.methods.is_empty() || self.methods.iter().any(|listed| listed.eq_ignore_ascii_case(method))
     }
 }
 
@@ -83,6 +90,14 @@ mod tests {
             assert_eq!(receive.matches(kind, request), expected, "{kind} {request:?}");
             assert!(!Receive::default().matches(kind, request));
         }
+    }
+
+    #[test]
+    fn another_spelling_of_a_path_is_received_only_with_the_setting() {
+        let mut receive: Receive = serde_json::from_str(r#"{"rules": [{"pathPrefix": "/limits"}]}"#).unwrap();
+        assert!(!receive.matches(TYPE_HTTP, Some(("PUT", "/L%69mits"))));
+        receive.any_spelling = true;
+        assert!(receive.matches(TYPE_HTTP, Some(("PUT", "/L%69mits"))));
     }
 
     #[test]

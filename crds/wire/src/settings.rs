@@ -56,6 +56,11 @@ pub const CONCURRENCY_LEVEL: u32 = 13;
 pub const SUBSCRIPTIONS_LEVEL: u32 = 14;
 /// The protocol level that adds [`ClassExtensions::receive`] and [`ClassExtensions::starts_now`].
 pub const CLASSES_LEVEL: u32 = 14;
+/// The protocol level that adds [`Subscription::any_spelling`] and [`Receive::any_spelling`].
+pub const SPELLINGS_LEVEL: u32 = 16;
+/// The protocol level from which subscriptions list their refused events and take [requests](crate::subscription::Action).
+/// The events for one class then also keep their order across subscriptions, and have headers of a bounded size.
+pub const EVENT_CONTROLS_LEVEL: u32 = 16;
 
 /// The value of a `settings` control entry.
 ///
@@ -401,6 +406,12 @@ impl ClassSettings {
         self.extensions.ignore_field_order &= level >= FIELD_ORDER_LEVEL;
         self.extensions.imports &= level >= IMPORT_MARK_LEVEL;
         self.extensions.handover &= level >= HANDOVER_LEVEL;
+        for subscription in self.extensions.subscriptions.values_mut() {
+            subscription.any_spelling &= level >= SPELLINGS_LEVEL;
+        }
+        if let Some(receive) = &mut self.extensions.receive {
+            receive.any_spelling &= level >= SPELLINGS_LEVEL;
+        }
         if level < SUBSCRIPTIONS_LEVEL {
             self.extensions.subscriptions.clear();
         }

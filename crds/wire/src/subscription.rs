@@ -9,11 +9,21 @@ use crate::attributes::{TYPE_OUTCOME, TYPE_RESERVED};
 use crate::command::Command;
 use crate::pattern::{can_surely_match, surely_matches};
 use crate::position::Position;
+use crate::spelling::may_reach;
+
+mod request;
+
+pub use request::{Action, HandledRequest, Request};
 
 /// The longest chain of commands that one client's command can cause.
 pub const MAX_HOPS: u32 = 16;
 /// The status of a [`Refusal`] for exceeding [`MAX_HOPS`].
 pub const LOOP_STATUS: u16 = 508;
+/// The status of a [`Refusal`] of an event that was never sent, because the application's response was not usable.
+pub const UNSENT_STATUS: u16 = 0;
+/// The most secrets with which one request is signed.
+const MAX_SIGNING_KEYS: usize = 4;
+const SECRET_PREFIX: &str = "whsec_";
 
 /// A subscription in the settings of the class whose events it selects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +36,9 @@ pub struct Subscription {
     /// Their path prefix. See [`surely_matches`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path_prefix: Option<String>,
+    /// The prefix matches every [spelling](crate::spelling) of a path. Needs [`crate::settings::SPELLINGS_LEVEL`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub any_spelling: bool,
     /// The first and last of each range of response statuses. Empty selects all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub statuses: Vec<(u16, u16)>,
@@ -47,13 +60,27 @@ impl Subscription {
     /// Returns whether the events of `command` are selected, if they have one of the [`Self::types`].
     #[must_use]
     pub fn selects(&self, command: &Command, status: u16) -> bool {
-        let request = command.request.as_ref();
-        let path = request.and_then(|request| request.target.split('?').next());
-        let is_method = |method: &String| request.is_some_and(|own| own.method.eq_ignore_ascii_case(method));
+        self.selects_request(command) && self.selects_status(status)
+    }
+
+    /// Returns whether `command` has one of the methods and the path prefix.
+    #[must_use]
+    pub fn selects_request(&self, command: &Command) -> bool {
+        let Some(request) = &command.request else {
+            return self.methods.is_empty() && self.path_prefix.is_none();
+        };
+        let path = request.target.split('?').next().unwrap_or_default();
+        let matches_path = if self.any_spelling { may_reach } else { surely_matches };
+        let is_method = |method: &String| request.method.eq_ignore_ascii_case(method);
         (self.methods.is_empty() || self.methods.iter().any(is_method))
-            && self.path_prefix.iter().all(|prefix| path.is_some_and(|path| surely_matches(prefix, path)))
-            && (self.statuses.is_empty()
-                || self.statuses.iter().any(|(first, last)| (*first..=*last).contains(&status)))
+            && self.path_prefix.as_ref().is_none_or(|prefix| matches_path(prefix, path))
+    }
+
+    /// Returns whether a response has one of the statuses.
+    #[must_use]
+    pub fn selects_status(&self, status: u16) -> bool {
+        self.statuses.is_empty()
+            || self.statuses.iter().any(|(first, last)| (*first..=*last).contains(&status))
     }
 
     /// Returns a message for each filter that cannot match. It begins with the field's name.
@@ -104,7 +131,25 @@ pub fn path_error(path: &str) -> Option<&'static str> {
 #[must_use]
 pub fn signing_key(secret: &str) -> Option<Vec<u8>> {
     let secret = secret.trim().trim_end_matches('=');
-    STANDARD_NO_PAD.decode(secret.strip_prefix("whsec_").unwrap_or(secret)).ok().filter(|key| !key.is_empty())
+    STANDARD_NO_PAD
+        .decode(secret.strip_prefix(SECRET_PREFIX).unwrap_or(secret))
+        .ok()
+        .filter(|key| !key.is_empty())
+}
+
+/// Decodes one secret, or several that are separated by white space or commas.
+///
+/// Each of several needs its prefix. Otherwise a long key that was wrapped across lines would count as two.
+#[must_use]
+pub fn signing_keys(text: &str) -> Option<Vec<Vec<u8>>> {
+    let secrets: Vec<_> =
+        text.split(|c: char| c.is_whitespace() || c == ',').filter(|secret| !secret.is_empty()).collect();
+    let is_valid = match secrets.len() {
+        1 => true,
+        2..=MAX_SIGNING_KEYS => secrets.iter().all(|secret| secret.starts_with(SECRET_PREFIX)),
+        _ => false,
+    };
+    if is_valid { secrets.into_iter().map(signing_key).collect() } else { None }
 }
 
 /// A subscription's HTTP endpoint. It is in the sidecar configuration, so a correction also applies to the backlog.
@@ -119,9 +164,15 @@ pub struct Webhook {
     /// Events are kept, but not sent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
-    /// The file with the secret for Standard Webhooks signatures.
+    /// The file with the secrets for Standard Webhooks signatures. See [`signing_keys`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub signing_secret: Option<String>,
+    /// The body is the whole event in JSON, and not only its data.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub structured: bool,
+    /// The agents append this to the log, unless that has a request with the same or a higher number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request: Option<Request>,
 }
 
 /// An event that was passed over.
@@ -130,10 +181,14 @@ pub struct Webhook {
 pub struct Refusal {
     /// The command that caused it.
     pub cause: Position,
-    /// The endpoint's status. For a class, [`LOOP_STATUS`], or 400 if the event is not a valid command.
+    /// The endpoint's status. For a class, [`LOOP_STATUS`], or 400 if the event is not a valid command. For
+    /// either, [`UNSENT_STATUS`].
     pub status: u16,
     /// The log time of the refusal.
     pub time: i64,
+    /// The event's number, if the subscription lists its refused events.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub event: Option<u64>,
 }
 
 /// What an agent knows about a subscription to its class's events.
@@ -149,8 +204,10 @@ pub struct SubscriptionReport {
     pub backlog: u64,
     /// The backlog is at its bound.
     pub full: bool,
-    /// How many of them were passed over.
+    /// How many of them were passed over, and have not been sent again.
     pub refused: u64,
+    /// How many more were passed over at first, and have been queued or delivered since.
+    pub resent: u64,
     /// The last of those.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_refusal: Option<Refusal>,
@@ -164,4 +221,47 @@ pub struct SubscriptionReport {
     /// Why the subscription has made no progress for some time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
+    /// The number of the event that has this problem, if it can be skipped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_event: Option<u64>,
+    /// The endpoint is not called until somebody resumes the subscription.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stopped: bool,
+    /// The numbered request that the log has with the highest number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_request: Option<HandledRequest>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command;
+    use crate::settings::{ClassSettings, SPELLINGS_LEVEL};
+
+    #[test]
+    fn another_spelling_of_a_path_is_selected_from_its_level_on() {
+        let settings = r#"{"digest": "Outcome", "maxAttempts": 1, "extensions": {"subscriptions": {
+            "audit": {"pathPrefix": "/payments", "anySpelling": true}}}}"#;
+        let settings: ClassSettings = serde_json::from_str(settings).unwrap();
+        let request =
+            command::Request { method: "POST".into(), target: "/Payments?a".into(), headers: vec![] };
+        let command = Command { request: Some(request), ..Command::default() };
+        let selects =
+            |level| settings.clone().at_level(level).extensions.subscriptions["audit"].selects(&command, 200);
+        assert_eq!([SPELLINGS_LEVEL - 1, SPELLINGS_LEVEL].map(selects), [false, true]);
+    }
+
+    #[test]
+    fn several_secrets_each_need_their_prefix() {
+        for (text, count) in [
+            ("YQ==\n", Some(1)),
+            ("whsec_YQ== whsec_Yg", Some(2)),
+            ("whsec_YQ==,\r\nwhsec_Yg==\r\n", Some(2)),
+            ("whsec_YWFh\nYWFh", None),
+            ("whsec_YQ== whsec_!", None),
+            (" ", None),
+        ] {
+            assert_eq!(signing_keys(text).map(|keys| keys.len()), count, "{text:?}");
+        }
+    }
 }

@@ -25,6 +25,9 @@ pub(crate) const KILL: &str = "kill";
 /// The same for a command that they reject.
 pub(crate) const REJECT: &str = "reject";
 
+/// The status of an idempotent command's second delivery. Subscriptions select only the first.
+const ALREADY_APPLIED: u16 = 208;
+
 /// The body of the response to a command after which the state has `hash`.
 pub(crate) fn response(class: &Class, hash: u64) -> Bytes {
     if class.is_opaque { Bytes::new() } else { Bytes::copy_from_slice(&hash.to_be_bytes()) }
@@ -149,7 +152,8 @@ impl Application {
                 self.pod
             ));
         }
-        outcome(200, response(&class, first.map_or(0, |(_, hash)| *hash)))
+        let status = if class.aborts_at(position) { 200 } else { ALREADY_APPLIED };
+        outcome(status, response(&class, first.map_or(0, |(_, hash)| *hash)))
     }
 
     async fn deliver_all(&self, batch: &[Delivery<'_>]) -> Result<Vec<Outcome>, DeliveryError> {
@@ -218,7 +222,7 @@ impl App for Application {
         };
         overlap::work(&self.process.world, self.class, position).await;
         let response = self.deliver_all(&[*delivery]).await?.remove(0);
-        if response.status == 200 {
+        if (200..300).contains(&response.status) {
             overlap::work(&self.process.world, self.class, position).await;
         }
         if always_aborts && response.status == 200 {

@@ -10,7 +10,7 @@ use crate::cluster::Cluster;
 use crate::model::KEY_ATTRIBUTE;
 use crate::scenario::{CLASSES, ROLLING};
 use crate::world::World;
-use crate::{handovers, log};
+use crate::{handovers, log, subscriptions};
 
 #[derive(Debug, Default)]
 pub(crate) struct Clients {
@@ -101,6 +101,7 @@ fn await_response(cluster: &mut Cluster, index: usize, position: Position) {
         let is_correct = match &resolution {
             Resolution::Applied { outcome } => {
                 sidecar.acknowledge(position);
+                subscriptions::acknowledge(&mut world, class, position);
                 if world.scenario.hands_over(class) && expected.as_ref() == Some(&outcome.body) {
                     handovers::acknowledge(&mut world, revision, position, outcome.body.clone());
                 }

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use decree_sidecar::simulation::{self, Endpoint, SelectedEvent};
+use decree_wire::subscription::Request;
 
-use crate::feed::is_refused;
+use crate::feed::{Outage, is_invalid};
 use crate::process::Process;
 
 /// The probability that an outage begins with a request.
@@ -26,28 +27,38 @@ impl Connection {
         let (goes_down, is_lost) = (world.injects(OUTAGE_RATE), world.injects(LOSS_RATE));
         let feed = world.feeds.get_mut(name).ok_or("the subscription is unknown")?;
         if goes_down {
+            let outages = [Outage::Unavailable, Outage::Unavailable, Outage::WrongSecret, Outage::Gone];
+            feed.outage = outages[world.rng.usize(..outages.len())];
             feed.outage_end = now + Duration::from_secs(world.rng.u64(1..40));
         }
-        let (is_down, checked) = (world.has_faults && now < feed.outage_end, feed.is_duplicate(event));
-        feed.received += usize::from(!is_down && checked == Ok(false));
+        let outage = (world.has_faults && now < feed.outage_end).then_some(feed.outage);
+        let checked = feed.check_post(event);
+        let (response, what) = match outage {
+            Some(Outage::Unavailable) => {
+                let responses = [(401, None), (503, None), (429, Some(Duration::from_secs(3)))];
+                (responses[world.rng.usize(..responses.len())], "posts during an outage")
+            }
+            Some(Outage::WrongSecret) => ((400, None), "posts with a wrong secret"),
+            Some(Outage::Gone) => ((410, None), "posts to an endpoint that is gone"),
+            None if is_invalid(event) => ((422, None), "events refused"),
+            None if feed.accepted.contains(&event.cause) => ((409, None), "events posted again"),
+            None if feed.passable.contains(&event.cause) => ((200, None), "events accepted after a refusal"),
+            None => ((200, None), "events posted"),
+        };
+        match response.0 {
+            200 => _ = feed.accepted.insert(event.cause),
+            400 | 422 => _ = feed.passable.insert(event.cause),
+            _ => {}
+        }
         if feed.sender.replace(self.pod.clone()).is_some_and(|last| last != self.pod) {
             world.count("changes of a subscription's sender");
         }
-        tracing::info!(name, cause = %event.cause, is_down, is_lost, duplicate = ?checked, "the endpoint gets an event");
-        match checked {
-            Err(why) => world.fail(&format!("{} posted {event:?} for subscription {name} {why}", self.pod)),
-            Ok(_) if is_down => world.count("posts during an outage"),
-            Ok(true) => world.count("events posted again"),
-            Ok(false) if is_refused(event) => world.count("events refused"),
-            Ok(false) => world.count("events posted"),
+        tracing::info!(name, cause = %event.cause, status = response.0, is_lost, "the endpoint gets an event");
+        world.count(what);
+        if let Err(why) = checked {
+            world.fail(&format!("{} posted {event:?} for subscription {name} {why}", self.pod));
         }
-        if is_lost {
-            Err("the connection was reset".into())
-        } else if is_down {
-            Ok([(401, None), (503, None), (429, Some(Duration::from_secs(3)))][world.rng.usize(..3)])
-        } else {
-            Ok((if is_refused(event) { 422 } else { 200 }, None))
-        }
+        if is_lost { Err("the connection was reset".into()) } else { Ok(response) }
     }
 }
 
@@ -59,5 +70,9 @@ impl Endpoint for Connection {
         event: SelectedEvent,
     ) -> Result<(u16, Option<Duration>), String> {
         self.process.perform("crashes at a post", || self.handle(subscription, &event)).await
+    }
+
+    fn request(&self, subscription: &str) -> Option<Request> {
+        self.process.world.lock().feeds.get(subscription)?.request.clone()
     }
 }

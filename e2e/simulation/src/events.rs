@@ -13,6 +13,8 @@ use crate::world::World;
 
 /// How long the cursor stands still before an agent rebuilds its application to regain the outcomes.
 const REBUILD_AFTER: Duration = Duration::from_secs(15);
+/// The same before it emits the outcome of a second delivery.
+const REDELIVERY_AFTER: Duration = Duration::from_secs(8);
 
 #[derive(Debug, Default)]
 pub(crate) struct Topic {
@@ -29,6 +31,9 @@ impl Topic {
         sidecars.iter().for_each(|sidecar| sidecar.follow_cursor(self.cursor));
         let mut world = cluster.world.lock();
         let Some(emitter) = world.rng.choice(sidecars) else { return };
+        if simulation::now() - self.advanced > REDELIVERY_AFTER {
+            emitter.accept_redeliveries();
+        }
         self.emit(&mut world, class, emitter);
         if simulation::now() - self.advanced > REBUILD_AFTER && emitter.rebuild_for_events() {
             world.count("rebuilds for events");

@@ -1,16 +1,27 @@
-//! The model of one subscription: its events in the log, and how many of them its endpoint has.
+//! The model of one subscription: its events in the log, and what its receiver has done with them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use decree_sidecar::simulation::SelectedEvent;
 use decree_wire::position::Position;
+use decree_wire::subscription::Request;
 
 use crate::scenario::Route;
 
 /// The endpoint responds to such an event with 422.
-pub(crate) fn is_refused(event: &SelectedEvent) -> bool {
+pub(crate) fn is_invalid(event: &SelectedEvent) -> bool {
     event.cause.0.is_multiple_of(17)
+}
+
+/// How an endpoint responds to every event for a while.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Outage {
+    #[default]
+    Unavailable,
+    /// It has another signing secret, and responds with 400.
+    WrongSecret,
+    Gone,
 }
 
 #[derive(Debug, Default)]
@@ -20,11 +31,18 @@ pub(crate) struct Feed {
     pub(crate) cursor: Position,
     /// Each event, after the position of its record.
     pub(crate) events: Vec<(Position, SelectedEvent)>,
-    /// How many of them the endpoint has accepted or refused.
-    pub(crate) received: usize,
+    /// The commands whose clients were told that they succeeded.
+    pub(crate) acknowledged: BTreeSet<Position>,
+    /// The causes of the events that the receiver has accepted.
+    pub(crate) accepted: BTreeSet<Position>,
+    /// The causes of the events that a later one may overtake: they were refused, withheld or skipped.
+    pub(crate) passable: BTreeSet<Position>,
     /// The pod that made the last request.
     pub(crate) sender: Option<String>,
+    pub(crate) outage: Outage,
     pub(crate) outage_end: Duration,
+    /// The annotation's last value. It is never removed.
+    pub(crate) request: Option<Request>,
     /// The log records every event as sent, so none may be repeated.
     pub(crate) is_settled: bool,
 }
@@ -34,23 +52,34 @@ impl Feed {
         routes.iter().map(|&route| (route.name, Self { route, ..Self::default() })).collect()
     }
 
-    /// The next event that the endpoint needs.
+    /// The first event that the endpoint has neither accepted nor refused.
     pub(crate) fn unsent(&self) -> Option<&(Position, SelectedEvent)> {
-        self.events.get(self.received).filter(|_| self.route.receiver.is_none())
+        let is_finished = |cause| self.accepted.contains(cause) || self.passable.contains(cause);
+        self.events.iter().find(|(_, event)| !is_finished(&event.cause))
     }
 
-    pub(crate) fn refused(&self) -> usize {
-        self.events[..self.received].iter().filter(|(_, event)| is_refused(event)).count()
-    }
-
-    /// Whether a request repeats an earlier event exactly. Otherwise it must have the next one, under a new key.
-    pub(crate) fn is_duplicate(&self, event: &SelectedEvent) -> Result<bool, String> {
-        let mut received = self.events[..self.received].iter();
-        let original = received.rfind(|(_, earlier)| earlier.idempotency_key == event.idempotency_key);
-        match original.or(self.unsent()) {
-            Some(_) if self.is_settled => Err("although every event was recorded as sent".into()),
-            Some((_, expected)) if expected == event => Ok(original.is_some()),
-            expected => Err(format!("instead of {expected:?}, after {} events", self.received)),
+    /// Checks that a request has one of the log's events exactly, and overtakes only those that it may.
+    pub(crate) fn check_post(&self, posted: &SelectedEvent) -> Result<(), String> {
+        if self.is_settled {
+            return Err("although every event was recorded as sent".into());
         }
+        let logged = self.events.iter().map(|(_, event)| event).find(|event| event.cause == posted.cause);
+        // A resend releases a withheld event.
+        let is_withheld = logged.is_some_and(|event| event.is_withheld) && self.request.is_none();
+        if logged.map(|event| SelectedEvent { is_withheld, ..event.clone() }).as_ref() != Some(posted) {
+            return Err(format!("instead of {logged:?}"));
+        }
+        match self.unsent() {
+            Some((_, earlier)) if earlier.cause < posted.cause => Err(format!("before {earlier:?}")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Sets the annotation to the next number and `action`, in which `{}` stands for the subscription.
+    pub(crate) fn ask(&mut self, action: &str) {
+        let number = self.request.as_ref().map_or(0, |request| request.number) + 1;
+        let text = format!("{number} {}", action.replace("{}", self.route.name));
+        tracing::info!("the annotation asks for {text}");
+        self.request = Request::parse(&text).map(|(_, request)| request);
     }
 }

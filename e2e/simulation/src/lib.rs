@@ -18,6 +18,7 @@ mod bucket;
 mod clients;
 mod cluster;
 mod endpoint;
+mod event_requests;
 mod events;
 mod faults;
 mod feed;

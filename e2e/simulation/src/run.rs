@@ -17,7 +17,7 @@ use crate::scenario::ROLLING;
 use crate::scheduler::Step;
 use crate::workload::Workload;
 use crate::world::{Report, World};
-use crate::{handover_crashes, invariants, subscriptions};
+use crate::{event_requests, handover_crashes, invariants, subscriptions};
 
 const FAULT_PERIOD: Duration = Duration::from_secs(30);
 /// How long the agents may take to converge without faults.
@@ -82,6 +82,7 @@ impl Run {
         }
         self.cluster.tick();
         self.operator.tick(&mut self.cluster).await;
+        event_requests::tick(&self.cluster);
         for (class, topic) in self.topics.iter_mut().enumerate().filter(|_| !self.faults.are_events_down) {
             topic.tick(&self.cluster, class);
         }
@@ -159,8 +160,7 @@ impl Run {
             } else if let Some(cursor) = cursor.filter(|cursor| *cursor < end) {
                 Some(format!("the events of {} end at {cursor}", pod.name()))
             } else {
-                let reports = pod.sidecar.as_ref()?.subscriptions();
-                subscriptions::unfinished(&world, pod.class(), &reports)
+                subscriptions::unfinished(&world, pod.class(), pod.sidecar.as_ref()?)
                     .map(|what| format!("{what} in {}", pod.name()))
             }
         });

@@ -11,8 +11,8 @@ use decree_wire::key::Concurrency;
 use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::probe::Restart;
 use decree_wire::settings::{
-    CONCURRENCY_LEVEL, ClassSettings, Dedup, EventSettings, HANDOVER_LEVEL, RECORDING_LEVEL,
-    SUBSCRIPTIONS_LEVEL, Settings,
+    CONCURRENCY_LEVEL, ClassSettings, Dedup, EVENT_CONTROLS_LEVEL, EventSettings, HANDOVER_LEVEL,
+    RECORDING_LEVEL, Settings,
 };
 use fastrand::Rng;
 use serde_json::{Value, json};
@@ -74,7 +74,7 @@ pub(crate) struct Rollouts {
     pub(crate) bug_rate: f64,
 }
 
-/// A subscription to all events of a class.
+/// A subscription to the first response to each of a class's commands.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Route {
     pub(crate) name: &'static str,
@@ -177,6 +177,9 @@ impl Scenario {
             Route { name: "audit", source: 1, receiver: None },
             Route { name: "learn", source, receiver: Some(1 - source) },
         ];
+        if seed.is_multiple_of(5) {
+            self.subscriptions.push(Route { name: "bill", source, receiver: Some(1 - source) });
+        }
         if seed.is_multiple_of(3) {
             self.add_keys(rng);
         }
@@ -213,6 +216,7 @@ impl Scenario {
             for route in self.subscriptions.iter().filter(|route| route.source == id) {
                 let subscription = settings.extensions.subscriptions.entry(route.name.into()).or_default();
                 subscription.class = route.receiver.map(|receiver| CLASSES[receiver].into());
+                subscription.statuses = vec![(200, 200)];
             }
             ((*name).to_owned(), settings)
         });
@@ -221,7 +225,7 @@ impl Scenario {
             cluster: CLUSTER.into(),
             version: None,
             level: Some(match (self.keys, self.rollouts) {
-                _ if self.has_subscriptions() => SUBSCRIPTIONS_LEVEL,
+                _ if self.has_subscriptions() => EVENT_CONTROLS_LEVEL,
                 (Some(_), _) => CONCURRENCY_LEVEL,
                 (None, Some(_)) => HANDOVER_LEVEL,
                 (None, None) => RECORDING_LEVEL,

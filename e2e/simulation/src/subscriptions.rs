@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use decree_sidecar::simulation::{self, AppendedEvents};
+use decree_sidecar::simulation::{self, AppendedEvents, SelectedEvent, Sidecar};
 use decree_wire::command::Command;
 use decree_wire::position::Position;
-use decree_wire::subscription::SubscriptionReport;
 
 use crate::application::response;
 use crate::feed::Feed;
@@ -19,14 +18,24 @@ const IDLE_AFTER: Duration = Duration::from_secs(12);
 pub(crate) fn observe(world: &mut World, at: Position, record: &Command) {
     world.last_subscription_entry = simulation::now();
     let Some(AppendedEvents { subscription, agent, causes, events }) = AppendedEvents::read(record) else {
-        tracing::info!(position = %at, "appended a sender's progress");
+        tracing::info!(position = %at, "appended a sender's progress or a request");
         return;
     };
-    let feed = world.feeds.get_mut(subscription.as_str()).filter(|feed| feed.cursor == causes.start);
-    tracing::info!(position = %at, subscription, ?causes, counts = feed.is_some(), "appended {} events", events.len());
-    let Some(feed) = feed else { return world.count("subscription records that do not count") };
+    let counts = counts(world, &subscription, causes.start, events.first());
+    tracing::info!(position = %at, subscription, ?causes, counts, "appended {} events", events.len());
+    if !counts {
+        return world.count("subscription records that do not count");
+    }
+    let Some(feed) = world.feeds.get_mut(subscription.as_str()) else { return };
     feed.cursor = causes.end;
     feed.events.extend(events.iter().map(|event| (at, event.clone())));
+    for event in &events {
+        if event.is_withheld {
+            feed.passable.insert(event.cause);
+        } else if feed.route.receiver.is_some() {
+            feed.accepted.insert(event.cause);
+        }
+    }
 
     let Route { source, receiver, .. } = feed.route;
     let (class, model) = (&world.scenario.classes[source], &world.models[source]);
@@ -42,10 +51,29 @@ pub(crate) fn observe(world: &mut World, at: Position, record: &Command) {
             "{agent} appended {events:?} for {causes:?} of subscription {subscription} at position {at}, instead of {expected:?}"
         ));
     }
-    if let Some((receiver, event)) = receiver.zip(events.first()) {
+    if events.iter().any(|event| event.is_withheld) {
+        world.count("events withheld");
+    } else if let Some((receiver, event)) = receiver.zip(events.first()) {
         world.count("events for a class");
         world.event_payloads.insert((receiver, at), event.data.clone());
         world.models[receiver].append(at, &format!("event {at}"), 0);
+    }
+}
+
+/// Whether a record continues its cursor, and overtakes no event that the same class gets from another subscription.
+fn counts(world: &World, name: &str, from: Position, event: Option<&SelectedEvent>) -> bool {
+    let Some(feed) = world.feeds.get(name) else { return false };
+    let is_overtaken = |other: &Feed| {
+        let is_sibling = other.route.name != name && other.route.receiver == feed.route.receiver;
+        is_sibling && other.route.receiver.is_some() && event.is_some_and(|event| other.cursor < event.cause)
+    };
+    feed.cursor == from && !world.feeds.values().any(is_overtaken)
+}
+
+/// Takes note that a client was told that its command succeeded in `class`.
+pub(crate) fn acknowledge(world: &mut World, class: ClassId, position: Position) {
+    for feed in world.feeds.values_mut().filter(|feed| feed.route.source == class) {
+        feed.acknowledged.insert(position);
     }
 }
 
@@ -73,20 +101,38 @@ pub(crate) fn check_trim(world: &mut World, start: Position) {
     }
 }
 
-/// Describes a subscription to the events of `class` that is not finished, in fact or in one agent's `reports`.
-pub(crate) fn unfinished(world: &World, class: ClassId, reports: &[SubscriptionReport]) -> Option<String> {
-    let expected = world.models[class].state().len();
+/// Describes a subscription to the events of `class` that is not finished, in fact or according to one agent.
+///
+/// The event of every command, and of every one that a client saw succeed, must be delivered or listed as refused.
+pub(crate) fn unfinished(world: &World, class: ClassId, sidecar: &Sidecar) -> Option<String> {
+    let model = &world.models[class];
+    let reports = sidecar.subscriptions();
     world.feeds.values().filter(|feed| feed.route.source == class).find_map(|feed| {
-        let (name, appended, refused) = (feed.route.name, feed.events.len(), feed.refused());
+        let name = feed.route.name;
+        let listed = sidecar.refused_events(name);
+        let acknowledged = feed.acknowledged.iter().filter(|cause| !model.skipped().contains(cause));
+        let mut causes = acknowledged.chain(model.state().iter().map(|(cause, _)| cause));
+        if let Some(cause) = causes.find(|cause| !feed.accepted.contains(cause) && !listed.contains(cause)) {
+            return Some(format!(
+                "subscription {name} has neither delivered nor listed the event of position {cause}"
+            ));
+        }
+        if let Some(cause) = listed.iter().find(|cause| !feed.passable.contains(cause)) {
+            return Some(format!(
+                "subscription {name} lists the event of position {cause}, which nobody refused"
+            ));
+        }
         let report = reports.iter().find(|report| report.name == name);
-        let is_reported = report.is_some_and(|own| {
-            own.drained && (own.events, own.backlog, own.refused) == (appended as u64, 0, refused as u64)
+        let is_reported = report.is_some_and(|report| {
+            let counts = (model.state().len() as u64, 0, listed.len() as u64);
+            let last_request = report.last_request.as_ref().map(|last| &last.request);
+            report.drained
+                && !report.stopped
+                && (report.events, report.backlog, report.refused) == counts
+                && last_request == feed.request.as_ref()
         });
-        (appended != expected || feed.unsent().is_some() || !is_reported).then(|| {
-            format!(
-                "subscription {name} has appended {appended} of {expected} events, and posted {} with {refused} refusals: {report:?}",
-                feed.received
-            )
+        (!is_reported).then(|| {
+            format!("subscription {name} has {} commands, but reports {report:?}", model.state().len())
         })
     })
 }

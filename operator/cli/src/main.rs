@@ -11,7 +11,7 @@
 //! | `manifest` | Reads manifests and validates them as the cluster would |
 //! | `requests`, `method` | Reads requests in JSON Lines, and finds misspelled methods |
 //! | `workload`, `production` | Queries on workloads, and the production checks |
-//! | `init`, `validate`, `dev`, `status`, `log`, `explain`, `ui`, `cluster`, `export`, `inspect`, `completion` | The subcommands |
+//! | `init`, `validate`, `dev`, `status`, `log`, `explain`, `events`, `ui`, `cluster`, `export`, `inspect`, `completion` | The subcommands |
 
 // The quickstart leaves out the subcommands that need kube, and with them some callers of the shared modules.
 #![cfg_attr(decree_quickstart, allow(dead_code))]
@@ -33,6 +33,7 @@ mod cluster;
 mod compare;
 mod completion;
 mod dev;
+mod events;
 mod explain;
 #[cfg(not(decree_quickstart))]
 mod export;
@@ -95,6 +96,8 @@ enum Command {
     Log(Box<log::Options>),
     /// Show one command's request, calls, outcomes and events
     Explain(Box<explain::Options>),
+    /// List the subscriptions' waiting and refused events, and skip or resend them
+    Events(Box<events::Options>),
     /// Serve a read-only web page with the engines and their commands
     Ui(ui::Options),
     #[cfg(not(decree_quickstart))]
@@ -145,6 +148,9 @@ fn run(arguments: Arguments) -> Result<ExitCode> {
         }
         Command::Log(options) => block_on(log::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS),
         Command::Ui(options) => block_on(ui::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS),
+        Command::Events(options) => {
+            block_on(events::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS)
+        }
         Command::Explain(options) => {
             block_on(explain::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS)
         }

@@ -1,7 +1,7 @@
-//! Where `status`, `log`, `explain` and `ui` read from: a cluster, a running `decree dev`, or an export.
+//! Where `status`, `log`, `explain`, `events` and `ui` read from: a cluster, a running `decree dev`, or an export.
 //!
 //! A [`Source`] yields an [`Engine`], which has the agents' statuses at that moment and answers questions about the
-//! history. Nothing here writes.
+//! history. Only `subscriptions` can change anything.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -17,6 +17,7 @@ mod engine;
 mod explanation;
 mod export;
 mod history;
+mod subscriptions;
 
 #[cfg(not(decree_quickstart))]
 pub(crate) use crate::cluster::Target;
@@ -27,6 +28,7 @@ pub(crate) use engine::{Engine, Snapshot};
 pub(crate) use explanation::{ClassResponses, Divergence, Explanation};
 use export::Export;
 pub(crate) use history::is_not_found;
+pub(crate) use subscriptions::Accepted;
 
 /// The IDs of the flags in [`Options`].
 pub(crate) const LOCAL: [&str; 2] = ["state_dir", "export"];

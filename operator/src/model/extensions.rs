@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use decree_crds::engine::DecisionEngineSpec;
 use decree_crds::engine::agents::{Agent, App};
-use decree_crds::engine::subscriptions::Subscription;
+use decree_crds::engine::subscriptions::{ContentMode, Subscription};
 use decree_crds::engine::upstreams::Upstream;
 use decree_crds::{DecisionEngine, labels};
 use decree_wire::document::egress::Egress;
@@ -41,7 +41,7 @@ pub fn render(object: &DecisionEngine) -> Extensions {
     let upstreams = object.spec.upstreams.iter().map(|upstream| (upstream.name.clone(), egress(upstream)));
     extensions.upstream_egress = upstreams.filter(|(_, egress)| *egress != Egress::default()).collect();
     extensions.webhooks =
-        object.spec.subscriptions.iter().filter_map(|own| webhook(&object.spec, own)).collect();
+        object.spec.subscriptions.iter().filter_map(|subscription| webhook(object, subscription)).collect();
     extensions.rollouts = object.spec.agents.iter().filter_map(rollout).collect();
     let added = object.spec.agents.iter().filter(|agent| agent.starts_now());
     extensions.start_now = added.map(|agent| agent.class.clone()).collect();
@@ -66,11 +66,17 @@ pub(crate) fn rollout(agent: &Agent) -> Option<(String, Rollout)> {
     Some((agent.class.clone(), rollout))
 }
 
-fn webhook(spec: &DecisionEngineSpec, subscription: &Subscription) -> Option<(String, Webhook)> {
+fn webhook(object: &DecisionEngine, subscription: &Subscription) -> Option<(String, Webhook)> {
     let Subscription { name, to, .. } = subscription;
     let mut webhook = Webhook::default();
     (webhook.upstream, webhook.path) = (to.upstream.clone()?, to.path.clone().unwrap_or_default());
-    webhook.paused = subscriptions::is_paused(spec, subscription);
+    webhook.paused = subscriptions::is_paused(&object.spec, subscription);
+    webhook.structured = to.content_mode == Some(ContentMode::Structured);
+    if let Some(Ok((subscription, request))) = subscriptions::request(object)
+        && subscription == name
+    {
+        webhook.request = Some(request);
+    }
     webhook.signing_secret = to.signing_secret.as_ref().map(|_| feature_files::signing_secret(name));
     Some((name.clone(), webhook))
 }

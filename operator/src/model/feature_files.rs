@@ -9,7 +9,7 @@ use decree_crds::engine::tls::ClientTls;
 use decree_wire::document::features::Login;
 use decree_wire::document::snapshots::AccessKey;
 use decree_wire::document::{ClientCertificate, Tls};
-use decree_wire::subscription::signing_key;
+use decree_wire::subscription::signing_keys;
 
 use crate::model::conditions::Problem;
 use crate::model::credentials::{self, Credentials, Secrets};
@@ -208,8 +208,10 @@ fn read(Source { field, secret, content, .. }: &Source<'_>, secrets: &Secrets) -
         Content::Pem { key } => Ok(credentials::pem(secret, key, text(key)?)?.into_bytes()),
         Content::SigningSecret { key } => {
             let text = text(key)?;
-            let file = signing_key(&text).map(|_| text.trim().as_bytes().to_vec());
-            file.ok_or_else(|| credentials::invalid(secret, key, "is not whsec_ followed by a key in base64"))
+            let file = signing_keys(&text).map(|_| text.trim().as_bytes().to_vec());
+            let why =
+                "is not whsec_ followed by a key in base64, or up to four of those with spaces between them";
+            file.ok_or_else(|| credentials::invalid(secret, key, why))
         }
         Content::Headers => credentials::headers(secret, field, secrets),
         Content::Login { password_key } => {

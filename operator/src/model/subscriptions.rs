@@ -1,9 +1,10 @@
 //! Explains why subscriptions do not deliver, for the engine's condition and for `decree dev`. No I/O.
 
-use decree_crds::DecisionEngine;
 use decree_crds::engine::DecisionEngineSpec;
 use decree_crds::engine::subscriptions::{Subscription, SubscriptionStatus};
-use decree_wire::subscription::{LOOP_STATUS, MAX_HOPS, Refusal, SubscriptionReport};
+use decree_crds::{DecisionEngine, labels};
+use decree_wire::shown::truncate;
+use decree_wire::subscription::{LOOP_STATUS, MAX_HOPS, Refusal, Request, SubscriptionReport, UNSENT_STATUS};
 
 use crate::model::conditions::Alert;
 
@@ -15,16 +16,33 @@ pub const BACKLOG_FULL: &str = "BacklogFull";
 pub const STALLED: &str = "Stalled";
 const LOOP_STOPPED: &str = "LoopStopped";
 const EVENTS_REFUSED: &str = "EventsRefused";
+const REQUEST_IGNORED: &str = "RequestIgnored";
 /// The spec holds the events back.
 pub const PAUSED: &str = "Paused";
-const WORST_FIRST: [&str; 5] = [BACKLOG_FULL, STALLED, LOOP_STOPPED, EVENTS_REFUSED, PAUSED];
+const WORST_FIRST: [&str; 6] = [BACKLOG_FULL, STALLED, LOOP_STOPPED, EVENTS_REFUSED, REQUEST_IGNORED, PAUSED];
 
-/// How long a refusal is reported.
+/// How long a refusal is reported, and a request that had no effect.
 const REFUSAL_WINDOW_MS: i64 = 3_600_000;
 
 /// A copy of an engine must not call the original's endpoints, so an import pauses them by default.
 pub(crate) fn is_paused(spec: &DecisionEngineSpec, subscription: &Subscription) -> bool {
     subscription.to.upstream.is_some() && subscription.paused.unwrap_or(spec.import.is_some())
+}
+
+/// The request in the annotation [`labels::EVENT_REQUEST`] and its subscription's name, or why it is invalid.
+pub(crate) fn request(object: &DecisionEngine) -> Option<Result<(&str, Request), String>> {
+    let text = object.metadata.annotations.as_ref()?.get(labels::EVENT_REQUEST)?;
+    if text.trim().is_empty() {
+        return None;
+    }
+    let Some((name, request)) = Request::parse(text) else {
+        return Some(Err(format!("{:?} is not {}", truncate(text), Request::SYNTAX)));
+    };
+    let mut subscriptions = object.spec.subscriptions.iter();
+    if !subscriptions.any(|subscription| subscription.name == name && subscription.to.upstream.is_some()) {
+        return Some(Err(format!("there is no subscription {} with to.upstream", truncate(name))));
+    }
+    Some(Ok((name, request)))
 }
 
 /// The report about `name` from the agent that has read the most of the log.
@@ -45,11 +63,15 @@ pub fn progress(report: &SubscriptionReport) -> SubscriptionStatus {
 }
 
 /// What needs attention according to the `reports` of the active agents, worst first. `now_ms` is Unix time.
+///
+/// If `object` has no name, the advised commands address the `decree dev` in the working directory.
 #[must_use]
 pub fn findings(object: &DecisionEngine, reports: &[&SubscriptionReport], now_ms: i64) -> Vec<Alert> {
+    let is_recent = |time: i64| now_ms.saturating_sub(time) < REFUSAL_WINDOW_MS;
     let mut findings = Vec::new();
     for subscription in &object.spec.subscriptions {
         let name = &subscription.name;
+        let command = events_command(object, name);
         let mut add = |reason: &'static str, text: &str| {
             findings.push(Alert { reason, message: format!("Subscription {name} {text}") });
         };
@@ -58,27 +80,64 @@ pub fn findings(object: &DecisionEngine, reports: &[&SubscriptionReport], now_ms
             add(BACKLOG_FULL, "has reached maxBacklog, so writes get 429. Let it send, or raise maxBacklog.");
         }
         let troubled = reports.iter().filter(|report| report.name == *name && report.problem.is_some());
-        if let Some(problem) =
-            troubled.max_by_key(|report| report.sender).and_then(|own| own.problem.as_ref())
-        {
-            add(STALLED, &format!("is stalled: {problem}. It continues once that is fixed."));
+        if let Some(report) = troubled.max_by_key(|report| report.sender) {
+            add(STALLED, &explain_stall(report, &command));
         }
-        let refusal = newest.and_then(|report| report.last_refusal);
-        if let Some(refusal) = refusal.filter(|last| now_ms.saturating_sub(last.time) < REFUSAL_WINDOW_MS) {
-            let (reason, why) = explain(subscription, refusal);
+        if let Some(refusal) = newest.and_then(|report| report.last_refusal)
+            && is_recent(refusal.time)
+        {
+            let (reason, why) = explain_refusal(subscription, refusal, &command);
             add(reason, &format!("passed over an event of the command at position {}: {why}", refusal.cause));
         }
         if is_paused(&object.spec, subscription) {
             add(PAUSED, "is paused, and keeps its events. Set its paused to false to send them.");
         }
     }
+    if let Some(why) = why_request_is_ignored(object, reports, is_recent) {
+        let message = format!("The annotation {} has no effect: {why}.", labels::EVENT_REQUEST);
+        findings.push(Alert { reason: REQUEST_IGNORED, message });
+    }
     findings.sort_by_key(|finding| WORST_FIRST.iter().position(|reason| *reason == finding.reason));
     findings
 }
 
-fn explain(subscription: &Subscription, Refusal { status, .. }: Refusal) -> (&'static str, String) {
-    if subscription.to.upstream.is_some() {
-        (EVENTS_REFUSED, format!("the endpoint responded with {status}. Check the endpoint's log."))
+/// The command that lists a subscription's events.
+fn events_command(object: &DecisionEngine, subscription: &str) -> String {
+    let engine = match (&object.metadata.name, &object.metadata.namespace) {
+        (Some(name), Some(namespace)) => format!(" {name} -n {namespace}"),
+        (Some(name), None) => format!(" {name}"),
+        (None, _) => String::new(),
+    };
+    format!("decree events{engine} --subscription {subscription}")
+}
+
+fn explain_stall(report: &SubscriptionReport, command: &str) -> String {
+    let problem = report.problem.as_deref().unwrap_or_default();
+    if report.stopped {
+        return format!(
+            "has stopped, and keeps its events: {problem}. Fix the endpoint or its URL, and run `{command} --resume`."
+        );
+    }
+    let stalled = format!("is stalled: {problem}. It continues once that is fixed.");
+    match report.next_event {
+        Some(event) => {
+            format!("{stalled} If the event is at fault, pass over it with `{command} --skip {event}`.")
+        }
+        None => stalled,
+    }
+}
+
+fn explain_refusal(subscription: &Subscription, refusal: Refusal, command: &str) -> (&'static str, String) {
+    let Refusal { status, event, .. } = refusal;
+    if status == UNSENT_STATUS {
+        let why = "the application's batch of events was invalid, or its first response was lost";
+        (EVENTS_REFUSED, format!("{why}. See `{command}`."))
+    } else if subscription.to.upstream.is_some() {
+        let advice = match event {
+            Some(event) => format!("`{command}` shows why, and `--resend {event}` sends it again."),
+            None => "Check the endpoint's log.".into(),
+        };
+        (EVENTS_REFUSED, format!("the endpoint responded with {status}. {advice}"))
     } else if status == LOOP_STATUS {
         (
             LOOP_STOPPED,
@@ -86,6 +145,24 @@ fn explain(subscription: &Subscription, Refusal { status, .. }: Refusal) -> (&'s
         )
     } else {
         (EVENTS_REFUSED, "it is not a valid command. Check its type and the size of its attributes.".into())
+    }
+}
+
+fn why_request_is_ignored(
+    object: &DecisionEngine,
+    reports: &[&SubscriptionReport],
+    is_recent: impl Fn(i64) -> bool,
+) -> Option<String> {
+    let (name, request) = match request(object)? {
+        Ok(parsed) => parsed,
+        Err(why) => return Some(why),
+    };
+    let handled = newest(name, reports)?.last_request.as_ref()?;
+    let last = handled.request.number;
+    if handled.request == request {
+        if is_recent(handled.time) { handled.error.clone() } else { None }
+    } else {
+        (request.number <= last).then(|| format!("its number must be higher than {last}"))
     }
 }
 
@@ -128,5 +205,46 @@ mod tests {
         );
         object.spec.subscriptions[0].paused = Some(false);
         assert_eq!(findings(&object, &[], 0), []);
+    }
+
+    fn message(object: &DecisionEngine, report: &str) -> String {
+        let report: SubscriptionReport = serde_json::from_str(report).unwrap();
+        findings(object, &[&report], 1).into_iter().map(|alert| alert.message).collect()
+    }
+
+    #[test]
+    fn a_stall_and_a_refusal_name_the_command_that_ends_them() {
+        let mut object = example();
+        object.metadata.namespace = Some("shop".into());
+        for (fields, flag) in [
+            (r#""problem": "500", "nextEvent": 7"#, "pay --skip 7`"),
+            (r#""problem": "410", "stopped": true, "nextEvent": 7"#, "pay --resume`"),
+            (r#""lastRefusal": {"cause": 4, "status": 400, "time": 0, "event": 2}"#, "`--resend 2`"),
+        ] {
+            let message = message(&object, &format!(r#"{{"name": "pay", {fields}}}"#));
+            assert!(message.contains("`decree events policy -n shop --subscription pay"), "{message}");
+            assert!(message.contains(flag), "{message}");
+        }
+    }
+
+    #[test]
+    fn a_request_reaches_its_endpoint_and_one_without_an_effect_is_reported() {
+        let report = r#"{"name": "pay", "lastRequest": {
+            "request": {"number": 2, "action": {"skip": 7}}, "time": 0, "error": "event 7 is not next"}}"#;
+        for (annotation, is_rendered, why) in [
+            ("3 resend pay all", true, None),
+            ("2 skip pay 7", true, Some("event 7 is not next")),
+            ("2 skip pay 8", true, Some("must be higher than 2")),
+            ("3 resume learn", false, Some("no subscription learn with to.upstream")),
+            ("resume pay", false, Some("NUMBER resume SUBSCRIPTION")),
+            ("", false, None),
+        ] {
+            let mut object = example();
+            object.metadata.annotations = Some([(labels::EVENT_REQUEST.into(), annotation.into())].into());
+            let rendered = crate::model::extensions::render(&object);
+            assert_eq!(rendered.webhooks["pay"].request.is_some(), is_rendered, "{annotation}");
+            let message = message(&object, report);
+            assert!(why.map_or(message.is_empty(), |why| message.contains(why)), "{annotation}: {message}");
+        }
     }
 }

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::api_access::ApiAccess;
 use super::credentials::{self, Credentials, LoadedJwt};
-use super::signing_key::SigningKey;
+use super::signing_key::SigningKeys;
 use crate::backup::import;
 use crate::snapshot::settings::Bucket;
 
@@ -47,7 +47,7 @@ pub(crate) struct LoadedExtensions {
     /// The access keys that [`Extensions::upstream_egress`] names.
     pub(crate) upstream_keys: BTreeMap<String, AccessKey>,
     /// The valid secrets of [`Extensions::webhooks`], by subscription. An invalid one stalls only its subscription.
-    pub(crate) signing_keys: BTreeMap<String, SigningKey>,
+    pub(crate) signing_keys: BTreeMap<String, SigningKeys>,
     /// [`Extensions::import`], with its credentials.
     pub(crate) import: import::Settings,
     /// This class's entry in [`Extensions::proxies`], shared with the requests that use it.
@@ -164,7 +164,7 @@ fn parse(files: &Files, class: Option<&str>) -> Result<(Document, Credentials, L
         }
     }
     let signing_keys = extensions.webhooks.iter().filter_map(|(name, webhook)| {
-        Some((name.clone(), SigningKey::parse(&text(webhook.signing_secret.as_ref()?).ok()?)?))
+        Some((name.clone(), SigningKeys::parse(&text(webhook.signing_secret.as_ref()?).ok()?)?))
     });
     let signing_keys = signing_keys.collect();
     let proxy = document.class(class).and_then(|class| extensions.proxies.get(&class.name));

@@ -5,6 +5,12 @@ use decree_wire::attributes::{HTTP_PREFIX, RECORD_PREFIX};
 use decree_wire::delivery::encode_attribute;
 use serde::{Deserialize, Serialize};
 
+mod shorten;
+pub(crate) mod structured;
+
+/// The attribute with the `Content-Encoding` of the data.
+pub(super) const ENCODING: &str = "decreeencoding";
+
 /// The log stores this with postcard, so the fields are a format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CloudEvent {
@@ -21,6 +27,10 @@ pub(crate) struct Header {
 impl Header {
     pub(super) fn new(name: impl Into<String>, value: impl Into<Bytes>) -> Self {
         Self { name: name.into(), value: value.into() }
+    }
+
+    pub(super) fn attribute(name: &str, value: impl Into<Bytes>) -> Self {
+        Self::new([RECORD_PREFIX, name].concat(), value)
     }
 }
 
@@ -49,7 +59,7 @@ impl CloudEvent {
     /// The headers of the HTTP binding. Every name and value is valid in HTTP.
     pub(crate) fn http_headers(&self) -> impl Iterator<Item = (String, String)> {
         let attributes = self.attributes().map(|(name, value)| ([HTTP_PREFIX, name].concat(), value));
-        let encoding = self.attribute("decreeencoding").map(|value| ("content-encoding".to_owned(), value));
+        let encoding = self.attribute(ENCODING).map(|value| ("content-encoding".to_owned(), value));
         let others = self.headers.iter().filter(|header| !header.name.starts_with(RECORD_PREFIX));
         (attributes.chain(encoding).map(|(name, value)| (name, encode_attribute(value).into_owned()))).chain(
             others.filter_map(|own| Some((own.name.clone(), self.plain_header(&own.name)?.to_owned()))),

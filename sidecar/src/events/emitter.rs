@@ -30,6 +30,8 @@ const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(40);
 /// An agent takes over after the cursor has stood still for one to three times this long, chosen at random.
 const TAKEOVER_AFTER: Duration = Duration::from_secs(2);
+/// The same for an agent that has only the response to a second delivery. Any other takes over earlier.
+const REDELIVERY_TAKEOVER_AFTER: Duration = Duration::from_secs(8);
 /// The same for an agent that must rebuild its application first. Any other agent's claim also restarts this time.
 const REBUILD_AFTER: Duration = Duration::from_secs(15);
 /// Interval between the claims of an emitter that is rebuilding, which keep the others from rebuilding too.
@@ -180,7 +182,7 @@ impl Emitter<'_> {
             self.events.report().is_emitter = false;
             match result {
                 Ok(()) | Err(Error::Kafka(decree_kafka::Error::Fenced { .. })) => {
-                    tracing::info!("another agent emits the events now");
+                    tracing::info!("left emitting the events to another agent");
                 }
                 Err(error) => self.record_error(&error),
             }
@@ -197,21 +199,27 @@ impl Emitter<'_> {
             };
             let replica = (self.replica)();
             let is_running = replica.state == Some(State::Running);
-            let outbox = self.events.outbox();
+            let mut outbox = self.events.outbox();
             let waiting =
                 outbox.cursor().and(outbox.waiting_for()).unwrap_or_default().min(started.elapsed());
             let is_due = match outbox.lacks_outcomes() {
                 true => is_running && waiting.min(claimed) >= REBUILD_AFTER.mul_f64(factor),
+                false if outbox.defers_to_others() => {
+                    waiting.min(claimed) >= REDELIVERY_TAKEOVER_AFTER.mul_f64(factor)
+                }
                 // Give an agent that has just taken over the time for its first transaction.
                 false => waiting >= TAKEOVER_AFTER.mul_f64(factor) && claimed >= TAKEOVER_AFTER / 2,
             };
             if is_due && !is_superseded && replica.may_emit() {
+                if outbox.defers_to_others() {
+                    outbox.accept_redeliveries();
+                }
                 return;
             }
         }
     }
 
-    /// Takes over, and emits until another agent does, or this replica retires or turns out to be wrong.
+    /// Takes over, and emits until another agent does or should, or this replica retires or turns out to be wrong.
     async fn emit(&self) -> Result<(), Error> {
         let Destination { connection, topics, origin: Origin { engine, class } } = self.destination;
         let EngineName { namespace, name } = engine;
@@ -231,6 +239,8 @@ impl Emitter<'_> {
                 if !is_complete {
                     continue;
                 }
+            } else if self.events.outbox().defers_to_others() {
+                break;
             } else if self.events.outbox().lacks_outcomes() && (self.replica)().state == Some(State::Running)
             {
                 self.events.outbox().request_rebuild();

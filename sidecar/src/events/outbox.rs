@@ -36,6 +36,8 @@ pub(crate) struct AppliedCommand {
     pub(super) traceparent: Option<String>,
     pub(super) tracestate: Option<String>,
     pub(crate) outcome: Outcome,
+    /// The outcome may be the response to a second delivery, such as 200 where the first got 201. No digest covers it.
+    pub(crate) is_redelivery: bool,
 }
 
 impl AppliedCommand {
@@ -61,6 +63,7 @@ impl AppliedCommand {
             traceparent: command.traceparent.clone(),
             tracestate: command.tracestate.clone(),
             outcome: Outcome { status: *status, headers, body: body.clone(), omitted: *omitted },
+            is_redelivery: false,
         }
     }
 
@@ -82,6 +85,8 @@ pub(crate) struct Outbox {
     next: Position,
     pending: VecDeque<Arc<AppliedCommand>>,
     bytes: u64,
+    /// The outcomes of second deliveries before this position may be emitted, because no agent had the first.
+    accepted_before: Position,
     /// Everything before this position is known to be emitted.
     emitted: Position,
     /// Whether the cursors topic has been read to its end.
@@ -101,6 +106,7 @@ impl Outbox {
     pub(crate) fn restart(&mut self, next: Position, settings: Option<EventSettings>) {
         (self.start, self.next, self.settings) = (next, next, settings);
         (self.pending, self.bytes, self.wants_rebuild) = (VecDeque::new(), 0, false);
+        self.accepted_before = Position(0);
         self.progressed = Some(Instant::now());
     }
 
@@ -210,11 +216,30 @@ impl Outbox {
         self.wants_rebuild = true;
     }
 
+    fn is_deferred(&self, applied: &AppliedCommand) -> bool {
+        applied.is_redelivery && applied.position >= self.accepted_before
+    }
+
+    /// Whether the outcome at the cursor is from a second delivery, so that another agent should emit its own.
+    pub(crate) fn defers_to_others(&self) -> bool {
+        let first = self.pending.front();
+        first.is_some_and(|first| self.is_deferred(first) && first.position == self.lowest_cursor())
+    }
+
+    /// Stops waiting for another agent's outcomes.
+    pub(crate) fn accept_redeliveries(&mut self) {
+        self.accepted_before = self.next;
+    }
+
     /// Up to `limit` outcomes from the cursor on, and the cursor after them. `None` if it cannot advance.
     pub(crate) fn unemitted(&self, limit: usize) -> Option<(Vec<Arc<AppliedCommand>>, Position)> {
-        let next = self.pending.get(limit).map_or(self.next, |first_left| first_left.position);
-        let can_advance = self.is_behind() && !self.lacks_outcomes();
-        can_advance.then(|| (self.pending.iter().take(limit).cloned().collect(), next))
+        if !self.is_behind() || self.lacks_outcomes() || self.defers_to_others() {
+            return None;
+        }
+        let outcomes = self.pending.iter().take(limit).take_while(|applied| !self.is_deferred(applied));
+        let outcomes: Vec<_> = outcomes.cloned().collect();
+        let next = self.pending.get(outcomes.len()).map_or(self.next, |first_left| first_left.position);
+        Some((outcomes, next))
     }
 }
 
@@ -266,6 +291,23 @@ pub(super) mod tests {
         assert_eq!((unemitted(&outbox, 3), outbox.waiting_for()), (None, None));
         fill(&mut outbox, 3..4, 1);
         assert_eq!(unemitted(&outbox, 3), Some((vec![3], 4)));
+    }
+
+    #[test]
+    fn the_outcome_of_a_second_delivery_is_offered_only_as_a_last_resort() {
+        let mut outbox = Outbox::default();
+        for position in 0..5 {
+            let applied = AppliedCommand { is_redelivery: position % 2 == 1, ..applied(position, "a/b", "") };
+            outbox.record(Position(position), ON, Some(applied));
+        }
+        assert_eq!(unemitted(&outbox, 9), Some((vec![0], 1)));
+        outbox.advance(Position(1));
+        assert!(outbox.defers_to_others() && unemitted(&outbox, 9).is_none());
+        outbox.advance(Position(2));
+        assert_eq!(unemitted(&outbox, 9), Some((vec![2], 3)));
+        outbox.advance(Position(3));
+        outbox.accept_redeliveries();
+        assert_eq!(unemitted(&outbox, 9), Some((vec![3, 4], 5)));
     }
 
     #[test]

@@ -18,12 +18,16 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
-use super::cloud_event::{CloudEvent, Header};
+use super::cloud_event::{CloudEvent, ENCODING, Header};
 use super::outbox::AppliedCommand;
 use crate::app::Omitted;
 use crate::app::http::is_json;
 
 const BATCH_MEDIA_TYPE: &str = "application/cloudevents-batch+json";
+/// The attribute that says why an outcome's event stands in for the application's own.
+pub(super) const ERROR: &str = "decreeerror";
+pub(super) const FIRST_RESPONSE_LOST: &str =
+    "the command was delivered twice, and the first response is lost";
 /// The largest record. It fits Kafka's default `max.message.bytes`.
 const MAX_RECORD_BYTES: usize = 1_000_000;
 /// Limits of an application's batch: its events, the attributes of one, and all of its records together.
@@ -48,18 +52,17 @@ impl Origin {
         if applied.outcome.is_aborted() {
             return vec![self.outcome(applied, None)];
         }
-        let is_batch = response_header(applied, CONTENT_TYPE).is_some_and(|value| {
-            let media_type = value.split(|byte| *byte == b';').next().unwrap_or_default();
-            media_type.trim_ascii().eq_ignore_ascii_case(BATCH_MEDIA_TYPE.as_bytes())
-        });
-        match is_batch.then(|| self.own_events(applied)) {
+        match is_batch(applied).then(|| self.own_events(applied)) {
+            Some(Ok(records)) if records.is_empty() && applied.is_redelivery => {
+                vec![self.outcome(applied, Some(FIRST_RESPONSE_LOST.into()))]
+            }
             Some(Ok(records)) => records,
             Some(Err(why)) => vec![self.outcome(applied, Some(why))],
             None => vec![self.outcome(applied, None)],
         }
     }
 
-    fn outcome(&self, applied: &AppliedCommand, batch_error: Option<String>) -> CloudEvent {
+    pub(super) fn outcome(&self, applied: &AppliedCommand, batch_error: Option<String>) -> CloudEvent {
         let AppliedCommand { identity, subject, outcome, log_time, .. } = applied;
         // An ID is unique only within its source, so the command's source is part of the event's.
         let mut source = self.source();
@@ -67,16 +70,16 @@ impl Origin {
             source += &format!("?source={}", utf8_percent_encode(&identity.source, NON_ALPHANUMERIC));
         }
         let mut headers = vec![
-            attribute(name::SPECVERSION, SPEC_VERSION),
-            attribute(name::ID, identity.id.clone()),
-            attribute(name::SOURCE, source),
-            attribute(name::TYPE, TYPE_OUTCOME),
-            attribute(name::TIME, format_time(*log_time)),
+            Header::attribute(name::SPECVERSION, SPEC_VERSION),
+            Header::attribute(name::ID, identity.id.clone()),
+            Header::attribute(name::SOURCE, source),
+            Header::attribute(name::TYPE, TYPE_OUTCOME),
+            Header::attribute(name::TIME, format_time(*log_time)),
         ];
-        headers.extend(subject.clone().map(|subject| attribute("subject", subject)));
+        headers.extend(subject.clone().map(|subject| Header::attribute("subject", subject)));
         if outcome.is_aborted() {
             // The part of the body that arrived differs between agents.
-            headers.push(attribute("decreeerror", "the application aborted its response"));
+            headers.push(Header::attribute(ERROR, "the application aborted its response"));
             return self.record(applied, headers, Ok(Bytes::new()));
         }
         let short = |name: &str| response_header(applied, name).filter(|value| value.len() <= 1024).cloned();
@@ -88,9 +91,9 @@ impl Origin {
             }
             Some(_) => Some(Bytes::from_static(b"application/octet-stream")),
         };
-        headers.extend(batch_error.map(|why| attribute("decreeerror", why)));
+        headers.extend(batch_error.map(|why| Header::attribute(ERROR, why)));
         headers.extend(content_type.map(|value| Header::new(CONTENT_TYPE, value)));
-        headers.extend(short("content-encoding").map(|value| attribute("decreeencoding", value)));
+        headers.extend(short("content-encoding").map(|value| Header::attribute(ENCODING, value)));
         self.record(applied, headers, outcome.omitted.map_or(Ok(outcome.body.clone()), Err))
     }
 
@@ -107,7 +110,7 @@ impl Origin {
         for (index, event) in events.into_iter().enumerate() {
             let (mut headers, data) = to_binary_mode(event, applied.level >= ATTRIBUTES_LEVEL)
                 .map_err(|why| format!("event {index}: {why}"))?;
-            headers.push(attribute("decreecommandid", applied.identity.id.clone()));
+            headers.push(Header::attribute("decreecommandid", applied.identity.id.clone()));
             let record = self.record(applied, headers, Ok(data));
             bytes += self.class.len() + record.size();
             if bytes > MAX_BATCH_BYTES {
@@ -125,9 +128,12 @@ impl Origin {
         mut headers: Vec<Header>,
         data: Result<Bytes, Omitted>,
     ) -> CloudEvent {
-        headers.push(attribute("decreeposition", applied.position.to_string()));
-        headers.push(attribute("decreeclass", self.class.clone()));
-        headers.push(attribute("decreestatus", applied.outcome.status.to_string()));
+        headers.push(Header::attribute("decreeposition", applied.position.to_string()));
+        headers.push(Header::attribute("decreeclass", self.class.clone()));
+        headers.push(Header::attribute("decreestatus", applied.outcome.status.to_string()));
+        if applied.is_redelivery {
+            headers.push(Header::attribute("decreeredelivered", "true"));
+        }
         for (name, value) in [(TRACEPARENT, &applied.traceparent), (TRACESTATE, &applied.tracestate)] {
             headers.extend(value.clone().map(|value| Header::new(name, value)));
         }
@@ -142,9 +148,10 @@ impl Origin {
         };
         let hash: String = omitted.sha256.iter().map(|byte| format!("{byte:02x}")).collect();
         record.headers.retain(|header| header.name != CONTENT_TYPE);
-        record
-            .headers
-            .extend([attribute("decreesize", omitted.bytes.to_string()), attribute("decreesha256", hash)]);
+        record.headers.extend([
+            Header::attribute("decreesize", omitted.bytes.to_string()),
+            Header::attribute("decreesha256", hash),
+        ]);
         record
     }
 }
@@ -157,8 +164,12 @@ pub(super) fn has_invalid_attribute(record: &CloudEvent) -> bool {
     })
 }
 
-fn attribute(name: &str, value: impl Into<Bytes>) -> Header {
-    Header::new([RECORD_PREFIX, name].concat(), value)
+/// Whether the response claims to hold the application's own events.
+pub(super) fn is_batch(applied: &AppliedCommand) -> bool {
+    response_header(applied, CONTENT_TYPE).is_some_and(|value| {
+        let media_type = value.split(|byte| *byte == b';').next().unwrap_or_default();
+        media_type.trim_ascii().eq_ignore_ascii_case(BATCH_MEDIA_TYPE.as_bytes())
+    })
 }
 
 fn response_header<'a>(applied: &'a AppliedCommand, name: &str) -> Option<&'a Bytes> {
@@ -214,7 +225,7 @@ fn to_binary_mode(
             .ok_or("data_base64 is not Base64")?,
         (None, None) => Vec::new(),
     };
-    let headers = attributes.into_iter().map(|(name, value)| attribute(&name, value));
+    let headers = attributes.into_iter().map(|(name, value)| Header::attribute(&name, value));
     Ok((headers.chain(content_type.map(|value| Header::new(CONTENT_TYPE, value))).collect(), data.into()))
 }
 
@@ -327,6 +338,18 @@ mod tests {
         assert!(records(&at(9, json!({"tenant-id": 1})))[0].contains_key("ce_decreeerror"));
         let after = at(10, json!({"time": "yesterday", "tenant-id": 1, "region": "eu"}));
         assert_eq!(records(&after), records(&at(9, json!({"region": "eu"}))));
+    }
+
+    #[test]
+    fn the_events_of_a_second_delivery_are_marked_and_an_empty_batch_is_reported() {
+        let again = |batch: Value| {
+            records(&AppliedCommand {
+                is_redelivery: true,
+                ..applied(7, BATCH_MEDIA_TYPE, batch.to_string())
+            })
+        };
+        assert_eq!(again(json!([event(&json!({}))]))[0]["ce_decreeredelivered"], "true");
+        assert_eq!(again(json!([]))[0]["ce_decreeerror"], FIRST_RESPONSE_LOST);
     }
 
     #[test]

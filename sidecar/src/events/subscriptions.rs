@@ -13,14 +13,21 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use decree_wire::position::Position;
+use decree_wire::subscription::Request;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 mod appender;
+pub(crate) mod backlog;
 mod command;
+pub(crate) mod controls;
 pub(crate) mod ledger;
+mod merge;
 mod pending;
 mod quorum;
 pub(crate) mod record;
+pub(crate) mod requests;
+mod selection;
 mod sender;
 pub(crate) mod session;
 pub(crate) mod state;
@@ -29,6 +36,10 @@ mod tests;
 
 use record::Event;
 use state::State;
+
+/// The shortest pause between two checks whether an entry was read back, and the longest.
+const READ_BACK_SPACING: Duration = Duration::from_millis(5);
+const READ_BACK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The agent's state, shared between the replica and the [`session`].
 #[derive(Debug, Default)]
@@ -53,6 +64,15 @@ impl Subscriptions {
             let _ = changes.changed().await;
         }
     }
+
+    /// Waits until the ledger includes the entry at `position`. The caller applies the timeout.
+    async fn read_back(&self, position: Position) {
+        // A record that does not count wakes nobody.
+        while timeout(READ_BACK_INTERVAL, self.wait(READ_BACK_SPACING, |state| state.next > position))
+            .await
+            .is_err()
+        {}
+    }
 }
 
 /// What the agent and its replica are doing.
@@ -69,10 +89,14 @@ pub(crate) struct AgentFacts {
 }
 
 /// An endpoint's response.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Response {
     pub(crate) status: u16,
     pub(crate) retry_after: Option<Duration>,
+    /// Where a redirect leads.
+    pub(crate) location: Option<String>,
+    /// The start of the body, unless the status is 2xx.
+    pub(crate) excerpt: String,
 }
 
 /// What a session needs from the rest of the sidecar.
@@ -85,6 +109,9 @@ pub(crate) trait Host: Send + Sync {
 
     /// Whether the subscription's endpoint is paused, or not configured yet.
     fn is_paused(&self, subscription: &str) -> bool;
+
+    /// The request in the configuration of the subscription's endpoint.
+    fn request(&self, subscription: &str) -> Option<Request>;
 
     /// Makes one attempt, with a timeout. An error says why there is no response.
     async fn post(&self, subscription: &str, event: &Event) -> Result<Response, String>;

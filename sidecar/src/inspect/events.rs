@@ -28,23 +28,34 @@ impl EventTracker {
         Self { cause, ledger, open, events: Vec::new(), omitted: 0 }
     }
 
-    fn pending(&self) -> impl Iterator<Item = &(u64, Event)> {
-        self.events.iter().filter(|(_, event)| event.delivery == Delivery::Pending)
+    /// The events whose delivery a later entry can change. That includes a refused one, which may be sent again.
+    fn unsettled(&self) -> impl Iterator<Item = &(u64, Event)> {
+        self.events.iter().filter(|(number, event)| self.is_unsettled(*number, event))
+    }
+
+    fn is_unsettled(&self, number: u64, event: &Event) -> bool {
+        let can_be_resent =
+            |active: &ActiveSubscription| active.class.is_none() && listed_status(active, number).is_some();
+        event.delivery == Delivery::Pending
+            || active(&self.ledger, &event.subscription, self.cause).is_some_and(can_be_resent)
     }
 
     pub(super) fn is_complete(&self) -> bool {
-        self.open.is_empty() && self.pending().next().is_none()
+        self.open.is_empty() && self.unsettled().next().is_none()
     }
 
     /// Whether nothing has happened to the command's events by the time of a `later` ledger.
     pub(super) fn is_unchanged_in(&self, later: &Ledger) -> bool {
         let cause = self.cause;
-        self.open
-            .iter()
-            .all(|name| active(later, name, cause).is_some_and(|own| own.cursor <= Cursor::at(cause)))
-            && self.pending().all(|(number, event)| {
-                active(later, &event.subscription, cause).is_some_and(|own| own.sent < *number)
-            })
+        let is_open = |name: &String| {
+            active(later, name, cause).is_some_and(|active| active.cursor <= Cursor::at(cause))
+        };
+        let is_unchanged = |(number, event): &(u64, Event)| {
+            let delivery =
+                active(later, &event.subscription, cause).and_then(|active| undelivered(active, *number));
+            delivery.as_ref() == Some(&event.delivery)
+        };
+        self.open.iter().all(is_open) && self.unsettled().all(is_unchanged)
     }
 
     pub(super) fn observe(&mut self, entry: &Entry) {
@@ -59,18 +70,21 @@ impl EventTracker {
             Some(Record { step: Step::Sent(sent), .. }) => {
                 refusal = sent.refusal.map(|(_, status)| (sent.count, status))
             }
-            None => {}
+            _ => {}
         }
         let (ledger, cause) = (&self.ledger, self.cause);
         self.open.retain(|name| active(ledger, name, cause).is_some_and(|own| own.cursor.cause <= cause));
-        for (number, event) in self.events.iter_mut().filter(|(_, event)| event.delivery == Delivery::Pending)
-        {
-            event.delivery = match (active(ledger, &event.subscription, cause), refusal) {
-                (None, _) => Delivery::Dropped,
-                (Some(own), _) if own.sent < *number => Delivery::Pending,
-                (_, Some((refused, status))) if refused == *number => Delivery::Refused { status },
-                _ => Delivery::Sent { time: entry.log_time },
-            };
+        for (number, event) in &mut self.events {
+            let active = active(ledger, &event.subscription, cause);
+            if let Some(delivery) = active.and_then(|active| undelivered(active, *number)) {
+                event.delivery = delivery;
+            } else if event.delivery == Delivery::Pending {
+                event.delivery = match (active, refusal) {
+                    (None, _) => Delivery::Dropped,
+                    (_, Some((refused, status))) if refused == *number => Delivery::Refused { status },
+                    _ => Delivery::Sent { time: entry.log_time },
+                };
+            }
         }
     }
 
@@ -130,4 +144,19 @@ impl EventTracker {
 /// The subscription, unless it was removed or created again after the command at `cause`.
 fn active<'a>(ledger: &'a Ledger, name: &str, cause: Position) -> Option<&'a ActiveSubscription> {
     ledger.get(name).filter(|own| own.since < cause)
+}
+
+/// The state of an event that waits or is listed as refused.
+fn undelivered(active: &ActiveSubscription, number: u64) -> Option<Delivery> {
+    let mut resends = active.controls.iter().flat_map(|controls| &controls.refused.resends);
+    if active.sent < number || resends.any(|resend| resend.listed.event.number == number) {
+        return Some(Delivery::Pending);
+    }
+    listed_status(active, number).map(|status| Delivery::Refused { status })
+}
+
+fn listed_status(active: &ActiveSubscription, number: u64) -> Option<u16> {
+    let listed =
+        active.controls.as_ref()?.refused.listed.iter().find(|listed| listed.event.number == number)?;
+    Some(listed.event.reason.status())
 }

@@ -8,11 +8,12 @@ use decree_wire::control::Control;
 use decree_wire::delivery::format_time;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::position::{EngineName, Incarnation};
+use decree_wire::subscription::Action;
 use serde_json::{Map, Value, json};
 
 use super::shown;
 use crate::app::Outcome;
-use crate::events::subscriptions::record::{Record, Step};
+use crate::events::subscriptions::record::{ControlStep, Record, Step};
 
 /// Largest payload included in a stream. For larger ones only the size is reported, because JSON escaping
 /// takes up to six times the memory, per stream. No sidecar proposes this much. If a topic allows larger
@@ -60,6 +61,10 @@ fn with_record(mut out: Map<String, Value>, Record { subscription, step, .. }: &
             summary["sent"] = json!(sent.count);
             &[]
         }
+        Step::Control(step) => {
+            summary["control"] = json!(describe_control(step));
+            &[]
+        }
     };
     summary["causes"] = events.iter().map(|event| event.at.cause.0).collect();
     out.insert("type".into(), json!(TYPE_SUBSCRIPTION));
@@ -68,6 +73,25 @@ fn with_record(mut out: Map<String, Value>, Record { subscription, step, .. }: &
     let content_type = only.content.plain_header(CONTENT_TYPE);
     out.extend(content_type.map(|value| ("contenttype".to_owned(), json!(value))));
     with_data(out, content_type, &only.content.data)
+}
+
+/// A phrase that follows the subscription's name.
+fn describe_control(step: &ControlStep) -> String {
+    let asked = |action: &Action| match action {
+        Action::Skip(number) => format!("is asked to skip event {number}"),
+        Action::Resend(_) => "is asked to resend refused events".into(),
+        _ => "is asked to resume".into(),
+    };
+    match step {
+        ControlStep::Refuse { event, .. } => format!("has passed over event {}", event.number),
+        ControlStep::Stop { stop, .. } => format!("has stopped: {}", stop.why),
+        ControlStep::Action(action) => asked(action),
+        ControlStep::Request(request) => format!("{} by request {}", asked(&request.action), request.number),
+        ControlStep::Withdraw { number } => format!("keeps event {number} after all"),
+        ControlStep::Copy { number, event: Some(_), .. } => format!("has queued event {number} again"),
+        ControlStep::Copy { number, event: None, .. } => format!("no longer has event {number}"),
+        ControlStep::Resent { number, .. } => format!("has resent event {number}"),
+    }
 }
 
 fn describe(out: &mut Map<String, Value>, command: &Command) {

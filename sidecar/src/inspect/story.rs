@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use decree_wire::position::Position;
 use decree_wire::settings::DigestOf;
+use decree_wire::subscription::UNSENT_STATUS;
 use serde::{Deserialize, Serialize};
 
 /// One command, from its request to its effects.
@@ -258,6 +259,9 @@ impl std::fmt::Display for Delivery {
         match self {
             Self::Pending => f.write_str("pending"),
             Self::Sent { .. } => f.write_str("sent"),
+            Self::Refused { status: UNSENT_STATUS } => {
+                f.write_str("skipped or withheld; see `decree events`")
+            }
             Self::Refused { status } => write!(f, "refused with status {status}"),
             Self::Command { class } => write!(f, "became a command for class {class}"),
             Self::Dropped => f.write_str("dropped with its subscription"),

@@ -210,7 +210,7 @@ impl Core {
     }
 
     /// Takes the outcomes of the leading commands of a delivery. If a batch has none, the next step delivers its first
-    /// command alone. `is_retry` tells that an earlier attempt failed or was in doubt.
+    /// command alone. `is_retry` tells that the application may have processed an earlier attempt.
     pub(super) fn responded(&mut self, outcomes: Vec<Outcome>, is_retry: bool) {
         if outcomes.is_empty() {
             self.has_batch_failed = true;

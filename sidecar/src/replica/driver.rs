@@ -178,7 +178,9 @@ impl<'a> Driver<'a> {
         let batch: Vec<_> = commands.iter().filter_map(|entry| entry.delivery()).collect();
         let (first, class) = (&batch[0], &commands[0].settings.class);
         let policy = RetryPolicy::of(first.command, class);
-        let was_attempted = dispatcher.attempts.is_suspect(first.place.position);
+        let was_received =
+            dispatcher.attempts.received().is_some_and(|range| range.contains(&first.place.position));
+        let redelivered = dispatcher.attempts.tally.redelivered;
         observers.delivering();
         dispatcher.set_delivering(Some(Instant::now()));
         let outcomes = if batch.len() == 1 {
@@ -188,7 +190,7 @@ impl<'a> Driver<'a> {
             dispatcher.deliver_batch(&batch, policy, self.stop).await
         };
         dispatcher.set_delivering(None);
-        self.core.responded(outcomes?, was_attempted || dispatcher.has_cleared_attempts());
+        self.core.responded(outcomes?, was_received || dispatcher.attempts.tally.redelivered > redelivered);
         Ok(())
     }
 

@@ -15,6 +15,7 @@ use super::core::identity::IdentityKey;
 use super::schema::{
     ApplyResult, Attempts, Checkpoint, Contradiction, DeliveryIntent, DigestMismatch, ReplayTarget,
 };
+use crate::events::subscriptions::ledger::Ledger;
 use crate::util::file_lock::FileLock;
 
 pub(crate) mod crash;
@@ -59,6 +60,9 @@ const TOTALS: &str = "totals";
 /// Empty until the log is at protocol level 9, at which older sidecars halt.
 const SCHEDULES: &str = "schedules";
 const SUBSCRIPTIONS: &str = "subscriptions";
+/// The large part of the subscriptions, which rarely changes. Written only once the log is at protocol level 16, at
+/// which older sidecars halt.
+const REFUSED_EVENTS: &str = "refused-events";
 /// Written only once the log is at protocol level 12, at which older sidecars halt.
 const REVISIONS: &str = "revisions";
 /// The instance that is receiving a snapshot.
@@ -86,6 +90,15 @@ pub(super) trait FindingStore: Send + Sync + std::fmt::Debug {
 
     /// Sets or clears the record of a replay that produced a different digest.
     fn save_mismatch(&self, mismatch: Option<DigestMismatch>) -> Result<(), Error>;
+}
+
+/// Adds the rows of a ledger, whose entries before `unwritten` the journal already has.
+fn put_subscriptions(batch: &mut Batch, ledger: &Ledger, unwritten: Position) -> Result<(), Error> {
+    let (progress, refused) = ledger.split();
+    if refused.values().any(|events| events.changed_at >= unwritten) {
+        put(batch, REFUSED_EVENTS, &refused)?;
+    }
+    put(batch, SUBSCRIPTIONS, &progress)
 }
 
 impl FindingStore for Journal {
@@ -123,9 +136,17 @@ impl Journal {
         self.rewinds.send_replace(());
         *self.identities.lock() = IdentityIndex::default();
         self.write(|batch| {
-            for row in
-                [CHECKPOINT, SETTINGS, TOTALS, SCHEDULES, SUBSCRIPTIONS, RESTORING, SURVIVOR, CONTRADICTIONS]
-            {
+            for row in [
+                CHECKPOINT,
+                SETTINGS,
+                TOTALS,
+                SCHEDULES,
+                SUBSCRIPTIONS,
+                REFUSED_EVENTS,
+                RESTORING,
+                SURVIVOR,
+                CONTRADICTIONS,
+            ] {
                 batch.remove(row);
             }
             self.remove_markers(batch, Position(u64::MAX));

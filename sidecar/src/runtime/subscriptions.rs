@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use decree_wire::position::Position;
 use decree_wire::rollout::Role;
+use decree_wire::subscription::Request;
 use tokio::time::{sleep, timeout};
 
 use crate::agent::{Agent, Engine};
@@ -36,6 +37,10 @@ impl Host for AgentHost<'_> {
 
     fn is_paused(&self, subscription: &str) -> bool {
         self.agent.features().webhooks.is_paused(subscription)
+    }
+
+    fn request(&self, subscription: &str) -> Option<Request> {
+        self.agent.features().webhooks.request(subscription)
     }
 
     async fn post(&self, subscription: &str, event: &Event) -> Result<Response, String> {

@@ -1,5 +1,5 @@
 //! The local API for the application (port 7070 and a Unix socket): commands, decisions, barriers, counters,
-//! sets, upstreams, snapshots, exports and status.
+//! sets, upstreams, subscriptions, snapshots, exports and status.
 
 use axum::middleware::from_fn_with_state;
 use axum::routing::{any, get, post, put};
@@ -21,6 +21,7 @@ mod guard;
 mod inspect;
 mod snapshots;
 mod state;
+mod subscriptions;
 mod upstreams;
 
 use state::ApiState;
@@ -51,6 +52,8 @@ fn routes() -> Router<ApiState> {
         .route("/v1/inspect/commands", get(inspect::commands))
         .route("/v1/inspect/story", get(inspect::story))
         .route("/v1/inspect/responses/{position}", get(inspect::response))
+        .route("/v1/subscriptions/{name}", get(subscriptions::list))
+        .route("/v1/subscriptions/{name}/{action}", post(subscriptions::request))
         .route("/v1/barrier", post(barrier::wait))
         .route("/v1/snapshots", post(snapshots::request))
         .route("/v1/export", post(backup::export))
@@ -75,7 +78,8 @@ fn routes() -> Router<ApiState> {
             Problem::not_found(
                 "available endpoints: /v1/commands, /v1/commands/{id}, /v1/decisions, /v1/barrier, \
                  /v1/counters/{name}, /v1/sets/{name}, /v1/upstreams/{name}, /v1/snapshots, /v1/export, /v1/import, \
-                 /v1/inspect/commands, /v1/inspect/story, /v1/inspect/responses/{position}, /v1/status",
+                 /v1/inspect/commands, /v1/inspect/story, /v1/inspect/responses/{position}, \
+                 /v1/subscriptions/{name}, /v1/status",
             )
         })
 }

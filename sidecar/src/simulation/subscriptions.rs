@@ -10,6 +10,7 @@ use decree_wire::command::Command;
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
 use decree_wire::rollout::Role;
+use decree_wire::subscription::Request;
 
 use crate::events::subscriptions::record::{Event, Record, Step};
 use crate::events::subscriptions::{AgentFacts, Host, Response};
@@ -23,6 +24,8 @@ pub struct SelectedEvent {
     pub cause: Position,
     pub idempotency_key: String,
     pub data: Bytes,
+    /// It is listed as refused instead of being sent.
+    pub is_withheld: bool,
 }
 
 impl SelectedEvent {
@@ -31,6 +34,7 @@ impl SelectedEvent {
             cause: event.at.cause,
             idempotency_key: event.idempotency_key(subscription),
             data: event.content.data.clone(),
+            is_withheld: event.why_withheld().is_some(),
         }
     }
 }
@@ -61,6 +65,9 @@ pub trait Endpoint: Send + Sync {
     /// Returns the status and `Retry-After`, or why there is no response.
     async fn post(&self, subscription: &str, event: SelectedEvent)
     -> Result<(u16, Option<Duration>), String>;
+
+    /// The request in the subscription's configuration.
+    fn request(&self, subscription: &str) -> Option<Request>;
 }
 
 pub(super) struct SimulatedHost {
@@ -89,9 +96,13 @@ impl Host for SimulatedHost {
         false
     }
 
+    fn request(&self, subscription: &str) -> Option<Request> {
+        self.endpoint.request(subscription)
+    }
+
     async fn post(&self, subscription: &str, event: &Event) -> Result<Response, String> {
         let (status, retry_after) =
             self.endpoint.post(subscription, SelectedEvent::new(subscription, event)).await?;
-        Ok(Response { status, retry_after })
+        Ok(Response { status, retry_after, ..Response::default() })
     }
 }

@@ -245,7 +245,7 @@ pub(crate) fn register_subscriptions(registry: &mut Registry, reports: &[Subscri
         let labels = [("subscription", report.name.clone())];
         backlog.get_or_create(&labels).set(i64::try_from(report.backlog).unwrap_or(i64::MAX));
         events.get_or_create(&labels).inc_by(report.events);
-        refused.get_or_create(&labels).inc_by(report.refused);
+        refused.get_or_create(&labels).inc_by(report.refused + report.resent);
     }
     registry.register("decree_subscription_backlog", "Events that wait for the endpoint", backlog);
     registry.register("decree_subscription_events", "Events that were appended to the log", events);

@@ -7,13 +7,12 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::BoxError;
-use axum::body::{Body, to_bytes};
+use axum::body::Body;
 use bytes::Bytes;
 use decree_kafka::Tls;
 use decree_wire::document::egress::Egress;
 use decree_wire::document::features::Upstream as Settings;
 use decree_wire::document::snapshots::AccessKey;
-use http::response::Parts;
 use http::{Request, Response, Uri, Version, header};
 use http_body_util::BodyExt;
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
@@ -25,9 +24,11 @@ use super::guard::{Call, Guard};
 use super::sigv4::Signer;
 use crate::util::https::{self, HttpsClient};
 
-/// Limits on a response body that is read only to keep its connection.
-const DISCARD_BYTES: usize = 64 << 10;
+/// Limit on the body of a response to an event. One that is read to its end keeps its connection.
+const EVENT_RESPONSE_BYTES: usize = 64 << 10;
+/// How long the body of a success is read, which nobody needs, and that of a failure, which is shown.
 const DISCARD_TIMEOUT: Duration = Duration::from_millis(100);
+const FAILURE_BODY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Everything whose change replaces an upstream.
 #[derive(Debug, PartialEq)]
@@ -72,10 +73,14 @@ impl Upstream {
         call.await.map_err(|error| Error::Failed(error.to_string()))?
     }
 
-    /// Sends an event, and discards the response's body.
+    /// Sends an event, and returns the response with the start of its body.
     ///
     /// It bypasses the breaker. The sender has its own backoff, and its retries must not block the application's calls.
-    pub(super) async fn send_event(&self, target: &str, mut request: Request<Body>) -> Result<Parts, Error> {
+    pub(super) async fn send_event(
+        &self,
+        target: &str,
+        mut request: Request<Body>,
+    ) -> Result<Response<Vec<u8>>, Error> {
         *request.uri_mut() = resolve(&self.config.settings.url, target)?;
         let client = self.client.as_ref().map_err(|why| Error::Failed(why.clone()))?;
         let limit = Duration::from_millis(self.config.settings.timeout_ms);
@@ -83,9 +88,18 @@ impl Upstream {
             request = signer.sign(request, limit).await?;
         }
         let response = timeout(limit, client.request(request)).await.map_err(|_| Error::Timeout(limit))?;
-        let (head, body) = response.map_err(|error| Error::Failed(https::describe(&error)))?.into_parts();
-        let _ = timeout(DISCARD_TIMEOUT, to_bytes(Body::new(body), DISCARD_BYTES)).await;
-        Ok(head)
+        let (head, mut body) = response.map_err(|error| Error::Failed(https::describe(&error)))?.into_parts();
+        let mut start = Vec::new();
+        let read = async {
+            while start.len() < EVENT_RESPONSE_BYTES
+                && let Some(Ok(frame)) = body.frame().await
+            {
+                start.extend_from_slice(&frame.into_data().unwrap_or_default());
+            }
+        };
+        let _ = timeout(if head.status.is_success() { DISCARD_TIMEOUT } else { FAILURE_BODY_TIMEOUT }, read)
+            .await;
+        Ok(Response::from_parts(head, start))
     }
 }
 

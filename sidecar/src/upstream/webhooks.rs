@@ -1,21 +1,30 @@
-//! Posts a subscription's event to its endpoint, as a CloudEvent in binary mode.
+//! Posts a subscription's event to its endpoint, as a CloudEvent in binary or structured mode.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use axum::body::Body;
-use decree_wire::subscription::Webhook;
+use bytes::Bytes;
+use decree_wire::attributes::{CONTENT_TYPE, TRACEPARENT, TRACESTATE};
+use decree_wire::subscription::{self, Webhook};
 use http::{HeaderMap, Method, Request, header};
 use parking_lot::RwLock;
 
 use super::{Error, Upstreams};
-use crate::config::signing_key::SigningKey;
+use crate::config::signing_key::SigningKeys;
 use crate::config::watcher::LoadedExtensions;
+use crate::events::cloud_event::{CloudEvent, structured};
 use crate::events::subscriptions::Response;
 use crate::events::subscriptions::record::Event;
 use crate::util::ambient::now_ms;
+
+mod excerpt;
+mod retry_after;
+
+use excerpt::{excerpt, redirect_target};
+use retry_after::retry_after;
 
 /// The configured endpoints.
 #[derive(Debug, Default)]
@@ -27,7 +36,7 @@ pub(crate) struct Webhooks {
 #[derive(Debug)]
 struct Endpoint {
     settings: Webhook,
-    key: Option<SigningKey>,
+    key: Option<SigningKeys>,
 }
 
 impl Webhooks {
@@ -49,6 +58,10 @@ impl Webhooks {
             || self.by_subscription.read().get(subscription).is_none_or(|endpoint| endpoint.settings.paused)
     }
 
+    pub(crate) fn request(&self, subscription: &str) -> Option<subscription::Request> {
+        self.by_subscription.read().get(subscription)?.settings.request.clone()
+    }
+
     /// Makes one attempt, and follows no redirect. An error says why there is no response.
     pub(crate) async fn post(
         &self,
@@ -60,25 +73,34 @@ impl Webhooks {
         let Webhook { upstream: name, path, .. } = &endpoint.settings;
         let describe = |error: Error| format!("upstream {name} {error}");
         let mut request = endpoint.request(subscription, event)?;
-        let upstream = upstreams.add_headers(name, request.headers_mut()).map_err(describe)?;
-        let head = upstream.send_event(path, request).await.map_err(describe)?;
+        let mut credentials = HeaderMap::new();
+        let upstream = upstreams.add_headers(name, &mut credentials).map_err(describe)?;
+        request.headers_mut().extend(credentials.clone());
+        let response = upstream.send_event(path, request).await.map_err(describe)?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(Response { status: status.as_u16(), ..Response::default() });
+        }
         Ok(Response {
-            status: head.status.as_u16(),
-            retry_after: retry_after(&head.headers, SystemTime::now()),
+            status: status.as_u16(),
+            retry_after: retry_after(response.headers(), SystemTime::now()),
+            location: if status.is_redirection() { redirect_target(response.headers()) } else { None },
+            excerpt: excerpt(response.body(), &credentials),
         })
     }
 }
 
 impl Endpoint {
     fn request(&self, subscription: &str, event: &Event) -> Result<Request<Body>, String> {
-        let (id, data) = (event.idempotency_key(subscription), &event.content.data);
+        let id = event.idempotency_key(subscription);
+        let (headers, body) = self.encode(&event.content);
         let mut request = Request::builder()
             .method(Method::POST)
             .header(header::USER_AGENT, concat!("decree/", env!("CARGO_PKG_VERSION")))
             // The client would omit it for an empty body, to which some servers respond with 411.
-            .header(header::CONTENT_LENGTH, data.len())
+            .header(header::CONTENT_LENGTH, body.len())
             .header("idempotency-key", &id);
-        for (name, value) in event.content.http_headers() {
+        for (name, value) in headers {
             request = request.header(name, value);
         }
         if self.settings.signing_secret.is_some() {
@@ -90,48 +112,21 @@ impl Endpoint {
             request = request
                 .header("webhook-id", &id)
                 .header("webhook-timestamp", timestamp)
-                .header("webhook-signature", key.sign(&id, timestamp, data));
+                .header("webhook-signature", key.sign(&id, timestamp, &body));
         }
-        request
-            .body(Body::from(data.clone()))
-            .map_err(|error| format!("an event is not valid in HTTP: {error}"))
+        request.body(Body::from(body)).map_err(|error| format!("an event is not valid in HTTP: {error}"))
     }
-}
 
-/// A date counts from the response's `Date`, if it has one, because the clocks may differ.
-fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
-    let text = |name: header::HeaderName| headers.get(name)?.to_str().ok();
-    let date = |name: header::HeaderName| httpdate::parse_http_date(text(name)?).ok();
-    match text(header::RETRY_AFTER)?.parse() {
-        Ok(seconds) => Some(Duration::from_secs(seconds)),
-        Err(_) => date(header::RETRY_AFTER)?.duration_since(date(header::DATE).unwrap_or(now)).ok(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use http::HeaderValue;
-
-    use super::*;
-
-    #[test]
-    fn retry_after_is_a_number_of_seconds_or_a_date() {
-        let (earlier, later) = ("Thu, 01 Jan 1970 00:01:00 GMT", "Thu, 01 Jan 1970 00:02:00 GMT");
-        for (value, date, seconds) in [
-            ("7", earlier, Some(7)),
-            (later, "", Some(120)),
-            (later, earlier, Some(60)),
-            (earlier, later, None),
-            ("-1", "", None),
-        ] {
-            let headers = [(header::RETRY_AFTER, value), (header::DATE, date)];
-            let headers =
-                HeaderMap::from_iter(headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
-            assert_eq!(
-                retry_after(&headers, SystemTime::UNIX_EPOCH),
-                seconds.map(Duration::from_secs),
-                "{value}"
-            );
+    /// The event's headers and body in the endpoint's content mode.
+    fn encode(&self, event: &CloudEvent) -> (Vec<(String, String)>, Bytes) {
+        let short = event.with_short_headers();
+        if !self.settings.structured {
+            return (short.http_headers().collect(), short.data.clone());
         }
+        let mut headers = vec![(CONTENT_TYPE.to_owned(), structured::MEDIA_TYPE.to_owned())];
+        headers.extend(
+            short.http_headers().filter(|(name, _)| [TRACEPARENT, TRACESTATE].contains(&name.as_str())),
+        );
+        (headers, event.to_json().into())
     }
 }

@@ -210,3 +210,25 @@ fn a_replica_in_a_minority_stops_emitting() {
     let is_correct = |event: &Record| !event.value.as_ref().unwrap().ends_with(b"differently");
     assert!(fixture.committed()[6..].iter().all(is_correct));
 }
+
+#[test]
+#[ignore = "needs Kafka: cargo verify"]
+fn the_response_to_a_second_delivery_is_emitted_only_if_no_agent_has_the_first() {
+    let mut fixture = Fixture::start(3, |document| {
+        let settings = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings;
+        settings.classes.get_mut("a").unwrap().idempotent = true;
+    });
+    fixture.create_topics();
+    fixture.write(0, 0..1);
+    fixture.until_emitted(1);
+    let emitter = (0..3).find(|n| fixture.status(*n)["emitter"] == true).unwrap();
+    fixture.members.all[emitter].application.lose_next_response();
+    fixture.write(0, 1..2);
+    fixture.until_emitted(2);
+    fixture.assert_each_once_in_order(2);
+
+    fixture.members.all.iter().for_each(|member| member.application.lose_next_response());
+    fixture.write(0, 2..3);
+    assert_eq!(fixture.until_emitted(3), 0, "restarted applications");
+    assert_eq!(header(&fixture.committed()[2], "ce_decreeredelivered"), "true");
+}

@@ -18,7 +18,7 @@ use super::snapshots::S3;
 use super::{ACCESS_LEVEL, Document, Error, Tls, enrich};
 use crate::position::Position;
 use crate::rollout::Rollout;
-use crate::settings::{CLASSES_LEVEL, IMPORT_LEVEL};
+use crate::settings::{CLASSES_LEVEL, EVENT_CONTROLS_LEVEL, IMPORT_LEVEL};
 use crate::subscription::{Webhook, path_error};
 
 /// The additional keys.
@@ -204,6 +204,7 @@ impl Extensions {
     fn level(&self) -> u32 {
         let enriches = self.proxies.values().any(ProxyExtensions::enriches);
         let needed = [
+            self.webhooks.values().any(|webhook| webhook.structured).then_some(EVENT_CONTROLS_LEVEL),
             self.local_api.as_ref().map(|_| ACCESS_LEVEL),
             self.import.as_ref().map(|_| IMPORT_LEVEL),
             (!self.start_now.is_empty()).then_some(CLASSES_LEVEL),

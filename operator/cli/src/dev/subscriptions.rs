@@ -39,9 +39,12 @@ fn reports(statuses: &Statuses) -> Vec<&SubscriptionReport> {
 /// Prints each problem of the subscriptions to a class's events when it appears. Runs until dropped.
 pub(super) async fn report(class: &Class<'_>, engine: &DecisionEngine) {
     let (mut statuses, mut printed) = (class.statuses.subscribe(), BTreeSet::new());
+    // The advised commands then address this run, and not a cluster.
+    let mut engine = engine.clone();
+    engine.metadata.name = None;
     while statuses.changed().await.is_ok() {
         let now = jiff::Timestamp::now().as_millisecond();
-        let found = findings(engine, &reports(&statuses.borrow_and_update()), now);
+        let found = findings(&engine, &reports(&statuses.borrow_and_update()), now);
         let problems = found.iter().filter(|alert| alert.reason != PAUSED);
         let lines: BTreeSet<_> =
             problems.map(|alert| format!("{}: {}", alert.reason, alert.message)).collect();

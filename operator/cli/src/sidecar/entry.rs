@@ -50,12 +50,14 @@ struct SubscriptionRecord {
     /// For each of its events, the position of the command that caused it.
     causes: Vec<u64>,
     sent: Option<u64>,
+    /// Describes a refusal, a resend or a request.
+    control: Option<String>,
 }
 
 impl SubscriptionRecord {
     fn describe(&self) -> String {
         let what = match (self.causes.as_slice(), self.sent) {
-            ([], None) => "has no new events".into(),
+            ([], None) => self.control.clone().unwrap_or_else(|| "has no new events".into()),
             ([], Some(count)) => format!("has sent event {count}"),
             ([cause], _) => format!("event of position {cause}"),
             (all @ [first, .., last], _) => format!("{} events of positions {first} to {last}", all.len()),

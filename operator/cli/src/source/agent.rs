@@ -48,7 +48,12 @@ impl Agent {
 
     /// Reads JSON from the local API.
     pub(super) async fn get<T: DeserializeOwned>(&self, target: &str) -> Result<T> {
-        match self.connect().await?.json(Method::GET, target).await {
+        self.call(Method::GET, target).await
+    }
+
+    /// Sends a request without a body to the local API, and reads the JSON of its response.
+    pub(super) async fn call<T: DeserializeOwned>(&self, method: Method, target: &str) -> Result<T> {
+        match self.connect().await?.json(method, target).await {
             Err(error)
                 if status_code(&error) == Some(404) && error.to_string().starts_with(UNKNOWN_ROUTE) =>
             {

@@ -18,11 +18,13 @@ pub(super) enum View {
     Commands,
     Command,
     Divergence,
+    Events,
 }
 
 impl View {
     pub(super) fn at(path: &str) -> Option<Self> {
-        let all = [Self::Engines, Self::Engine, Self::Commands, Self::Command, Self::Divergence];
+        let all =
+            [Self::Engines, Self::Engine, Self::Commands, Self::Command, Self::Divergence, Self::Events];
         all.into_iter().find(|view| view.path() == path)
     }
 
@@ -33,6 +35,7 @@ impl View {
             Self::Commands => "commands",
             Self::Command => "command",
             Self::Divergence => "divergence",
+            Self::Events => "events",
         }
     }
 
@@ -43,6 +46,10 @@ impl View {
 
 pub(super) fn command_link(engine: &EngineName, position: Position) -> String {
     format!("{}&position={}", View::Command.link(engine), position.0)
+}
+
+pub(super) fn events_link(engine: &EngineName, subscription: &str) -> String {
+    Parameters::default().with("engine", engine).with("subscription", subscription).link(View::Events)
 }
 
 /// A query string. An empty value counts as absent, because a form sends all its fields. Errors are for the user.

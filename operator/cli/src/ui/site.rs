@@ -16,7 +16,7 @@ use super::history::{Counters, History};
 use super::route::{Parameters, View};
 use super::server::Pages;
 use super::views::layout::{self, Content};
-use super::views::{command, commands, divergence, engine, engines};
+use super::views::{command, commands, divergence, engine, engines, events};
 use crate::source::{Engine, Source, is_not_found};
 
 const MAX_CONCURRENT_VIEWS: usize = 2;
@@ -64,6 +64,7 @@ impl Site {
                 let found = Box::pin(engine.divergence()).await?;
                 Ok(divergence::render(&engine, found.as_ref()))
             }
+            (Some(View::Events), Some(name)) => self.list_events(&name, parameters).await,
             _ => Ok(Content::error(
                 StatusCode::NOT_FOUND,
                 "No such page",
@@ -120,6 +121,12 @@ impl Site {
         let engine = self.engine(name).await?;
         let page = Box::pin(engine.page(&query)).await?;
         Ok(commands::render(name, parameters, &page))
+    }
+
+    async fn list_events(&self, name: &EngineName, parameters: &Parameters) -> Result<Content> {
+        let engine = self.engine(name).await?;
+        let subscriptions = engine.subscription_names(parameters.get("subscription"))?;
+        Ok(events::render(name, &Box::pin(engine.event_lists(&subscriptions)).await?))
     }
 
     async fn explain(&self, name: &EngineName, parameters: &Parameters) -> Result<Content> {

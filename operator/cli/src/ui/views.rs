@@ -5,6 +5,7 @@ pub(super) mod commands;
 pub(super) mod divergence;
 pub(super) mod engine;
 pub(super) mod engines;
+pub(super) mod events;
 mod health;
 mod labels;
 pub(super) mod layout;

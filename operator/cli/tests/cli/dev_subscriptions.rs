@@ -18,12 +18,14 @@ metadata: {name: hook}
 stringData: {key: whsec_MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIz}
 ";
 
-/// A webhook that refuses the event with the ID `bad`.
+/// A webhook that refuses the event with the ID `bad`, unless a test sets another status.
 struct Endpoint {
     server: Arc<Server>,
     url: String,
-    /// Each request's event ID, followed by `+` if it was signed.
+    /// Each request's event ID, in braces if it was in the body, and a `+` for each signature.
     received: Arc<Mutex<Vec<String>>>,
+    /// The status for every event.
+    status: Arc<Mutex<Option<u16>>>,
 }
 
 impl Endpoint {
@@ -31,13 +33,27 @@ impl Endpoint {
         let (server, received) =
             (Arc::new(Server::http("127.0.0.1:0").unwrap()), Arc::new(Mutex::new(Vec::new())));
         let url = format!("http://{}", server.server_addr());
-        let endpoint = Self { server: Arc::clone(&server), url, received: Arc::clone(&received) };
+        let status = Arc::new(Mutex::new(None));
+        let endpoint = Self {
+            server: Arc::clone(&server),
+            url,
+            received: Arc::clone(&received),
+            status: Arc::clone(&status),
+        };
         std::thread::spawn(move || {
-            for request in server.incoming_requests() {
-                let header = |name: &'static str| request.headers().iter().find(|own| own.field.equiv(name));
-                let id = header("ce-id").unwrap().value.to_string();
-                received.lock().push(format!("{id}{}", header("webhook-signature").map_or("", |_| "+")));
-                let _ = request.respond(Response::empty(if id == "bad" { 422 } else { 204 }));
+            for mut request in server.incoming_requests() {
+                let structured = serde_json::from_reader(request.as_reader()).unwrap_or(Value::Null);
+                let header = |name: &'static str| {
+                    let found = request.headers().iter().find(|header| header.field.equiv(name));
+                    found.map(|header| header.value.to_string())
+                };
+                let id =
+                    header("ce-id").unwrap_or_else(|| format!("{{{}}}", structured["id"].as_str().unwrap()));
+                let signatures = header("webhook-signature").map_or(0, |value| value.split(' ').count());
+                let status = status.lock().unwrap_or(if id == "bad" { 422 } else { 200 });
+                received.lock().push(id + &"+".repeat(signatures));
+                let _ = request
+                    .respond(Response::from_string(format!("<b>{status}</b>")).with_status_code(status));
             }
         });
         endpoint
@@ -103,6 +119,88 @@ fn a_refusal_is_printed_and_neither_a_replay_check_nor_a_restart_sends_an_event_
     wait_output(&session, "upstream hook gets unsigned events");
     pay(&session, "b");
     endpoint.expect(&["b"]);
+}
+
+/// Runs `decree events` until its output has `expected`.
+fn events(directory: &Path, arguments: &[&str], expected: &str) -> String {
+    until("the output of decree events", || {
+        let (_, out, error) = run(directory, &[&["events", "--state-dir=state"], arguments].concat());
+        let output = out + &error;
+        anyhow::ensure!(output.contains(expected), "{output}");
+        Ok(Some(output))
+    })
+    .unwrap()
+}
+
+#[test]
+fn undelivered_events_are_listed_and_controlled_across_a_snapshot_and_restarts() {
+    let (directory, credit, endpoint) = (tempfile::tempdir().unwrap(), example("credit"), Endpoint::start());
+    let directory = directory.path();
+    let file = endpoint.manifest(directory, false, &format!("  snapshots: {{}}\n{SECRET}"));
+    let session = start(directory, &[&file, "--agents=2", &credit]);
+    pay(&session, "bad");
+    endpoint.expect(&["bad+"]);
+    *endpoint.status.lock() = Some(410);
+    pay(&session, "a");
+    pay(&session, "b");
+    wait_output(&session, "run `decree events --subscription pay --resume`");
+    wait_report(&session, 3, 2);
+    let agent = session.agents().unwrap().remove(0);
+    client().post(format!("http://{}/v1/snapshots", agent.api)).send_empty().unwrap();
+    until("a snapshot", || Ok(agent.status()?["snapshots"]["newest"].is_object().then_some(()))).unwrap();
+    drop(session);
+
+    let session = start(directory, &[&file, "--agents=2", &credit]);
+    let list = events(directory, &[], "Stopped until --resume: the endpoint responds with 410");
+    let rows: Vec<Vec<_>> =
+        list.lines().skip(3).map(|row| row.split("   ").map(str::trim).collect()).collect();
+    for (row, expected) in rows.iter().zip([["a", "<b>410</b>"], ["b", "waiting"], ["bad", "<b>422</b>"]]) {
+        assert!(expected.iter().all(|cell| row.contains(cell)) && rows.len() == 3, "{list}");
+    }
+    let output = session.output();
+    let base = output.lines().find_map(|line| Some(line.split_once("web page at ")?.1)).unwrap();
+    let engine = session.agents().unwrap()[0].status().unwrap()["engine"].as_str().unwrap().to_owned();
+    let mut response = client().get(format!("{base}events?engine={engine}")).call().unwrap();
+    let page = response.body_mut().read_to_string().unwrap();
+    assert!(page.contains("Stopped") && page.contains("&lt;b&gt;422&lt;/b&gt;"), "{page}");
+
+    events(directory, &["--skip=3"], "only the next event can be skipped, and that is 2");
+    events(directory, &["--subscription=other"], "Choose one of: pay");
+    events(directory, &["--skip=2"], "passes over event 2");
+    events(directory, &[], "refused: skipped");
+    *endpoint.status.lock() = Some(200);
+    events(directory, &["--resume"], "resumes, with 1 event waiting");
+    endpoint.expect(&["a+", "b+"]);
+    events(directory, &["--resend=1"], "sends 1 event again");
+    endpoint.expect(&["bad+"]);
+    events(directory, &[], "0 waiting, 1 refused");
+    let (_, story, _) = run(directory, &["explain", "bad", "--state-dir=state"]);
+    assert!(story.contains("sent") && !story.contains("refused"), "{story}");
+    drop(session);
+
+    let path = directory.join("engine.yaml");
+    let annotated = "metadata:\n  annotations: {decree.dev/event-request: 1 resend pay all}\n";
+    let manifest = std::fs::read_to_string(&path).unwrap();
+    std::fs::write(
+        &path,
+        manifest.replacen("metadata: {name: credit}\n", &format!("{annotated}  name: credit\n"), 1),
+    )
+    .unwrap();
+    let _session = start(directory, &[&file, "--agents=2", &credit]);
+    endpoint.expect(&["a+"]);
+    events(directory, &[], "0 waiting, 0 refused");
+}
+
+#[test]
+fn a_structured_event_is_signed_with_both_secrets_of_a_rotation() {
+    let (directory, credit, endpoint) = (tempfile::tempdir().unwrap(), example("credit"), Endpoint::start());
+    let file = endpoint.manifest(directory.path(), false, &SECRET.replace("key: ", "key: whsec_YQ== "));
+    let path = directory.path().join("engine.yaml");
+    let manifest = std::fs::read_to_string(&path).unwrap();
+    std::fs::write(&path, manifest.replace(r#""to":{"#, r#""to":{"contentMode":"Structured","#)).unwrap();
+    let session = start(directory.path(), &[&file, "--agents=1", &credit]);
+    pay(&session, "a");
+    endpoint.expect(&["{a}++"]);
 }
 
 #[test]

@@ -219,6 +219,7 @@ fn receive(agent: &Agent, errors: &mut ValidationErrors) -> Option<Receive> {
         format!("spec.agents[{}].receive.types must have whole types, without wildcards", agent.class),
     );
     receive.types.clone_from(&spec.types);
+    receive.any_spelling = !spec.rules.is_empty();
     for source in &spec.rules {
         let mut rule = ReceiveRule::default();
         rule.methods.clone_from(&source.methods);

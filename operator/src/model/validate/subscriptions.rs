@@ -31,6 +31,7 @@ fn settings(Subscription { from, to, max_backlog, .. }: &Subscription) -> wire::
     let mut settings = wire::Subscription::default();
     settings.methods = from.methods.iter().map(|method| method.to_ascii_uppercase()).collect();
     settings.path_prefix.clone_from(&from.path_prefix);
+    settings.any_spelling = from.path_prefix.is_some();
     // A malformed status becomes 0, which validation rejects.
     settings.statuses = from.statuses.iter().map(|status| status_range(status).unwrap_or_default()).collect();
     settings.types.clone_from(&from.types);
@@ -80,6 +81,7 @@ fn reference_errors(spec: &DecisionEngineSpec, subscription: &Subscription) -> V
             "to.path must be removed, because an apply class receives events at its apply.path",
         ),
         (is_class && to.signing_secret.is_some(), "to.signingSecret applies only with to.upstream"),
+        (is_class && to.content_mode.is_some(), "to.contentMode applies only with to.upstream"),
         (is_class && *paused == Some(true), "paused applies only with to.upstream"),
         (is_class && max_backlog.is_some(), "maxBacklog applies only with to.upstream"),
         (max_backlog.is_some_and(|bound| bound < 1), "maxBacklog must be at least 1"),

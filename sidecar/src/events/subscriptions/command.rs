@@ -2,24 +2,29 @@
 
 use std::collections::BTreeMap;
 
-use decree_wire::attributes::{
-    CONTENT_TYPE, RECORD_PREFIX, TRACEPARENT, TRACESTATE, TYPE_OUTCOME, TYPE_RESERVED, name,
-};
+use decree_wire::attributes::{CONTENT_TYPE, TRACEPARENT, TRACESTATE, TYPE_OUTCOME, TYPE_RESERVED, name};
 use decree_wire::command::{Command, Request};
 use decree_wire::record::{self, MAX_ID};
-use decree_wire::subscription::{LOOP_STATUS, MAX_HOPS};
+use decree_wire::subscription::MAX_HOPS;
 
-use super::record::Event;
+use super::record::{Event, Reason};
 use crate::events::cloud_event::Header;
 
-const INVALID_STATUS: u16 = 400;
-
-/// `path` is set for a `replicate` class. Fails with the status of the refusal.
-pub(super) fn from_event(Event { hops, mut content, .. }: Event, path: Option<&str>) -> Result<Command, u16> {
-    if hops > MAX_HOPS {
-        return Err(LOOP_STATUS);
+/// `path` is set for a `replicate` class.
+pub(super) fn from_event(
+    event: &Event,
+    path: Option<&str>,
+    shortens_headers: bool,
+) -> Result<Command, Reason> {
+    if event.why_withheld().is_some() {
+        return Err(Reason::Withheld);
     }
-    content.headers.push(Header::new([RECORD_PREFIX, name::HOPS].concat(), hops.to_string()));
+    if event.hops > MAX_HOPS {
+        return Err(Reason::TooManyHops);
+    }
+    let mut content =
+        if shortens_headers { event.content.with_short_headers() } else { event.content.clone() };
+    content.headers.push(Header::attribute(name::HOPS, event.hops.to_string()));
     let mut extensions: BTreeMap<_, _> =
         content.attributes().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let [_, id, source, kind, time] = [name::SPECVERSION, name::ID, name::SOURCE, name::TYPE, name::TIME]
@@ -42,7 +47,7 @@ pub(super) fn from_event(Event { hops, mut content, .. }: Event, path: Option<&s
         ..Command::default()
     };
     if !is_valid || record::check_limits(&record::encode_command(&command)).is_err() {
-        return Err(INVALID_STATUS);
+        return Err(Reason::Invalid);
     }
     let request = path.map(|path| Request {
         method: "POST".into(),

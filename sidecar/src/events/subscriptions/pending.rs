@@ -39,6 +39,8 @@ struct Queue {
     events: VecDeque<Event>,
     /// The furthest cursor that was seen. A new epoch of the log can have an earlier one.
     discarded: Cursor,
+    /// The commands of which this replica has only the response to a second delivery.
+    redelivered: VecDeque<Position>,
 }
 
 fn size(event: &Event) -> u64 {
@@ -63,13 +65,31 @@ impl Pending {
         }
     }
 
+    /// Leaves the events of the command at `position` to an agent that delivered it only once.
+    pub(super) fn defer(&mut self, name: &str, position: Position) {
+        if let Some(queue) = self.queues.get_mut(name) {
+            queue.redelivered.push_back(position);
+        }
+    }
+
+    /// Whether the command at `cursor` is left to another agent.
+    pub(super) fn defers(&self, name: &str, cursor: Cursor) -> bool {
+        self.queues.get(name).is_some_and(|queue| queue.redelivered.front() == Some(&cursor.cause))
+    }
+
+    /// Stops waiting for another agent's events.
+    pub(super) fn accept_redeliveries(&mut self) {
+        self.queues.values_mut().for_each(|queue| queue.redelivered.clear());
+    }
+
     /// Keeps only the events of these subscriptions, from their cursors on.
     pub(super) fn retain(&mut self, cursors: &BTreeMap<&String, Cursor>) {
         for (_, removed) in self.queues.extract_if(.., |name, _| !cursors.contains_key(name)) {
             self.bytes -= removed.events.iter().map(size).sum::<u64>();
         }
         for (name, cursor) in cursors {
-            let Queue { events, discarded } = self.queues.entry((*name).clone()).or_default();
+            let Queue { events, discarded, redelivered } = self.queues.entry((*name).clone()).or_default();
+            redelivered.drain(..redelivered.partition_point(|position| *position < cursor.cause));
             let count = events.partition_point(|event| event.at < *cursor);
             self.bytes -= events.drain(..count).map(|event| size(&event)).sum::<u64>();
             *discarded = *cursor.max(discarded);
@@ -109,9 +129,13 @@ impl Pending {
 
     /// The next records for the commands before `confirmed`.
     pub(super) fn plan(&self, name: &str, active: &ActiveSubscription, confirmed: Position) -> Vec<Append> {
-        let (mut from, mut sequence, end) = (active.cursor, active.events, Cursor::at(confirmed));
-        let is_due = from < end && !self.lacks(name, from) && !self.is_drained(name, from);
-        let Some(Queue { events, .. }) = self.queues.get(name).filter(|_| is_due) else { return Vec::new() };
+        let Some(Queue { events, redelivered, .. }) = self.queues.get(name) else { return Vec::new() };
+        let end = Cursor::at(redelivered.front().map_or(confirmed, |deferred| confirmed.min(*deferred)));
+        let mut from = active.cursor;
+        let mut sequence = active.events;
+        if from >= end || self.lacks(name, from) || self.is_drained(name, from) {
+            return Vec::new();
+        }
         let mut waiting = events.iter().take_while(|event| event.at < end).peekable();
         let (mut records, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
         for count in 1.. {

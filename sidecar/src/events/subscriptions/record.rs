@@ -1,19 +1,27 @@
 //! The records in which the log holds a subscription's events and progress. No I/O.
 //!
-//! The payload is a version byte and a [`Record`] in postcard, so every field here is a format.
+//! The payload is a version byte and a [`Record`] in postcard, so every field here is a format. Version 2 adds
+//! [`Step::Control`], which counts from protocol level 16.
 
-use decree_wire::attributes::{TYPE_SUBSCRIPTION, name};
+use decree_wire::attributes::{RECORD_PREFIX, TYPE_SUBSCRIPTION, name};
 use decree_wire::command::Command;
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
+use decree_wire::shown::truncate;
+use decree_wire::subscription::{Action, LOOP_STATUS, Request, UNSENT_STATUS};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::events::cloud_event::CloudEvent;
+use crate::events::cloud_event::{CloudEvent, Header};
 use crate::log::NewEntry;
 use crate::util::ambient::random_id;
 
 const FORMAT: u8 = 1;
+const CONTROL_FORMAT: u8 = 2;
+/// The attribute that says why an event is listed as refused without being sent.
+const WITHHELD: &str = "decreewithheld";
+/// The status that is reported for an event that is not a valid command.
+const INVALID_STATUS: u16 = 400;
 const SOURCE: &str = "/decree/subscriptions";
 
 /// A place in a class's events: a command's position, and an index into the events that it caused.
@@ -38,6 +46,19 @@ pub(crate) struct Event {
 }
 
 impl Event {
+    /// Makes the event a report that the subscription may have missed others. It is listed, and not sent.
+    pub(super) fn withhold(&mut self, why: &str) {
+        self.content.headers.push(Header::attribute(WITHHELD, why.to_owned()));
+    }
+
+    pub(super) fn release(&mut self) {
+        self.content.headers.retain(|header| header.name.strip_prefix(RECORD_PREFIX) != Some(WITHHELD));
+    }
+
+    pub(crate) fn why_withheld(&self) -> Option<&str> {
+        self.content.attribute(WITHHELD)
+    }
+
     /// It differs even between events to which an application has given the same ID.
     pub(crate) fn idempotency_key(&self, subscription: &str) -> String {
         let identity = [name::SOURCE, name::ID].map(|name| self.content.attribute(name));
@@ -59,6 +80,7 @@ pub(crate) struct Record {
 pub(crate) enum Step {
     Append(Append),
     Sent(Sent),
+    Control(ControlStep),
 }
 
 /// Every selected event from one cursor up to another. For a class there is at most one, because it becomes a command.
@@ -92,15 +114,96 @@ pub(crate) struct Sent {
     pub(crate) refusal: Option<(Position, u16)>,
 }
 
+/// What happens to an endpoint's events, other than being accepted in order.
+///
+/// An event is named by its number, counted from 1, and by the entry that holds it. Each resend has a new entry, so a
+/// record that the log repeats cannot affect a later one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ControlStep {
+    /// The event is passed over. It is tentative if the endpoint may yet turn out to refuse every event.
+    Refuse { event: Refused, is_tentative: bool },
+    /// The endpoint must not be called. It counts only if the last request is still the one at `after`.
+    Stop { stop: Stop, after: Position },
+    /// A request from the local API.
+    Action(Action),
+    /// A request from the configuration.
+    Request(Request),
+    /// The endpoint has refused the next event too, so this tentative refusal is withdrawn.
+    Withdraw { number: u64 },
+    /// A copy of an event that is to be sent again, which keeps it from being trimmed. `None` if it already is.
+    Copy { number: u64, entry: Position, event: Option<Event> },
+    /// The endpoint has accepted an event that was sent again.
+    Resent { number: u64, entry: Position },
+}
+
+/// An event that was passed over.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Refused {
+    pub(crate) number: u64,
+    pub(crate) entry: Position,
+    pub(crate) cause: Position,
+    pub(crate) reason: Reason,
+    pub(crate) details: Option<Details>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Reason {
+    /// The endpoint's status.
+    Status(u16),
+    Skipped,
+    Withheld,
+    /// It is not a valid command for the receiving class.
+    Invalid,
+    TooManyHops,
+}
+
+impl Reason {
+    /// The status in reports.
+    pub(crate) fn status(self) -> u16 {
+        match self {
+            Self::Status(status) => status,
+            Self::Skipped | Self::Withheld => UNSENT_STATUS,
+            Self::Invalid => INVALID_STATUS,
+            Self::TooManyHops => LOOP_STATUS,
+        }
+    }
+}
+
+/// What a list shows about an event. Every field is short.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Details {
+    pub(crate) id: String,
+    pub(crate) kind: String,
+    /// The start of the endpoint's response, or why the event was withheld.
+    pub(crate) excerpt: String,
+}
+
+impl Details {
+    pub(crate) fn of(event: &Event, excerpt: &str) -> Self {
+        let attribute = |name| truncate(event.content.attribute(name).unwrap_or_default());
+        let excerpt = event.why_withheld().unwrap_or(excerpt).to_owned();
+        Self { id: attribute(name::ID), kind: attribute(name::TYPE), excerpt }
+    }
+}
+
+/// A response after which the endpoint is not called until somebody resumes the subscription.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Stop {
+    pub(crate) why: String,
+    pub(crate) excerpt: String,
+}
+
 impl Record {
     pub(crate) fn entry(&self) -> NewEntry {
+        let format = if matches!(self.step, Step::Control(_)) { CONTROL_FORMAT } else { FORMAT };
         NewEntry::Command(Command {
             id: Some(random_id().to_string()),
             source: Some(SOURCE.into()),
             kind: Some(TYPE_SUBSCRIPTION.into()),
             content_type: Some("application/octet-stream".into()),
             // Serializing strings and numbers cannot fail.
-            payload: postcard::to_extend(self, vec![FORMAT]).unwrap_or_default().into(),
+            payload: postcard::to_extend(self, vec![format]).unwrap_or_default().into(),
             ..Command::default()
         })
     }
@@ -108,7 +211,10 @@ impl Record {
     pub(crate) fn read(body: &Body) -> Option<Self> {
         match body {
             Body::Command(command) if command.is_subscription_record() => {
-                postcard::from_bytes(command.payload.strip_prefix(&[FORMAT])?).ok()
+                match command.payload.split_first()? {
+                    (&(FORMAT | CONTROL_FORMAT), record) => postcard::from_bytes(record).ok(),
+                    _ => None,
+                }
             }
             _ => None,
         }

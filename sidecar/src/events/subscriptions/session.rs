@@ -2,15 +2,18 @@
 //!
 //! The session has its own reader, because a slow or blocked command must not delay the events of earlier ones.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use decree_wire::position::{Incarnation, Position};
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::appender::Appender;
+use super::controls::Controls;
 use super::quorum::Quorum;
+use super::requests::Requests;
 use super::sender::Sender;
 use super::state::State;
 use super::{Host, Subscriptions};
@@ -39,6 +42,15 @@ pub(crate) struct Session<'a> {
 /// The class's subscriptions, and the positions at which they were added.
 fn names(state: &State) -> Vec<(String, Position)> {
     state.own().map(|(name, active)| (name.clone(), active.since)).collect()
+}
+
+/// The names of the class's subscriptions. Those to the same class are together, and each to an endpoint is alone.
+fn by_receiver(state: &State) -> Vec<Vec<String>> {
+    let mut groups: BTreeMap<_, Vec<String>> = BTreeMap::new();
+    for (name, active) in state.own() {
+        groups.entry(active.class.as_ref().ok_or(name)).or_default().push(name.clone());
+    }
+    groups.into_values().collect()
 }
 
 impl Session<'_> {
@@ -146,7 +158,8 @@ impl Session<'_> {
         let state = self.subscriptions.state();
         let busy = state.own().filter(|(name, active)| {
             !state.pending.is_drained(name, active.cursor)
-                || active.backlog() > 0 && !self.host.is_paused(name)
+                || active.backlog() > 0 && !active.is_stopped() && !self.host.is_paused(name)
+                || active.controls.as_ref().is_some_and(Controls::has_open_request)
         });
         let busy: Vec<_> = busy.map(|(_, active)| (active.cursor.cause, active.sent)).collect();
         (!busy.is_empty() || !state.quorum.has_joined() || !state.quorum.has_sender()).then_some(busy)
@@ -156,14 +169,16 @@ impl Session<'_> {
         let Self { subscriptions, log, host, agent } = *self;
         loop {
             let current = names(&subscriptions.state());
-            let tasks = current.iter().map(|(name, _)| async move {
-                let (appender, sender) = (
-                    Appender { subscriptions, log, host, agent, name },
-                    Sender { subscriptions, log, host, agent, name },
-                );
-                tokio::join!(biased; appender.run(), sender.run());
+            let receivers = by_receiver(&subscriptions.state());
+            let appenders = receivers.iter().map(|names| async move {
+                Appender { subscriptions, log, host, agent, names }.run().await;
             });
-            let tasks = join_all(tasks);
+            let senders = current.iter().map(|(name, _)| async move {
+                let sender = Sender { subscriptions, log, host, agent, name };
+                let requests = Requests { subscriptions, log, agent, name };
+                tokio::join!(biased; sender.run(), requests.forward_configured(host));
+            });
+            let tasks = join(join_all(appenders), join_all(senders));
             tokio::select! {
                 biased;
                 () = subscriptions.wait(POLL_INTERVAL, |state| names(state) != current) => {}

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use decree_wire::attributes::name;
 use decree_wire::command::Command;
+use decree_wire::control::Control;
 use decree_wire::document::skips::Place;
-use decree_wire::entry::Entry;
+use decree_wire::entry::{Body, Entry};
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::subscription::{Subscription, SubscriptionReport};
 
 use super::ledger::{ActiveSubscription, Ledger};
 use super::pending::Pending;
 use super::quorum::Quorum;
-use super::record::{Cursor, Event};
+use super::selection::CommandEvents;
 use crate::events::outbox::AppliedCommand;
 use crate::events::records::Origin;
 use crate::log::note::{Ballot, DigestVote, Note};
@@ -28,9 +28,22 @@ pub(crate) struct State {
     applied: Ledger,
     pub(crate) pending: Pending,
     pub(super) quorum: Quorum,
-    /// By subscription, why its events have not been appended for some time, and why they have not been sent.
+    /// The highest digest generation that either reader has seen, and the entry that began it.
+    digest_generation: u64,
+    digests_reset_at: Position,
+    /// By subscription, why its events have not been appended for some time.
     pub(super) append_problems: BTreeMap<String, String>,
-    pub(super) send_problems: BTreeMap<String, String>,
+    /// By subscription, this agent's last attempt, unless that succeeded.
+    pub(super) send_failures: BTreeMap<String, SendFailure>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SendFailure {
+    pub(crate) why: String,
+    /// The start of the endpoint's response.
+    pub(crate) excerpt: String,
+    /// The event has failed for long enough to report it.
+    pub(super) is_stalled: bool,
 }
 
 /// The replica's side.
@@ -40,6 +53,7 @@ impl State {
         if self.log.as_ref() != Some(log) {
             (self.class, self.log) = (class.to_owned(), Some(log.clone()));
             (self.ledger, self.next) = (self.applied.clone(), self.pending.next);
+            self.digests_reset_at = self.digests_reset_at.min(self.next);
             self.discard_appended();
         }
     }
@@ -77,7 +91,7 @@ impl State {
         self.ledger.get(name).is_some_and(|active| active.cursor.cause <= position)
     }
 
-    /// Adds a command's events to the subscriptions that select it.
+    /// Adds a command's events to the `subscriptions`, which select its request.
     pub(crate) fn add_events(
         &mut self,
         subscriptions: &[(&String, &Subscription)],
@@ -85,15 +99,22 @@ impl State {
         command: &Command,
         applied: &AppliedCommand,
     ) {
-        let hops = command.extensions.get(name::HOPS).and_then(|hops| hops.parse::<u32>().ok());
-        let hops = hops.unwrap_or(0).saturating_add(1);
-        for (index, content) in (0..).zip(origin.records(applied)) {
-            let (at, kind) = (Cursor { cause: applied.position, index }, content.attribute(name::TYPE));
-            for (name, Subscription { types, .. }) in subscriptions {
-                if types.is_empty() || types.iter().any(|own| Some(own.as_str()) == kind) {
-                    self.pending.push(name, Event { at, hops, content: content.clone() });
-                }
+        let events = CommandEvents::new(origin, command, applied);
+        for (name, subscription) in subscriptions {
+            for event in events.select(subscription) {
+                self.pending.push(name, event);
             }
+            if applied.is_redelivery {
+                self.pending.defer(name, applied.position);
+            }
+        }
+    }
+
+    /// Takes the class's digest generation in the settings at `position`.
+    pub(crate) fn observe_digest_generation(&mut self, generation: u64, position: Position) {
+        if generation > self.digest_generation {
+            self.digest_generation = generation;
+            self.digests_reset_at = position;
         }
     }
 
@@ -127,12 +148,30 @@ impl State {
         self.ledger.iter().filter(|(_, active)| active.source == self.class)
     }
 
+    /// The position before which this agent may append its events. `None` until it has found the other agents.
+    ///
+    /// A reset of the digests confirms every earlier event once the replicas reach it. They cannot if those events fill
+    /// their queues first, so a long queue needs no majority up to a reset.
+    pub(super) fn confirmed(&self) -> Option<Position> {
+        let agreed = self.quorum.confirmed(self.pending.next)?;
+        if self.pending.has_backlog() {
+            Some(agreed.max(self.digests_reset_at.min(self.pending.next)))
+        } else {
+            Some(agreed)
+        }
+    }
+
     /// Takes the second reader's next entry. Returns whether it concerns the subscriptions.
     pub(super) fn observe(&mut self, entry: &Entry) -> bool {
         let is_change = entry.position >= self.next && self.ledger.observe(entry).is_some();
         self.next = self.next.max(entry.position.next());
         if is_change {
             self.discard_appended();
+        }
+        if let Body::Control(Control::Settings(settings)) = &entry.body
+            && let Some(class) = settings.classes.get(&self.class)
+        {
+            self.observe_digest_generation(class.digest_generation, entry.position);
         }
         let Some((agent, ballot)) = Note::ballot(&entry.body, &self.class) else { return is_change };
         let passed = ballot.lacks.filter(|last| *last < self.pending.next);
@@ -160,27 +199,59 @@ impl State {
 
     /// What decides the agent's next step, without the content of events.
     pub(crate) fn describe(&self) -> String {
-        let Self { next, pending, quorum, append_problems, send_problems, .. } = self;
+        let Self { next, pending, quorum, append_problems, send_failures, .. } = self;
         let (vote, own) = (pending.vote_at(pending.next), self.own().collect::<Vec<_>>());
         format!(
-            "read up to {next}, {vote:?}, outcomes from {} to {:?}, {quorum:?}, {own:?}, {append_problems:?}, {send_problems:?}",
+            "read up to {next}, {vote:?}, outcomes from {} to {:?}, {quorum:?}, {own:?}, {append_problems:?}, {send_failures:?}",
             pending.start, pending.last_command
         )
     }
 
     pub(crate) fn reports(&self) -> Vec<SubscriptionReport> {
-        let report = |(name, active): (&String, &ActiveSubscription)| {
-            let mut report = SubscriptionReport::default();
-            (report.name, report.events, report.last_command) =
-                (name.clone(), active.events, active.last_command);
-            (report.backlog, report.full) = (active.backlog(), active.is_full());
-            (report.refused, report.last_refusal) = (active.refused, active.last_refusal);
-            (report.drained, report.sender) =
-                (self.pending.is_drained(name, active.cursor), self.quorum.is_sender());
-            let unsent = self.send_problems.get(name).filter(|_| report.sender && report.backlog > 0);
-            report.problem = self.append_problems.get(name).filter(|_| !report.drained).or(unsent).cloned();
-            report
-        };
-        self.own().map(report).collect()
+        self.own().map(|(name, active)| self.report(name, active)).collect()
+    }
+
+    fn report(&self, name: &str, active: &ActiveSubscription) -> SubscriptionReport {
+        let mut report = SubscriptionReport::default();
+        report.name = name.to_owned();
+        report.events = active.events;
+        report.last_command = active.last_command;
+        report.backlog = active.backlog();
+        report.full = active.is_full();
+        report.last_refusal = active.last_refusal;
+        report.drained = self.pending.is_drained(name, active.cursor);
+        report.sender = self.quorum.is_sender();
+        if let Some(controls) = &active.controls {
+            report.resent = controls.resent();
+            report.last_refusal = controls.last_refusal();
+            report.last_request.clone_from(&controls.last_request);
+            report.stopped = active.is_stopped();
+        }
+        report.refused = active.still_refused();
+        let failure = self.send_failure(name, active).filter(|failure| failure.is_stalled);
+        if let Some(failure) = failure {
+            report.problem = Some(failure.why);
+            report.next_event = active.controls.as_ref().and(active.next_event());
+        } else if !report.drained {
+            report.problem = self.append_problems.get(name).cloned();
+        }
+        report
+    }
+
+    /// Why the subscription's next event is not sent, as far as this agent knows.
+    pub(crate) fn send_failure(&self, name: &str, active: &ActiveSubscription) -> Option<SendFailure> {
+        if let Some(stop) = active.controls.as_ref().and_then(|controls| controls.stop.clone()) {
+            return Some(SendFailure { why: stop.why, excerpt: stop.excerpt, is_stalled: true });
+        }
+        if self.quorum.is_sender() && active.backlog() > 0 {
+            self.send_failures.get(name).cloned()
+        } else {
+            None
+        }
+    }
+
+    /// Whether this agent follows the log for the subscription, so that its ledger is current.
+    pub(crate) fn follows(&self, name: &str) -> bool {
+        self.quorum.is_reading && self.own().any(|(own_name, _)| own_name == name)
     }
 }

@@ -2,4 +2,5 @@
 
 mod engine;
 mod ledger;
+mod refusals;
 mod sessions;

@@ -12,7 +12,8 @@ use super::store::{Batch, Store};
 use super::window::Window;
 use super::{
     ATTEMPTS, CHECKPOINT, CONTRADICTIONS, ENDED, Error, Journal, LEGACY_INTENT, MISMATCH, REBOOTED,
-    REPLAY_TARGET, RESTORING, REVISIONS, SCHEDULES, SETTINGS, SUBSCRIPTIONS, SURVIVOR, TOTALS, format, put,
+    REFUSED_EVENTS, REPLAY_TARGET, RESTORING, REVISIONS, SCHEDULES, SETTINGS, SUBSCRIPTIONS, SURVIVOR,
+    TOTALS, format, put,
 };
 use crate::app::instance::InstanceId;
 use crate::events::subscriptions::ledger::Ledger;
@@ -133,7 +134,10 @@ impl Journal {
             survivor: journal.row(SURVIVOR)?,
             totals: journal.row(TOTALS)?.unwrap_or_default(),
             schedules: journal.row(SCHEDULES)?.unwrap_or_default(),
-            subscriptions: journal.row(SUBSCRIPTIONS)?.unwrap_or_default(),
+            subscriptions: Ledger::join(
+                journal.row(SUBSCRIPTIONS)?.unwrap_or_default(),
+                journal.row(REFUSED_EVENTS)?.unwrap_or_default(),
+            ),
             revisions: journal.row(REVISIONS)?,
             restoring: journal.row(RESTORING)?,
         };

@@ -6,7 +6,7 @@ use decree_wire::settings::Dedup;
 use super::store::Batch;
 use super::window::WindowRow;
 use super::{
-    ATTEMPTS, Error, Journal, MISMATCH, SCHEDULES, SETTINGS, SUBSCRIPTIONS, TOTALS, put, put_checkpoint,
+    ATTEMPTS, Error, Journal, MISMATCH, SCHEDULES, SETTINGS, TOTALS, put, put_checkpoint, put_subscriptions,
 };
 use crate::replica::core::applied::Applied;
 use crate::replica::schema::{ApplyResult, Attempts, Checkpoint, DeliveryFlags, DigestMismatch, Retained};
@@ -66,7 +66,7 @@ impl Journal {
             }
         }
         if let Some(ledger) = entries[..count].iter().rev().find_map(|own| own.entry.subscriptions.as_ref()) {
-            put(&mut batch, SUBSCRIPTIONS, ledger)?;
+            put_subscriptions(&mut batch, ledger, entries[0].entry.position())?;
         }
         let Some(last) = entries[..count].last() else { return Ok(0) };
         (checkpoint.last, checkpoint.log_time) = (Some(last.entry.last()), last.entry.log_time);

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use super::store::{Batch, Rows};
 use super::window::{CHUNK_SLOTS, Segments, WindowRow};
 use super::{
-    ATTEMPTS, Error, Journal, RESTORING, SCHEDULES, SETTINGS, SUBSCRIPTIONS, TOTALS, put, put_checkpoint,
+    ATTEMPTS, Error, Journal, RESTORING, SCHEDULES, SETTINGS, TOTALS, put, put_checkpoint, put_subscriptions,
 };
 use crate::app::instance::InstanceId;
 use crate::replica::core::identity::IdentityKey;
@@ -133,7 +133,7 @@ impl Journal {
             put(batch, SETTINGS, &values.settings)?;
             put(batch, TOTALS, &values.totals)?;
             put(batch, SCHEDULES, &values.schedules)?;
-            put(batch, SUBSCRIPTIONS, &values.subscriptions)?;
+            put_subscriptions(batch, &values.subscriptions, Position(0))?;
             put(batch, ATTEMPTS, attempts)
         })
     }

@@ -3,8 +3,9 @@
 use decree_wire::control::Control;
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
+use decree_wire::subscription::Subscription;
 
-use crate::app::Delivery;
+use crate::app::{Delivery, Outcome};
 use crate::events::Events;
 use crate::events::outbox::AppliedCommand;
 use crate::events::records::Origin;
@@ -23,17 +24,7 @@ impl Observer for Events {
         self.invalid_attributes().observe(level, entry.command());
         let (before, after) = (entry.settings.log.events, entry.settings_after().log.events);
         if before.or(after).is_some() {
-            let exchange = applied.exchange().filter(|_| entry.totals.is_none());
-            let command = exchange.map(|(Delivery { command, identity, place }, outcome)| {
-                AppliedCommand::new(
-                    (place.position, place.log_time),
-                    level,
-                    identity.clone(),
-                    command,
-                    outcome,
-                )
-            });
-            self.outbox().record(entry.position(), after, command);
+            self.outbox().record(entry.position(), after, applied_command(applied, level));
         }
         Ok(())
     }
@@ -53,6 +44,23 @@ impl Observer for Events {
     }
 }
 
+/// The command and its outcome, if the entry has events. `level` is the log's protocol level.
+fn applied_command(applied: &Applied, level: u32) -> Option<AppliedCommand> {
+    if applied.entry.totals.is_some() {
+        return None;
+    }
+    let (Delivery { command, identity, place }, outcome) = applied.exchange()?;
+    let mut result =
+        AppliedCommand::new((place.position, place.log_time), level, identity.clone(), command, outcome);
+    result.is_redelivery = is_redelivery(applied, outcome);
+    Some(result)
+}
+
+/// An aborted response becomes the outcome only once it has been repeated, and is then the same in every replica.
+fn is_redelivery(applied: &Applied, outcome: &Outcome) -> bool {
+    applied.is_redelivery && !outcome.is_aborted()
+}
+
 fn advance_subscriptions(subscriptions: &Subscriptions, applied: &Applied) {
     let Applied { entry, note, chain, .. } = applied;
     if !entry.settings.has_subscriptions() && entry.subscriptions.is_none() {
@@ -63,6 +71,9 @@ fn advance_subscriptions(subscriptions: &Subscriptions, applied: &Applied) {
             DigestVote { next: entry.position().next(), digest: chain.prefix() },
             entry.subscriptions.as_ref(),
         );
+        if entry.resets_digest() {
+            state.observe_digest_generation(entry.settings_after().class.digest_generation, entry.position());
+        }
         match (entry.body(), note) {
             (Body::Command(command), _) if !command.is_subscription_record() => add_command(state, applied),
             (Body::Control(Control::Snapshot(_)), _)
@@ -75,23 +86,20 @@ fn advance_subscriptions(subscriptions: &Subscriptions, applied: &Applied) {
 fn add_command(state: &mut State, applied: &Applied) {
     let (entry, settings) = (&applied.entry, &applied.entry.settings);
     state.add_command(entry.position());
-    let exchange = applied.exchange().filter(|_| entry.totals.is_none());
-    let Some((Delivery { command, identity, place }, outcome)) = exchange else { return };
-    let selecting: Vec<_> = (settings.class.extensions.subscriptions.iter())
-        .filter(|(name, own)| state.needs(name, place.position) && own.selects(command, outcome.status))
-        .collect();
-    if !selecting.is_empty() {
+    let Some((Delivery { command, .. }, outcome)) = applied.exchange() else { return };
+    let may_select = |(name, subscription): &(&String, &Subscription)| {
+        state.needs(name, entry.position())
+            && subscription.selects_request(command)
+            && (subscription.selects_status(outcome.status) || is_redelivery(applied, outcome))
+    };
+    let candidates: Vec<_> = settings.class.extensions.subscriptions.iter().filter(may_select).collect();
+    if !candidates.is_empty()
+        && let Some(applied) = applied_command(applied, settings.log.level())
+    {
         // An event keeps its source in an engine that starts from an export, as a command does.
         let engine = settings.engine.origin.as_ref().map_or(&entry.role.engine, |origin| &origin.engine);
         let origin = Origin { engine: engine.clone(), class: entry.role.class.clone() };
-        let applied = AppliedCommand::new(
-            (place.position, place.log_time),
-            settings.log.level(),
-            identity.clone(),
-            command,
-            outcome,
-        );
-        state.add_events(&selecting, &origin, command, &applied);
+        state.add_events(&candidates, &origin, command, &applied);
     }
 }
 
@@ -105,5 +113,10 @@ fn reset_subscriptions(subscriptions: &Subscriptions, reset: Reset<'_>) {
     let (at, ledger) = current.unwrap_or_default();
     // A snapshot was stored only after the events up to it.
     let start = if let Reset::Resumed(_) = reset { at.next } else { Position(0) };
-    subscriptions.change(|state| state.restart(at, start, &ledger));
+    let generation = reset.current().map_or(0, |current| current.settings.class.digest_generation);
+    subscriptions.change(|state| {
+        state.restart(at, start, &ledger);
+        // Where that generation began is not known.
+        state.observe_digest_generation(generation, Position(0));
+    });
 }

@@ -10,13 +10,11 @@
 
 use decree_wire::document::Rule;
 use decree_wire::pattern::{may_match, surely_matches};
+use decree_wire::spelling::normalizations;
 use decree_wire::treatment::is_form;
 use http::{HeaderMap, Method, Uri, header};
 
 use crate::util::METHOD_OVERRIDES;
-
-/// Maximum rounds of percent-decoding. A path that still changes after that is treated as a match.
-const MAX_DECODINGS: usize = 6;
 
 /// The method override parameter in a query string or form body.
 const METHOD_PARAMETER: &str = "_method";
@@ -96,59 +94,6 @@ pub(super) fn query_values(uri: &Uri, parameter: &str) -> impl Iterator<Item = S
     parameters
         .filter(move |(name, _)| decoded(name).eq_ignore_ascii_case(parameter))
         .map(move |(_, value)| decoded(value).trim().to_owned())
-}
-
-/// Returns every lowercase normalization of `path`, or `None` if it contains `..` or is encoded too many
-/// times.
-fn normalizations(path: &str) -> Option<Vec<String>> {
-    // Most paths have nothing to normalize.
-    let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"%\\;".contains(&byte);
-    if path.starts_with('/') && path.bytes().all(is_plain) && !path.contains("//") && !path.contains("/.") {
-        return Some(vec![path.to_ascii_lowercase()]);
-    }
-    let mut all = Vec::new();
-    let mut current = path.to_owned();
-    for _ in 0..MAX_DECODINGS {
-        let lower = current.to_ascii_lowercase();
-        for plain in [lower.replace('\\', "/"), without_parameters(&lower.replace('\\', "/"))] {
-            let visible: String = plain.chars().filter(|c| !c.is_control() && *c != ' ').collect();
-            if visible.split('/').any(|segment| segment == "..") {
-                return None;
-            }
-            for slashes in [without_empty_segments(&visible), visible] {
-                all.push(without_dot_segments(&slashes));
-                all.push(without_empty_segments(&without_dot_segments(&slashes)));
-                all.push(slashes);
-            }
-        }
-        let decoded = percent_encoding::percent_decode_str(&current).decode_utf8_lossy().into_owned();
-        if decoded == current {
-            return Some(all);
-        }
-        current = decoded;
-    }
-    None
-}
-
-fn without_parameters(path: &str) -> String {
-    let names: Vec<&str> =
-        path.split('/').map(|segment| segment.split(';').next().unwrap_or_default()).collect();
-    names.join("/")
-}
-
-fn without_empty_segments(path: &str) -> String {
-    let mut out = String::with_capacity(path.len());
-    for c in path.chars() {
-        if c != '/' || !out.ends_with('/') {
-            out.push(c);
-        }
-    }
-    out
-}
-
-fn without_dot_segments(path: &str) -> String {
-    let segments: Vec<&str> = path.split('/').skip(1).filter(|segment| *segment != ".").collect();
-    format!("/{}", segments.join("/"))
 }
 
 #[cfg(test)]

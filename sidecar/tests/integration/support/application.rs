@@ -27,6 +27,7 @@ struct Shared {
     hangs: AtomicBool,
     paused: AtomicBool,
     diverges: AtomicBool,
+    loses_next_response: AtomicBool,
     stopped: AtomicBool,
 }
 
@@ -83,6 +84,11 @@ impl Application {
         self.shared.diverges.store(true, Ordering::SeqCst);
     }
 
+    /// Closes the connection instead of responding to the next request. Later responses differ, as with [`Self::diverge`].
+    pub(crate) fn lose_next_response(&self) {
+        self.shared.loses_next_response.store(true, Ordering::SeqCst);
+    }
+
     /// Closes the listener and all connections, as a process exit would.
     pub(crate) fn stop(&self) {
         self.shared.stopped.store(true, Ordering::SeqCst);
@@ -119,6 +125,10 @@ fn serve(mut stream: TcpStream, shared: &Shared) -> Option<()> {
             if shared.diverges.load(Ordering::SeqCst) { " differently" } else { "" }
         );
         shared.received.lock().push(body);
+        if shared.loses_next_response.swap(false, Ordering::SeqCst) {
+            shared.diverges.store(true, Ordering::SeqCst);
+            return stream.shutdown(Shutdown::Both).ok();
+        }
         if shared.hangs.load(Ordering::SeqCst) {
             continue;
         }

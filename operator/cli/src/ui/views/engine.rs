@@ -10,6 +10,7 @@ use crate::html::{Tone, badge, card, empty, fact, table};
 use crate::output::size;
 use crate::source::Engine;
 use crate::ui::history::History;
+use crate::ui::route::events_link;
 
 pub(in crate::ui) fn render(engine: &Engine, history: &History) -> Content {
     let body = html! {
@@ -97,7 +98,7 @@ fn subscriptions(engine: &Engine) -> Markup {
     let rows = html! {
         @for own in &engine.subscriptions {
             tr {
-                th scope="row" { (own.name) }
+                th scope="row" { a href=(events_link(&engine.name, &own.name)) { (own.name) } }
                 td { (own.events) }
                 td { (count(Tone::Info, own.backlog)) }
                 td { (count(Tone::Bad, own.refused)) }

@@ -1,5 +1,6 @@
 //! An engine's health, as the list of engines and the overview show it.
 
+use decree_operator::model::subscriptions;
 use maud::{Markup, html};
 
 use super::labels::{agreement, time};
@@ -56,6 +57,7 @@ pub(super) fn problems(engine: &Engine) -> Markup {
                 p { (prose(&finding.message)) }
                 @if let Some(fix) = &finding.fix { p { b { "What to do: " } (prose(fix)) } }
                 @if reason == "Diverged" { p { a href=(View::Divergence.link(&engine.name)) { "Compare the responses" } } }
+                @if reason == subscriptions::CONDITION { p { a href=(View::Events.link(&engine.name)) { "List the events" } } }
             }
         }
     }

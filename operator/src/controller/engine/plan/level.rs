@@ -6,9 +6,9 @@ use decree_wire::heartbeat::{Heartbeat, reason};
 use decree_wire::schedule::INTERVAL_LEVEL;
 use decree_wire::settings::{
     ATTRIBUTES_LEVEL, BASE_LEVEL, CLASSES_LEVEL, CONCURRENCY_LEVEL, ClassSettings, DETERMINISTIC_LEVEL,
-    EVENTS_LEVEL, FIELD_ORDER_LEVEL, HANDOVER_LEVEL, IMPORT_LEVEL, NORMALIZED_CALLS_LEVEL, READ_ONLY_LEVEL,
-    RECLAIM_LEVEL, RECORDING_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL, SNAPSHOT_LEVEL, STATE_IGNORE_LEVEL,
-    SUBSCRIPTIONS_LEVEL, Settings, TOTALS_LEVEL,
+    EVENT_CONTROLS_LEVEL, EVENTS_LEVEL, FIELD_ORDER_LEVEL, HANDOVER_LEVEL, IMPORT_LEVEL,
+    NORMALIZED_CALLS_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL,
+    SNAPSHOT_LEVEL, SPELLINGS_LEVEL, STATE_IGNORE_LEVEL, SUBSCRIPTIONS_LEVEL, Settings, TOTALS_LEVEL,
 };
 
 use super::read_only;
@@ -33,6 +33,8 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
     // The engine's own image may be an older release, and the spec works without the levels that depend on this.
     let has_default_image = fetched.object.spec.sidecar.image.as_deref().is_none_or(str::is_empty);
     let needed = [
+        has_subscriptions(engine).then_some(EVENT_CONTROLS_LEVEL),
+        filters_paths(engine).then_some(SPELLINGS_LEVEL),
         has_subscriptions(engine).then_some(SUBSCRIPTIONS_LEVEL),
         has_filters(engine).then_some(CLASSES_LEVEL),
         has_keys(engine).then_some(CONCURRENCY_LEVEL),
@@ -99,6 +101,11 @@ fn has_subscriptions(engine: &Engine) -> bool {
 
 fn has_filters(engine: &Engine) -> bool {
     engine.classes.iter().any(|class| class.settings.extensions.receive.is_some())
+}
+
+fn filters_paths(engine: &Engine) -> bool {
+    let mut filters = engine.classes.iter().filter_map(|class| class.settings.extensions.receive.as_ref());
+    filters.any(|receive| !receive.rules.is_empty())
 }
 
 fn starts_now(engine: &Engine) -> bool {
@@ -208,6 +215,12 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
             "A class with startAt: Now is not added, and no other setting changes,",
         ),
         (has_subscriptions(engine), SUBSCRIPTIONS_LEVEL, "Commands have no events for spec.subscriptions"),
+        (filters_paths(engine), SPELLINGS_LEVEL, "receive.rules miss other spellings of a path"),
+        (
+            has_subscriptions(engine),
+            EVENT_CONTROLS_LEVEL,
+            "Subscriptions miss other spellings of a path, and cannot list, skip or resend events",
+        ),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
     let (mut level, mut messages) = (known, Vec::new());
@@ -429,7 +442,10 @@ mod tests {
     fn subscriptions_wait_for_their_own_level() {
         let mut engine = example();
         engine.classes[0].settings.extensions.subscriptions.insert("pay".into(), Default::default());
-        assert_eq!(next(&engine, &agents(&[14, 14]), None), (Some(14), None));
+        assert_eq!(next(&engine, &agents(&[16, 16]), Some(14)), (Some(16), None));
+        assert_eq!(first_settings(&engine, &agents(&[])).level, Some(16));
+        let (level, alert) = next(&engine, &agents(&[16, 14]), None);
+        assert!(level == Some(14) && alert.unwrap().message.contains("cannot list, skip or resend"));
         let (level, alert) = next(&engine, &agents(&[14, 13]), None);
         assert!(level.is_none() && alert.unwrap().message.contains("spec.subscriptions"));
         let first =

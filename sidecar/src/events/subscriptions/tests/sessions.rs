@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use decree_wire::position::Position;
-use decree_wire::subscription::{LOOP_STATUS, MAX_HOPS};
+use decree_wire::settings::EVENT_CONTROLS_LEVEL;
+use decree_wire::subscription::{Action, LOOP_STATUS, MAX_HOPS};
 use serde_json::json;
 
-use super::engine::{CLASS, Engine, wait};
+use super::engine::{Application, CLASS, Engine, NAME, class_settings, settings, wait};
+use crate::events::subscriptions::ledger::Ledger;
 use crate::events::subscriptions::quorum::Quorum;
+use crate::log::{Log, NewEntry};
 
 #[tokio::test(start_paused = true)]
 async fn events_leave_once_despite_repeated_appends_and_replays_and_then_the_log_is_idle() {
@@ -104,21 +107,87 @@ async fn retry_after_is_honored_and_the_wait_is_reported_with_few_ballots() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_paused_backlog_waits_and_then_only_three_statuses_refuse_an_event() {
+async fn a_paused_backlog_waits() {
     let engine = Engine::with_endpoint(&[1]).await;
     engine.endpoint.lock().is_paused = true;
-    let [first, second, third] = [engine.propose().await, engine.propose().await, engine.propose().await];
+    let causes = engine.propose_many(3).await;
     wait(10).await;
     engine.assert_idle().await;
     assert!(engine.posted().is_empty() && engine.agents[0].subscriptions.state().has_backlog());
 
-    engine.respond(&[400, 302, 401, 404, 500, 413, 422], None);
     engine.endpoint.lock().is_paused = false;
-    wait(20).await;
-    assert_eq!(engine.posted(), [first, second, second, second, second, second, third]);
-    let report = engine.agents[0].report();
-    assert_eq!((report.backlog, report.full, report.refused), (0, false, 3));
-    assert_eq!(report.last_refusal.map(|refusal| (refusal.cause, refusal.status)), Some((third, 422)));
+    wait(5).await;
+    assert_eq!(engine.posted(), causes);
+    assert!(!engine.agents[0].subscriptions.state().has_backlog());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_event_of_a_second_delivery_comes_from_an_agent_that_had_the_first() {
+    let [twice, once] = [true, false].map(|redelivers| Application { redelivers, ..Application::default() });
+    let engine =
+        Engine::with_settings(settings(json!({"statuses": [[200, 200]]})), &[twice, twice, once]).await;
+    let causes = engine.propose_many(2).await;
+    wait(10).await;
+    engine.assert_idle().await;
+    assert_eq!((engine.accepted(), engine.agents[0].report().refused), (causes, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_that_every_agent_delivered_twice_is_listed_and_can_be_sent() {
+    for agents in 1..=2 {
+        let applications = vec![Application { redelivers: true, ..Application::default() }; agents];
+        let engine = Engine::with_settings(settings(json!({"statuses": [[200, 200]]})), &applications).await;
+        let cause = engine.propose().await;
+        wait(30).await;
+        engine.assert_idle().await;
+        let refused = engine.list().await.refused;
+        assert!(refused[0].cause == cause && refused[0].excerpt.contains("delivered twice"), "{refused:?}");
+        assert_eq!(engine.posted(), []);
+
+        engine.submit(Action::Resend(vec![1])).await.unwrap();
+        wait(5).await;
+        assert_eq!(engine.accepted(), [cause]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_events_for_one_class_keep_their_order_across_subscriptions() {
+    let to = |path: &str| json!({"class": "billing", "pathPrefix": path});
+    let subscriptions =
+        json!({"open": to("/open"), "close": to("/close"), "both": to("/"), "idle": to("/idle")});
+    let settings = class_settings(EVENT_CONTROLS_LEVEL, subscriptions, 0);
+    let engine = Engine::with_settings(settings, &[Application::default(); 2]).await;
+    let mut expected = Vec::new();
+    // More than one batch for some of the subscriptions.
+    for account in 0..600 {
+        let cause = engine.post(if account % 5 == 0 { "/close" } else { "/open" }).await;
+        expected.extend([cause.to_string(), cause.to_string()]);
+    }
+    wait(60).await;
+    engine.assert_idle().await;
+
+    let (mut ledger, mut causes) = (Ledger::default(), Vec::new());
+    let mut reader = engine.log.read(Position(0)).await.unwrap();
+    while let entries @ [_, ..] = &reader.next(Duration::from_secs(1)).await.unwrap().entries[..] {
+        let commands = entries.iter().filter_map(|stored| ledger.observe(&stored.entry)?.delivery);
+        causes.extend(commands.map(|(_, command)| command.extensions["decreeposition"].clone()));
+    }
+    assert_eq!(causes, expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reset_of_the_digests_is_reached_behind_a_full_queue() {
+    let applications = [1, 2].map(|answer| Application { answer, padding: 900_000, redelivers: false });
+    let engine = Engine::with_settings(settings(json!({})), &applications).await;
+    let causes = engine.propose_many(50).await;
+    wait(60).await;
+    assert!(engine.posted().is_empty() && engine.agents[0].subscriptions.state().pending.is_full());
+
+    let reset = class_settings(EVENT_CONTROLS_LEVEL, json!({NAME: {}}), 1);
+    engine.log.append(&NewEntry::Control(reset)).await.unwrap();
+    wait(60).await;
+    engine.assert_idle().await;
+    assert_eq!(engine.posted(), causes);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,134 @@
+//! Lists the waiting and the refused events of a subscription.
+
+use std::time::Duration;
+
+use decree_wire::position::Position;
+use decree_wire::subscription::MAX_HOPS;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use crate::events::subscriptions::backlog::{Backlog, Logged};
+use crate::events::subscriptions::controls::Listed;
+use crate::events::subscriptions::ledger::ActiveSubscription;
+use crate::events::subscriptions::record::{Details, Reason};
+use crate::events::subscriptions::state::SendFailure;
+use crate::log::{self, Log};
+
+/// Limits on the search for waiting events, which may lie far apart in the log.
+const MAX_WAITING: usize = 20;
+const MAX_READS: usize = 64;
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The events of a subscription that have not been delivered.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct EventList {
+    pub subscription: String,
+    /// The endpoint is not called until somebody resumes the subscription.
+    pub stopped: bool,
+    /// Why the next event is not sent.
+    pub problem: Option<String>,
+    /// The number of waiting events, and the first of them.
+    pub backlog: u64,
+    pub waiting: Vec<ListedEvent>,
+    /// Newest first.
+    pub refused: Vec<ListedEvent>,
+    /// The number of earlier refused events that are no longer listed.
+    pub unlisted: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct ListedEvent {
+    /// Counted from 1 in its subscription.
+    pub number: u64,
+    /// The position of the command that caused it.
+    pub cause: Position,
+    pub id: String,
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// The log time of its refusal, and a phrase such as "status 400".
+    pub refused_at: Option<i64>,
+    pub reason: Option<String>,
+    /// The start of the endpoint's last response, or why the event was withheld.
+    pub excerpt: String,
+    /// It goes to an endpoint, and the log still has it.
+    pub can_resend: bool,
+}
+
+impl ListedEvent {
+    fn new(number: u64, cause: Position, Details { id, kind, excerpt }: Details) -> Self {
+        Self { number, cause, id, kind, excerpt, ..Self::default() }
+    }
+
+    fn of_waiting(Logged { number, event, .. }: &Logged) -> Self {
+        Self::new(*number, event.at.cause, Details::of(event, ""))
+    }
+
+    fn of_refused(Listed { event, time, .. }: &Listed) -> Self {
+        let reason = match event.reason {
+            Reason::Status(status) => format!("status {status}"),
+            Reason::Skipped => "skipped".into(),
+            Reason::Withheld => "withheld".into(),
+            Reason::Invalid => "not a valid command".into(),
+            Reason::TooManyHops => format!("over {MAX_HOPS} hops"),
+        };
+        let listed = Self::new(event.number, event.cause, event.details.clone().unwrap_or_default());
+        Self { refused_at: Some(*time), reason: Some(reason), ..listed }
+    }
+}
+
+/// `failure` is that of the next event.
+pub(crate) async fn list_events(
+    log: &dyn Log,
+    name: &str,
+    active: &ActiveSubscription,
+    failure: Option<SendFailure>,
+) -> Result<EventList, log::Error> {
+    let refused_events =
+        active.controls.as_ref().map(|controls| controls.refused.clone()).unwrap_or_default();
+    let earliest = log.earliest().await?;
+    let refused = refused_events.listed.iter().rev().map(|listed| ListedEvent {
+        can_resend: active.class.is_none() && !listed.is_trimmed && listed.event.entry >= earliest,
+        ..ListedEvent::of_refused(listed)
+    });
+    let resends = refused_events.resends.iter().take(MAX_WAITING);
+    let mut waiting: Vec<_> = resends.map(|resend| ListedEvent::of_refused(&resend.listed)).collect();
+    // After a timeout, the events that were found so far are listed.
+    timeout(SEARCH_TIMEOUT, read_backlog(log, name, active, &mut waiting)).await.unwrap_or(Ok(()))?;
+    if let (Some(next), Some(failure)) = (waiting.first_mut(), &failure) {
+        next.excerpt.clone_from(&failure.excerpt);
+    }
+    Ok(EventList {
+        subscription: name.to_owned(),
+        stopped: active.is_stopped(),
+        problem: failure.map(|failure| failure.why),
+        backlog: active.backlog(),
+        waiting,
+        unlisted: active.still_refused().saturating_sub(refused.len() as u64),
+        refused: refused.collect(),
+    })
+}
+
+async fn read_backlog(
+    log: &dyn Log,
+    name: &str,
+    active: &ActiveSubscription,
+    waiting: &mut Vec<ListedEvent>,
+) -> Result<(), log::Error> {
+    let Some(from) = active.unsent_from else { return Ok(()) };
+    let mut backlog = Backlog::open(log, name, from).await?;
+    let mut count = active.sent;
+    for _ in 0..MAX_READS {
+        if count >= active.events || waiting.len() >= MAX_WAITING {
+            break;
+        }
+        if let Some(logged) = backlog.after(count).await? {
+            count = logged.number;
+            waiting.push(ListedEvent::of_waiting(&logged));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,80 @@
+//! `/v1/subscriptions/`: lists a subscription's undelivered events, and takes requests to skip, resend or resume.
+
+use axum::Json;
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
+use axum::response::{IntoResponse, Response};
+use decree_wire::shown::truncate;
+use decree_wire::subscription::{Action, Request};
+use http::StatusCode;
+use serde::Deserialize;
+
+use super::state::ApiState;
+use crate::agent::Agent;
+use crate::events::subscriptions::ledger::ActiveSubscription;
+use crate::events::subscriptions::requests::{Accepted, Error, Requests};
+use crate::events::subscriptions::state::SendFailure;
+use crate::inspect::list_events;
+use crate::server::problem::Problem;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Parameters {
+    /// Numbers with commas between them, or `all`.
+    #[serde(default)]
+    events: String,
+}
+
+pub(super) async fn list(
+    State(state): State<ApiState>,
+    name: Result<Path<String>, PathRejection>,
+) -> Result<Response, Problem> {
+    let Path(name) = name.map_err(|error| Problem::bad_request(error.body_text()))?;
+    let engine = state.agent.require_engine()?;
+    let (active, failure) = find(&state.agent, &name)?;
+    let _slot = state.inspection()?;
+    let list = list_events(&*engine.log, &name, &active, failure).await;
+    let list = list.map_err(|error| Problem::unavailable(error.to_string()))?;
+    state.budget.reserve_response(Json(list).into_response()).await
+}
+
+pub(super) async fn request(
+    State(state): State<ApiState>,
+    path: Result<Path<(String, String)>, PathRejection>,
+    parameters: Result<Query<Parameters>, QueryRejection>,
+) -> Result<(StatusCode, Json<Accepted>), Problem> {
+    let Path((name, verb)) = path.map_err(|error| Problem::bad_request(error.body_text()))?;
+    let Query(Parameters { events }) = parameters.map_err(|error| Problem::bad_request(error.body_text()))?;
+    let action = Action::parse(&verb, &events).ok_or_else(|| {
+        Problem::bad_request(format!(
+            "use skip?events=NUMBER, resend?events=all, resend?events= with up to {} numbers, or resume",
+            Request::MAX_EVENTS
+        ))
+    })?;
+    let agent = &state.agent;
+    let engine = agent.require_engine()?;
+    find(agent, &name)?;
+    let subscriptions = agent.features().events.subscriptions();
+    let requests = Requests { subscriptions, log: &*engine.log, agent: &agent.pod().name, name: &name };
+    match requests.submit(action).await {
+        Ok(accepted) => Ok((StatusCode::ACCEPTED, Json(accepted))),
+        Err(Error::Refused(why)) => {
+            Err(Problem::new(StatusCode::CONFLICT, "refused", "the request was refused", why))
+        }
+        Err(Error::Log(error)) => Err(Problem::unavailable(error.to_string())),
+    }
+}
+
+fn find(agent: &Agent, name: &str) -> Result<(ActiveSubscription, Option<SendFailure>), Problem> {
+    let state = agent.features().events.subscriptions().state();
+    let Some(active) = state.ledger.get(name) else {
+        return Err(Problem::not_found(format!("the log has no subscription {}", truncate(name))));
+    };
+    if !state.follows(name) {
+        let class = &active.source;
+        return Err(Problem::unavailable(format!(
+            "ask an active agent of class {class} that can read the log"
+        )));
+    }
+    Ok((active.clone(), state.send_failure(name, active)))
+}
