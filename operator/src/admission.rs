@@ -1,4 +1,5 @@
-//! Pod admission: the [`webhook`] server and the sidecar injection ([`inject`]) behind it.
+//! Pod admission: the [`webhook`] server and behind it the sidecar injection ([`inject`]) and the pacing of rollouts.
 
 pub mod inject;
+mod pacing;
 pub mod webhook;

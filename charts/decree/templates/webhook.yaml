@@ -1,4 +1,4 @@
-# The sidecar injection webhook: its Service, certificate Secrets and configuration.
+# The webhooks that inject sidecars and pace rollouts: their Service, certificate Secrets and configuration.
 apiVersion: v1
 kind: Service
 metadata:
@@ -74,5 +74,37 @@ webhooks:
   failurePolicy: Fail
   matchPolicy: Equivalent
   reinvocationPolicy: IfNeeded
+  sideEffects: None
+  timeoutSeconds: {{ .Values.webhook.timeoutSeconds }}
+# From Kubernetes 1.37, a Parallel StatefulSet deletes all its outdated, unready pods at once. This keeps them in order.
+- name: pace.decree.dev
+  admissionReviewVersions: [v1]
+  clientConfig:
+    service:
+      name: {{ include "decree.webhook" . }}
+      namespace: {{ .Release.Namespace }}
+      path: /pace
+      port: 443
+  rules:
+  - apiGroups: [""]
+    apiVersions: [v1]
+    operations: [DELETE]
+    resources: [pods]
+    scope: Namespaced
+  {{- with .Values.watchNamespaces }}
+  namespaceSelector:
+    matchExpressions:
+    - {key: kubernetes.io/metadata.name, operator: In, values: {{ toJson . }}}
+  {{- end }}
+  objectSelector:
+    matchExpressions:
+    - {key: decree.dev/engine, operator: Exists}
+  # Deletions by people, drains and other controllers never reach the webhook.
+  matchConditions:
+  - name: statefulset-controller
+    expression: request.userInfo.username == "system:serviceaccount:kube-system:statefulset-controller"
+  # Fail open, so that a StatefulSet can scale down without the operator.
+  failurePolicy: Ignore
+  matchPolicy: Equivalent
   sideEffects: None
   timeoutSeconds: {{ .Values.webhook.timeoutSeconds }}

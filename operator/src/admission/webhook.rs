@@ -121,7 +121,8 @@ pub fn admission_routes(
     engines: Store<DecisionEngine>,
     metrics: Metrics,
 ) -> Router {
-    Reviewer::new(Arc::new(Cached::new(engines, client)), sidecar, metrics).routes()
+    let engines = Arc::new(Cached::new(engines, client.clone()));
+    Reviewer::new(engines, sidecar, metrics).with_pacing(client).routes()
 }
 
 /// Adds `Connection: close` to responses once `shutdown` is cancelled, so that clients reconnect to another

@@ -51,7 +51,12 @@ pub(crate) fn revision(pod: &Pod) -> Option<String> {
 /// Whether the pod is Ready and has a sidecar. A pod without one applies no commands.
 #[must_use]
 pub fn is_ready(pod: &Pod) -> bool {
-    is_injected(pod) && has_condition(pod, "Ready", "True")
+    is_injected(pod) && has_ready_condition(pod)
+}
+
+/// Whether Kubernetes considers the pod Ready, with or without a sidecar.
+pub(crate) fn has_ready_condition(pod: &Pod) -> bool {
+    has_condition(pod, "Ready", "True")
 }
 
 /// Whether the scheduler has not been able to place the pod yet.

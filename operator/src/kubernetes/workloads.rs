@@ -4,16 +4,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use decree_crds::labels;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::{Api, Client, ResourceExt};
-
-use super::pods;
+use kube::{Api, Client};
 
 #[cfg(test)]
 pub(crate) mod fixtures;
+mod stateful_pod;
+
+pub(crate) use stateful_pod::StatefulPod;
+use stateful_pod::{is_observed, partition, template_hash};
 
 /// Numbers a Deployment's rollouts. An undo gives the earlier ReplicaSet the next number.
 const ROLLOUT_NUMBER: &str = "deployment.kubernetes.io/revision";
@@ -112,42 +113,14 @@ impl Workloads {
         self.stateful_sets.get(controller(&pod.metadata, "StatefulSet")?)
     }
 
-    /// The pod's place in its StatefulSet, if that has the policy `OrderedReady`.
-    pub(crate) fn ordered_pod(&self, pod: &Pod) -> Option<OrderedPod> {
-        let set = self.stateful_set(pod)?;
-        let spec =
-            set.spec.as_ref().filter(|spec| spec.pod_management_policy.as_deref() != Some("Parallel"))?;
-        let (status, name) = (set.status.as_ref()?, &pods::owner(pod)?.name);
-        let first = spec.ordinals.as_ref().and_then(|ordinals| ordinals.start).unwrap_or(0);
-        let ordinal: i32 = pod.metadata.name.as_ref()?.rsplit_once('-')?.1.parse().ok()?;
-        let index = Some(ordinal - first).filter(|index| (0..spec.replicas.unwrap_or(1)).contains(index))?;
-        let strategy = spec.update_strategy.as_ref().and_then(|strategy| strategy.type_.as_deref());
-        // Without `rollingUpdate`, the number of other pods with the current template acts as the partition.
-        let is_current = template_hash(pod) == status.current_revision.as_ref();
-        let boundary = partition(set).unwrap_or(status.current_replicas.unwrap_or(0) - i32::from(is_current));
-        Some(OrderedPod {
-            predecessors: (first..ordinal).map(|ordinal| format!("{name}-{ordinal}")).collect(),
-            is_outdated: is_observed(set)
-                && strategy != Some("OnDelete")
-                && template_hash(pod) != status.update_revision.as_ref(),
-            keeps_template: is_current && index < boundary,
-        })
+    /// The pod's place in its StatefulSet, if it has one.
+    pub(crate) fn stateful_pod<'a>(&'a self, pod: &'a Pod) -> Option<StatefulPod<'a>> {
+        StatefulPod::new(self.stateful_set(pod)?, pod)
     }
 }
 
-/// A pod of a StatefulSet that updates nothing while one of its pods is unready.
-#[derive(Debug)]
-pub(crate) struct OrderedPod {
-    /// The pods that must be ready before this one is created again.
-    pub(crate) predecessors: Vec<String>,
-    /// A rolling update to another template is in progress.
-    pub(crate) is_outdated: bool,
-    /// Its replacement would have the same template nonetheless.
-    pub(crate) keeps_template: bool,
-}
-
 /// The name of the object's controller, if that is of this built-in kind.
-fn controller<'a>(object: &'a ObjectMeta, kind: &str) -> Option<&'a str> {
+pub(crate) fn controller<'a>(object: &'a ObjectMeta, kind: &str) -> Option<&'a str> {
     let owner = object.owner_references.as_ref()?.iter().find(|owner| owner.controller == Some(true))?;
     (owner.kind == kind && owner.api_version == "apps/v1").then_some(owner.name.as_str())
 }
@@ -156,22 +129,11 @@ fn controllers(objects: &[&ObjectMeta], kind: &str) -> BTreeSet<String> {
     objects.iter().filter_map(|object| controller(object, kind)).map(str::to_owned).collect()
 }
 
-fn template_hash(pod: &Pod) -> Option<&String> {
-    pod.labels().get(labels::CONTROLLER_REVISION_HASH)
-}
-
-fn is_observed(set: &StatefulSet) -> bool {
-    set.status.as_ref().is_some_and(|status| status.observed_generation >= set.metadata.generation)
-}
-
-fn partition(set: &StatefulSet) -> Option<i32> {
-    Some(set.spec.as_ref()?.update_strategy.as_ref()?.rolling_update.as_ref()?.partition.unwrap_or(0))
-}
-
 #[cfg(test)]
 mod tests {
     use super::fixtures::{deployment, partitioned, pod, stateful_pod, stateful_set};
     use super::*;
+    use crate::kubernetes::pods;
 
     fn wanted(workloads: &Workloads, all: &[Pod]) -> Result<String, String> {
         Ok(workloads.updated_pod(&Vec::from_iter(all))?.and_then(pods::revision).unwrap_or_default())

@@ -1,7 +1,11 @@
-//! Plans the evictions of inactive agents, so that a rollout with handovers finishes by itself. No I/O.
+//! Plans the evictions of inactive and halted agents, so that a rollout with handovers finishes by itself. No I/O.
 //!
 //! An inactive agent holds none of its class's state. It therefore neither counts toward `maxUnavailable` nor waits for
-//! it: an undo must work while the active revision is unready.
+//! it: an undo must work while the active revision is unready. The same holds for an outdated agent at a poison command,
+//! because its whole class is unready until a pod with the fix starts.
+//!
+//! An `OrderedReady` StatefulSet updates nothing while one of its pods is unready. Neither does a `Parallel` one in
+//! Kubernetes 1.35.0. Other versions do, so the operator first lets the controller of such a set have its turn.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +18,7 @@ use super::detector::suspect::{AgentView, Liveness, View};
 use super::evict::{self, Cause, Decision, PendingEviction};
 use super::history::EvictionHistory;
 use crate::kubernetes::pods;
-use crate::kubernetes::workloads::{OrderedPod, Workloads};
+use crate::kubernetes::workloads::{StatefulPod, Workloads};
 use crate::model::spec::Engine;
 
 const FUTILE: &str = "its replacement would have the same revision. To finish the rollout, set the StatefulSet's \
@@ -34,8 +38,14 @@ pub(crate) fn inactive_agent<'a>(view: &'a View, pod: &Pod) -> Option<&'a AgentV
     (agent.liveness == Liveness::Live && !agent.is_active() && !pods::is_terminating(pod)).then_some(agent)
 }
 
-impl Rollouts<'_> {
-    /// Like [`evict::decide`]. It also evicts the inactive agents that block the update of a StatefulSet.
+/// Whether the agent has halted at a poison command, in a class that uses handovers.
+pub(crate) fn is_poisoned(agent: &AgentView) -> bool {
+    let has_halted = agent.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.poisoned.is_some());
+    has_halted && agent.liveness == Liveness::Live && agent.rollout().is_some()
+}
+
+impl<'a> Rollouts<'a> {
+    /// Like [`evict::decide`]. It also evicts the agents that block the update of a StatefulSet.
     pub(crate) fn decide(
         self,
         engine: &Engine,
@@ -43,19 +53,29 @@ impl Rollouts<'_> {
         history: &EvictionHistory,
         now: Instant,
     ) -> Decision {
-        let (inactive, others): (Vec<_>, Vec<_>) =
-            self.pods.iter().cloned().partition(|pod| inactive_agent(self.view, pod).is_some());
+        let has_cause = |pod: &Pod| pod.uid().is_some_and(|uid| causes.contains_key(&uid));
+        let (exempt, others): (Vec<_>, Vec<_>) = self.pods.iter().cloned().partition(|pod| {
+            inactive_agent(self.view, pod).is_some() || self.awaits_fix(pod) && !has_cause(pod)
+        });
         let mut decision = evict::decide(engine, &others, &causes, history, now);
-        if inactive.is_empty() {
+        if exempt.is_empty() {
             return decision;
         }
-        for pod in &inactive {
-            let Some((ordered, uid)) = self.workloads.ordered_pod(pod).zip(pod.uid()) else { continue };
+        for pod in &exempt {
+            let Some((stateful, uid)) = self.workloads.stateful_pod(pod).zip(pod.uid()) else { continue };
+            if stateful.is_parallel() {
+                if let Some(cause) = self.blocked_update(pod, &stateful)
+                    && self.is_next_in_stalled_set(&stateful)
+                {
+                    causes.entry(uid).or_insert(cause);
+                }
+                continue;
+            }
             let requested = causes.remove(&uid);
-            let is_futile = requested.is_none() && ordered.keeps_template;
-            let Some(cause) = requested.or_else(|| self.blocked_update(pod, &ordered)) else { continue };
+            let is_futile = requested.is_none() && stateful.keeps_template();
+            let Some(cause) = requested.or_else(|| self.blocked_update(pod, &stateful)) else { continue };
             let hindrance =
-                if is_futile { Some(FUTILE.to_owned()) } else { self.awaited_predecessor(pod, &ordered) };
+                if is_futile { Some(FUTILE.to_owned()) } else { self.awaited_predecessor(pod, &stateful) };
             if hindrance.is_some() {
                 decision.outstanding.push(PendingEviction { pod: pod.name_any(), uid, cause, hindrance });
             } else {
@@ -64,49 +84,78 @@ impl Rollouts<'_> {
         }
         let unlimited = Engine { max_unavailable: usize::MAX, ..engine.clone() };
         let Decision { next, outstanding, again, .. } =
-            evict::decide(&unlimited, &inactive, &causes, history, now);
+            evict::decide(&unlimited, &exempt, &causes, history, now);
         decision.outstanding.extend(outstanding);
         decision.next = decision.next.or(next);
         decision.again = decision.again.into_iter().chain(again).min();
         decision
     }
 
-    fn blocked_update(self, pod: &Pod, ordered: &OrderedPod) -> Option<Cause> {
-        let report = inactive_agent(self.view, pod)?.rollout()?;
-        // A pod of the active revision is inactive only while it starts.
-        let stays_inactive = *report.active.revision.as_ref()? != report.revision;
-        let why = "its revision is not active, and its StatefulSet updates no pod while it is unready";
-        (stays_inactive && ordered.is_outdated && !pods::is_ready(pod)).then(|| Cause {
-            why: why.into(),
+    /// Whether the pod has halted at a poison command, and its StatefulSet has a newer template.
+    fn awaits_fix(self, pod: &Pod) -> bool {
+        let agent = pod.uid().and_then(|uid| self.view.agents.get(&uid));
+        agent.is_some_and(is_poisoned)
+            && !pods::is_terminating(pod)
+            && self.workloads.stateful_pod(pod).is_some_and(|stateful| stateful.is_outdated())
+    }
+
+    fn blocked_update(self, pod: &Pod, stateful: &StatefulPod<'_>) -> Option<Cause> {
+        let state = match inactive_agent(self.view, pod) {
+            Some(agent) => {
+                let report = agent.rollout()?;
+                // A pod of the active revision is inactive only while it starts.
+                let stays_inactive = *report.active.revision.as_ref()? != report.revision;
+                stays_inactive.then_some("its revision is not active")?
+            }
+            None => "it has halted at a poison command",
+        };
+        (stateful.is_outdated() && !pods::is_ready(pod)).then(|| Cause {
+            why: format!("{state}, and its StatefulSet updates no pod while it is unready"),
             bare: false,
             doubt: None,
             lag: None,
         })
     }
 
-    /// Names a pod that would keep the StatefulSet from creating this one again.
-    fn awaited_predecessor(self, pod: &Pod, ordered: &OrderedPod) -> Option<String> {
+    /// Whether a `Parallel` set's controller has seen its pods as they are and deletes none, although this one is due.
+    fn is_next_in_stalled_set(self, stateful: &StatefulPod<'_>) -> bool {
+        let all: Option<Vec<&Pod>> = stateful.all_names().map(|name| self.staying_pod(&name)).collect();
+        let Some(all) = all else { return false };
+        all.iter().filter(|pod| pods::is_ready(pod)).count() == stateful.available_replicas()
+            && stateful.higher_names().all(|name| self.staying_pod(&name).is_some_and(pods::is_ready))
+            && !stateful.keeps_template()
+    }
+
+    /// Names a pod that would keep an `OrderedReady` set from creating this one again.
+    fn awaited_predecessor(self, pod: &Pod, stateful: &StatefulPod<'_>) -> Option<String> {
         // After an undo, a retired pod is ready only until it learns that it is wanted again.
         let needs_reset = |other: &Pod| {
-            !ordered.is_outdated
+            !stateful.is_outdated()
                 && inactive_agent(self.view, other).is_some()
                 && pods::revision(other) == pods::revision(pod)
         };
-        let is_settled = |name: &str| {
-            let pod = self.pods.iter().find(|pod| pod.metadata.name.as_deref() == Some(name));
-            pod.is_some_and(|pod| pods::is_ready(pod) && !pods::is_terminating(pod) && !needs_reset(pod))
-        };
-        let awaited = ordered.predecessors.iter().find(|name| !is_settled(name))?;
+        let is_settled =
+            |name: &str| self.staying_pod(name).is_some_and(|pod| pods::is_ready(pod) && !needs_reset(pod));
+        let awaited = stateful.lower_names().find(|name| !is_settled(name))?;
         Some(format!("waiting for pod {awaited}, because the StatefulSet creates its pods in order"))
+    }
+
+    /// The pod of this name, unless it is terminating.
+    fn staying_pod(self, name: &str) -> Option<&'a Pod> {
+        let pod = self.pods.iter().find(|pod| pod.metadata.name.as_deref() == Some(name))?;
+        (!pods::is_terminating(pod)).then_some(pod.as_ref())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use decree_wire::position::Position;
     use serde_json::json;
 
     use super::*;
-    use crate::kubernetes::workloads::fixtures::{partitioned, stateful_pod, stateful_set};
+    use crate::kubernetes::workloads::fixtures::{
+        parallel, partitioned, stateful_pod, stateful_set, with_available,
+    };
     use crate::model::spec::example;
     use crate::remediation::detector::suspect::{example_view, example_with_rollout};
 
@@ -159,12 +208,73 @@ mod tests {
         assert_eq!(next("v2", "v1", [("v1", false), ("v1", true), ("v2", false)], &[0]), "opa-0");
     }
 
+    /// The next eviction from a `Parallel` set whose controller has seen these pods.
+    fn next_in_parallel(update: &str, active: &str, all: [(&str, bool); 3]) -> String {
+        let ready = all.iter().filter(|(_, is_ready)| *is_ready).count();
+        let decision = decide(&with_available(stateful_set(update, parallel()), ready), active, all, &[]);
+        assert!(decision.outstanding.iter().all(|pending| pending.hindrance.is_none()), "{decision:?}");
+        decision.next.map(|next| next.pod).unwrap_or_default()
+    }
+
+    #[test]
+    fn a_stalled_parallel_set_is_updated_from_the_highest_unready_pod() {
+        let failed = [("v1", true), ("v1", true), ("v2", false)];
+        assert_eq!(
+            ["v1", "v2", "v3"].map(|update| next_in_parallel(update, "v1", failed)),
+            ["opa-2", "", "opa-2"]
+        );
+        assert_eq!(next_in_parallel("v2", "v2", RETIRED), "opa-1");
+        assert_eq!(next_in_parallel("v2", "v2", [("v1", false), ("v2", false), ("v2", true)]), "");
+        assert_eq!(next_in_parallel("v2", "v2", [("v1", false), ("v2", true), ("v2", true)]), "opa-0");
+        assert_eq!(next_in_parallel("v3", "v3", [("v2", false), ("v1", true), ("v3", true)]), "opa-0");
+    }
+
+    #[test]
+    fn the_controller_of_a_parallel_set_has_its_turn_first() {
+        let unseen = with_available(stateful_set("v2", parallel()), 0);
+        assert_eq!(decide(&unseen, "v2", RETIRED, &[]), Decision::default());
+    }
+
+    /// The next eviction from a set of unready pods with these revisions. Those of `v1` are at a poison command.
+    fn next_at_poison(workloads: &Workloads, revisions: &[&str]) -> String {
+        let numbered = || revisions.iter().enumerate();
+        let pods: Vec<_> =
+            numbered().map(|(ordinal, revision)| Arc::new(stateful_pod(ordinal, revision, false))).collect();
+        let view = example_view(numbered().map(|(ordinal, revision)| {
+            let role = if *revision == "v1" { "Active" } else { "Standby" };
+            let report = json!({"revision": revision, "role": role, "active": {"revision": "v1"}});
+            let mut heartbeat = example_with_rollout(&format!("uid-opa-{ordinal}"), report);
+            heartbeat.poisoned = (*revision == "v1").then_some(Position(7));
+            heartbeat
+        }));
+        let rollouts = Rollouts { pods: &pods, view: &view, workloads };
+        let decision =
+            rollouts.decide(&example(), BTreeMap::new(), &EvictionHistory::default(), Instant::now());
+        decision.next.map(|next| next.pod).unwrap_or_default()
+    }
+
+    #[test]
+    fn one_halted_pod_makes_room_for_the_fix_of_a_poison_command() {
+        let halted = ["v1", "v1", "v1"];
+        assert_eq!(next_at_poison(&stateful_set("v1", parallel()), &halted), "", "there is no fix");
+
+        let in_parallel = stateful_set("v2", parallel());
+        assert_eq!(next_at_poison(&in_parallel, &halted), "opa-2");
+        assert_eq!(next_at_poison(&in_parallel, &["v1", "v1"]), "");
+        assert_eq!(next_at_poison(&in_parallel, &["v1", "v1", "v2"]), "");
+
+        let in_order = stateful_set("v2", partitioned(0));
+        assert_eq!(next_at_poison(&in_order, &halted), "opa-0");
+        assert_eq!(next_at_poison(&in_order, &["v2", "v1", "v1"]), "");
+    }
+
     #[test]
     fn no_pod_is_evicted_in_vain() {
-        for spec in
-            [json!({"podManagementPolicy": "Parallel"}), json!({"updateStrategy": {"type": "OnDelete"}})]
-        {
-            assert_eq!(decide(&stateful_set("v2", spec), "v2", RETIRED, &[]), Decision::default());
+        let mut canary = parallel();
+        canary["updateStrategy"]["rollingUpdate"]["partition"] = json!(2);
+        for spec in [canary, json!({"updateStrategy": {"type": "OnDelete"}})] {
+            let workloads = with_available(stateful_set("v2", spec), 1);
+            assert_eq!(decide(&workloads, "v2", RETIRED, &[]), Decision::default());
         }
         for spec in [partitioned(1), json!({"updateStrategy": {"type": "RollingUpdate"}})] {
             let Decision { next, outstanding, .. } = decide(&stateful_set("v2", spec), "v2", RETIRED, &[]);

@@ -1,4 +1,4 @@
-//! The `AdmissionReview` handler. It enforces request limits and delegates the decision to injection.
+//! The `AdmissionReview` handler. It enforces request limits and delegates the decision to injection or pacing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,14 +11,15 @@ use axum::{Json, Router, routing::post};
 use decree_crds::labels;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Pod;
-use kube::ResourceExt;
-use kube::core::admission::{AdmissionRequest, AdmissionResponse, AdmissionReview};
+use kube::core::admission::{AdmissionRequest, AdmissionResponse, AdmissionReview, Operation};
+use kube::{Client, ResourceExt};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use super::engines::Engines;
 use crate::admission::inject::sidecar::Sidecar;
 use crate::admission::inject::{self, Admission, warnings};
+use crate::admission::pacing::Pacer;
 use crate::telemetry::metrics::{Metrics, ResultLabel};
 
 /// Maximum request body size. Pods are at most a few hundred kilobytes, and the API server's own limit is 3
@@ -41,6 +42,7 @@ pub struct Reviewer {
     metrics: Metrics,
     concurrency: Arc<Semaphore>,
     buffer_budget: Arc<Semaphore>,
+    pacing: Option<Pacer>,
 }
 
 /// A failure to process a review. The API server rejects the pod, and the pod's controller retries.
@@ -88,12 +90,17 @@ impl Reviewer {
     pub fn new(engines: Arc<dyn Engines>, sidecar: Sidecar, metrics: Metrics) -> Self {
         let concurrency = Arc::new(Semaphore::new(MAX_CONCURRENT));
         let buffer_budget = Arc::new(Semaphore::new(MAX_BUFFERED_BYTES));
-        Self { engines, sidecar: Arc::new(sidecar), metrics, concurrency, buffer_budget }
+        Self { engines, sidecar: Arc::new(sidecar), metrics, concurrency, buffer_budget, pacing: None }
     }
 
-    /// A router that serves `POST /inject`.
+    /// Also reviews the deletions of a StatefulSet's pods, which are otherwise allowed.
+    pub(super) fn with_pacing(self, client: Client) -> Self {
+        Self { pacing: Some(Pacer::new(client)), ..self }
+    }
+
+    /// A router that serves `POST /inject` and `POST /pace`.
     pub fn routes(self) -> Router {
-        Router::new().route("/inject", post(inject)).with_state(self)
+        Router::new().route("/inject", post(respond)).route("/pace", post(respond)).with_state(self)
     }
 
     fn count(&self, result: &'static str) {
@@ -128,9 +135,17 @@ impl Reviewer {
             serde_json::from_slice(body).map_err(|error| unreadable(&error))?;
         let request: AdmissionRequest<Pod> = review.try_into().map_err(|error| unreadable(&error))?;
         let mut response = AdmissionResponse::from(&request);
-        let Some(pod) = &request.object else { return Ok(response) };
         // A new pod often omits its namespace, but the request always has it.
         let namespace = request.namespace.as_deref().unwrap_or_default();
+        if let (Operation::Delete, Some(pod), Some(pacer)) =
+            (&request.operation, &request.old_object, &self.pacing)
+        {
+            return Ok(match pacer.review(namespace, pod).await {
+                Some(objection) => response.deny(objection),
+                None => response,
+            });
+        }
+        let Some(pod) = &request.object else { return Ok(response) };
         let engines = match pod.labels().get(labels::ENGINE) {
             Some(wanted) => self.engines.of_namespace(namespace, wanted).await?,
             None => Vec::new(),
@@ -191,7 +206,7 @@ fn deny(response: AdmissionResponse, message: &str) -> AdmissionResponse {
     response
 }
 
-async fn inject(State(reviewer): State<Reviewer>, request: Request) -> Response {
+async fn respond(State(reviewer): State<Reviewer>, request: Request) -> Response {
     let outcome = timeout(REQUEST_TIMEOUT, async {
         let read = timeout(BODY_TIMEOUT, reviewer.read(request.into_body())).await;
         let (body, _buffer_permit) = read.map_err(|_| Error::BodyTimeout)??;

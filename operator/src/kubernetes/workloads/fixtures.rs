@@ -2,6 +2,7 @@
 
 use decree_crds::labels;
 use decree_wire::rollout::REVISION_VARIABLE;
+use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
@@ -46,13 +47,32 @@ pub(crate) fn deployment(own: u64, [v1, v2]: [u64; 2]) -> Workloads {
 }
 
 /// A StatefulSet of three pods, two of which have its current revision `v1`.
-pub(crate) fn stateful_set(update: &str, mut spec: Value) -> Workloads {
-    (spec["replicas"], spec["selector"], spec["template"]) = (json!(3), json!({}), json!({}));
+pub(crate) fn stateful_set_object(update: &str, mut spec: Value) -> StatefulSet {
+    spec["replicas"] = json!(3);
+    spec["selector"] = json!({});
+    spec["template"] = json!({});
     let status = json!({
         "replicas": 3, "observedGeneration": 1, "currentReplicas": 2, "currentRevision": "v1", "updateRevision": update,
     });
-    let set = from_value(json!({"metadata": {"generation": 1}, "spec": spec, "status": status})).unwrap();
+    from_value(json!({"metadata": {"name": "opa", "generation": 1}, "spec": spec, "status": status})).unwrap()
+}
+
+pub(crate) fn stateful_set(update: &str, spec: Value) -> Workloads {
+    let set = stateful_set_object(update, spec);
     Workloads { stateful_sets: [("opa".to_owned(), set)].into(), ..Workloads::default() }
+}
+
+/// Sets the number of available pods in the StatefulSet's status.
+pub(crate) fn with_available(mut workloads: Workloads, count: usize) -> Workloads {
+    let status = workloads.stateful_sets.get_mut("opa").unwrap().status.as_mut().unwrap();
+    status.available_replicas = Some(count.try_into().unwrap());
+    workloads
+}
+
+pub(crate) fn parallel() -> Value {
+    let mut spec = partitioned(0);
+    spec["podManagementPolicy"] = json!("Parallel");
+    spec
 }
 
 pub(crate) fn partitioned(partition: i32) -> Value {
