@@ -51,6 +51,13 @@ pub(crate) struct ReplicaFacts {
     pub(crate) has_keys: bool,
 }
 
+impl ReplicaFacts {
+    /// Whether the replica has applied all that it can.
+    fn has_caught_up(self) -> bool {
+        self.is_running || self.blocked_at.is_some()
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Handover {
     log: Arc<dyn Log>,
@@ -105,12 +112,18 @@ impl Handover {
         self.view().revisions.open.is_some()
     }
 
-    /// Where the other active agents accept forwarded requests, the most promising first.
+    /// Where the active agents accept forwarded requests, the most promising first. After an undo, this agent may be
+    /// the one that takes over the requests that it holds.
     pub(crate) fn active_addresses(&self) -> Vec<String> {
         let view = self.view();
         let mut peers: Vec<_> = view.peers.iter().filter(|(agent, _)| **agent != view.own.agent).collect();
         peers.sort_by_key(|(_, (at, peer))| (!peer.can_vote, peer.is_leaving, Reverse(*at)));
-        peers.into_iter().filter_map(|(_, (_, peer))| peer.address.clone()).collect()
+        let mut addresses: Vec<_> =
+            peers.into_iter().filter_map(|(_, (_, peer))| peer.address.clone()).collect();
+        if view.role() == Role::Active {
+            addresses.extend(view.own.address.clone());
+        }
+        addresses
     }
 
     /// Takes entries that the replica is about to process.

@@ -28,11 +28,14 @@ pub struct Rollout {
     pub generation: u64,
     /// The time after which a handover is aborted, in milliseconds.
     pub timeout_ms: u64,
+    /// A retired pod that keeps forwarding requests although its revision is wanted again, while the others are reset.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forwarder: Option<String>,
 }
 
 impl Default for Rollout {
     fn default() -> Self {
-        Self { wanted: None, generation: 0, timeout_ms: 120_000 }
+        Self { wanted: None, generation: 0, timeout_ms: 120_000, forwarder: None }
     }
 }
 

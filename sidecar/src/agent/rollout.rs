@@ -48,7 +48,11 @@ impl RolloutState {
 
     /// Whether this agent forwards requests, and is not about to be reset for an undo.
     pub(crate) fn keeps_relaying(&self) -> bool {
-        self.with_view(|view| relays(view) && view.wanted().is_none()) == Some(true)
+        self.with_view(|view| relays(view) && view.role() == Role::Retired && !view.is_needed()) == Some(true)
+    }
+
+    pub(crate) fn is_active(&self) -> bool {
+        self.with_view(|view| view.role() == Role::Active) == Some(true)
     }
 
     pub(crate) fn register_metrics(&self, registry: &mut Registry) {
@@ -71,5 +75,6 @@ impl RolloutState {
 fn relays(view: &View) -> bool {
     // An agent that has saved the final snapshot has no successor yet.
     let has_successor = || !view.is_leaving() || !view.revisions.admits(&view.own.revision);
-    view.role() == Role::Retired && view.own.address.is_some() && has_successor()
+    let is_out_of_service = if view.role() == Role::Retired { has_successor() } else { view.was_retired };
+    is_out_of_service && view.own.address.is_some()
 }

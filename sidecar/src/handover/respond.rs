@@ -22,6 +22,10 @@ impl Handover {
                 view.blocked_at = view.blocked_at.or(facts.blocked_at.filter(|_| is_new));
                 is_new && view.blocked_at.is_some()
             });
+            self.view.send_if_modified(|view| {
+                let has_caught_up = view.role() == Role::Active && facts.has_caught_up();
+                has_caught_up && std::mem::take(&mut view.was_retired)
+            });
             let seen = self.view().roll_call;
             let note = due(&self.view(), facts, renewed.elapsed() >= RENEW_INTERVAL);
             match note {
@@ -59,7 +63,8 @@ fn due(view: &View, replica: ReplicaFacts, is_renewal_due: bool) -> Option<Hando
     if role != Role::Active || !revisions.is_enabled {
         return None;
     }
-    let (can_vote, is_leaving) = (replica.is_running || replica.blocked_at.is_some(), view.is_leaving());
+    let can_vote = replica.has_caught_up();
+    let is_leaving = view.is_leaving();
     if revisions.active.revision.is_none() {
         // On a log without commands, a replica catches up even if its application never starts.
         let has_started = replica.has_application || replica.blocked_at.is_some();

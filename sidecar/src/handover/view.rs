@@ -61,6 +61,8 @@ pub(crate) struct View {
     pub(crate) holding: Holding,
     /// A snapshot shows that the class has used handovers.
     pub(crate) has_history: bool,
+    /// The agent has retired, and has not caught up as an active one since. It forwards requests even while it is reset.
+    pub(crate) was_retired: bool,
     /// The command at which the replica was blocked during the open handover.
     pub(super) blocked_at: Option<Position>,
     pub(super) shutdown: Shutdown,
@@ -136,6 +138,13 @@ impl View {
         let rollout = self.rollout.as_ref().filter(|own| own.wanted.as_ref() == Some(&self.own.revision))?;
         Some(rollout.generation)
             .filter(|generation| *generation > self.revisions.generation && !self.is_leaving())
+    }
+
+    /// Whether this agent must be reset if it is retired, because its revision is wanted or active again.
+    pub(crate) fn is_needed(&self) -> bool {
+        let forwarder = self.rollout.as_ref().and_then(|rollout| rollout.forwarder.as_ref());
+        let is_active = self.revisions.admits(&self.own.revision) && !self.is_leaving();
+        forwarder != Some(&self.own.agent) && (self.wanted().is_some() || is_active)
     }
 
     pub(crate) fn is_leaving(&self) -> bool {

@@ -86,10 +86,11 @@ async fn try_to_join(
     }
     let (role, trouble, is_needed, is_due) = {
         let view = handover.view();
-        let is_needed =
-            view.wanted().is_some() || view.revisions.admits(&view.own.revision) && !view.is_leaving();
-        (view.role(), messages::inactive(&view), is_needed, view.is_due(now_ms()))
+        (view.role(), messages::inactive(&view), view.is_needed(), view.is_due(now_ms()))
     };
+    if role == Role::Retired && !handover.view().was_retired {
+        handover.change(|view| view.was_retired = true);
+    }
     set_inactive(context, trouble);
     match role {
         Role::Active | Role::Incoming => Ok(true),

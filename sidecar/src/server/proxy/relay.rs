@@ -173,7 +173,9 @@ impl Relay {
             }
             self.agent.features().rollout.roll_call_needed.notify_one();
             sleep(RETRY_DELAY).await;
-            if Instant::now() >= deadline || !self.takes(&request.parts) {
+            // An agent that has become active again sends the requests that it held to itself.
+            let has_target = self.takes(&request.parts) || self.agent.features().rollout.is_active();
+            if Instant::now() >= deadline || !has_target {
                 return Err(why);
             }
         }
@@ -206,8 +208,8 @@ impl Relay {
 
     fn message(&self, address: &str, request: &mut Outgoing) -> Option<http::Request<Body>> {
         let authority: Authority = address.parse().ok()?;
-        let (class, activation) =
-            (relayed::class_of(&self.agent)?, self.agent.features().rollout.relays_to()?);
+        let class = relayed::class_of(&self.agent)?;
+        let activation = self.agent.features().rollout.with_view(|view| view.revisions.active.number)?;
         let header = Relayed { class, activation, committed: request.committed }.encode()?;
         let body = match &request.body {
             Some(RequestBody::Buffered(buffered)) => Body::from(buffered.bytes.clone()),

@@ -283,6 +283,41 @@ fn a_new_revision_applies_the_command_that_blocks_the_old_one() {
 }
 
 #[test]
+fn after_an_undo_retired_agents_hold_writes_until_one_of_them_is_active() {
+    let mut stores = prepare(|_| {}).with_standby();
+    stores.write(3);
+    stores.want("new", 2);
+    stores.until_handed_over();
+    stores.members.all[NEW].signal();
+    until("the only active member exits", || stores.members.all[NEW].has_exited());
+    let writes = [0, 1].map(|n| {
+        let proxy = stores.proxy(n);
+        spawn(move || request(proxy, "POST", &format!("/data/held-{n}"), &[("prefer", "wait=300")], "x"))
+    });
+
+    let forwarder = stores.members.all[1].status()["pod"].take();
+    for member in &stores.members.all {
+        member.extend("rollouts", json!({"a": {"wanted": "old", "generation": 3, "forwarder": forwarder}}));
+    }
+    until("the other member asks for a reset", || stores.has_trouble(0, "ApplicationStateUnknown"));
+    assert!(stores.is_ready(1) && !stores.is_ready(0));
+    stores.restart_app(0);
+    for (n, write) in writes.into_iter().enumerate() {
+        let response = write.join().unwrap();
+        assert_eq!((response.status, response.body.as_str()), (200, "1"), "{response:?}");
+        stores.expected.insert(format!("held-{n}"), "x".into());
+    }
+    assert_eq!(stores.app(0).data(), stores.expected);
+    assert!(stores.is_ready(1));
+    assert_eq!(stores.rollout(1)["role"], "Retired");
+
+    stores.want("old", 3);
+    until("the forwarder asks for a reset", || stores.has_trouble(1, "ApplicationStateUnknown"));
+    stores.restart_app(1);
+    until("it is active again", || stores.is_ready(1) && stores.app(1).data() == stores.expected);
+}
+
+#[test]
 fn the_last_agents_save_a_final_snapshot_so_that_the_next_revision_replays_nothing() {
     let mut stores = prepare(|_| {}).claimed();
     let health = stores.members.all[0].health();

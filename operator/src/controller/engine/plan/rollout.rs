@@ -14,6 +14,9 @@ use crate::kubernetes::workloads::Workloads;
 use crate::model::conditions::Alert;
 use crate::model::extensions;
 use crate::model::spec::{Class, Engine};
+use crate::remediation::rollout::is_poisoned;
+
+mod forwarder;
 
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -34,14 +37,16 @@ pub(crate) fn pods_of<'a>(
     injected.filter(|pod| pods::class(pod, engine).is_some_and(&is_selected)).collect()
 }
 
-/// When to read the workloads again. The undo of a stuck rollout changes no pod, so it triggers no reconcile.
+/// When to read the workloads again. The undo or fix of a stuck rollout may change no pod, and then triggers no reconcile.
 pub(crate) fn recheck(fetched: &Fetched) -> Option<Duration> {
-    fetched.view.agents.values().any(|agent| !agent.is_active()).then_some(RECHECK_INTERVAL)
+    let is_stuck = fetched.view.agents.values().any(|agent| !agent.is_active() || is_poisoned(agent));
+    is_stuck.then_some(RECHECK_INTERVAL)
 }
 
 /// A revision stays wanted until another one is known, so the loss of its only pod does not hand the class back.
 pub(crate) fn plan(engine: &Engine, fetched: &Fetched, workloads: &Workloads) -> RolloutPlan {
     let mut plan = RolloutPlan::default();
+    let now = u64::try_from(fetched.now.as_millisecond()).unwrap_or(0);
     for agent in &fetched.object.spec.agents {
         let Some((class, mut rollout)) = extensions::rollout(agent) else { continue };
         let own = pods_of(engine, fetched, |other| other.name == class);
@@ -53,9 +58,9 @@ pub(crate) fn plan(engine: &Engine, fetched: &Fetched, workloads: &Workloads) ->
         plan.alerts.extend(revision_unknown(&class, found.as_ref().err(), &own));
         if let Some(new) = found.ok().flatten().filter(|found| Some(found) != rollout.wanted.as_ref()) {
             // The log remembers generations even if the Secret and the status are lost.
-            let now = u64::try_from(fetched.now.as_millisecond()).unwrap_or(0);
             (rollout.generation, rollout.wanted) = (now.max(rollout.generation.saturating_add(1)), Some(new));
         }
+        rollout.forwarder = forwarder::choose(&rollout, &own, &fetched.view, workloads, now);
         plan.alerts.extend(failure(fetched, &class, &rollout));
         plan.alerts.extend(pre_stop_missing(&own));
         plan.classes.insert(class, rollout);
