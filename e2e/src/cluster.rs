@@ -50,6 +50,9 @@ pub(crate) const DNS_SERVICE: &str = "10.96.0.10";
 /// Environment variable that tells a test which test cluster to use.
 pub(crate) const CLUSTER_VARIABLE: &str = "DECREE_BED";
 
+/// A test cluster whose name ends with this runs the newest API server and controller manager.
+const NEWEST_SUFFIX: &str = "-newest";
+
 /// Parent directory of all test clusters. Not under /run, which may be a tmpfs, and short enough for Unix
 /// socket paths.
 const ROOT: &str = "/var/lib/decree-bed";
@@ -81,6 +84,19 @@ impl TestCluster {
             "invalid test cluster name {name:?}: use 1 to 20 characters from a-z, 0-9 and -"
         );
         Ok(Self { name: name.to_owned(), parts: Parts::locate()?, external: None, api: Arc::default() })
+    }
+
+    /// Returns a handle to this test cluster's counterpart with the newest Kubernetes.
+    pub fn with_newest_kubernetes(&self) -> Result<Self> {
+        if self.has_newest_kubernetes() {
+            Ok(self.clone())
+        } else {
+            Self::named(&format!("{}{NEWEST_SUFFIX}", self.name))
+        }
+    }
+
+    pub(crate) fn has_newest_kubernetes(&self) -> bool {
+        self.name.ends_with(NEWEST_SUFFIX)
     }
 
     /// Returns a handle to an external cluster.

@@ -234,6 +234,16 @@ impl Parts {
         cache::ensure(&self.cache, recipe, progress, build).map(|()| directory(&self.cache, recipe))
     }
 
+    /// Only the API server and the controller manager of the newest Kubernetes. Few tests need them.
+    pub fn ensure_newest_kubernetes(&self, progress: &Progress) -> Result<()> {
+        Source::Go(&go::NEWEST_KUBERNETES).ensure(&self.cache, progress)
+    }
+
+    /// The directory that [`Self::ensure_newest_kubernetes`] fills.
+    pub(crate) fn newest_kubernetes(&self) -> PathBuf {
+        directory(&self.cache, &go::NEWEST_KUBERNETES.recipe())
+    }
+
     /// Only Jaeger. It is not part of [`Self::ensure`], because few tests need it.
     pub fn ensure_jaeger(&self, progress: &Progress) -> Result<()> {
         Source::Go(&go::JAEGER).ensure(&self.cache, progress)

@@ -1,9 +1,12 @@
 //! Test application: approves payments up to a limit, so that its decisions depend on its pod template.
 //!
-//! - `POST /payments` takes an object with an `amount`, and stores and returns the decision.
+//! - `POST /payments` takes an object with an `amount`, and stores and returns the decision. Without `--fixed`, its
+//!   `fault` can be `reject` for status 503, or `crash`.
+//! - `POST /propose` passes such an object to the sidecar, for a class with `apply`.
 //! - `GET /snapshot` returns all decisions, and `POST /restore` appends such a list.
 //! - `GET /health` is the health check.
 
+use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -13,15 +16,19 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Parser;
+use decree_e2e::client::{self, Client};
 use decree_e2e::fixtures::manifests::APPROVER_PORT;
 use decree_e2e::util::wait;
+use decree_wire::pod::port;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tiny_http::{Method, Request, Response, Server};
 
-/// Several workers, so that a held restore does not block other requests.
-const WORKERS: usize = 4;
+/// Several workers, so that a held restore or a proposal does not block other requests.
+const WORKERS: usize = 8;
 const HOLD_TIMEOUT: Duration = Duration::from_secs(600);
+/// Longer than the sidecar waits for an outcome.
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// Approves or refuses payments.
 #[derive(Debug, Parser)]
@@ -38,6 +45,9 @@ struct Arguments {
     /// Delay `POST /restore` until `GET /release`
     #[arg(long)]
     hold_restore: bool,
+    /// Ignore a payment's `fault`
+    #[arg(long)]
+    fixed: bool,
 }
 
 #[derive(Debug)]
@@ -46,6 +56,16 @@ struct Approver {
     decisions: Mutex<Vec<Value>>,
     file: Option<File>,
     is_held: AtomicBool,
+}
+
+/// A failure for which the sidecar repeats the delivery.
+#[derive(Debug)]
+struct Rejected;
+
+impl fmt::Display for Rejected {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("the payment cannot be processed")
+    }
 }
 
 fn main() -> Result<()> {
@@ -79,7 +99,10 @@ impl Approver {
     fn respond(&self, mut request: Request) {
         let response = match self.handle(&mut request) {
             Ok(body) => Response::from_string(body.to_string()),
-            Err(error) => Response::from_string(format!("{error:#}")).with_status_code(400),
+            Err(error) => {
+                let status = if error.is::<Rejected>() { 503 } else { 400 };
+                Response::from_string(format!("{error:#}")).with_status_code(status)
+            }
         };
         if let Err(error) = request.respond(response) {
             eprintln!("respond: {error}");
@@ -90,6 +113,7 @@ impl Approver {
         let body = io::read_to_string(request.as_reader())?;
         match (request.method(), request.url()) {
             (Method::Post, "/payments") => return self.decide(request, &serde_json::from_str(&body)?),
+            (Method::Post, "/propose") => return propose(&serde_json::from_str(&body)?),
             (Method::Get, "/snapshot") => return Ok(self.decisions.lock().clone().into()),
             (Method::Post, "/restore") => self.restore(serde_json::from_str(&body)?)?,
             (Method::Get, "/release") => self.is_held.store(false, Ordering::SeqCst),
@@ -100,6 +124,11 @@ impl Approver {
     }
 
     fn decide(&self, request: &Request, payment: &Value) -> Result<Value> {
+        match payment["fault"].as_str() {
+            Some("reject") if !self.arguments.fixed => bail!(Rejected),
+            Some("crash") if !self.arguments.fixed => std::process::exit(1),
+            _ => {}
+        }
         let header = request.headers().iter().find(|header| header.field.equiv("decree-position"));
         let position: u64 = header.context("find the position")?.value.as_str().parse()?;
         let limit = self.arguments.limit;
@@ -125,4 +154,15 @@ impl Approver {
         self.decisions.lock().push(decision);
         Ok(())
     }
+}
+
+fn propose(payment: &Value) -> Result<Value> {
+    let request = client::Request {
+        method: "POST",
+        path: "/v1/commands".into(),
+        id: payment["id"].as_str().map(str::to_owned),
+        headers: vec![("content-type", "application/json".into())],
+        body: payment.to_string(),
+    };
+    Client::with_timeout(format!("http://127.0.0.1:{}", port::API), PROPOSAL_TIMEOUT).send(&request)?.json()
 }

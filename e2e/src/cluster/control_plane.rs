@@ -60,6 +60,15 @@ pub(crate) fn start_controllers(cluster: &TestCluster) -> Result<()> {
     Ok(())
 }
 
+/// The directory of the API server and the controller manager.
+fn programs(cluster: &TestCluster) -> PathBuf {
+    if cluster.has_newest_kubernetes() {
+        cluster.parts.newest_kubernetes()
+    } else {
+        cluster.parts.kubernetes.clone()
+    }
+}
+
 fn pki(cluster: &TestCluster, file: &str) -> String {
     cluster.dir().join("pki").join(file).display().to_string()
 }
@@ -87,7 +96,7 @@ fn audit_rules() -> Value {
 }
 
 fn api_server(cluster: &TestCluster) -> Program {
-    Program::new("kube-apiserver", "switch", cluster.parts.kubernetes.join("kube-apiserver"))
+    Program::new("kube-apiserver", "switch", programs(cluster).join("kube-apiserver"))
         .args(["--etcd-servers=http://127.0.0.1:2379", "--secure-port=6443", "--allow-privileged=true"])
         .arg(format!("--advertise-address={SWITCH}"))
         .arg(format!("--service-cluster-ip-range={SERVICE_RANGE}"))
@@ -118,7 +127,7 @@ fn controller_manager(cluster: &TestCluster) -> Result<Program> {
         .args(["--mount", "--propagation", "slave", "sh", "-ec"])
         .arg(format!("{volumes}; umask 0; exec \"$@\""))
         .arg(name)
-        .arg(cluster.parts.kubernetes.join(name).display().to_string())
+        .arg(programs(cluster).join(name).display().to_string())
         .arg(format!("--kubeconfig={}", pki(cluster, "kube-controller-manager.kubeconfig")))
         .arg(format!("--cluster-cidr={POD_RANGE}"))
         .arg(format!("--root-ca-file={}", pki(cluster, "ca.crt")))

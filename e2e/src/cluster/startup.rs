@@ -30,6 +30,7 @@ impl TestCluster {
             return Ok(cluster);
         }
         cluster.parts.ensure(progress)?;
+        cluster.ensure_control_plane(progress)?;
         match cluster.is_up() {
             true => progress.step(&format!("starting the brokers of test cluster {name:?}"), None, || {
                 cluster.add_kafka()
@@ -48,6 +49,7 @@ impl TestCluster {
             return Ok(cluster);
         }
         cluster.parts.ensure_without_kafka(progress)?;
+        cluster.ensure_control_plane(progress)?;
         progress
             .step(&format!("starting test cluster {name:?} without Kafka"), None, || cluster.start(false))?;
         Ok(cluster)
@@ -154,6 +156,10 @@ impl TestCluster {
             "a test cluster creates network namespaces and mounts: run this command as root"
         );
         Ok(())
+    }
+
+    fn ensure_control_plane(&self, progress: &Progress) -> Result<()> {
+        if self.has_newest_kubernetes() { self.parts.ensure_newest_kubernetes(progress) } else { Ok(()) }
     }
 
     fn lock_to_start(&self) -> Result<File> {

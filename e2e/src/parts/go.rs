@@ -41,6 +41,21 @@ pub(super) const KUBERNETES: GoPart = GoPart {
     ],
 };
 
+/// Only the programs that admit pods and roll out workloads. The others come from [`KUBERNETES`].
+pub(super) const NEWEST_KUBERNETES: GoPart = GoPart {
+    name: "kubernetes-newest",
+    version: "1.37.3",
+    module: include_str!("../../parts/kubernetes-newest/go.mod"),
+    sums: include_str!("../../parts/kubernetes-newest/go.sum"),
+    packages: &["k8s.io/kubernetes/cmd/kube-apiserver", "k8s.io/kubernetes/cmd/kube-controller-manager"],
+    binary: "",
+    variables: &[
+        ("k8s.io/component-base/version.gitVersion", "v1.37.3"),
+        ("k8s.io/component-base/version.gitMajor", "1"),
+        ("k8s.io/component-base/version.gitMinor", "37"),
+    ],
+};
+
 pub(super) const ETCD: GoPart = GoPart {
     name: "etcd",
     version: "3.7.3",

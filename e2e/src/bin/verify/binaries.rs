@@ -28,6 +28,18 @@ impl Binary {
         let back = front.split_off(front.len() / 2);
         (Self { tests: front, ..self.clone() }, Self { tests: back, ..self.clone() })
     }
+
+    /// Lists the runs on the newest Kubernetes too.
+    pub(crate) fn add_newest(&mut self) {
+        let repeated: Vec<Test> = self.tests.iter().filter_map(Test::on_newest).collect();
+        self.tests.extend(repeated);
+    }
+
+    /// Moves those runs to a copy.
+    pub(crate) fn take_newest(&mut self) -> Self {
+        let tests = self.tests.extract_if(.., |test| test.is_on_newest).collect();
+        Self { tests, ..self.clone() }
+    }
 }
 
 /// Runs `cargo build` for `targets` and returns the test binaries among them, in a stable order.

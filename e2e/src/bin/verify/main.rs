@@ -10,7 +10,7 @@ use std::io::Write;
 use std::net::{Ipv6Addr, TcpListener};
 use std::process::ExitCode;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use decree_e2e::cluster::external;
 use decree_e2e::fixtures::tunnel::Tunnel;
@@ -92,6 +92,7 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) ->
     let mut binaries = binaries?;
     prefetched?;
     selection::ensure_lists_match(&tests(&binaries))?;
+    binaries.iter_mut().for_each(Binary::add_newest);
     select(&mut binaries, selection)?;
     if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
         skip(&mut binaries, Test::needs_ipv6, progress, tally);
@@ -108,21 +109,39 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) ->
     if ["applications::upgrade::", "serial::upgrade::release_0_2_"].into_iter().any(selected) {
         cluster.parts().ensure_exports_release(&install::target_directory(&cluster)?, progress)?;
     }
+    if tests(&binaries).iter().any(|test| test.stage != Stage::Local) {
+        TestCluster::ensure_possible()?;
+        let needs_kubernetes = tests(&binaries).iter().any(|test| test.stage.needs_kubernetes());
+        fetch_parts(&cluster, progress, selected, needs_kubernetes)?;
+    }
+    let on_newest: Vec<Binary> = binaries.iter_mut().map(Binary::take_newest).collect();
     let runner = Runner { cluster: &cluster, binaries: &binaries, environment: Vec::new(), progress, tally };
+    let is_temporary = arguments.bed.is_none();
+    let result = run_stages(&runner, is_temporary, selection.full && selection.filter.is_none());
+    if tests(&on_newest).is_empty() {
+        return result;
+    }
+    // Last, so that its build and its cluster take no CPU from other tests.
+    let newest = cluster.with_newest_kubernetes()?;
+    let runner = Runner { cluster: &newest, binaries: &on_newest, ..runner };
+    let on_newest = run_stages(&runner, is_temporary, false).context("on the newest Kubernetes");
+    all([result, on_newest])
+}
+
+/// Runs the selected tests, on a test cluster if they need one. `may_split` allows a second temporary cluster.
+fn run_stages(runner: &Runner<'_>, is_temporary: bool, may_split: bool) -> Result<()> {
     if !runner.has(|stage| stage != Stage::Local) {
         return runner.run(Stage::Local, OutputMode::Streamed);
     }
-    TestCluster::ensure_possible()?;
-    fetch_parts(&cluster, progress, selected, runner.has(Stage::needs_kubernetes))?;
-    if arguments.bed.is_some() {
-        return on_test_cluster(&runner, None);
+    if !is_temporary {
+        return on_test_cluster(runner, None);
     }
     let second = TestCluster::named(SECOND_CLUSTER)?;
-    let remove = || all([cluster.down(), second.down()]);
+    let remove = || all([runner.cluster.down(), second.down()]);
     // A run that was killed may have left its clusters behind.
     remove()?;
-    let result = on_test_cluster(&runner, (selection.full && selection.filter.is_none()).then_some(&second));
-    all([result, progress.step("removing the test cluster", None, remove)])
+    let result = on_test_cluster(runner, may_split.then_some(&second));
+    all([result, runner.progress.step("removing the test cluster", None, remove)])
 }
 
 /// Runs Clippy. With `full`, also checks the reduced builds and the documentation, which a change rarely breaks.
@@ -324,7 +343,7 @@ fn print(binaries: &[Binary]) -> Result<()> {
     let mut output = std::io::stdout().lock();
     for binary in binaries {
         for test in &binary.tests {
-            writeln!(output, "{:?}\t{}\t{}", test.stage, binary.source, test.name)?;
+            writeln!(output, "{:?}\t{}\t{}", test.stage, binary.source, test.title())?;
         }
     }
     Ok(())

@@ -59,6 +59,9 @@ const SLOW_LOCAL: &[&str] = &[
     "subscriptions::faults::",
 ];
 
+/// The module whose tests run again on the newest Kubernetes, outside the default tier, and what it is called there.
+const ON_NEWEST_KUBERNETES: (&str, &str) = ("guarantees::handover::", "newest_kubernetes::handover::");
+
 /// Local tests that listen on `::1`. They are marked `#[ignore]`, because a test cannot report itself as skipped.
 const NEED_IPV6: &[&str] =
     &["ipv4_and_ipv6_listeners_are_listed", "an_application_that_listens_only_on_ipv6"];
@@ -148,6 +151,8 @@ impl Stage {
 pub(crate) struct Test {
     pub(crate) name: String,
     pub(crate) stage: Stage,
+    /// This is the test's second run, on the newest Kubernetes.
+    pub(crate) is_on_newest: bool,
 }
 
 impl Test {
@@ -155,7 +160,23 @@ impl Test {
     pub(crate) fn new(binary: &str, name: &str, ignored: bool) -> Option<Self> {
         let function = name.rsplit("::").next().unwrap_or(name);
         let is_child = ignored && function.starts_with("child_");
-        (!is_child).then(|| Self { name: name.to_owned(), stage: Stage::of(binary, name, ignored) })
+        (!is_child).then(|| Self {
+            name: name.to_owned(),
+            stage: Stage::of(binary, name, ignored),
+            is_on_newest: false,
+        })
+    }
+
+    /// The test's run on the newest Kubernetes, if it has one.
+    pub(crate) fn on_newest(&self) -> Option<Self> {
+        let (module, _) = ON_NEWEST_KUBERNETES;
+        self.name.starts_with(module).then(|| Self { is_on_newest: true, ..self.clone() })
+    }
+
+    /// The name that is listed and selected.
+    pub(crate) fn title(&self) -> String {
+        let (module, renamed) = ON_NEWEST_KUBERNETES;
+        if self.is_on_newest { self.name.replacen(module, renamed, 1) } else { self.name.clone() }
     }
 
     /// Why this test cannot run on a machine without IPv6, if it cannot.
@@ -194,7 +215,8 @@ impl Selection {
         let is_local = test.stage == Stage::Local;
         let excluded = if is_local { self.only_cluster } else { self.only_local };
         let chosen = match &self.filter {
-            Some(filter) => test.name.contains(filter),
+            Some(filter) => test.title().contains(filter),
+            None if test.is_on_newest => self.full,
             None => {
                 self.full || (is_local && !is_in(SLOW_LOCAL, &test.name)) || is_in(DEFAULT_TIER, &test.name)
             }
@@ -245,7 +267,7 @@ mod tests {
     use super::*;
 
     fn cluster_test(name: &str) -> Test {
-        Test { name: name.to_owned(), stage: Stage::of(E2E_BINARY, name, true) }
+        Test { name: name.to_owned(), stage: Stage::of(E2E_BINARY, name, true), is_on_newest: false }
     }
 
     fn filtered(filter: &str) -> Selection {
@@ -271,7 +293,7 @@ mod tests {
 
     #[test]
     fn options_select_across_tiers() {
-        let local = Test { name: "replica::applies".to_owned(), stage: Stage::Local };
+        let local = Test::new("any", "replica::applies", false).unwrap();
         let tests = [local, cluster_test("serial::failover::quick"), cluster_test("serial::drain::slow")];
         let selected = |selection: Selection| tests.each_ref().map(|test| selection.includes(test));
         assert_eq!(selected(Selection::default()), [true, true, false]);
@@ -281,6 +303,18 @@ mod tests {
         assert_eq!(selected(filtered("drain")), [false, false, true]);
         assert_eq!(selected(Selection { full: true, ..filtered("drain") }), [false, false, true]);
         assert_eq!(selected(filtered("replica")), [true, false, false]);
+    }
+
+    #[test]
+    fn the_handover_tests_run_on_the_newest_kubernetes_only_on_request() {
+        let usual = cluster_test("guarantees::handover::a_deployment_is_released");
+        let tests = [usual.clone(), usual.on_newest().unwrap()];
+        let selected = |selection: Selection| tests.each_ref().map(|test| selection.includes(test));
+        assert_eq!(selected(Selection::default()), [true, false]);
+        assert_eq!(selected(Selection { full: true, ..Selection::default() }), [true, true]);
+        assert_eq!(selected(filtered("guarantees::handover")), [true, false]);
+        assert_eq!(selected(filtered("newest_kubernetes")), [false, true]);
+        assert!(cluster_test("guarantees::apply::once").on_newest().is_none());
     }
 
     #[test]

@@ -2,18 +2,21 @@
 
 mod clients;
 mod fixture;
+mod init;
+mod scenarios;
 mod timeline;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use decree_e2e::client::Client;
-use decree_e2e::fixtures::agents::{Agent, is_serving, status_of};
+use decree_e2e::fixtures::agents::{Agent, is_serving};
 use decree_e2e::fixtures::guides::Backend;
 use decree_e2e::fixtures::manifests::APPROVER_PORT;
 use decree_wire::pod::CONTAINER;
 use serde_json::json;
 
 use clients::Retries;
-use fixture::{ENGINE, NEW_LIMIT, OLD_LIMIT, Release, TIMEOUT, Workload, run};
+use fixture::{ENGINE, NEW_LIMIT, OLD_LIMIT, TIMEOUT, Workload, run};
+use scenarios::{fail_and_undo, lower, lower_and_roll_back};
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
@@ -109,37 +112,5 @@ fn the_old_pods_continue_when_the_new_one_is_killed_and_its_replacement_takes_ov
         release.wait_activation(NEW_LIMIT)?;
         release.undo()?;
         release.wait_activation(OLD_LIMIT)
-    })
-}
-
-fn lower(release: &mut Release<'_>) -> Result<()> {
-    release.deploy(NEW_LIMIT, &[])?;
-    release.wait_activation(NEW_LIMIT)
-}
-
-fn lower_and_roll_back(release: &mut Release<'_>) -> Result<()> {
-    lower(release)?;
-    release.wait_rolled_out()?;
-    release.wait_event("HandoverCompleted")?;
-    release.undo()?;
-    release.wait_activation(OLD_LIMIT)
-}
-
-fn fail_and_undo(release: &Release<'_>, cause: &str) -> Result<()> {
-    let namespace = release.namespace;
-    release.deploy(NEW_LIMIT, &["--incompatible"])?;
-    namespace.wait_engine(ENGINE, "HandoverFailed", "True", TIMEOUT)?;
-    namespace.wait_engine_message(ENGINE, "HandoverFailed", &[cause], TIMEOUT)?;
-    release.wait_event("HandoverAborted")?;
-    release.wait_decisions()?;
-    for pod in namespace.agent_pods(ENGINE)?.iter().filter(|pod| is_serving(pod)) {
-        let arguments = pod["spec"]["containers"][0]["args"].as_array().context("find the arguments")?;
-        ensure!(!arguments.contains(&json!("--incompatible")), "{} is ready", pod["metadata"]["name"]);
-    }
-    release.undo()?;
-    release.wait_rolled_out()?;
-    namespace.wait("HandoverFailed to clear", TIMEOUT, || {
-        let engine = namespace.get_json("decisionengine", ENGINE)?;
-        Ok((status_of(&engine, "HandoverFailed") != Some("True")).then_some(()))
     })
 }

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use super::timeline::Timeline;
 
 const PACE: Duration = Duration::from_millis(100);
-/// Longer than the sidecar waits for an outcome, so that a pause alone fails no request.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(40);
+/// A client waits this much longer than the sidecar, so that a pause alone fails no request.
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(240);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,24 +22,35 @@ pub(super) enum Retries {
     Allowed,
 }
 
+/// Where payments go.
+pub(super) struct Target {
+    pub(super) base: String,
+    pub(super) path: &'static str,
+    pub(super) token: Option<String>,
+    /// How long the sidecar waits for an outcome.
+    pub(super) wait: Duration,
+}
+
 #[derive(Default)]
 pub(super) struct Clients {
     decisions: Mutex<Vec<Value>>,
     failures: Mutex<Vec<String>>,
     stop: AtomicBool,
+    /// The fault that the next payment causes.
+    poison: Mutex<Option<&'static str>>,
 }
 
 impl Clients {
-    /// Sends payments to `base` until `work` returns. One client keeps its connection, and one reaches every pod.
+    /// Sends payments until `work` returns. One client keeps its connection, and one reaches every pod.
     pub(super) fn during(
         &self,
-        base: &str,
+        target: &Target,
         timeline: &Timeline,
         work: impl FnOnce() -> Result<()>,
     ) -> Result<()> {
         std::thread::scope(|scope| {
             let threads = ["keep-alive", "close"]
-                .map(|connection| scope.spawn(move || self.pay(base, connection, timeline)));
+                .map(|connection| scope.spawn(move || self.pay(target, connection, timeline)));
             let done = work();
             self.stop.store(true, Ordering::SeqCst);
             done?;
@@ -49,14 +60,26 @@ impl Clients {
         })
     }
 
-    fn pay(&self, base: &str, connection: &str, timeline: &Timeline) -> Result<()> {
-        let service = Client::with_timeout(base, ATTEMPT_TIMEOUT);
+    /// Makes the next payment a poison command. Its client retries it like any other.
+    pub(super) fn send_poison(&self, fault: &'static str) {
+        *self.poison.lock() = Some(fault);
+    }
+
+    fn pay(&self, target: &Target, connection: &str, timeline: &Timeline) -> Result<()> {
+        let service = Client::with_timeout(&target.base, target.wait + TIMEOUT_MARGIN);
+        let mut headers = vec![
+            ("content-type", "application/json".into()),
+            ("connection", connection.into()),
+            ("prefer", format!("wait={}", target.wait.as_secs())),
+        ];
+        headers.extend(target.token.iter().map(|token| ("authorization", format!("Bearer {token}"))));
         for number in (0_u64..).take_while(|_| !self.stop.load(Ordering::SeqCst)) {
             let id = format!("{connection}-{number}");
+            let fault = self.poison.lock().take();
             let request = Request {
-                headers: vec![("content-type", "application/json".into()), ("connection", connection.into())],
-                body: json!({"id": id, "amount": 25 + number % 3 * 50}).to_string(),
-                ..Request::post_token("/payments", &id)
+                headers: headers.clone(),
+                body: json!({"id": id, "amount": 25 + number % 3 * 50, "fault": fault}).to_string(),
+                ..Request::post_token(target.path, &id)
             };
             let decision = wait::until(format!("a decision on {id}"), RETRY_TIMEOUT, || {
                 service.send(&request).and_then(|reply| reply.json()).map(Some).inspect_err(|error| {

@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use decree_e2e::client::Client;
 use decree_e2e::fixtures::agents::{Agent, is_serving};
+use decree_e2e::fixtures::cli::Cli;
 use decree_e2e::fixtures::guides::{self, Backend};
+use decree_e2e::fixtures::manifests::APPROVER_PORT;
 use decree_e2e::fixtures::{manifests, s3};
 use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
 
-use super::clients::{Clients, Retries};
+use super::clients::{Clients, Retries, Target};
 use super::timeline::Timeline;
 
 const GUIDE: &str = include_str!("../../../../../docs/how-to/release.md");
@@ -20,6 +23,10 @@ pub(super) const NEW_LIMIT: u64 = 50;
 const PODS: usize = 3;
 /// Low enough that ordinary snapshots are taken between the handovers.
 const SNAPSHOT_EVERY: u64 = 400;
+/// How long a sidecar waits for an outcome unless the client asks for more.
+const DEFAULT_WAIT: Duration = Duration::from_secs(30);
+/// Lets a write wait for an application's restart and a handover, even on a busy machine.
+const UNDO_WAIT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Workload {
@@ -29,13 +36,17 @@ pub(super) enum Workload {
     Recreate,
     /// Is `OrderedReady`, and has the snapshot source `volume`.
     StatefulSet,
+    /// What `decree init` makes of the Deployment.
+    Init,
+    /// The same for a class with `apply`.
+    InitWithApply,
 }
 
 pub(super) struct Release<'a> {
     pub(super) namespace: &'a Namespace,
     pub(super) workload: Workload,
     backend: Backend,
-    clients: &'a Clients,
+    pub(super) clients: &'a Clients,
     timeline: &'a Timeline,
     /// The first position and the limit after each handover.
     handovers: Vec<(u64, u64)>,
@@ -55,12 +66,14 @@ pub(super) fn run(
             let mut release =
                 Release { namespace, workload, backend, clients, timeline, handovers: Vec::new() };
             release.start()?;
-            clients.during(&format!("http://{}", namespace.service_address(ENGINE)?), timeline, || {
+            clients.during(&release.target()?, timeline, || {
                 release.wait_decisions()?;
                 scenario(&mut release)?;
                 release.wait_rolled_out()?;
                 release.wait_decisions()
             })?;
+            let most = timeline.most_terminating();
+            ensure!(most <= 1 || !workload.is_from_init(), "{most} voters were deleted at once");
             release.ensure_limits()?;
             release.ensure_state()?;
             for agent in release.wait_rolled_out()? {
@@ -74,10 +87,14 @@ pub(super) fn run(
 }
 
 impl Workload {
+    fn is_from_init(self) -> bool {
+        matches!(self, Self::Init | Self::InitWithApply)
+    }
+
     pub(super) fn manifest(self, limit: u64, flags: &[&str]) -> Value {
         let mut manifest = manifests::approvers(ENGINE, PODS, limit, flags);
         match self {
-            Self::Deployment => {}
+            Self::Deployment | Self::Init | Self::InitWithApply => {}
             Self::Recreate => manifest["spec"]["strategy"] = json!({"type": "Recreate"}),
             Self::StatefulSet => {
                 manifest = manifests::with_state_volume(manifest, &["--state", "/state"]);
@@ -100,15 +117,66 @@ impl Release<'_> {
         if self.workload == Workload::StatefulSet {
             engine["spec"]["agents"][0]["snapshot"] = json!({"volume": {"name": "state"}});
         }
-        self.namespace.apply_on(engine, self.backend)?;
-        self.deploy(OLD_LIMIT, &[])?;
+        if self.workload.is_from_init() {
+            self.init(engine)?;
+        } else {
+            self.namespace.apply_on(engine, self.backend)?;
+            self.deploy(OLD_LIMIT, &[])?;
+        }
         self.wait_rolled_out()?;
         let service = self.namespace.service_client(ENGINE)?;
         self.namespace.wait("the Service", TIMEOUT, || service.get_json("/health").map(Some)).map(drop)
     }
 
+    /// Applies what `decree init` writes for the engine and its Deployment.
+    fn init(&self, mut engine: Value) -> Result<()> {
+        engine["metadata"] = json!({"name": ENGINE});
+        let class = &mut engine["spec"]["agents"][0];
+        class["app"]["maxAttempts"] = json!(2);
+        let mut objects = vec![self.workload.manifest(OLD_LIMIT, &[])];
+        if self.workload == Workload::InitWithApply {
+            class.as_object_mut().context("find the class")?.remove("replicate");
+            class["apply"] = json!({"path": "/payments"});
+            objects.push(json!({
+                "apiVersion": "v1", "kind": "Service", "metadata": {"name": ENGINE},
+                "spec": {"selector": {"app": ENGINE}, "ports": [{"port": 80, "targetPort": APPROVER_PORT}]},
+            }));
+        }
+        objects.push(engine);
+        let documents: Vec<String> = objects.iter().map(Value::to_string).collect();
+        let cli = Cli::new(self.namespace)?;
+        std::fs::write(cli.file("payments.yaml"), documents.join("\n---\n"))?;
+        cli.script("decree init -n shop -f payments.yaml\nkubectl apply -k decree")?;
+        self.namespace.make_volumes_writable(PODS)
+    }
+
+    fn target(&self) -> Result<Target> {
+        let base = format!("http://{}", self.namespace.service_address(ENGINE)?);
+        let mut target = Target { base, path: "/payments", token: None, wait: DEFAULT_WAIT };
+        match self.workload {
+            Workload::Init => {
+                let audience = format!("--audience={ENGINE}.{}", self.namespace.name());
+                let token =
+                    self.namespace.kubectl(&["create", "token", &format!("{ENGINE}-writer"), &audience])?;
+                target.token = Some(token.trim().to_owned());
+                target.wait = UNDO_WAIT;
+            }
+            Workload::InitWithApply => target.path = "/propose",
+            Workload::Deployment | Workload::Recreate | Workload::StatefulSet => {}
+        }
+        Ok(target)
+    }
+
     pub(super) fn deploy(&self, limit: u64, flags: &[&str]) -> Result<()> {
-        self.apply(&self.workload.manifest(limit, flags))
+        let manifest = self.workload.manifest(limit, flags);
+        if !self.workload.is_from_init() {
+            return self.apply(&manifest);
+        }
+        let path = "/spec/template/spec/containers/0/args";
+        let arguments = manifest.pointer(path).context("find the arguments")?;
+        self.timeline.record("test", &format!("deploy {arguments}"));
+        let patch = json!([{"op": "replace", "path": path, "value": arguments}]).to_string();
+        self.namespace.kubectl(&["patch", "statefulset", ENGINE, "--type=json", "-p", &patch]).map(drop)
     }
 
     pub(super) fn apply(&self, workload: &Value) -> Result<()> {
@@ -119,7 +187,10 @@ impl Release<'_> {
 
     pub(super) fn undo(&self) -> Result<()> {
         self.timeline.record("test", "undo");
-        let kind = if self.workload == Workload::StatefulSet { "statefulset" } else { "deployment" };
+        let kind = match self.workload {
+            Workload::Deployment | Workload::Recreate => "deployment",
+            Workload::StatefulSet | Workload::Init | Workload::InitWithApply => "statefulset",
+        };
         self.namespace.kubectl(&["rollout", "undo", kind, ENGINE]).map(drop)
     }
 
@@ -156,6 +227,17 @@ impl Release<'_> {
             agents.retain(|agent| agent.status().is_ok_and(|status| status["rollout"]["role"] == role));
             ensure!(agents.len() == count, "{agents:?}");
             Ok(Some(agents))
+        })
+    }
+
+    /// Waits until every agent has halted at a poison command, and Kubernetes has seen that it is unready.
+    pub(super) fn wait_all_poisoned(&self) -> Result<()> {
+        self.namespace.wait("all agents to halt", TIMEOUT, || {
+            for pod in self.namespace.agent_pods(ENGINE)? {
+                let unready = Agent::of_pod(&pod)?.status()?["unready"].take();
+                ensure!(!is_serving(&pod) && unready[0]["reason"] == "Poisoned", "{unready}");
+            }
+            Ok(Some(()))
         })
     }
 
@@ -207,11 +289,20 @@ impl Release<'_> {
         Ok(())
     }
 
+    /// The decisions in one of `agents`, including all that any of them has acknowledged.
+    fn state_of(&self, agent: &Agent, agents: &[Agent]) -> Result<Value> {
+        if self.workload != Workload::InitWithApply {
+            return agent.read_after_barrier("/snapshot");
+        }
+        self.namespace.wait_equal_digests(agents, TIMEOUT)?;
+        Client::new(format!("http://{}:{APPROVER_PORT}", agent.address)).get_json("/snapshot")
+    }
+
     /// Fails unless every pod holds exactly the decisions that the clients received.
     fn ensure_state(&self) -> Result<()> {
         let (agents, acknowledged) = (self.wait_rolled_out()?, self.clients.decisions());
         for agent in &agents {
-            let held: Vec<Value> = serde_json::from_value(agent.read_after_barrier("/snapshot")?)?;
+            let held: Vec<Value> = serde_json::from_value(self.state_of(agent, &agents)?)?;
             let equal = held.iter().zip(&acknowledged).take_while(|(one, other)| one == other).count();
             ensure!(
                 held == acknowledged,

@@ -1,6 +1,7 @@
 //! Records what happens during a rollout, because its pods and their logs are gone by the time that a test fails.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ pub(super) struct Timeline {
     states: Mutex<BTreeMap<String, String>>,
     /// Each pod's sidecar log.
     logs: Mutex<BTreeMap<String, String>>,
+    most_terminating: AtomicUsize,
 }
 
 impl Timeline {
@@ -56,6 +58,11 @@ impl Timeline {
         }
     }
 
+    /// The highest number of pods that were seen terminating at the same time.
+    pub(super) fn most_terminating(&self) -> usize {
+        self.most_terminating.load(Ordering::SeqCst)
+    }
+
     fn observe(&self, namespace: &Namespace, engine: &str, is_last: bool) {
         for kind in ["decisionengine", "consensusgroup"] {
             let Ok(object) = namespace.get_json(kind, engine) else { continue };
@@ -69,7 +76,10 @@ impl Timeline {
                 self.record(kind, &status.to_string());
             }
         }
-        for pod in namespace.agent_pods(engine).unwrap_or_default() {
+        let pods = namespace.agent_pods(engine).unwrap_or_default();
+        let terminating = pods.iter().filter(|pod| !pod["metadata"]["deletionTimestamp"].is_null()).count();
+        self.most_terminating.fetch_max(terminating, Ordering::SeqCst);
+        for pod in pods {
             self.observe_pod(namespace, &pod, is_last);
         }
     }
