@@ -1,17 +1,17 @@
 //! Lets a deterministic simulation drive the skip and trim planners without a cluster. Not a stable API.
 //!
-//! [`Planner`] runs the controller's own planners, failure detector, reconcile cache and status builder. It does
-//! not evict pods or count delivery attempts across pods, and it assumes that the log's settings equal the spec.
+//! [`Planner`] runs the controller's own planners, failure detector, reconcile cache and status builder. It
+//! evicts only the pods that ask for it, without a limit, and it assumes that the log's settings equal the spec.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use decree_crds::engine::DecisionEngineSpec;
 use decree_crds::engine::status::{SettingsStatus, TopicStatus};
 use decree_crds::{DecisionEngine, labels};
-use decree_wire::document::skips::Skips;
-use decree_wire::heartbeat::Heartbeat;
+use decree_wire::document::skips::{Skips, UnaffectedClasses};
+use decree_wire::heartbeat::{Heartbeat, Trouble};
 use decree_wire::position::{Incarnation, Position};
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -25,6 +25,8 @@ use crate::controller::engine::status::{self, StatusInputs};
 use crate::model::spec::{Backend, Engine};
 use crate::model::validate::validate;
 use crate::remediation::detector::suspect::{Detector, ExpectedPod, Liveness, View};
+use crate::remediation::evict::eviction_requests;
+use crate::remediation::poison::Attempts;
 
 /// A running pod with a sidecar.
 #[derive(Clone, Debug)]
@@ -79,6 +81,11 @@ pub struct Planner {
     fetched: Fetched,
     /// The skip state in the Secret.
     skips: Skips,
+    unaffected: UnaffectedClasses,
+    attempts: Attempts,
+    /// The agents that have used up their class's attempts in successive pods, by name.
+    poisoned: BTreeMap<String, Trouble>,
+    warnings: Vec<Trouble>,
     cache: EngineCache,
     detector: Detector,
     /// The origin of simulated time. Only differences between instants affect a plan.
@@ -100,6 +107,10 @@ impl Planner {
         Ok(Self {
             fetched: Fetched::empty(object),
             skips: Skips::default(),
+            unaffected: UnaffectedClasses::default(),
+            attempts: Attempts::default(),
+            poisoned: BTreeMap::new(),
+            warnings: Vec::new(),
             cache: EngineCache::default(),
             detector: Detector::new(engine.heartbeat, engine.suspect_after),
             origin: Instant::now(),
@@ -129,6 +140,15 @@ impl Planner {
         trim::plan(engine, &self.fetched, log.start, Some(engine.settings(&self.fetched.cluster)), &mut plan);
         let epoch = skip::Log { own: &log.incarnation, ancestors: &[] };
         self.skips = skip::plan(engine, &self.fetched, &self.skips, Some(epoch), &mut plan);
+        let stored = std::mem::take(&mut self.unaffected);
+        self.unaffected = skip::record_unaffected(engine, &self.fetched, Some(epoch), &self.skips, stored);
+        self.poisoned = self.attempts.poisoned(engine, &self.fetched.view, instant);
+        self.poisoned.retain(|uid, _| !skip::in_doubt_is_skipped(&self.fetched, uid));
+        let alerts = plan
+            .alerts
+            .iter()
+            .map(|alert| Trouble { reason: alert.reason.into(), message: alert.message.clone() });
+        self.warnings = alerts.chain(self.poisoned.values().cloned()).collect();
         let trim = match plan.actions.first() {
             Some(Action::TrimLog { before, .. }) => {
                 self.cache.record_trim(&engine.name, Ok(*before), instant);
@@ -143,6 +163,31 @@ impl Planner {
         self.write_status(&plan, instant);
         let alerts = plan.alerts.iter().map(|alert| alert.reason.to_owned()).collect();
         Plan { skips: self.skips.clone(), trim, alerts }
+    }
+
+    /// The classes that the sidecar configuration lists as unaffected by a skip.
+    #[must_use]
+    pub fn unaffected(&self) -> &UnaffectedClasses {
+        &self.unaffected
+    }
+
+    /// What the last round tells the administrator.
+    #[must_use]
+    pub fn warnings(&self) -> &[Trouble] {
+        &self.warnings
+    }
+
+    /// The pods to evict after the last round. Each counts as an attempt at the command that it is in doubt about.
+    pub fn evict(&mut self, now: Duration) -> Vec<String> {
+        let existing: BTreeSet<String> = self.fetched.view.agents.keys().cloned().collect();
+        let mut requests = eviction_requests(&self.fetched.view);
+        requests.retain(|pod, _| !self.poisoned.contains_key(pod));
+        for (pod, cause) in &requests {
+            if let Some(delivery) = &cause.doubt {
+                self.attempts.record_eviction(delivery, pod, &existing, self.origin + now);
+            }
+        }
+        requests.into_keys().collect()
     }
 
     fn observe(&mut self, now: Duration, log: &LogState, agents: &[Agent], skip: Option<Position>) {
@@ -194,6 +239,7 @@ impl Planner {
     fn write_status(&mut self, plan: &plan::Plan, now: Instant) {
         let (name, fetched) = (&self.engine.name, &self.fetched);
         let progress_due = self.cache.is_progress_due(name, now);
+        let attempts = self.attempts.to_status();
         let status = Some(status::status(&StatusInputs {
             previous: fetched.object.status.as_ref(),
             generation: None,
@@ -205,8 +251,8 @@ impl Planner {
             log: None,
             pods: &fetched.pods,
             view: &fetched.view,
-            poisoned: &BTreeMap::new(),
-            attempts: None,
+            poisoned: &self.poisoned,
+            attempts: Some(&attempts),
             skipped: plan.skipped.as_deref(),
             passed: plan.passed.as_ref(),
             broker_quota_pods: None,

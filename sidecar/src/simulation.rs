@@ -8,7 +8,8 @@ use std::time::Duration;
 use decree_wire::comparison::Comparison;
 use decree_wire::document::StateCheck;
 use decree_wire::document::batch::BatchLimits;
-use decree_wire::document::skips::Skips;
+use decree_wire::document::extensions::Extensions;
+use decree_wire::document::skips::{Skips, UnaffectedClasses};
 use decree_wire::document::snapshots;
 use decree_wire::heartbeat::{CallsFor, Heartbeat, State};
 use decree_wire::position::{EngineName, Incarnation, Position};
@@ -16,6 +17,7 @@ use decree_wire::probe::Restart;
 use decree_wire::rollout::{Role, Rollout};
 use decree_wire::subscription::SubscriptionReport;
 use futures::future::LocalBoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -97,6 +99,8 @@ pub struct Sidecar {
     calls: Arc<Calls>,
     handover: Arc<Handover>,
     skips: watch::Sender<Skips>,
+    unaffected: Mutex<UnaffectedClasses>,
+    accepted_replay: watch::Sender<Option<Position>>,
 }
 
 impl Sidecar {
@@ -141,7 +145,8 @@ impl Sidecar {
             retention: None,
             first_position: Position(0),
         }));
-        snapshots.set_skips(&config.skips);
+        snapshots.set_skips(&config.skips, &UnaffectedClasses::default());
+        let accepted_replay = watch::Sender::new(None);
         let skips = watch::Sender::new(config.skips);
         let replica_config = replica::Config {
             engine: engine.clone(),
@@ -174,7 +179,7 @@ impl Sidecar {
                 volume: None,
             })
             .with_state_checker(StateChecker::new(endpoints, watch::channel(config.state_check).1))
-            .with_history(pod.clone(), watch::channel(None).1)
+            .with_history(pod.clone(), accepted_replay.subscribe())
             .with_handover(handover.clone());
         let sidecar = Self {
             pod: config.pod,
@@ -186,6 +191,8 @@ impl Sidecar {
             calls,
             handover,
             skips,
+            unaffected: Mutex::default(),
+            accepted_replay,
         };
         let applying = async move { format!("{:?}", replica.run(CancellationToken::new()).await) };
         let tasks = [Box::pin(applying), sidecar.take_snapshots(), sidecar.write_history(log)];
@@ -272,10 +279,17 @@ impl Sidecar {
         self.handover.configure(Some(rollout));
     }
 
+    /// Applies the accepted replay and the classes that are unaffected by skips, from a new or changed configuration.
+    pub fn set_extensions(&self, extensions: &Extensions) {
+        self.accepted_replay.send_replace(extensions.accept_replay);
+        self.unaffected.lock().clone_from(&extensions.unaffected_by_skips);
+        self.snapshots.set_skips(&self.skips.borrow(), &extensions.unaffected_by_skips);
+    }
+
     /// Applies the skips of a changed configuration.
     pub fn set_skips(&self, skips: &Skips) {
         if *self.skips.borrow() != *skips {
-            self.snapshots.set_skips(skips);
+            self.snapshots.set_skips(skips, &self.unaffected.lock());
             self.skips.send_replace(skips.clone());
         }
     }

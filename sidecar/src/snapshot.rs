@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use decree_wire::document::skips::{Place, Skips};
+use decree_wire::document::skips::{Place, Skips, UnaffectedClasses};
 use decree_wire::heartbeat::reason;
 use decree_wire::position::{EngineName, Position};
 use parking_lot::Mutex;
@@ -57,7 +57,7 @@ use capture::Capture;
 use catalog::Catalog;
 use error::Error;
 use local::LocalStore;
-use manifest::Lineage;
+use manifest::{Lineage, Manifest};
 use rounds::Rounds;
 use s3::S3Store;
 use settings::{Bucket, Settings};
@@ -96,7 +96,7 @@ struct Inner {
     vote: watch::Sender<Option<(Position, Vote)>>,
     /// Snapshots that other agents have rejected and that are not marked here yet, with the reasons.
     rejections: Mutex<BTreeMap<String, String>>,
-    skipped: Mutex<Vec<Place>>,
+    skipped: Mutex<(Vec<Place>, UnaffectedClasses)>,
     /// Receives the round once this agent's request has won.
     request: Mutex<Option<oneshot::Sender<Elected>>>,
     /// A snapshot is due until there is one at this position or later.
@@ -183,11 +183,18 @@ impl Snapshots {
     }
 
     /// Sets the skipped commands. A snapshot that includes one is useless.
-    pub(crate) fn set_skips(&self, skips: &Skips) {
-        if std::mem::replace(&mut *self.0.skipped.lock(), skips.skipped.clone()) != skips.skipped {
+    pub(crate) fn set_skips(&self, skips: &Skips, unaffected: &UnaffectedClasses) {
+        let skipped = (skips.skipped.clone(), unaffected.clone());
+        if std::mem::replace(&mut *self.0.skipped.lock(), skipped.clone()) != skipped {
             self.0.catalog.send_replace(None);
             self.0.stale.notify_one();
         }
+    }
+
+    /// Whether a snapshot includes none of the commands in `skips`.
+    pub(crate) fn respects(&self, manifest: &Manifest, skips: &Skips, lineage: &Lineage) -> bool {
+        let (_, unaffected) = &*self.0.skipped.lock();
+        manifest.respects(skips, unaffected, lineage)
     }
 
     /// The settings, or `None` if snapshots are off.
@@ -243,7 +250,9 @@ impl Snapshots {
 
     async fn load(&self, store: &dyn Store, lineage: Lineage) -> Result<Catalog, Error> {
         let mut catalog = Catalog::load(store, lineage).await?;
-        catalog.skips.skipped.clone_from(&self.0.skipped.lock());
+        let (skipped, unaffected) = &*self.0.skipped.lock();
+        catalog.skips.skipped.clone_from(skipped);
+        catalog.unaffected.clone_from(unaffected);
         Ok(catalog)
     }
 

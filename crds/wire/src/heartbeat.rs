@@ -215,7 +215,7 @@ pub struct Withheld {
     pub applied: bool,
 }
 
-/// How subscriptions affect the skip of the command that is held, or else blocks the agent.
+/// What an agent knows about the skip of the command that is held, or else blocks it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
@@ -226,6 +226,8 @@ pub struct SkipFacts {
     pub is_event: bool,
     /// The log has an event that it caused, so it must never be skipped.
     pub has_event: bool,
+    /// The agent has passed it without a delivery, so its class does not receive it.
+    pub is_unaffected: bool,
     /// The class's oldest snapshot, if unsent events keep [`SnapshotReport::trim_before`] below it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub oldest_snapshot: Option<Position>,

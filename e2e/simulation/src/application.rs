@@ -71,6 +71,8 @@ pub(crate) struct Application {
     pub(crate) pod: String,
     pub(crate) class: ClassId,
     pub(crate) revision: Revision,
+    /// See [`World::build`].
+    pub(crate) build: usize,
     pub(crate) process: Arc<Process>,
     pub(crate) container: Arc<Mutex<Container>>,
     /// The instance that the connection leads to. Siblings share everything else.
@@ -84,7 +86,7 @@ fn outcome(status: u16, body: Bytes) -> Outcome {
     Outcome { status, headers: Vec::new(), body, omitted: None }
 }
 
-/// Converts between a state and its export by the revision with this number, in either direction.
+/// Converts between a state and its export in this format, in either direction.
 fn transcode(state: &[(Position, u64)], format: usize) -> State {
     state.iter().map(|(position, hash)| (*position, *hash ^ format as u64)).collect()
 }
@@ -108,7 +110,11 @@ impl Application {
             let payload = str::from_utf8(&command.payload).unwrap_or_default();
             let is_bug =
                 self.class == ROLLING && world.releases.bugs.get(&place.position) == Some(&self.revision);
-            let is_poison = world.has_faults && (is_bug || payload.contains(CLASSES[self.class]));
+            let is_poison_event =
+                event.is_some() && world.scenario.has_poison_events && place.position.0.is_multiple_of(29);
+            let is_fixed =
+                world.fixes.get(&(self.class, place.position)).is_some_and(|first| self.build >= *first);
+            let is_poison = !is_fixed && (is_bug || is_poison_event || payload.contains(CLASSES[self.class]));
             if is_poison && (payload.starts_with(KILL) || is_bug && place.position.0.is_multiple_of(3)) {
                 tracing::info!(position = %place.position, "the command kills the application");
                 container.running.take_if(|instance| Some(instance.number) == connected);
@@ -271,7 +277,7 @@ impl simulation::Application for Application {
     async fn export(&self, path: &str) -> Result<Vec<u8>, String> {
         let exporting = self.transfer(|world, instance| {
             overlap::check_export(world, &self.pod, self.class, &instance.state);
-            let format = self.revision.number;
+            let format = self.revision.format;
             let state = transcode(&instance.state, format);
             // A state check must see nothing but the state.
             serde_json::to_vec(&(format, state, path == SAVE_PATH && instance.is_excused)).unwrap_or_default()
@@ -291,7 +297,7 @@ impl simulation::Application for Application {
                     pods: vec![self.pod.clone()],
                 });
             }
-            if self.revision.is_broken && format != self.revision.number {
+            if self.revision.is_broken && format != self.revision.format {
                 world.count("states that a revision cannot load");
                 return Err(format!("format {format} is unknown"));
             }

@@ -1,12 +1,13 @@
 //! Kubernetes: starts containers, restarts and replaces what a sidecar asks for, and refreshes the mounted Secret.
 
+use decree_wire::document::extensions::Extensions;
 use decree_wire::document::skips::Skips;
 use decree_wire::heartbeat::CallsFor;
 use decree_wire::rollout::Rollout;
 
 use crate::model::Revision;
 use crate::pod::Pod;
-use crate::scenario::ClassId;
+use crate::scenario::{ClassId, ROLLING};
 use crate::scheduler::Scheduler;
 use crate::world::Shared;
 
@@ -17,6 +18,8 @@ pub(crate) struct Cluster {
     pub(crate) pods: Vec<Pod>,
     /// The skips in the engine's Secret.
     pub(crate) secret: Skips,
+    /// The accepted replay and the unaffected classes in that Secret.
+    pub(crate) extensions: Extensions,
     /// The rollout in that Secret.
     pub(crate) rollout: Rollout,
     pods_created: usize,
@@ -40,6 +43,7 @@ impl Cluster {
             pods_created: pods.len(),
             pods,
             secret: Skips::default(),
+            extensions: Extensions::default(),
             rollout: Rollout::default(),
         }
     }
@@ -80,6 +84,14 @@ impl Cluster {
         }
     }
 
+    pub(crate) fn replace_pods(&mut self, is_selected: impl Fn(&Pod) -> bool) {
+        for index in 0..self.pods.len() {
+            if is_selected(&self.pods[index]) {
+                self.replace_pod(index);
+            }
+        }
+    }
+
     pub(crate) fn add_pod(&mut self, class: ClassId, revision: Revision) {
         let pod = Pod::new(&self.world, class, revision, self.pods_created);
         tracing::info!(parent: &pod.span, "the pod is created");
@@ -100,20 +112,24 @@ impl Cluster {
         self.pods.remove(index);
     }
 
+    /// Once the faults end, only the operator evicts, so that it counts the attempts at a command.
     pub(crate) fn tick(&mut self) {
+        let has_faults = self.world.lock().has_faults;
         for index in 0..self.pods.len() {
             let remediation = self.pods[index].sidecar.as_ref().and_then(|sidecar| sidecar.calls_for());
             match remediation.filter(|_| self.once_in(2)) {
                 Some(CallsFor::ContainerRestart) => self.kill_application(index),
-                Some(CallsFor::Eviction) => self.replace_pod(index),
-                None => self.run_pod(index),
+                Some(CallsFor::Eviction) if has_faults => self.replace_pod(index),
+                Some(CallsFor::Eviction) | None => self.run_pod(index),
             }
         }
     }
 
     fn refresh_rollout(&mut self, index: usize) {
         let Some(rollouts) = self.world.lock().scenario.rollouts else { return };
-        let is_stale = self.pods[index].rollout.as_ref().is_some_and(|own| *own != self.rollout);
+        let pod = &self.pods[index];
+        let hands_over = pod.class() == ROLLING && !self.world.lock().scenario.are_handovers_off;
+        let is_stale = hands_over && pod.sidecar.is_some() && pod.rollout.as_ref() != Some(&self.rollout);
         if is_stale && self.once_in(rollouts.configuration_delay) {
             let pod = &mut self.pods[index];
             tracing::info!(parent: &pod.span, "the pod gets {:?}", self.rollout);
@@ -130,10 +146,19 @@ impl Cluster {
         let pod = &mut self.pods[index];
         let [starts_sidecar, starts_application] =
             [starts_sidecar, starts_application].map(|starts| starts && !pod.is_terminating());
-        if refreshes && pod.skips.as_ref().is_some_and(|skips| *skips != self.secret) {
+        if refreshes
+            && pod
+                .skips
+                .as_ref()
+                .is_some_and(|skips| *skips != self.secret || pod.extensions != self.extensions)
+        {
             tracing::info!(parent: &pod.span, "the Secret is refreshed");
             pod.skips = Some(self.secret.clone());
-            pod.sidecar.iter().for_each(|sidecar| sidecar.set_skips(&self.secret));
+            pod.extensions = self.extensions.clone();
+            if let Some(sidecar) = &pod.sidecar {
+                sidecar.set_extensions(&self.extensions);
+                sidecar.set_skips(&self.secret);
+            }
         }
         // A native sidecar starts before the application.
         if starts_application && pod.skips.is_some() && pod.application.container.lock().running.is_none() {
@@ -144,7 +169,7 @@ impl Cluster {
             pod.send_heartbeat();
         }
         if starts_sidecar && pod.sidecar.is_none() {
-            for task in pod.start_sidecar(&self.secret, &self.rollout) {
+            for task in pod.start_sidecar(&self.secret, &self.extensions, &self.rollout) {
                 self.scheduler.spawn(index, pod.span.clone(), task);
             }
         }

@@ -13,6 +13,7 @@ use std::{fmt, thread};
 
 use parking_lot::Mutex;
 
+mod administrator;
 mod application;
 mod bucket;
 mod clients;
@@ -40,7 +41,7 @@ mod workload;
 mod world;
 
 pub use handover_crashes::HANDOVER_CRASHES;
-pub use scenario::{KEYED_SEEDS, SUBSCRIPTION_SEEDS};
+pub use scenario::{COMBINED_SEEDS, KEYED_SEEDS, SUBSCRIPTION_SEEDS};
 pub use world::Report;
 
 /// A run that broke an invariant.

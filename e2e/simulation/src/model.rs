@@ -12,8 +12,10 @@ pub(crate) type State = Vec<(Position, u64)>;
 /// A version of an application's code.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Revision {
-    /// Its name, which also decides the format of its exported state.
+    /// Its name.
     pub(crate) number: usize,
+    /// The format of its exported state.
+    pub(crate) format: usize,
     /// Decides its responses, its state and its requests to the upstream. Several revisions may share them.
     pub(crate) rules: u64,
     /// It cannot load the state of another revision.
@@ -69,9 +71,16 @@ impl Model {
         }
     }
 
+    pub(crate) fn receives(&self, position: Position) -> bool {
+        self.commands.binary_search_by_key(&position, |(at, _)| *at).is_ok()
+    }
+
+    /// The skip of a command that the class does not receive changes nothing.
     pub(crate) fn skip(&mut self, position: Position) {
-        self.skipped.push(position);
-        self.recompute();
+        if self.receives(position) {
+            self.skipped.push(position);
+            self.recompute();
+        }
     }
 
     /// Gives every position from `first` on to `revision`.

@@ -1,4 +1,4 @@
-//! Runs the operator's planners, and plays an administrator who skips the commands that agents halt at.
+//! Runs the operator's planners, and plays a hasty administrator while the faults last.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use decree_wire::control::Control;
 use decree_wire::position::Position;
 
 use crate::cluster::Cluster;
-use crate::scenario::{CLASSES, Scenario};
+use crate::scenario::{CLASSES, ROLLING, Scenario};
 use crate::world::World;
 use crate::{log, subscriptions};
 
@@ -22,7 +22,7 @@ pub(crate) struct Operator {
     /// The position of the last settings entry.
     settings: Position,
     /// The value of the skip annotation.
-    annotation: Option<Position>,
+    pub(crate) annotation: Option<Position>,
     is_skip_refused: bool,
 }
 
@@ -39,10 +39,24 @@ impl Operator {
     }
 
     pub(crate) async fn tick(&mut self, cluster: &mut Cluster) {
-        self.administer(cluster);
+        let has_faults = cluster.world.lock().has_faults;
+        if has_faults {
+            self.administer(cluster);
+        }
         if cluster.once_in(2) {
             self.reconcile(cluster).await;
+            if !has_faults {
+                let evicted = self.planner.evict(simulation::now());
+                cluster.replace_pods(|pod| evicted.iter().any(|name| name == pod.name()));
+            }
         }
+    }
+
+    /// Changes the rollout strategy between `Handover` and `Replay`.
+    pub(crate) fn set_handovers(&mut self, world: &mut World, are_on: bool) {
+        world.scenario.are_handovers_off = !are_on;
+        world.releases.is_claimed = false;
+        self.settings = append_settings(world);
     }
 
     async fn reconcile(&mut self, cluster: &mut Cluster) {
@@ -83,33 +97,36 @@ impl Operator {
                 world.count("commands skipped");
                 subscriptions::check_skip(&mut world, place.position);
                 world.models.iter_mut().for_each(|model| model.skip(place.position));
-                // The administrator has given up whatever was decided from there on.
-                world.releases.acknowledged.retain(|at, _| *at < place.position);
+                if world.models[ROLLING].receives(place.position) {
+                    // The administrator has given up whatever was decided from there on.
+                    world.releases.acknowledged.retain(|at, _| *at < place.position);
+                } else if world.models[ROLLING].active_from() > place.position {
+                    world.count("skips behind another class's handover");
+                }
                 world.has_lost_data = true;
             }
             cluster.secret = plan.skips;
         }
+        cluster.extensions.unaffected_by_skips = self.planner.unaffected().clone();
     }
 
     /// Asks for the skip of a command that halts an agent. If that is refused, sometimes deletes the pods that have
-    /// applied the command, as the condition's message offers. Once the faults end, replaces halted pods instead.
+    /// applied the command, as the condition's message offers.
     fn administer(&mut self, cluster: &mut Cluster) {
         let heartbeats =
             cluster.pods.iter().map(|pod| pod.heartbeat.as_ref().map(|(heartbeat, _)| heartbeat));
         let has_no_fix = |at: &Position| !cluster.world.lock().releases.bugs.contains_key(at);
         let poisoned =
-            heartbeats.clone().flatten().filter_map(|heartbeat| heartbeat.poisoned).filter(has_no_fix).min();
-        let has_faults = cluster.world.lock().has_faults;
-        let deletes = self.is_skip_refused && cluster.once_in(6);
-        let doomed = heartbeats.enumerate().filter_map(|(index, heartbeat)| {
-            let has_applied = heartbeat?.withheld.is_some_and(|report| report.applied);
-            (if has_faults { deletes && has_applied } else { heartbeat?.poisoned.is_some() }).then_some(index)
-        });
-        doomed.collect::<Vec<_>>().into_iter().for_each(|index| cluster.replace_pod(index));
-        let wanted = poisoned.filter(|_| has_faults);
-        if wanted != self.annotation && (!has_faults || cluster.once_in(10)) {
-            tracing::info!(position = ?wanted, "the administrator sets the skip annotation");
-            self.annotation = wanted;
+            heartbeats.flatten().filter_map(|heartbeat| heartbeat.poisoned).filter(has_no_fix).min();
+        if self.is_skip_refused && cluster.once_in(6) {
+            cluster.replace_pods(|pod| {
+                let report = pod.heartbeat.as_ref().and_then(|(heartbeat, _)| heartbeat.withheld);
+                report.is_some_and(|report| report.applied)
+            });
+        }
+        if poisoned != self.annotation && cluster.once_in(10) {
+            tracing::info!(position = ?poisoned, "the administrator sets the skip annotation");
+            self.annotation = poisoned;
         }
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use decree_sidecar::simulation::{self, CrashPoint, Sidecar, Surroundings};
+use decree_wire::document::extensions::Extensions;
 use decree_wire::document::skips::Skips;
 use decree_wire::heartbeat::Heartbeat;
 use decree_wire::rollout::Rollout;
@@ -32,6 +33,8 @@ pub(crate) struct Pod {
     pub(crate) sidecar: Option<Arc<Sidecar>>,
     /// The skips in the pod's copy of the Secret. `None` until its containers start.
     pub(crate) skips: Option<Skips>,
+    /// The other keys in that copy.
+    pub(crate) extensions: Extensions,
     /// The same for the rollout, if the class hands over.
     pub(crate) rollout: Option<Rollout>,
     /// Set once the pod is deleted: whether its shutdown has ended.
@@ -54,6 +57,7 @@ impl Pod {
                 pod: name,
                 class,
                 revision,
+                build: world.lock().build(class, revision),
                 process,
                 container: Default::default(),
                 connection: Default::default(),
@@ -62,6 +66,7 @@ impl Pod {
             }),
             sidecar: None,
             skips: None,
+            extensions: Extensions::default(),
             rollout: None,
             shutdown: None,
             heartbeat: None,
@@ -103,7 +108,15 @@ impl Pod {
     }
 
     /// Starts the sidecar, and returns its tasks. There are none if it crashes at once.
-    pub(crate) fn start_sidecar(&mut self, secret: &Skips, rollout: &Rollout) -> Vec<Task> {
+    pub(crate) fn start_sidecar(
+        &mut self,
+        secret: &Skips,
+        extensions: &Extensions,
+        rollout: &Rollout,
+    ) -> Vec<Task> {
+        if self.skips.is_none() {
+            self.extensions = extensions.clone();
+        }
         let (process, _entered) = (&self.application.process, self.span.clone().entered());
         tracing::info!("the sidecar starts");
         let (configuration, log) = {
@@ -131,8 +144,11 @@ impl Pod {
         match started {
             Ok((sidecar, tasks)) => {
                 let mut tasks = Vec::from(tasks);
+                sidecar.set_extensions(&self.extensions);
                 if hands_over {
-                    sidecar.set_rollout(self.rollout.get_or_insert_with(|| rollout.clone()).clone());
+                    if !process.world.lock().scenario.are_handovers_off {
+                        sidecar.set_rollout(self.rollout.get_or_insert_with(|| rollout.clone()).clone());
+                    }
                     tasks.push(sidecar.follow_handovers());
                 }
                 if process.world.lock().scenario.has_subscriptions() {

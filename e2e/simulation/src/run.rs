@@ -8,11 +8,13 @@ use decree_sidecar::simulation;
 use decree_wire::position::Position;
 use parking_lot::Mutex;
 
+use crate::administrator::{Administrator, Engine};
 use crate::clients::Clients;
 use crate::cluster::Cluster;
 use crate::events::Topic;
 use crate::faults::Faults;
 use crate::operator::Operator;
+use crate::pod::Pod;
 use crate::scenario::ROLLING;
 use crate::scheduler::Step;
 use crate::workload::Workload;
@@ -20,7 +22,7 @@ use crate::world::{Report, World};
 use crate::{event_requests, handover_crashes, invariants, subscriptions};
 
 const FAULT_PERIOD: Duration = Duration::from_secs(30);
-/// How long the agents may take to converge without faults.
+/// How long the agents may take to converge without faults, from the last new remedy.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
 /// A run with rollouts has this many times as long for both. Handovers wait for leases, and back off after an abort.
 const ROLLOUT_TIME_FACTOR: u32 = 2;
@@ -32,6 +34,7 @@ const TICK_MS: std::ops::Range<u64> = 100..700;
 struct Run {
     cluster: Cluster,
     operator: Operator,
+    administrator: Administrator,
     faults: Faults,
     workload: Option<Workload>,
     /// Empty if events are off.
@@ -47,7 +50,14 @@ pub(crate) async fn run(seed: u64) -> Result<Report, String> {
     let mut cluster = Cluster::new(Arc::new(Mutex::new(world)));
     let workload = Workload::new(&mut cluster);
     let factor = if workload.is_some() { ROLLOUT_TIME_FACTOR } else { 1 };
-    let mut run = Run { cluster, workload, operator, faults: Faults::default(), topics };
+    let mut run = Run {
+        cluster,
+        workload,
+        operator,
+        administrator: Administrator::default(),
+        faults: Faults::default(),
+        topics,
+    };
 
     let mut clients = Clients::default();
     while simulation::now() < FAULT_PERIOD * factor {
@@ -73,12 +83,28 @@ pub(crate) async fn run(seed: u64) -> Result<Report, String> {
     Ok(world.report.clone())
 }
 
+fn count_readiness_with_blocked_key(pod: &Pod) {
+    let Some(sidecar) = &pod.sidecar else { return };
+    let head = sidecar.replica().progress().borrow().start_head;
+    if sidecar.serving_before().is_some_and(|next| Some(next) < head) {
+        pod.application.process.world.lock().count("ticks at which a pod is ready despite a blocked key");
+    }
+}
+
 impl Run {
     /// Lets the surroundings act once, and then the sidecars until the next tick.
     async fn tick(&mut self) -> Result<(), String> {
         self.faults.tick(&mut self.cluster, &mut self.operator);
         if let Some(workload) = &mut self.workload {
             workload.tick(&mut self.cluster);
+        }
+        if !self.cluster.world.lock().has_faults {
+            let workload = self.workload.as_mut();
+            self.administrator.tick(Engine {
+                cluster: &mut self.cluster,
+                operator: &mut self.operator,
+                workload,
+            });
         }
         self.cluster.tick();
         self.operator.tick(&mut self.cluster).await;
@@ -87,6 +113,7 @@ impl Run {
             topic.tick(&self.cluster, class);
         }
         self.cluster.pods.iter().for_each(invariants::check_replica);
+        self.cluster.pods.iter().for_each(count_readiness_with_blocked_key);
         self.verdict()?;
         let length = Duration::from_millis(self.cluster.world.lock().rng.u64(TICK_MS));
         let mut next_tick = pin!(tokio::time::sleep(length));
@@ -129,12 +156,19 @@ impl Run {
 
     /// Runs until the rollout is finished, every agent is Ready after the last command, and every event is emitted.
     async fn converge(&mut self, timeout: Duration) -> Result<(), String> {
-        let deadline = simulation::now() + timeout;
+        let mut deadline = simulation::now() + timeout;
         while let Some(laggard) = self.laggard() {
             if simulation::now() > deadline {
-                return Err(self.explain(format!("{timeout:?} after the last fault, {laggard}")));
+                let warnings = self.operator.planner.warnings();
+                return Err(self.explain(format!(
+                    "{timeout:?} after the last fault or remedy, {laggard}. Warnings: {warnings:?}"
+                )));
             }
+            let remedies = self.administrator.remedies();
             self.tick().await?;
+            if self.administrator.remedies() > remedies {
+                deadline = simulation::now() + timeout;
+            }
         }
         Ok(())
     }

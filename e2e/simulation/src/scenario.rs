@@ -28,6 +28,10 @@ pub const KEYED_SEEDS: Range<u64> = 200..300;
 /// The first seeds with subscriptions. The pattern repeats after `SUBSCRIPTION_PERIOD` seeds.
 pub const SUBSCRIPTION_SEEDS: Range<u64> = 300..400;
 pub(crate) const SUBSCRIPTION_PERIOD: u64 = 600;
+/// The first seeds with keys, handovers, subscriptions and poison commands together. They repeat in the same way.
+pub const COMBINED_SEEDS: Range<u64> = 400..500;
+/// Every seed from here on is such a seed.
+pub(crate) const ONLY_COMBINED_FROM: u64 = 1_000_000;
 
 /// An index into [`CLASSES`].
 pub(crate) type ClassId = usize;
@@ -102,6 +106,10 @@ pub(crate) struct Scenario {
     pub(crate) fault_rate: f64,
     /// The probability that a command is poison for at least one class.
     pub(crate) poison_rate: f64,
+    /// Some events are poison for the class that receives them.
+    pub(crate) has_poison_events: bool,
+    /// The administrator has set `rollout.strategy: Replay` for the time being.
+    pub(crate) are_handovers_off: bool,
 }
 
 fn pick<T: Copy, const N: usize>(rng: &mut Rng, options: [T; N]) -> T {
@@ -142,6 +150,8 @@ impl Scenario {
             delivery_failure_rate: pick(rng, [0.0, 0.003, 0.02]),
             fault_rate: pick(rng, [0.01, 0.04, 0.1]),
             poison_rate: pick(rng, [0.0, 0.02]),
+            has_poison_events: false,
+            are_handovers_off: false,
         }
     }
 
@@ -189,6 +199,21 @@ impl Scenario {
         }
     }
 
+    /// Adds every feature that the run lacks, and commands and events that halt a class.
+    pub(crate) fn combine(&mut self, rng: &mut Rng, seed: u64) {
+        if self.rollouts.is_none() {
+            self.add_rollouts(rng, (seed / 2) as usize);
+        }
+        if !self.has_subscriptions() {
+            self.add_subscriptions(rng, seed);
+        }
+        if self.keys.is_none() {
+            self.add_keys(rng);
+        }
+        self.poison_rate = pick(rng, [0.0, 0.005, 0.02]);
+        self.has_poison_events = rng.bool();
+    }
+
     pub(crate) fn has_subscriptions(&self) -> bool {
         !self.subscriptions.is_empty()
     }
@@ -211,7 +236,7 @@ impl Scenario {
             let &Class { idempotent, max_attempts, makes_calls, .. } = class;
             let mut settings = ClassSettings { idempotent, max_attempts, ..ClassSettings::default() };
             settings.extensions.recorded.extend(makes_calls.then(|| UPSTREAM.to_owned()));
-            settings.extensions.handover = self.hands_over(id);
+            settings.extensions.handover = self.hands_over(id) && !self.are_handovers_off;
             settings.extensions.concurrency = class.concurrency.map(Concurrency::new);
             for route in self.subscriptions.iter().filter(|route| route.source == id) {
                 let subscription = settings.extensions.subscriptions.entry(route.name.into()).or_default();

@@ -80,13 +80,47 @@ impl Workload {
         self.scale_up(cluster);
     }
 
+    pub(crate) fn wanted(&self) -> Revision {
+        self.wanted
+    }
+
+    /// Rolls out a revision that decides like the active one, and returns it.
+    pub(crate) fn release_fix(&mut self, cluster: &Cluster) -> Revision {
+        let number = cluster.world.lock().releases.revisions.len();
+        let revision = Revision { number, is_broken: false, ..active(cluster) };
+        cluster.world.lock().releases.revisions.push(revision);
+        self.postponed = None;
+        self.want(revision, Strategy::Rolling);
+        revision
+    }
+
+    /// Lets a fix take over without a handover. It replays the commands of the active revision.
+    pub(crate) fn replay_fix(&mut self, cluster: &mut Cluster) {
+        let revision = self.release_fix(cluster);
+        while let Some(index) = cluster.pods.iter().position(|pod| pod.class() == ROLLING) {
+            cluster.remove_pod(index);
+        }
+        let mut world = cluster.world.lock();
+        let first = world.models[ROLLING].active_from();
+        world.models[ROLLING].activate(first, revision);
+        world.releases.acknowledged.range_mut(first..).for_each(|(_, (owner, _))| *owner = revision);
+    }
+
+    /// Brings the active revision back, and rolls the wanted one out again once that is ready.
+    pub(crate) fn bring_back(&mut self, cluster: &Cluster) {
+        cluster.world.lock().count("differing replays refused");
+        self.postponed = Some(self.wanted);
+        self.want(active(cluster), Strategy::Rolling);
+    }
+
     /// Replaces all pods with a new revision's at once.
     pub(crate) fn release_abruptly(&mut self, cluster: &Cluster) {
         self.want(self.release(cluster), Strategy::Abrupt);
     }
 
     pub(crate) fn is_finished(&self, cluster: &Cluster) -> bool {
-        self.postponed.is_none() && self.is_rolled_out(cluster)
+        let is_claimed = cluster.world.lock().releases.is_claimed;
+        self.postponed.is_none() && self.is_rolled_out(cluster) && is_claimed
     }
 
     fn is_rolled_out(&self, cluster: &Cluster) -> bool {
@@ -100,7 +134,7 @@ impl Workload {
         (self.previous, self.wanted, self.strategy) = (self.wanted, revision, strategy);
     }
 
-    /// Follows the advice of the two messages that ask for an administrator. Any other rollout must finish by itself.
+    /// Undoes the release of a broken revision, and while the faults last, one whose replay differs.
     fn repair(&mut self, cluster: &Cluster) {
         let (active, wanted) = (active(cluster), self.wanted);
         let reports = |reason: &str| {
@@ -111,10 +145,8 @@ impl Workload {
             if let Some(revision) = self.postponed.take_if(|_| is_back) {
                 self.want(revision, Strategy::Rolling);
             }
-        } else if reports(reason::HISTORY_MISMATCH) {
-            cluster.world.lock().count("differing replays refused");
-            self.postponed = Some(wanted);
-            self.want(active, Strategy::Rolling);
+        } else if reports(reason::HISTORY_MISMATCH) && cluster.world.lock().has_faults {
+            self.bring_back(cluster);
         } else if wanted.is_broken && reports(reason::HANDOVER_FAILED) && cluster.once_in(4) {
             self.want(active, Strategy::Rolling);
         }
@@ -160,7 +192,8 @@ impl Workload {
         let keeps_rules = cluster.once_in(3);
         let mut world = cluster.world.lock();
         let rules = if keeps_rules { self.wanted.rules } else { world.rng.u64(..) };
-        let revision = Revision { number: world.releases.revisions.len(), rules, is_broken };
+        let number = world.releases.revisions.len();
+        let revision = Revision { number, format: number, rules, is_broken };
         world.releases.revisions.push(revision);
         revision
     }

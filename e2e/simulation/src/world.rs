@@ -14,7 +14,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::feed::Feed;
 use crate::model::{Model, Revision};
-use crate::scenario::{ClassId, KEYED_SEEDS, SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario};
+use crate::scenario::{
+    COMBINED_SEEDS, ClassId, KEYED_SEEDS, ONLY_COMBINED_FROM, SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS,
+    Scenario,
+};
 
 pub(crate) type Shared = Arc<Mutex<World>>;
 
@@ -110,7 +113,7 @@ pub(crate) struct TakenStep {
 pub(crate) struct Releases {
     /// Every revision, by its number.
     pub(crate) revisions: Vec<Revision>,
-    /// The initial revision has claimed the class.
+    /// A revision has claimed the class since handovers were turned on.
     pub(crate) is_claimed: bool,
     pub(crate) attempts: BTreeMap<Position, Attempt>,
     /// The responses that clients got, and from which revision.
@@ -132,8 +135,10 @@ impl Releases {
 pub(crate) struct World {
     pub(crate) rng: Rng,
     pub(crate) scenario: Scenario,
-    /// Whether faults are injected, and poison commands fail.
+    /// Whether faults are injected. A poison command outlasts them.
     pub(crate) has_faults: bool,
+    /// The poison commands that the administrator has fixed, each with the first build of the class that has the fix.
+    pub(crate) fixes: BTreeMap<(ClassId, Position), usize>,
     pub(crate) log: MemoryLog,
     pub(crate) log_start: Position,
     /// The votes in the log, in order.
@@ -179,6 +184,9 @@ impl World {
         if SUBSCRIPTION_SEEDS.contains(&(seed % SUBSCRIPTION_PERIOD)) {
             scenario.add_subscriptions(&mut rng, seed);
         }
+        if COMBINED_SEEDS.contains(&(seed % SUBSCRIPTION_PERIOD)) || seed >= ONLY_COMBINED_FROM {
+            scenario.combine(&mut rng, seed);
+        }
         tracing::info!("{scenario:#?}");
         Self {
             feeds: Feed::by_name(&scenario.subscriptions),
@@ -187,6 +195,7 @@ impl World {
             rng,
             scenario,
             has_faults: true,
+            fixes: BTreeMap::new(),
             log: MemoryLog::new(),
             log_start: Position(0),
             votes: Vec::new(),
@@ -205,6 +214,15 @@ impl World {
             report: Report::default(),
             violation: None,
         }
+    }
+
+    /// The build that a new pod runs. In the class that hands over, each revision is one.
+    pub(crate) fn build(&self, class: ClassId, revision: Revision) -> usize {
+        if self.scenario.hands_over(class) {
+            return revision.number;
+        }
+        let fixes = self.fixes.iter().filter(|((fixed, _), _)| *fixed == class);
+        fixes.map(|(_, build)| *build).max().unwrap_or(0)
     }
 
     /// Whether to inject a fault that has this probability.

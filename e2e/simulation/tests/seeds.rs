@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 
-use decree_simulation::{HANDOVER_CRASHES, KEYED_SEEDS, Report, SUBSCRIPTION_SEEDS, run, run_all};
+use decree_simulation::{
+    COMBINED_SEEDS, HANDOVER_CRASHES, KEYED_SEEDS, Report, SUBSCRIPTION_SEEDS, run, run_all,
+};
 
 #[test]
 fn two_hundred_seeds_keep_every_invariant_and_exercise_every_fault() {
@@ -65,6 +67,23 @@ fn seeds_with_subscriptions_deliver_every_event_in_order_under_faults() {
     }
 }
 
+#[test]
+fn seeds_with_every_feature_leave_each_halt_by_the_printed_remedy() {
+    let report = run_without_failure(COMBINED_SEEDS.start..COMBINED_SEEDS.start + 30);
+    for (what, least) in [
+        ("overlapping deliveries", 100),
+        ("events for a class", 500),
+        ("handovers between running pods", 5),
+        ("remedies by a skip", 1),
+        ("remedies by a fix", 1),
+        ("remedies by a fix with a handover", 1),
+        ("remedies by a fix without a handover", 1),
+        ("skips behind another class's handover", 1),
+    ] {
+        assert!(report.counts.get(what) >= Some(&least), "too few {what}: {report:?}");
+    }
+}
+
 fn run_without_failure(seeds: Range<u64>) -> Report {
     let (report, failures) = run_all(seeds, None);
     let failures: Vec<_> = failures.iter().map(ToString::to_string).collect();
@@ -119,7 +138,9 @@ fn check_first_seeds(seeds: u64) {
 
 #[test]
 fn a_seed_replays_exactly() {
-    for seed in (0..20).chain(KEYED_SEEDS.take(10)).chain(SUBSCRIPTION_SEEDS.take(2)) {
+    for seed in
+        (0..20).chain(KEYED_SEEDS.take(10)).chain(SUBSCRIPTION_SEEDS.take(2)).chain(COMBINED_SEEDS.take(1))
+    {
         assert_eq!(run(seed), run(seed), "seed {seed}");
     }
     assert_ne!(run(0).map(|report| report.fingerprint), run(1).map(|report| report.fingerprint));

@@ -66,6 +66,14 @@ impl<'a> Refusal<'a> {
     }
 }
 
+/// Those of `classes` that a skip concerns. One that does not receive the command keeps its snapshots, so neither they nor
+/// its handovers prevent the skip.
+#[must_use]
+pub fn affected<'a>(mut classes: Vec<&'a str>, unaffected: &[String]) -> Vec<&'a str> {
+    classes.retain(|class| !unaffected.iter().any(|name| name == class));
+    classes
+}
+
 /// Whether a skip must wait for the end of a handover, whose snapshot may include the command.
 #[must_use]
 pub fn awaits_handover(report: &RolloutReport) -> bool {

@@ -129,7 +129,7 @@ impl Attempts {
         let poison = |delivery: &InDoubtDelivery| {
             let class = engine.classes.iter().find(|class| class.name == delivery.class)?;
             let times = highest.get(delivery).copied().unwrap_or_default();
-            (times >= attempt_limit(class)).then(|| trouble(&engine.name, delivery, times))
+            (times >= attempt_limit(class)).then(|| trouble(&engine.name, class, delivery, times))
         };
         deliveries.iter().filter_map(|(uid, delivery)| Some(((*uid).clone(), poison(delivery)?))).collect()
     }
@@ -163,11 +163,17 @@ pub fn remedy(EngineName { namespace, name }: &EngineName, position: Position) -
     )
 }
 
-fn trouble(engine: &EngineName, delivery: &InDoubtDelivery, times: u32) -> Trouble {
+fn trouble(engine: &EngineName, class: &Class, delivery: &InDoubtDelivery, times: u32) -> Trouble {
+    // These pods have no known state to hand over, and keep another revision from replaying.
+    let release = if class.settings.extensions.handover {
+        "release a fix with rollout.strategy: Replay"
+    } else {
+        "fix it"
+    };
     let message = format!(
         "The application exited or disconnected on the command at position {} in successive pods \
          ({times} times), so class {} reached agents[].app.maxAttempts and is halted. Check the \
-         application's logs, fix it, and delete the halted pods one at a time. {}",
+         application's logs, {release}, and delete the halted pods one at a time. {}",
         delivery.position,
         delivery.class,
         remedy(engine, delivery.position)

@@ -153,7 +153,7 @@ impl Features {
             retention: self.extensions().extensions.retain_ms.map(Retention::from_millis),
             first_position: self.extensions().import.first_position.unwrap_or_default(),
         }));
-        self.snapshots.set_skips(&document.skips);
+        self.snapshots.set_skips(&document.skips, &self.extensions().extensions.unaffected_by_skips);
     }
 }
 

@@ -50,7 +50,10 @@ fn due(view: &View, replica: ReplicaFacts, is_renewal_due: bool) -> Option<Hando
         let hold =
             (replica.has_hold && open.phase != Phase::Replaying).then(|| "a skip is being decided".into());
         let blocked = replica.blocked_at.filter(|_| replica.has_keys && role == Role::Active).map(|position| {
-            format!("the class is blocked at position {position}, and with keys that command must be skipped first")
+            format!(
+                "the class has keys and is blocked at position {position}. Skip that command first, or release the \
+                 fix with rollout.strategy: Replay"
+            )
         });
         return match view.objection().or(hold).or(blocked) {
             Some(why) => Some(HandoverNote::Abort { begin: open.begin, why }),

@@ -120,7 +120,7 @@ impl LiveAgent {
         origin.skipped.extend(skipped.map(|place| place.position));
         let mut snapshots =
             self.snapshots.catalog().map(|catalog| catalog.snapshots.clone()).unwrap_or_default();
-        snapshots.retain(|manifest| manifest.respects(&self.skips, &lineage));
+        snapshots.retain(|manifest| self.snapshots.respects(manifest, &self.skips, &lineage));
         let (class, replicating) = (Some(self.class.clone()), Some(self.replicating.clone()));
         Ok(Facts { positions, lineage, origin, class, replicating, snapshots, index })
     }

@@ -23,6 +23,11 @@ use crate::snapshot::vote::Vote;
 /// Does what the round at the replica's position requires, if anything.
 pub(super) async fn take_part(context: &mut Context, stop: &CancellationToken) {
     let Some(task) = context.observers.snapshots.task.take() else { return };
+    // Commands that overtook the round may have been in flight when the previous pass ended.
+    let last_received = context.dispatcher.attempts.received().map(|batch| *batch.end());
+    if !context.is_at_checkpoint() || last_received > context.checkpointer.position() {
+        return;
+    }
     let Some(round) = Round::at_checkpoint(context) else { return };
     // To the other agents, this is like a slow delivery.
     round.context.dispatcher.set_delivering(Some(Instant::now()));

@@ -316,6 +316,11 @@ impl Checkpointer {
         self.status.update(|status| status.set_start_head(head));
     }
 
+    /// Publishes that the replica counts as having reached its head, although blocked keys keep the checkpoint before it.
+    pub(super) fn reach_head_around_blocked_keys(&self) {
+        self.status.update(|status| status.lacks_only_blocked_keys = true);
+    }
+
     pub(super) fn start_head(&self) -> Option<Position> {
         self.status.lock().start_head()
     }

@@ -274,8 +274,10 @@ impl Core {
     /// be delivered.
     fn finish_first(&mut self, delivery: Option<ApplyResult>, is_retry: bool) {
         let Some(entry) = self.queue.pop_front() else { return };
+        let is_overtaken = self.overlap.scheduled > 0 || self.overlap.furthest > entry.position();
         self.overlap.removed(&entry);
-        let applied = Applied::new(entry, (self.position, self.chain.clone()), delivery, is_retry);
+        let mut applied = Applied::new(entry, (self.position, self.chain.clone()), delivery, is_retry);
+        applied.is_overtaken = is_overtaken;
         (self.position, self.log_time) = (Some(applied.entry.position()), applied.entry.log_time);
         self.chain.clone_from(&applied.chain);
         (self.is_state_checked, self.has_batch_failed) = (false, false);

@@ -19,6 +19,7 @@ use super::halt::Halt;
 use super::schema::ApplyResult;
 use crate::log::StoredEntry;
 
+mod blocked;
 mod overlap;
 mod reorder;
 mod running;
@@ -34,13 +35,23 @@ pub(super) struct Driver<'a> {
     reorderer: Option<Box<Reorderer>>,
     /// Every entry before this position has been appended to the core.
     read_to: Position,
+    /// When to check next whether only blocked keys keep the replica from its head.
+    next_head_check: Instant,
     stop: &'a CancellationToken,
 }
 
 impl<'a> Driver<'a> {
     pub(super) fn new(context: &'a mut Context, core: Core, stop: &'a CancellationToken) -> Self {
         let reorderer = context.order_file.as_deref().map(Reorderer::new).map(Box::new);
-        Self { context, core, reorderer, running: Running::new(stop), read_to: Position(0), stop }
+        Self {
+            context,
+            core,
+            reorderer,
+            running: Running::new(stop),
+            read_to: Position(0),
+            next_head_check: Instant::now(),
+            stop,
+        }
     }
 
     /// Processes entries in order. After an error, the checkpoint is at the last one that was recorded.
@@ -126,6 +137,7 @@ impl<'a> Driver<'a> {
     fn step(&mut self, step: fn(&mut Core, &Conditions<'_>), may_start: bool) {
         let has_keys = self.core.has_keys();
         let overlap_from = if has_keys && may_start { self.overlap_from() } else { None };
+        let is_key_blocked = has_keys && self.is_any_key_blocked();
         let Context { config, state, dispatcher, checkpointer, observers, .. } = &*self.context;
         let is_in_doubt = state.in_doubt();
         // There are no checks during a replay. With keys, each would need a quiet point.
@@ -137,6 +149,7 @@ impl<'a> Driver<'a> {
             &Conditions {
                 overlap_from,
                 overlap_until: order.overlap_until(),
+                is_key_blocked,
                 skips: &config.skips.borrow(),
                 attempts: &dispatcher.attempts,
                 is_in_doubt,

@@ -43,7 +43,7 @@ const KEPT_POLLS: usize = 4;
 pub(super) const UNCHECKED: u16 = 0;
 
 /// Redirects count, because that is how many applications acknowledge a form.
-fn succeeded(status: u16) -> bool {
+pub(super) fn succeeded(status: u16) -> bool {
     (200..400).contains(&status)
 }
 
@@ -395,6 +395,11 @@ impl History {
     /// Whether most agents that reported a digest share another one.
     pub(super) fn is_outvoted(&self) -> bool {
         self.is_outvoted
+    }
+
+    /// The commands that failed in the replay.
+    pub(super) fn failed(&self) -> impl Iterator<Item = Position> {
+        self.failed_requests.keys().copied()
     }
 
     pub(super) fn mismatch(&self) -> Option<Position> {

@@ -77,6 +77,7 @@ impl Monitor {
         let is_automatic = held.as_ref().is_some_and(|held| held.of_itself);
         let active = self.state.status.read().log.settings.clone();
         let settings = active.as_ref().map(|own| &own.log);
+        let is_skipped = self.state.skips.borrow().skipped.iter().any(|place| place.position == command);
         match self
             .held_command(held, is_complete.then(|| search.prevents_skip(is_automatic, has_passed, settings)))
         {
@@ -84,6 +85,8 @@ impl Monitor {
                 checks.withheld = report;
                 if is_complete {
                     checks.skip = search.facts;
+                    checks.skip.is_unaffected =
+                        has_passed && !is_skipped && report.is_some_and(|report| !report.applied);
                 }
             }),
             Err(error) => tracing::warn!(%error, "cannot determine whether the held command was applied"),

@@ -159,7 +159,7 @@ impl Restorer {
                 .dispatcher
                 .begin_restore(position)
                 .map_err(|held| Halt::Held(diagnosis::withheld(held)))?;
-            if !snapshot.manifest.respects(&context.config.skips.borrow(), lineage) {
+            if !access.snapshots.respects(&snapshot.manifest, &context.config.skips.borrow(), lineage) {
                 continue;
             }
             context.set_waiting(Some(diagnosis::restoring(Some(position))));
@@ -305,5 +305,5 @@ fn can_restore(context: &Context, access: &SnapshotAccess, manifest: &Manifest, 
     };
     fits && context.with_handover(|view| view.may_restore(manifest)) != Some(false)
         && lineage.includes(&manifest.id)
-        && manifest.respects(&context.config.skips.borrow(), lineage)
+        && access.snapshots.respects(manifest, &context.config.skips.borrow(), lineage)
 }

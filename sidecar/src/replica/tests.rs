@@ -42,6 +42,7 @@ async fn a_backtest_does_not_follow_the_subscriptions() {
         chain: Default::default(),
         response: None,
         is_redelivery: false,
+        is_overtaken: false,
     };
 
     let folder = tempfile::tempdir().unwrap();

@@ -67,7 +67,8 @@ impl Base {
             let has_commands = matches!(manifest.state, AppState::Commands { .. })
                 && manifest.id.position >= oldest
                 && manifest.id.position.next() >= capture.export.history_start();
-            manifest.respects(&capture.skips, &catalog.lineage) && (has_commands || is_copied)
+            manifest.respects(&capture.skips, &catalog.unaffected, &catalog.lineage)
+                && (has_commands || is_copied)
         });
         let newest = catalog.of(&capture.id.class).next_back()?;
         let needs_base = !(is_copied || has_whole_log && capture.export.history_start() == Position(0));

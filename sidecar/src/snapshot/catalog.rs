@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use decree_wire::document::skips::Skips;
+use decree_wire::document::skips::{Skips, UnaffectedClasses};
 use decree_wire::position::Position;
 
 use super::checked_json;
@@ -22,6 +22,7 @@ pub(crate) struct Catalog {
     pub(crate) rejected: BTreeMap<String, String>,
     /// The commands that are skipped now.
     pub(crate) skips: Skips,
+    pub(crate) unaffected: UnaffectedClasses,
     pub(super) files: Listing,
     /// Why a manifest cannot be read by this build, if there is such a manifest.
     pub(super) unsupported: Option<String>,
@@ -30,7 +31,15 @@ pub(crate) struct Catalog {
 impl Catalog {
     fn new(lineage: Lineage, files: Listing) -> Self {
         let (snapshots, rejected, skips) = Default::default();
-        Self { lineage, snapshots, rejected, skips, files, unsupported: None }
+        Self {
+            lineage,
+            snapshots,
+            rejected,
+            skips,
+            unaffected: UnaffectedClasses::default(),
+            files,
+            unsupported: None,
+        }
     }
 
     pub(crate) async fn load(store: &dyn Store, lineage: Lineage) -> Result<Self, Error> {
@@ -96,7 +105,12 @@ impl Catalog {
 
     /// Whether a snapshot may replace the log: it has failed no check, and includes no command that was skipped since.
     pub(crate) fn is_trusted(&self, manifest: &Manifest) -> bool {
-        !self.is_rejected(manifest) && manifest.respects(&self.skips, &self.lineage)
+        !self.is_rejected(manifest) && manifest.respects(&self.skips, &self.unaffected, &self.lineage)
+    }
+
+    /// Whether a trusted snapshot would seem to include a skipped command without the list of unaffected classes.
+    pub(super) fn predates_skip(&self, manifest: &Manifest) -> bool {
+        !manifest.respects(&self.skips, &UnaffectedClasses::default(), &self.lineage)
     }
 
     /// The trusted snapshots of all classes, oldest first.
@@ -274,5 +288,17 @@ mod tests {
             [Some(10), Some(15), Some(10)]
         );
         assert_eq!([bound(&["a", "b"], 2), bound(&["a", "c"], 1), bound(&[], 1)], [None; 3]);
+    }
+
+    #[test]
+    fn a_skip_invalidates_only_the_snapshots_of_the_classes_that_receive_the_command() {
+        let mut catalog = catalog(&[manifest("a", 20), manifest("b", 10), manifest("b", 20)]);
+        let place =
+            decree_wire::document::skips::Place { log: lineage().incarnation, position: Position(15) };
+        catalog.unaffected.insert("b", &place);
+        catalog.skips.skipped.push(place);
+        let verdict = |manifest| (catalog.is_trusted(manifest), catalog.predates_skip(manifest));
+        let verdicts: Vec<_> = catalog.snapshots.iter().map(verdict).collect();
+        assert_eq!(verdicts, [(false, true), (true, false), (true, true)]);
     }
 }

@@ -19,7 +19,11 @@ use super::staging::{Staging, StagingArea};
 pub fn manifest(bytes: &[u8]) -> Option<(impl Debug + PartialEq + use<>, Vec<u8>)> {
     let manifest: Manifest = checked_json::decode("manifest", bytes).ok()?;
     let lineage = Lineage { incarnation: manifest.id.log.clone(), ancestors: Vec::new() };
-    black_box((manifest.name(), manifest.bytes(), manifest.respects(&manifest.skips, &lineage)));
+    black_box((
+        manifest.name(),
+        manifest.bytes(),
+        manifest.respects(&manifest.skips, &Default::default(), &lineage),
+    ));
     black_box(manifest.parts().filter_map(|part| lineage.position_of(&part.name)).max());
     let encoded = manifest.encode().expect("encode the manifest");
     Some((manifest, encoded.into()))

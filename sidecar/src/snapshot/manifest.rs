@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 use decree_wire::ancestor::{self, Ancestor};
-use decree_wire::document::skips::{Place, Skips};
+use decree_wire::document::skips::{Place, Skips, UnaffectedClasses};
 use decree_wire::position::{Incarnation, Position};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -161,10 +161,12 @@ impl Manifest {
     }
 
     /// Whether no command in this snapshot has been skipped since.
-    pub(crate) fn respects(&self, skips: &Skips, lineage: &Lineage) -> bool {
+    pub(crate) fn respects(&self, skips: &Skips, unaffected: &UnaffectedClasses, lineage: &Lineage) -> bool {
         let included = skips.skipped.iter().filter(|place| place.position <= self.id.position);
         let mut included = included.filter(|place| *lineage.epoch_of(place.position) == place.log);
-        self.is_start() || included.all(|place| self.skips.skipped.contains(place))
+        self.is_start()
+            || included
+                .all(|place| self.skips.skipped.contains(place) || unaffected.contains(&self.id.class, place))
     }
 }
 
@@ -297,9 +299,13 @@ pub(crate) mod tests {
     fn a_later_skip_invalidates_only_snapshots_that_include_the_command() {
         let place = Place { log: Incarnation("log".into()), position: Position(10) };
         let skips = Skips { withheld: None, skipped: vec![place] };
-        assert!(manifest("a", 9).respects(&skips, &lineage()));
-        assert!(!manifest("a", 10).respects(&skips, &lineage()));
-        assert!(Manifest { skips: skips.clone(), ..manifest("a", 10) }.respects(&skips, &lineage()));
+        assert!(manifest("a", 9).respects(&skips, &UnaffectedClasses::default(), &lineage()));
+        assert!(!manifest("a", 10).respects(&skips, &UnaffectedClasses::default(), &lineage()));
+        assert!(Manifest { skips: skips.clone(), ..manifest("a", 10) }.respects(
+            &skips,
+            &UnaffectedClasses::default(),
+            &lineage()
+        ));
     }
 
     #[test]

@@ -160,7 +160,10 @@ impl Snapshots {
         if !rounds.may_request(Instant::now()) {
             return false;
         }
-        if *self.0.wanted.lock() > stored.max(rounds.anchor) {
+        // Only the sidecar configuration says that the skip does not concern this class. A new snapshot says so itself.
+        let predates_skip =
+            newest.is_some_and(|newest| catalog.predates_skip(newest)) && stored >= rounds.anchor;
+        if predates_skip || *self.0.wanted.lock() > stored.max(rounds.anchor) {
             return true;
         }
         let unsaved = match rounds.anchor {

@@ -14,6 +14,7 @@ use super::egress::{self, Egress};
 use super::features::Upstream;
 use super::local_api::LocalApi;
 use super::proxy_extensions::ProxyExtensions;
+use super::skips::UnaffectedClasses;
 use super::snapshots::S3;
 use super::{ACCESS_LEVEL, Document, Error, Tls, enrich};
 use crate::position::Position;
@@ -41,6 +42,9 @@ pub struct Extensions {
     /// A replay or a restored snapshot may differ from the recorded history up to this position.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accept_replay: Option<Position>,
+    /// The classes that do not receive a command in [`Document::skips`].
+    #[serde(skip_serializing_if = "UnaffectedClasses::is_empty")]
+    pub unaffected_by_skips: UnaffectedClasses,
     /// Where snapshots were stored before, newest first. They are read until the current location suffices.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub previous_buckets: Vec<S3>,

@@ -3,6 +3,8 @@
 //! An administrator or the `onPoison` policy requests a skip. The command is first held, and each agent
 //! reports whether it has applied it.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::position::{Incarnation, Position};
@@ -53,6 +55,41 @@ pub struct Withheld {
     /// command as applied if the log has its status.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub of_itself: bool,
+}
+
+/// By class, the skipped commands that the class does not receive. Its snapshots stay valid although they cover those
+/// positions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct UnaffectedClasses(BTreeMap<String, Vec<Place>>);
+
+impl UnaffectedClasses {
+    /// Returns whether every skip concerns every class.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns whether `class` is known not to receive the command.
+    #[must_use]
+    pub fn contains(&self, class: &str, place: &Place) -> bool {
+        self.0.get(class).is_some_and(|places| places.contains(place))
+    }
+
+    /// Records that `class` does not receive the command.
+    pub fn insert(&mut self, class: &str, place: &Place) {
+        if !self.contains(class, place) {
+            self.0.entry(class.to_owned()).or_default().push(place.clone());
+        }
+    }
+
+    /// Forgets the commands that are not among `skipped`.
+    pub fn retain(&mut self, skipped: &[Place]) {
+        for places in self.0.values_mut() {
+            places.retain(|place| skipped.contains(place));
+        }
+        self.0.retain(|_, places| !places.is_empty());
+    }
 }
 
 impl Place {

@@ -121,6 +121,9 @@ impl Configuration {
             |position: &u64| Place { log: Incarnation(saved.id.clone()), position: Position(*position) };
         document.skips.skipped = saved.skipped.iter().map(place).collect();
         let mut extensions = extensions::render(&object);
+        for (position, classes) in &saved.unaffected {
+            classes.iter().for_each(|class| extensions.unaffected_by_skips.insert(class, &place(position)));
+        }
         // The annotation's position is one in a cluster's log.
         extensions.accept_replay = saved.accepted_replay.map(Position);
         extensions.import = saved.import.as_ref().map(|saved| {

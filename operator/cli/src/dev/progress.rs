@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, bail};
-use decree_operator::model::skip::{Refusal, is_stranded};
+use decree_operator::model::skip::{Refusal, affected, is_stranded};
 use decree_wire::position::Position;
 use decree_wire::snapshot::SnapshotReport;
 use serde::{Deserialize, Serialize};
@@ -91,6 +91,11 @@ impl Progress {
         self.agents.values().filter_map(|agent| agent.blocked_at).collect()
     }
 
+    /// The classes that do not receive the blocking command at `position`.
+    pub(super) fn unaffected_by(&self, position: u64) -> &[String] {
+        self.unaffected.get(&position).map_or(&[], Vec::as_slice)
+    }
+
     /// Fails where the operator would refuse to skip the command at `position`, after `skipped` others. Returns a
     /// warning if an earlier run applied it.
     pub(super) fn permit_skip(
@@ -99,20 +104,20 @@ impl Progress {
         skipped: usize,
         is_imported: bool,
     ) -> Result<Option<String>> {
-        let (at, unaffected) = (Some(position), self.unaffected.get(&position));
-        let receives =
-            |agent: &AgentProgress| unaffected.is_none_or(|classes| !classes.contains(&agent.class));
-        let mut receivers = self.agents.iter().filter(|(_, agent)| receives(agent));
+        let at = Some(position);
+        let unaffected = self.unaffected_by(position);
+        let mut receivers = self.agents.iter().filter(|(_, agent)| !unaffected.contains(&agent.class));
         // A run may end before its replay does. A class that now fails at the command is like one with replaced pods.
         let applied = receivers.clone().filter(|(_, agent)| {
             let fails_now = self.of_class(&agent.class).any(|own| own.blocked_at == at);
             agent.has_finished(position) || agent.finished_in_earlier_run(position) && !fails_now
         });
         let applied: Vec<_> = applied.map(|(name, _)| name.clone()).collect();
-        let stranded = self.stranded(Position(position), is_imported);
+        let stranded = affected(self.stranded(Position(position), is_imported), unaffected);
         let unblocked = (!self.blocking().contains(&position)).then_some(Refusal::NotBlocked);
         let past = self.agents.values().filter(|agent| agent.origin >= Some(Position(position)));
         let past = Vec::from_iter(past.map(|agent| agent.class.as_str()).collect::<BTreeSet<_>>());
+        let past = affected(past, unaffected);
         let handed_over = (!past.is_empty()).then_some(Refusal::HandedOver(&past));
         let has_event = self.with_events.contains(&position).then_some(Refusal::HasEvent);
         if let Some(refusal) =
@@ -213,11 +218,12 @@ mod tests {
     }
 
     #[test]
-    fn a_command_before_a_handover_stays_even_if_that_class_did_not_receive_it() {
+    fn a_command_before_a_handover_stays_unless_that_class_does_not_receive_it() {
         let handed_over = json!({"replica": {"position": 9}, "rollout": {"active": {"origin": 7}}});
         let mut progress = after(&[[handed_over, blocked()]]);
-        progress.unaffected.insert(7, vec!["a".into()]);
         assert!(refusal(&progress).contains("the active revision of class a started from"));
+        progress.unaffected.insert(7, vec!["a".into()]);
+        assert_eq!(progress.permit_skip(7, 0, false).unwrap(), None);
     }
 
     #[test]
@@ -253,6 +259,9 @@ mod tests {
     fn a_purged_log_needs_an_earlier_snapshot_even_if_a_class_reports_none() {
         let newest = json!({"position": 9, "bytes": 1, "time": 0, "trimBefore": 8});
         let purged = json!({"group": {"first": 3}, "snapshots": {"newest": newest}});
-        assert!(refusal(&after(&[[purged, blocked()]])).contains("the snapshots of class a include it"));
+        let mut progress = after(&[[purged, blocked()]]);
+        assert!(refusal(&progress).contains("the snapshots of class a include it"));
+        progress.unaffected.insert(7, vec!["a".into()]);
+        assert_eq!(progress.permit_skip(7, 0, false).unwrap(), None);
     }
 }

@@ -34,6 +34,8 @@ const SEVERAL_CLASSES_FORMAT: u32 = 2;
 const IMPORT_FORMAT: u32 = 3;
 /// Adds [`Saved::was_alone`] and [`SavedImport::subscriptions_resumed`].
 const SUBSCRIPTIONS_FORMAT: u32 = 4;
+/// Adds [`Saved::unaffected`], without which a class may have no usable snapshot.
+const UNAFFECTED_FORMAT: u32 = 5;
 const SAVED: &str = "decree.json";
 const PROGRESS: &str = "progress.json";
 /// Format 2 adds the origin of each agent's revision, and 3 the commands that finished out of order.
@@ -86,6 +88,9 @@ pub(super) struct Saved {
     /// One for each agent. The log records them too.
     pub(super) peer_ports: Vec<u16>,
     pub(super) skipped: BTreeSet<u64>,
+    /// The classes that do not receive a skipped command, by its position.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) unaffected: BTreeMap<u64, Vec<String>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) accepted_replay: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -146,7 +151,7 @@ impl StateDir {
         for &position in skips {
             if !self.saved.skipped.contains(&position) {
                 warnings.extend(self.permit_skip(position)?);
-                self.saved.skipped.insert(position);
+                self.saved.add_skip(position, self.progress.get_mut().unaffected_by(position));
             }
         }
         self.progress.get_mut().start_run();
@@ -254,6 +259,7 @@ impl Saved {
             was_alone: false,
             peer_ports: agents.map(|_| Ok(ports.choose()?.port())).collect::<Result<_>>()?,
             skipped: BTreeSet::new(),
+            unaffected: BTreeMap::new(),
             accepted_replay: None,
             import: export.map(|export| SavedImport {
                 id: export.id.clone(),
@@ -277,6 +283,14 @@ impl Saved {
             (format!("{prefix}-{index}"), class.as_str())
         })
         .collect()
+    }
+
+    fn add_skip(&mut self, position: u64, unaffected: &[String]) {
+        self.skipped.insert(position);
+        if !unaffected.is_empty() {
+            self.unaffected.insert(position, unaffected.to_vec());
+            self.format = self.format.max(UNAFFECTED_FORMAT);
+        }
     }
 
     fn ensure_same_export(&self, export: Option<&Summary>) -> Result<()> {
@@ -306,7 +320,8 @@ impl Saved {
             }
             if self.classes.is_empty() {
                 self.classes.insert(self.class.clone(), self.peer_ports.len().try_into()?);
-                (self.was_alone, self.format) = (true, SUBSCRIPTIONS_FORMAT);
+                self.was_alone = true;
+                self.format = self.format.max(SUBSCRIPTIONS_FORMAT);
             }
             ensure!(
                 !self.was_alone || class.name != "agent",
@@ -373,7 +388,8 @@ impl Saved {
         );
         self.accepted_replay = options.accept_replay.or(self.accepted_replay);
         if let Some(import) = self.import.as_mut().filter(|_| options.resume_subscriptions) {
-            (import.subscriptions_resumed, self.format) = (true, SUBSCRIPTIONS_FORMAT);
+            import.subscriptions_resumed = true;
+            self.format = self.format.max(SUBSCRIPTIONS_FORMAT);
         }
         Ok(())
     }
@@ -397,7 +413,7 @@ fn read(root: &Path, reset: bool) -> Result<Option<Saved>> {
         }
         bytes => bytes?,
     };
-    let is_known = |saved: &Saved| (FORMAT..=SUBSCRIPTIONS_FORMAT).contains(&saved.format);
+    let is_known = |saved: &Saved| (FORMAT..=UNAFFECTED_FORMAT).contains(&saved.format);
     let saved = serde_json::from_slice(&bytes).ok().filter(is_known);
     let Some(saved) = saved else { bail!("its {SAVED} is not one that this version of decree wrote") };
     if !reset {

@@ -205,6 +205,39 @@ fn edited_code_halts_after_a_crash_and_the_earlier_code_continues() {
     client.check(&project.start(&["--agents=1"]), &[true], 1);
 }
 
+#[test]
+fn the_advised_acceptance_also_covers_the_commands_that_arrive_before_the_next_attempt() {
+    let project = Project::new(&[&[REPLICATE, HTTP, HANDOVER], &[REPLICATE]]);
+    let mut client = Client::new("/pay");
+    let mut session = project.start(&["--agents=1"]);
+    client.pay(&session);
+    until("the revision to be in the log", || {
+        Ok((session.agents()?[0].status()?["rollout"]["active"]["revision"] == "1").then_some(()))
+    })
+    .unwrap();
+    session.process.kill().unwrap();
+    session.process.wait().unwrap();
+    project.wait_until_no_process_is_left();
+
+    project.edit("10");
+    let session = project.spawn(&mut Command::new(DECREE), &["--agents=1"]);
+    let prefix = "run decree dev again with --accept-replay ";
+    wait_output(&session, prefix);
+    let position = session.output().split_once(prefix).unwrap().1.split('.').next().unwrap().to_owned();
+    let agents = std::fs::read(project.path().join("state/agents.json")).unwrap();
+    let agents: Vec<serde_json::Value> = serde_json::from_slice(&agents).unwrap();
+    let url = format!("http://{}/pay", agents.last().unwrap()["proxy"].as_str().unwrap());
+    until("the other class to take a write", || {
+        Ok(client.http.post(&url).header("ce-id", "later").send("5").ok())
+    })
+    .unwrap();
+    drop(session);
+
+    client.decisions = vec![false, true];
+    let session = project.start(&["--agents=1", "--accept-replay", &position]);
+    client.check(&session, &[false, true], 2);
+}
+
 /// Runs its arguments with a controlling terminal, which it closes at the end of its own input.
 const TERMINAL: &str = "
 import os, pty, signal, sys

@@ -1,5 +1,6 @@
 //! `decree dev --skip` with two classes, which may reject different commands.
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -109,6 +110,30 @@ fn a_class_that_filters_the_command_does_not_prevent_its_skip() {
         &format!("{head}apply: {{path: /write/named}}\n    receive: {{}}\n"),
         APPLYING_CLASS,
     ));
+}
+
+#[test]
+fn the_handover_of_a_class_that_filters_the_command_does_not_prevent_its_skip() {
+    let (head, _) = ENGINE.split_once("replicate:").unwrap();
+    let fields = "apply: {path: /write/named}\n    receive: {}\n    snapshot: {http: {save: /orders, load: /load}}\n    \
+                  rollout: {strategy: Handover}\n";
+    let engine = Engine::of(&format!("{head}{fields}"), APPLYING_CLASS);
+    let session = engine.start(&[]);
+    let audit = session.agents().unwrap().pop().unwrap();
+    drop(client().post(format!("http://{}/v1/commands", audit.api)).header("ce-id", "odd").send("odd"));
+    let position = halted_at(&session);
+    kill_process(Pid::from_child(&session.process), Signal::HUP).unwrap();
+    wait_output(&session, "every copy runs revision 2");
+    drop(session);
+
+    for flags in [&["--skip", &position][..], &[]] {
+        let session = engine.start(flags);
+        assert_eq!(audit_state(&session), "Running");
+    }
+}
+
+fn audit_state(session: &Session) -> serde_json::Value {
+    session.agents().unwrap().pop().unwrap().status().unwrap()["replica"]["state"].take()
 }
 
 fn skip_own_command(engine: &Engine) {

@@ -149,6 +149,7 @@ async fn trusted_snapshots(
     let Some((store, _)) = &source.snapshots else { return Ok(Vec::new()) };
     let mut catalog = Catalog::load(&**store, lineage.clone()).await?;
     catalog.skips.clone_from(&source.skips);
+    catalog.unaffected.clone_from(&source.unaffected);
     let trusted = catalog
         .snapshots
         .iter()

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use decree_wire::document::skips::Skips;
+use decree_wire::document::skips::{Skips, UnaffectedClasses};
 use decree_wire::heartbeat::State;
 use decree_wire::position::{EngineName, Position};
 
@@ -21,6 +21,7 @@ pub(crate) struct Source {
     /// The snapshot store, and where to copy its files. `None` if snapshots are off.
     pub(crate) snapshots: Option<(Arc<dyn Store>, StagingArea)>,
     pub(crate) skips: Skips,
+    pub(crate) unaffected: UnaffectedClasses,
     pub(crate) accepted_replay: Option<Position>,
     pub(crate) agents: Agents,
 }

@@ -99,6 +99,7 @@ impl Engine {
             log: Arc::new(self.log.clone()),
             snapshots: None,
             skips: Default::default(),
+            unaffected: Default::default(),
             accepted_replay: None,
             agents,
         };

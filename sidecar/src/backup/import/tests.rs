@@ -57,6 +57,7 @@ async fn export(entries: &[NewEntry]) -> Vec<u8> {
         log: log_of(entries).await,
         snapshots: None,
         skips: Default::default(),
+        unaffected: Default::default(),
         accepted_replay: None,
         agents: Agents::Stopped,
     };

@@ -77,6 +77,7 @@ fn open(agents: &[AgentDirs], area: StagingArea) -> Result<(Source, Arc<ReadOnly
         log: log.clone(),
         snapshots: Some((Overlay::of(store), area)),
         skips: document.skips,
+        unaffected: extensions.unaffected_by_skips,
         accepted_replay: extensions.accept_replay,
         agents: Agents::Stopped,
     };

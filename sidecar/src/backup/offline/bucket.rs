@@ -76,6 +76,7 @@ pub async fn export_from_bucket_with(
         log: log.clone(),
         snapshots: Some((store, area.clone())),
         skips,
+        unaffected: Default::default(),
         accepted_replay: None,
         agents: Agents::Unknown,
     };

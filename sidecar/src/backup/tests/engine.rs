@@ -150,6 +150,7 @@ impl Engine {
             log: Arc::clone(&self.log),
             snapshots: Some((self.snapshots.store()?, self.area.clone())),
             skips: Default::default(),
+            unaffected: Default::default(),
             accepted_replay: None,
             agents: Agents::Stopped,
         };

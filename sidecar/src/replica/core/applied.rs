@@ -24,6 +24,8 @@ pub(crate) struct Applied {
     pub(crate) response: Option<ResponseFingerprint>,
     /// The outcome may be the response to a second delivery of an idempotent command.
     pub(crate) is_redelivery: bool,
+    /// Later commands did not wait for the entry, so the application may never have the state at its position.
+    pub(crate) is_overtaken: bool,
 }
 
 impl Applied {
@@ -60,6 +62,7 @@ impl Applied {
             chain,
             response,
             is_redelivery,
+            is_overtaken: false,
         }
     }
 

@@ -7,6 +7,7 @@
 //! ```
 //!
 //! Scheduling stops at an entry that needs a quiet point. The core handles that as it does in a class without keys.
+//! Only a snapshot gives way to a blocked key: the replica takes no part in that round.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,12 +31,14 @@ pub(super) mod state;
 mod tests;
 
 /// Whether the application must have finished every earlier command at `entry`, and begun no later one.
-fn needs_quiet_point(entry: &Decided) -> bool {
+fn needs_quiet_point(entry: &Decided, conditions: &Conditions<'_>) -> bool {
     match (&entry.action, entry.body()) {
         (Action::Deliver, _) => entry.key.is_none(),
         (Action::Halt(_) | Action::HaltAll(_), _) | (_, Body::Control(Control::Settings(_))) => true,
         (_, Body::Control(Control::Snapshot(round))) => {
-            round.class == entry.role.class && matches!(round.step, Step::Start { .. })
+            round.class == entry.role.class
+                && matches!(round.step, Step::Start { .. })
+                && !conditions.is_key_blocked
         }
         _ => false,
     }
@@ -83,6 +86,21 @@ impl Core {
             .all(|entry| entry.position() > last)
     }
 
+    /// Whether every appended command before `end` is finished, running, or behind a running one with its key.
+    pub(crate) fn has_started_all_keys(&self, end: Position) -> bool {
+        let mut waiting =
+            self.overlap.ready.values().next().into_iter().chain(self.queue.get(self.overlap.scheduled));
+        waiting.all(|entry| entry.position() >= end)
+    }
+
+    /// The entries beyond the last recorded one, each with its outcome if it has finished early.
+    pub(crate) fn entries_ahead(&self) -> impl Iterator<Item = (&Decided, Option<&Outcome>)> + Clone {
+        self.queue.iter().map(|entry| {
+            let early = self.overlap.finished.get(&entry.position());
+            (entry.as_ref(), early.map(|early| &early.outcome))
+        })
+    }
+
     /// The oldest entry that waits for anything but its own key.
     pub(crate) fn oldest_waiting(&self) -> Option<&Decided> {
         let waiting = self.overlap.ready.values().next().or(self.queue.get(self.overlap.scheduled));
@@ -91,7 +109,9 @@ impl Core {
 
     /// The part of a step that needs no quiet point. Returns `false` if the first entry needs one, and has it.
     pub(crate) fn step_overlapping(&mut self, conditions: &Conditions<'_>) -> bool {
-        while let Some(entry) = self.queue.get(self.overlap.scheduled).filter(|own| !needs_quiet_point(own)) {
+        while let Some(entry) = self.queue.get(self.overlap.scheduled)
+            && !needs_quiet_point(entry, conditions)
+        {
             self.overlap.schedule(entry);
         }
         let stop = self.finish_leading(conditions).err();

@@ -28,6 +28,8 @@ pub(crate) struct Conditions<'a> {
     pub(crate) overlap_from: Option<Position>,
     /// The last such position, while a reader needs the state of a prefix of the log.
     pub(crate) overlap_until: Option<Position>,
+    /// A running command keeps being refused or is overdue, so nothing that can be postponed should wait for it.
+    pub(crate) is_key_blocked: bool,
 }
 
 impl Conditions<'_> {

@@ -96,6 +96,7 @@ impl Fixture {
         self.core.step(&Conditions {
             overlap_from: Some(Position(0)),
             overlap_until: None,
+            is_key_blocked: false,
             skips: &self.skips,
             attempts: &self.attempts,
             is_in_doubt: self.is_in_doubt,

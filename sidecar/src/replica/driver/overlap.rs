@@ -132,6 +132,9 @@ impl Driver<'_> {
             self.context
                 .checkpointer
                 .set_log_time(self.core.oldest_waiting().map_or(i64::MAX, Decided::append_time));
+            if may_start && performed.is_ok() {
+                self.check_head()?;
+            }
         }
         performed.and(halt.map_or(Ok(()), Err)).inspect(|()| self.release_readers())
     }

@@ -52,6 +52,7 @@ fn applied(n: u64, result: ApplyResult, bounds: Dedup, floor: Position) -> Appli
         chain: Default::default(),
         response: None,
         is_redelivery: false,
+        is_overtaken: false,
     }
 }
 

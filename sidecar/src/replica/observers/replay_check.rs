@@ -3,6 +3,7 @@
 //! The replay continues to the head that was known at its start, because a later record can withdraw a finding. The
 //! agent is not ready until then anyway.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use decree_wire::document::skips::Skips;
@@ -12,13 +13,13 @@ use decree_wire::settings::DigestOf;
 use tokio::sync::watch;
 
 use crate::app::Outcome;
-use crate::log::note::{Content, HistoryRecord, Note};
+use crate::log::note::{Content, HandoverNote, HistoryRecord, Note};
 use crate::replica::config::Config;
 use crate::replica::core::applied::Applied;
 use crate::replica::core::decision::{ActiveSettings, Decided};
 use crate::replica::core::restore::CommandCheck;
 use crate::replica::diagnosis;
-use crate::replica::history::{Finding, ReportedMismatch, SharedHistory, UNCHECKED};
+use crate::replica::history::{Finding, ReportedMismatch, SharedHistory, UNCHECKED, succeeded};
 use crate::replica::journal::{Error, FindingStore};
 use crate::replica::observer::{Observer, Reset};
 use crate::replica::publisher::Writer;
@@ -51,6 +52,8 @@ pub(crate) struct ReplayCheck {
     /// The last command that this process has delivered from the log, and the last whose response no digest covers.
     last_delivered: Option<Position>,
     last_uncompared: Option<Position>,
+    /// The first handover that found no active agent, unless one has appended a note since.
+    absent_since: Option<Position>,
 }
 
 impl Observer for ReplayCheck {
@@ -65,6 +68,9 @@ impl Observer for ReplayCheck {
     fn applied(&mut self, applied: &Applied, is_live: bool) -> Result<(), Error> {
         let (entry, position) = (&applied.entry, applied.entry.position());
         entry.new_settings.iter().for_each(|settings| self.settings = Some(Arc::clone(settings)));
+        if let Some(note) = &applied.note {
+            self.track_absence(position, &note.content);
+        }
         let add = |status, request: &dyn Fn() -> String| {
             self.history.write().push((position, status, applied.chain.prefix()), is_live, request);
         };
@@ -106,6 +112,7 @@ impl Observer for ReplayCheck {
         }
         (self.contradictions, self.compacted_snapshot, self.restore_mismatch) = Default::default();
         (self.last_delivered, self.last_uncompared) = (None, None);
+        self.absent_since = None;
         (self.start_head, *self.history.write(), *self.history.recent.lock()) = Default::default();
         self.findings.update(|findings| findings.contradiction = None);
     }
@@ -134,6 +141,7 @@ impl ReplayCheck {
             reported_mismatch: None,
             last_delivered: None,
             last_uncompared: None,
+            absent_since: None,
         }
     }
 
@@ -148,6 +156,43 @@ impl ReplayCheck {
     pub(crate) fn is_accepted(&self, position: Position) -> bool {
         let imported = self.settings.as_ref().and_then(|own| own.engine.origin.as_ref()?.accepted_replay);
         Some(position) <= imported.max(*self.accepted.borrow())
+    }
+
+    /// Whether the records among the entries `ahead` of the checkpoint allow the replica to serve before it has applied
+    /// every command before `head`. None may have the status of such a command, or a success for one that failed here.
+    pub(crate) fn agrees_ahead<'a>(
+        &self,
+        ahead: impl Iterator<Item = (&'a Decided, Option<&'a Outcome>)> + Clone,
+        head: Position,
+    ) -> bool {
+        let mut lacking = BTreeSet::new();
+        let mut failed: BTreeSet<Position> = self.history.read().failed().collect();
+        for (entry, outcome) in ahead.clone().take_while(|(entry, _)| entry.position() < head) {
+            let Some(command) = entry.command() else { continue };
+            let class = &entry.settings.class;
+            let is_compared = class.treatment(command).digest != DigestOf::None;
+            match outcome {
+                Some(outcome) if is_compared && !succeeded(outcome.status) => {
+                    _ = failed.insert(entry.position())
+                }
+                Some(_) => {}
+                // The history would not show that another agent has applied it.
+                None if !is_compared && class.extensions.recorded.is_empty() => return false,
+                None => _ = lacking.insert(entry.position()),
+            }
+        }
+        failed.retain(|position| !self.is_accepted(*position));
+        let disagrees = |record: &HistoryRecord| {
+            let corrections = record.corrections.iter().map(|(at, status)| (*at, at.next(), *status));
+            record.runs().chain(corrections).any(|(first, end, status)| {
+                let has_any = |positions: &BTreeSet<Position>| {
+                    positions.range(first..).next().is_some_and(|at| *at < end)
+                };
+                has_any(&lacking) || succeeded(status) && has_any(&failed)
+            })
+        };
+        let mut notes = ahead.filter_map(|(entry, _)| Note::read(entry.body(), &entry.role.class));
+        !notes.any(|note| matches!(&note.content, Content::History(record) if disagrees(record)))
     }
 
     /// Compares a history record with this replica's results.
@@ -169,6 +214,21 @@ impl ReplayCheck {
             }
         }
         self.save_contradictions()
+    }
+
+    fn track_absence(&mut self, position: Position, note: &Content) {
+        match note {
+            Content::Handover(HandoverNote::Begin { request, .. }) if request.voters == 0 => {
+                self.absent_since.get_or_insert(position);
+            }
+            Content::History(_)
+            | Content::Handover(
+                HandoverNote::Present(_) | HandoverNote::Stopped { .. } | HandoverNote::Activate { .. },
+            ) => {
+                self.absent_since = None;
+            }
+            _ => {}
+        }
     }
 
     /// Takes the first difference in a snapshot's commands as a contradiction.
@@ -228,11 +288,14 @@ impl ReplayCheck {
         let failed = self.contradictions.iter().find(|found| !self.is_accepted(found.position));
         let mismatches = [self.restore_mismatch, self.history.read().mismatch()];
         let differs = mismatches.into_iter().flatten().find(|position| !self.is_accepted(*position));
-        // An acceptance also holds for a later attempt that replays the same commands.
+        // An acceptance also holds for a later attempt. The commands that have arrived since, for example from a
+        // schedule, have no earlier response to differ from, because no agent was there to apply them.
+        let is_accepted =
+            |position| self.is_accepted(self.absent_since.map_or(position, |since| since.min(position)));
         let last = self.last_delivered.map_or(last, |delivered| delivered.min(last));
-        let is_suspect = self.findings.lock().suspicion.is_some() && !self.is_accepted(last);
+        let is_suspect = self.findings.lock().suspicion.is_some() && !is_accepted(last);
         let unconfirmed = self.last_delivered.filter(|last| Some(*last) > self.history.read().confirmed());
-        let unknown = unconfirmed.or(self.last_uncompared).filter(|position| !self.is_accepted(*position));
+        let unknown = unconfirmed.or(self.last_uncompared).filter(|position| !is_accepted(*position));
         (failed.map(|found| found.what.clone()))
             .or(differs.map(|position| format!("a response differs at or before position {position}")))
             .or(is_suspect.then(|| "a recorded call or a streamed response differs".into()))

@@ -5,6 +5,7 @@ use std::time::Duration;
 use decree_wire::control::Control;
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
+use decree_wire::snapshot::Step;
 use tokio::time::Instant;
 
 use crate::log::note::Note;
@@ -50,7 +51,11 @@ impl Observer for SnapshotRounds {
         self.last_overlapping = Some(last);
     }
 
-    fn applied(&mut self, Applied { entry, note, .. }: &Applied, is_live: bool) -> Result<(), Error> {
+    fn applied(
+        &mut self,
+        Applied { entry, note, is_overtaken, .. }: &Applied,
+        is_live: bool,
+    ) -> Result<(), Error> {
         let took = entry.command().map_or(Duration::ZERO, |_| self.take_delivery_time(entry.position()));
         let Some(SnapshotAccess { snapshots, .. }) = &self.access else { return Ok(()) };
         match entry.body() {
@@ -64,7 +69,9 @@ impl Observer for SnapshotRounds {
             Body::Void(_) | Body::Control(Control::Barrier(_)) => snapshots.count(0, took),
             Body::Control(Control::Snapshot(step)) => {
                 // An agent that is catching up takes part in rounds that began after it started.
-                self.task = snapshots.observe((entry.position(), entry.log_time), step, is_live);
+                let is_postponed = *is_overtaken && matches!(step.step, Step::Start { .. });
+                self.task =
+                    snapshots.observe((entry.position(), entry.log_time), step, is_live && !is_postponed);
             }
             Body::Control(Control::Settings(_) | Control::Unknown { .. }) => {}
         }

@@ -15,6 +15,8 @@ pub(crate) struct CatchUp {
     pub(crate) digests: Option<Digests>,
     pub(crate) counts: Counts,
     pub(crate) head: StartHead,
+    /// The application has every command before the head, except those of blocked keys.
+    pub(crate) lacks_only_blocked_keys: bool,
     /// Set during the replay into a new application instance.
     pub(crate) rebuild: Option<ReplayEstimator>,
     /// The position reached before the application was rebuilt.
@@ -48,7 +50,7 @@ impl CatchUp {
 
     pub(crate) fn reached(&self) -> bool {
         matches!(self.head, StartHead::ReachedBefore)
-            || self.start_head().is_some_and(|head| self.next >= head)
+            || self.start_head().is_some_and(|head| self.next >= head || self.lacks_only_blocked_keys)
     }
 
     /// Updates the estimates, and returns the remaining milliseconds to the head.
@@ -73,6 +75,7 @@ impl CatchUp {
 
     pub(crate) fn set_start_head(&mut self, head: Position) {
         self.head = StartHead::At(head, ReplayEstimator::new(self.next, Instant::now()));
+        self.lacks_only_blocked_keys = false;
     }
 
     pub(crate) fn start_rebuild(&mut self, earlier_position: Option<Position>) {

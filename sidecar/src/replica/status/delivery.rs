@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use decree_wire::heartbeat::{Refused, Trouble};
 use decree_wire::position::Position;
@@ -9,6 +10,9 @@ use tokio::time::Instant;
 
 use crate::app::instance::verdict::RecordedState;
 use crate::replica::progress::Tally;
+
+/// How long a command with a problem must have been in delivery to block its key. A quick retry does not.
+const BLOCKED_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DeliveryStatus {
@@ -33,6 +37,14 @@ pub(crate) struct LaneStatus {
     pub(crate) since: Instant,
     pub(crate) is_working: bool,
     pub(crate) problem: Option<Problem>,
+}
+
+impl LaneStatus {
+    /// Whether the command keeps being refused, waits for an upstream to come back, or is overdue.
+    pub(crate) fn is_blocked(&self) -> bool {
+        matches!(self.problem, Some(Problem::Refusing(..) | Problem::Overdue(_)))
+            && self.since.elapsed() >= BLOCKED_AFTER
+    }
 }
 
 /// Whether the application is processing a delivery. A more recent activity is greater.

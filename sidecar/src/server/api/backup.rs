@@ -36,6 +36,7 @@ pub(super) async fn export(State(state): State<ApiState>, request: Request) -> R
         log: engine.log.clone(),
         snapshots: features.snapshots.settings().map(|_| store()).transpose()?,
         skips: state.agent.document().map(|document| document.skips.clone()).unwrap_or_default(),
+        unaffected: features.extensions().extensions.unaffected_by_skips,
         accepted_replay: features.extensions().extensions.accept_replay,
         agents: Agents::Running {
             class: state.agent.class().map(|class| class.name).unwrap_or_default(),

@@ -67,6 +67,14 @@ impl Stores {
         self.until_equal();
     }
 
+    /// Restarts member `n` and its application, which holds commands from its start.
+    fn restart_holding(&mut self, n: usize) {
+        self.members.all[n].terminate();
+        self.restart_app(n);
+        self.app(n).state.holds_commands.store(true, SeqCst);
+        self.members.all[n].start();
+    }
+
     fn until_in_flight(&self, count: usize) {
         let matches = |line: &str| {
             line.starts_with("decree_commands_in_flight") && line.ends_with(&format!(" {count}"))
@@ -227,4 +235,68 @@ fn skipping_an_early_result_rebuilds_the_application_without_it() {
     stores.hold_commands(false);
     stores.until_data(json!({"a": "slow"}));
     until("the result is gone", || stores.look_up(0, "b")["state"] == "skipped");
+}
+
+#[test]
+fn a_rebuilt_application_serves_the_other_keys_while_one_is_blocked() {
+    let mut stores = holding(1);
+    stores.append_once(0, "a");
+    stores.send_blocked("POST", ("refused", "poison"), "x");
+    stores.append_once(0, "b");
+    stores.restart_holding(0);
+    stores.members.until_ready();
+    stores.assert_duplicate(0, "b");
+    stores.append_once(0, "c");
+    assert_eq!(json!(stores.app(0).data()), json!({"a": "x", "b": "x", "c": "x"}));
+    stores.app(0).state.is_fixed.store(true, SeqCst);
+    stores.hold_commands(false);
+    stores.until_data(json!({"a": "x", "b": "x", "c": "x", "poison": "x"}));
+}
+
+#[test]
+fn a_rebuilt_application_that_refuses_an_acknowledged_command_is_not_ready() {
+    let configure = |document: &mut Document| {
+        enable_keys(document);
+        document.classes[0].overdue_after_ms = 6000;
+    };
+    let mut stores = Stores::new(3, configure).running();
+    stores.hold_commands(true);
+    stores.app(0).state.is_fixed.store(true, SeqCst);
+    stores.app(0).state.holds_commands.store(false, SeqCst);
+    stores.append_once(0, "poison");
+    stores.append_once(0, "b");
+    until("the history has both", || stores.members.all[0].status()["proposals"]["unrecorded"].is_null());
+    stores.restart_holding(1);
+    until("the command is overdue", || stores.members.all[1].status()["replica"]["refused"].is_object());
+    assert_eq!(json!(stores.app(1).data()), json!({"b": "x"}));
+    assert_eq!(request(stores.members.all[1].health(), "GET", "/readyz", &[], "").status, 503);
+}
+
+#[test]
+fn a_snapshot_is_postponed_while_a_key_is_blocked() {
+    let configure = |document: &mut Document| {
+        enable(document, 1_000_000, &endpoints());
+        enable_keys(document);
+        document.classes[0].overdue_after_ms = 6000;
+    };
+    let mut stores = Stores::new(1, configure).running();
+    stores.hold_commands(true);
+    stores.append_once(0, "first");
+    stores.send_blocked("POST", ("a", "a"), "slow");
+    stores.members.all[0]
+        .reconfigure(|document| document.features.snapshots.as_mut().unwrap().every_commands = 1);
+    let mut written = String::new();
+    until("the slow command is overdue", || {
+        let is_overdue = stores.has_trouble(0, "ApplicationOverdue");
+        stores.send(0, "POST", (&format!("b-{}", written.len()), "b"), "x");
+        written.push('x');
+        is_overdue
+    });
+    assert_eq!(stores.app(0).state.transfers.load(SeqCst), 0);
+    stores.hold_commands(false);
+    until("a snapshot", || !stores.kept(0).is_empty());
+    stores.restart_app(0);
+    stores.until_data(json!({"first": "x", "a": "slow", "b": written}));
+    assert!(stores.snapshots(0)["restored"].is_number());
+    assert_eq!(stores.snapshots(0)["failed"], 0);
 }

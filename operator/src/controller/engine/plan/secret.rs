@@ -41,6 +41,9 @@ pub(super) fn plan(
     let document = Document { skips: skip::plan(engine, fetched, &stored_skips, log, plan), ..document };
     let mut extensions = extensions::render(&fetched.object);
     let mut files = files(document.files().chain(extensions.files()), fetched);
+    let stored = fetched.stored_extensions().unwrap_or_default();
+    extensions.unaffected_by_skips =
+        skip::record_unaffected(engine, fetched, log, &document.skips, stored.unaffected_by_skips.clone());
     extensions.previous_buckets.clone_from(&locations.previous);
     extensions.rollouts.clone_from(&rollouts.classes);
     extensions.retain_ms = extensions.retain_ms.or(locations.retain_ms);
@@ -84,7 +87,6 @@ pub(super) fn plan(
             plan.actions.extend(api_token(engine, fetched));
             plan.actions.push(Action::ApplySecret(Box::new(desired)));
             // Agents are blocked until they see these changes, or go on with writes or events that should stop.
-            let stored = fetched.stored_extensions().unwrap_or_default();
             let is_urgent = document.skips != stored_skips
                 || extensions.accept_replay != stored.accept_replay
                 || extensions.import != stored.import

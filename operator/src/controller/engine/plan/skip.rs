@@ -4,11 +4,14 @@
 //!    a whole class.
 //! 2. The command is held: no agent delivers it any more.
 //! 3. Once every agent has reported that it has not applied the command, it is skipped permanently, unless a
-//!    class could then no longer be rebuilt.
+//!    class that receives it could then no longer be rebuilt.
 
+mod audience;
 mod automatic;
 mod handovers;
 mod log;
+
+use std::collections::BTreeSet;
 
 use decree_crds::engine::DecisionEngineSpec;
 use decree_crds::engine::agents::Digest;
@@ -22,6 +25,7 @@ use decree_wire::shown::truncate;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 
+pub(crate) use self::audience::record_unaffected;
 use self::automatic::automatic_skip;
 pub use self::log::Log;
 use super::action::Plan;
@@ -29,7 +33,7 @@ use super::snapshots;
 use crate::controller::engine::observed::Fetched;
 use crate::kubernetes::pods;
 use crate::model::conditions::Alert;
-use crate::model::skip::Refusal;
+use crate::model::skip::{Refusal, affected};
 use crate::model::spec::{Backend, Engine};
 use crate::remediation::detector::suspect::AgentView;
 use crate::remediation::poison;
@@ -164,7 +168,15 @@ pub fn next(engine: &Engine, fetched: &Fetched, stored: &Skips, log: Option<Log<
     let halted_at =
         halted_at(fetched, log).filter(|position| Some(*position) != wanted && !is_skipped(position));
     let remedy = |position| Alert { reason: "AgentHalted", message: poison::remedy(&engine.name, position) };
-    alerts.extend(halted_at.map(remedy));
+    if let Some(position) = halted_at {
+        let mut alert = remedy(position);
+        if let Some(class) = handovers::failing_at(fetched, log, position) {
+            alert.message += &format!(
+                " The handover of class {class} keeps failing. To release a fix without one, set rollout.strategy: Replay."
+            );
+        }
+        alerts.push(alert);
+    }
     let overdue = overdue(fetched, log).filter(|position| Some(*position) != wanted && !is_skipped(position));
     alerts.extend(overdue.map(|position| Alert { reason: "AgentOverdue", ..remedy(position) }));
 
@@ -236,9 +248,23 @@ fn step(
             with_remedy(Refusal::HasEvent, position, ""),
         );
     }
-    let handed_over = handovers::completed_since(fetched, log, position);
+    let unaffected = audience::unaffected(engine, fetched, log, position);
+    let responses = hold_responses(fetched, log, &withheld, &unaffected);
+    // A released hold blocks nothing, but makes the agents report whether their class receives the command.
+    let ask_or_refuse = |classes: &[&str], refusal| {
+        let is_open = audience::may_be_unaffected(classes, fetched, log, position)
+            && classes.iter().all(|class| !responses.classes.contains(*class));
+        let alert =
+            if is_open { pending_audience(position, classes) } else { with_remedy(refusal, position, "") };
+        Step::Hold(Withheld { released: true, ..withheld.clone() }, alert)
+    };
+    let handed_over = affected(handovers::completed_since(fetched, log, position), &unaffected);
     if !handed_over.is_empty() {
-        return Step::Drop(with_remedy(Refusal::HandedOver(&handed_over), position, ""));
+        let refusal = Refusal::HandedOver(&handed_over);
+        if audience::may_be_unaffected(&handed_over, fetched, log, position) {
+            return ask_or_refuse(&handed_over, refusal);
+        }
+        return Step::Drop(with_remedy(refusal, position, ""));
     }
     if let Some(class) = handovers::in_progress(fetched, log) {
         let message =
@@ -247,11 +273,11 @@ fn step(
         // A new hold would abort the handover, which may bring the fix for this command.
         return if is_held { Step::Hold(withheld, alert) } else { Step::Drop(alert) };
     }
-    let stranded = snapshots::stranded_by_skip(engine, fetched, position);
-    let responses = hold_responses(fetched, log, &withheld);
+    let stranded = affected(snapshots::stranded_by_skip(engine, fetched, position), &unaffected);
     let alert = |refusal| with_remedy(refusal, position, &deletion_advice(engine, &responses));
     match (Refusal::find(skipped, &stranded, &responses.applied), is_held, responses.missing.as_slice()) {
         (Some(Refusal::Limit), ..) => Step::Drop(alert(Refusal::Limit)),
+        (Some(refusal @ Refusal::InSnapshots(classes)), ..) => ask_or_refuse(classes, refusal),
         (Some(Refusal::Applied(_)), ..) if withheld.of_itself => {
             let message = format!(
                 "The command at position {position} was not skipped automatically because an agent has applied it, \
@@ -276,12 +302,19 @@ struct HoldResponses {
     /// Pods that have not applied the command.
     not_applied: Vec<String>,
     missing: Vec<String>,
+    /// The classes of the pods that have responded.
+    classes: BTreeSet<String>,
 }
 
 /// Collects the response of every pod that may be running an agent. Terminating pods count, because they can
 /// apply commands until they are gone. Unscheduled pods do not, because they will see the hold before they
 /// apply anything.
-fn hold_responses(fetched: &Fetched, log: Log<'_>, withheld: &Withheld) -> HoldResponses {
+fn hold_responses(
+    fetched: &Fetched,
+    log: Log<'_>,
+    withheld: &Withheld,
+    unaffected: &[String],
+) -> HoldResponses {
     let mut responses = HoldResponses::default();
     let may_run = |pod: &Pod| pods::is_injected(pod) && !pods::is_terminal(pod) && !pods::is_unscheduled(pod);
     for pod in fetched.pods.iter().filter(|pod| may_run(pod)) {
@@ -291,11 +324,16 @@ fn hold_responses(fetched: &Fetched, log: Log<'_>, withheld: &Withheld) -> HoldR
         let is_in_other_log = heartbeat.is_some_and(|heartbeat| log.is_foreign(heartbeat));
         // An idle agent must still confirm the hold, because it could begin a handover.
         let is_idle = agent.is_some_and(AgentView::is_idle);
-        let response = heartbeat.and_then(|heartbeat| heartbeat.withheld);
-        match response.filter(|response| {
+        // An agent whose journal has forgotten the position reports the command as applied.
+        let is_unaffected = agent.is_some_and(|agent| unaffected.contains(&agent.class));
+        let response = heartbeat.and_then(|heartbeat| heartbeat.withheld).filter(|response| {
             response.asked == withheld.asked && response.position == withheld.place.position
-        }) {
-            Some(response) if !response.applied || is_in_other_log || is_idle => {
+        });
+        if let (Some(agent), Some(_)) = (agent, response) {
+            responses.classes.insert(agent.class.clone());
+        }
+        match response {
+            Some(response) if !response.applied || is_in_other_log || is_idle || is_unaffected => {
                 responses.not_applied.push(pod.name_any())
             }
             // A terminating pod's state disappears with it. Count it as missing, so that the hold stays in
@@ -309,11 +347,7 @@ fn hold_responses(fetched: &Fetched, log: Log<'_>, withheld: &Withheld) -> HoldR
 
 /// Whether any agent is blocked on the command at `position`.
 fn is_blocked_at(fetched: &Fetched, log: Log<'_>, position: Position) -> bool {
-    let mut heartbeats = fetched.view.agents.values().filter_map(|agent| log.heartbeat_of(agent));
-    heartbeats.any(|heartbeat| {
-        [heartbeat.poisoned, heartbeat.in_doubt, heartbeat.refused.map(|refused| refused.position)]
-            .contains(&Some(position))
-    })
+    !audience::blocked(fetched, log, position).is_empty()
 }
 
 /// The lowest position of a command that an application has been refusing for longer than `overdueAfter`.
@@ -372,7 +406,7 @@ fn with_remedy(refusal: Refusal<'_>, position: Position, deletion_advice: &str) 
 
 /// Whether the pods that have applied the command can be deleted.
 fn deletion_advice(engine: &Engine, responses: &HoldResponses) -> String {
-    let HoldResponses { applied, not_applied, missing } = responses;
+    let HoldResponses { applied, not_applied, missing, .. } = responses;
     let has_majority_left = not_applied.len() * 2 > applied.len() + not_applied.len() + missing.len();
     match &engine.order {
         Backend::Group(group) if !has_majority_left => {
@@ -385,6 +419,14 @@ fn deletion_advice(engine: &Engine, responses: &HoldResponses) -> String {
             applied.join(" ")
         ),
     }
+}
+
+fn pending_audience(position: Position, classes: &[&str]) -> Alert {
+    let message = format!(
+        "The skip of position {position} waits for an agent of class {} to report whether it receives the command.",
+        classes.join(" and class ")
+    );
+    Alert { reason: "SkipPending", message }
 }
 
 fn pending(position: Position, missing: &[String]) -> Alert {
@@ -644,7 +686,10 @@ mod tests {
         let message = |engine: &Engine, [applied, not_applied, missing]: [&[&str]; 3]| {
             let [applied, not_applied, missing] = [applied, not_applied, missing]
                 .map(|pods| pods.iter().map(|pod| (*pod).to_owned()).collect());
-            deletion_advice(engine, &HoldResponses { applied, not_applied, missing })
+            deletion_advice(
+                engine,
+                &HoldResponses { applied, not_applied, missing, classes: BTreeSet::new() },
+            )
         };
         assert!(message(&engine, [&["a", "b"], &["c"], &[]]).ends_with("kubectl -n shop delete pod a b"));
         engine.order = Backend::Group("voters".into());
@@ -978,5 +1023,77 @@ mod tests {
         assert_eq!(fixture.reconcile(), ["SkipPending"]);
         ["a", "source"].into_iter().for_each(|pod| fixture.respond(pod, false));
         assert_eq!((fixture.reconcile(), fixture.is_skipped()), (vec![], true));
+    }
+
+    /// The agent `a` is blocked. The class `other` of the agent `b` has handed over since, and has no earlier snapshot.
+    fn after_another_handover() -> Fixture {
+        let mut fixture = Fixture::new(&["a", "b"]);
+        fixture.engine.classes.push(Class { name: "other".into(), ..fixture.engine.classes[0].clone() });
+        fixture.fetched.object.status =
+            serde_yaml::from_str("rollouts: [{class: other, log: one, origin: 20}]").unwrap();
+        fixture.fetched.view.agents.get_mut("uid-b").unwrap().class = "other".into();
+        let other = fixture.heartbeat("b");
+        other.class = "other".into();
+        other.state = State::Running;
+        other.poisoned = None;
+        other.snapshot = serde_yaml::from_str("{position: 20, bytes: 1, time: 0}").unwrap();
+        fixture.annotate("7");
+        fixture
+    }
+
+    fn assert_skipped_without_the_other_class(fixture: &mut Fixture) {
+        assert_eq!((fixture.reconcile(), fixture.is_skipped()), (vec![], true));
+        let log = Log { own: &fixture.log, ancestors: &[] };
+        let record = |fixture: &Fixture, skips, stored| {
+            record_unaffected(&fixture.engine, &fixture.fetched, Some(log), skips, stored)
+        };
+        let unaffected = record(fixture, &fixture.stored, Default::default());
+        assert_eq!(
+            ["opa", "other"].map(|class| unaffected.contains(class, &log.place(POISON))),
+            [false, true]
+        );
+        fixture.fetched.view.agents.clear();
+        assert_eq!(record(fixture, &fixture.stored, unaffected.clone()), unaffected);
+        assert!(record(fixture, &Skips::default(), unaffected).is_empty());
+    }
+
+    #[test]
+    fn the_handover_of_a_class_prevents_a_skip_until_it_reports_that_it_does_not_receive_the_command() {
+        let mut fixture = after_another_handover();
+        assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipPending"], false));
+        fixture.respond("b", true);
+        assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipRefused"], false));
+        fixture.respond("b", false);
+        assert_eq!(fixture.reconcile(), ["SkipRefused"], "it may still be restoring its snapshot");
+        let facts = &mut fixture.heartbeat("b").skip;
+        facts.command = Some(POISON);
+        facts.is_unaffected = true;
+        assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipPending"], true));
+        ["a", "b"].into_iter().for_each(|pod| fixture.respond(pod, false));
+        assert_skipped_without_the_other_class(&mut fixture);
+    }
+
+    #[test]
+    fn the_skip_of_an_event_concerns_only_its_receiver() {
+        let mut fixture = after_another_handover();
+        let facts = &mut fixture.heartbeat("a").skip;
+        facts.command = Some(POISON);
+        facts.is_event = true;
+        assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipPending"], true));
+        fixture.respond("a", false);
+        // The position has left its deduplication window.
+        fixture.respond("b", true);
+        assert_skipped_without_the_other_class(&mut fixture);
+    }
+
+    #[test]
+    fn the_halt_warning_offers_a_release_without_a_handover_once_that_has_failed_twice() {
+        for (count, is_offered) in [(1, false), (2, true)] {
+            let mut fixture = Fixture::new(&["a"]);
+            fixture.report("a", &format!("failure: {{revision: new, count: {count}}}"));
+            let log = Log { own: &fixture.log, ancestors: &[] };
+            let next = next(&fixture.engine, &fixture.fetched, &fixture.stored, Some(log));
+            assert_eq!(next.alerts[0].message.contains("rollout.strategy: Replay"), is_offered);
+        }
     }
 }

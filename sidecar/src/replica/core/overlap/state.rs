@@ -20,13 +20,13 @@ pub(super) const MAX_BYTES: u64 = 32 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct Overlap {
     /// The number of entries at the front of the queue that have been scheduled.
-    pub(super) scheduled: usize,
+    pub(crate) scheduled: usize,
     /// The unfinished commands of each key, in log order.
     pub(super) keys: HashMap<Key, VecDeque<Arc<Decided>>>,
     /// The first of each key, unless it is running.
     pub(super) ready: BTreeMap<Position, Arc<Decided>>,
     pub(super) running: usize,
-    pub(super) furthest: Position,
+    pub(crate) furthest: Position,
     pub(super) returned: BTreeSet<Position>,
     pub(super) finished: BTreeMap<Position, EarlyResult>,
     /// The commands that have finished since the last step.

@@ -54,6 +54,9 @@ struct Fixture {
     attempts: Attempts,
     overlap_from: Option<Position>,
     overlap_until: Option<Position>,
+    is_key_blocked: bool,
+    /// The positions of the recorded entries that later commands did not wait for.
+    overtaken: Vec<u64>,
     running: BTreeMap<u64, Arc<Decided>>,
     /// The application's state: the key and position of each applied command.
     applied: Vec<(Option<String>, u64)>,
@@ -71,6 +74,8 @@ impl Fixture {
             attempts: Attempts::default(),
             overlap_from: Some(Position(0)),
             overlap_until: None,
+            is_key_blocked: false,
+            overtaken: Vec::new(),
             running: BTreeMap::new(),
             applied: Vec::new(),
             early: Vec::new(),
@@ -122,6 +127,7 @@ impl Fixture {
             replay_target: None,
             overlap_from: self.overlap_from,
             overlap_until: self.overlap_until,
+            is_key_blocked: self.is_key_blocked,
         });
         let mut performed = Vec::new();
         while let Some(effect) = self.core.take_effect() {
@@ -159,6 +165,8 @@ impl Fixture {
                 ("record", entries)
             }
             Effect::Emit(entries) => {
+                let overtaken = entries.iter().filter(|applied| applied.is_overtaken);
+                self.overtaken.extend(overtaken.map(|applied| applied.entry.position().0));
                 self.emitted.extend(entries.into_iter().map(|applied| (applied.result, applied.chain)));
                 return None;
             }
@@ -195,7 +203,29 @@ fn a_command_without_a_key_settings_and_a_snapshot_need_a_quiet_point() {
         assert_eq!(fixture.finish(2).step(), ["record [2]"]);
         assert_eq!(fixture.step(), effects);
         assert_eq!(fixture.step(), ["start [4]"]);
+        assert!(!fixture.overtaken.contains(&3));
     }
+}
+
+#[test]
+fn a_snapshot_gives_way_to_a_blocked_key_and_stays_overtaken_in_the_next_pass() {
+    let entries =
+        || [keyed(1, 1, 'a'), snapshot_start(2, "a"), keyed(3, 3, 'b'), command(4, 4), keyed(5, 5, 'c')];
+    let mut first = Fixture::new(8, entries());
+    assert_eq!(first.step(), ["start [1]"]);
+    assert!(!first.core.has_started_all_keys(Position(4)));
+    first.is_key_blocked = true;
+    assert_eq!(first.step(), ["start [3]"]);
+    assert_eq!([4, 5].map(|end| first.core.has_started_all_keys(Position(end))), [true, false]);
+    assert_eq!(first.finish(3).step(), ["early [3]"]);
+    assert_eq!(first.finish(1).step(), ["record [1, 2, 3]"]);
+
+    let mut second = Fixture::new(8, entries());
+    second.core = second.core.with_early_results(first.early);
+    assert_eq!(second.step(), ["start [1]"]);
+    assert_eq!(second.finish(1).step(), ["record [1]"]);
+    assert_eq!(second.step(), ["record [2]", "Capture"]);
+    assert!(first.overtaken.contains(&2) && second.overtaken.contains(&2));
 }
 
 #[test]

@@ -26,6 +26,17 @@ pub(super) fn in_progress<'a>(fetched: &'a Fetched, log: Log<'a>) -> Option<&'a 
     reports(fetched, log).find(|(_, report)| awaits_handover(report)).map(|(class, _)| class)
 }
 
+/// A class that is halted at `position`, and whose handover has been aborted repeatedly. It can only hand over at that
+/// one position, so a retry may never succeed.
+pub(super) fn failing_at<'a>(fetched: &'a Fetched, log: Log<'a>, position: Position) -> Option<&'a str> {
+    let heartbeats = fetched.view.agents.values().filter_map(|agent| log.heartbeat_of(agent));
+    let mut halted = heartbeats.filter(|heartbeat| heartbeat.poisoned == Some(position));
+    halted.find_map(|heartbeat| {
+        let failure = heartbeat.rollout.as_ref()?.failure.as_ref()?;
+        (failure.count > 1).then_some(heartbeat.class.as_str())
+    })
+}
+
 fn reports<'a>(fetched: &'a Fetched, log: Log<'a>) -> impl Iterator<Item = (&'a str, &'a RolloutReport)> {
     let heartbeats = fetched.view.agents.values().filter_map(|agent| agent.heartbeat.as_ref());
     heartbeats
