@@ -325,12 +325,12 @@ fn hold_responses(
         // An idle agent must still confirm the hold, because it could begin a handover.
         let is_idle = agent.is_some_and(AgentView::is_idle);
         // An agent whose journal has forgotten the position reports the command as applied.
-        let is_unaffected = agent.is_some_and(|agent| unaffected.contains(&agent.class));
+        let is_unaffected = heartbeat.is_some_and(|heartbeat| unaffected.contains(&heartbeat.class));
         let response = heartbeat.and_then(|heartbeat| heartbeat.withheld).filter(|response| {
             response.asked == withheld.asked && response.position == withheld.place.position
         });
-        if let (Some(agent), Some(_)) = (agent, response) {
-            responses.classes.insert(agent.class.clone());
+        if let (Some(heartbeat), Some(_)) = (heartbeat, response) {
+            responses.classes.insert(heartbeat.class.clone());
         }
         match response {
             Some(response) if !response.applied || is_in_other_log || is_idle || is_unaffected => {
