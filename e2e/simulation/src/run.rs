@@ -68,7 +68,11 @@ pub(crate) async fn run(seed: u64) -> Result<Report, String> {
     run.cluster.world.lock().has_faults = false;
     run.converge(RECOVERY_TIMEOUT * factor).await?;
     // Only without traffic can the history confirm a whole replay.
-    if let Some(workload) = run.workload.as_mut().filter(|_| run.cluster.once_in(3)) {
+    let is_claimed = run.cluster.world.lock().releases.is_claimed;
+    if let Some(workload) = &mut run.workload
+        && is_claimed
+        && run.cluster.once_in(3)
+    {
         workload.release_abruptly(&run.cluster);
         run.converge(RECOVERY_TIMEOUT * factor).await?;
     }

@@ -119,8 +119,17 @@ impl Workload {
     }
 
     pub(crate) fn is_finished(&self, cluster: &Cluster) -> bool {
-        let is_claimed = cluster.world.lock().releases.is_claimed;
-        self.postponed.is_none() && self.is_rolled_out(cluster) && is_claimed
+        let world = cluster.world.lock();
+        let is_claimed = world.releases.is_claimed;
+        let are_handovers_on = !world.scenario.are_handovers_off;
+        drop(world);
+        // An agent that misses a call, which another revision's replay has closed, is ready but claims nothing.
+        let mut troubles = heartbeats(cluster, self.wanted).flat_map(|heartbeat| &heartbeat.troubles);
+        let is_suspect = troubles.any(|trouble| trouble.reason == reason::NOT_DETERMINISTIC);
+        self.postponed.is_none()
+            && self.is_rolled_out(cluster)
+            && are_handovers_on
+            && (is_claimed || is_suspect)
     }
 
     fn is_rolled_out(&self, cluster: &Cluster) -> bool {
