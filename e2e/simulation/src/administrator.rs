@@ -79,6 +79,7 @@ impl Administrator {
             Some(position) => self.follow_skip(&mut engine, position),
             None => self.remedy_poison(&mut engine),
         }
+        self.remedy_failed_restore(engine.cluster);
         self.remedy_mismatch(&mut engine);
         self.remedy_blocked_handover(&mut engine);
     }
@@ -178,6 +179,17 @@ impl Administrator {
                     engine.cluster.replace_pods(|pod| pod.class() == class);
                 }
             }
+        }
+    }
+
+    /// `SnapshotFailed` advises deleting a pod that has used up its attempts at one of a snapshot's commands.
+    fn remedy_failed_restore(&mut self, cluster: &mut Cluster) {
+        let is_advice = |trouble: &Trouble| {
+            trouble.reason == reason::SNAPSHOT_FAILED && trouble.message.contains("delete the halted pods")
+        };
+        if let Some(index) = cluster.pods.iter().position(|pod| troubles(pod).iter().any(is_advice)) {
+            self.record(cluster, "remedies by deleting a pod that cannot restore", Position(0));
+            cluster.replace_pod(index);
         }
     }
 
