@@ -164,7 +164,7 @@ impl ApplyLoop {
                 }
                 is_known
             }
-            Halt::Handover => true,
+            Halt::Handover | Halt::KeyBlocked => true,
             Halt::StateUnknown => false,
         };
         if can_continue { Ok(()) } else { recovery::wait_until_known(context, stop).await }

@@ -31,6 +31,8 @@ pub(super) enum Halt {
     Held(Trouble),
     /// A handover keeps this agent from applying the next entry.
     Handover,
+    /// A command that was delivered alone blocks its key. The next pass delivers it beside the other keys.
+    KeyBlocked,
     /// The application lacks a write that succeeded originally. An administrator can accept that.
     Contradicted(Trouble),
     /// The log entered a new epoch and lost entries that this replica had applied.

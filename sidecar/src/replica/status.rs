@@ -14,7 +14,7 @@ mod halts;
 mod log_facts;
 
 pub(super) use catch_up::{CatchUp, Digests, LogEnd, StartHead};
-pub(super) use delivery::{Activity, DeliveryStatus, LaneStatus, Poison, Problem};
+pub(super) use delivery::{Activity, BLOCKED_AFTER, DeliveryStatus, LaneStatus, Poison, Problem};
 pub(super) use findings::Findings;
 pub(super) use halts::{Halted, Halts};
 pub(super) use log_facts::LogFacts;

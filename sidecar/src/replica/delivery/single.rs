@@ -17,7 +17,7 @@ use crate::replica::core::policy::{Attempt, Decision, RetryPolicy};
 use crate::replica::diagnosis;
 use crate::replica::halt::{self, Backoff, Halt};
 use crate::replica::schema::DeliveryIntent;
-use crate::replica::status::Problem;
+use crate::replica::status::{BLOCKED_AFTER, Problem};
 
 /// Maximum time for a changed Secret to reach the sidecar. A new application instance sees the change at
 /// once, and rejects the sidecar's credentials until then.
@@ -105,6 +105,7 @@ impl Dispatcher {
                     self.extra_attempt |= poison;
                     (upstream_failures, command.refused_since) = (upstream_failures + 1, None);
                     self.record_retry(&intent, policy, Counted::No).await?;
+                    self.return_to_lane(&command)?;
                     if let Some(call) = command.calls.as_ref().zip(Some(&failure)) {
                         self.wait_for_upstream(delivery, call, (upstream_failures, command.since), stop)
                             .await?;
@@ -114,6 +115,7 @@ impl Dispatcher {
                     let counts = self.record_retry(&intent, policy, counted).await?;
                     self.report_retry(&mut command, &response, sent, counts);
                     if !counts {
+                        self.return_to_lane(&command)?;
                         backoff.pause(stop).await?;
                     } else if self.attempts.poisoned != Some(position) {
                         // After the last attempt, the halt is reported without delay.
@@ -123,6 +125,21 @@ impl Dispatcher {
                 }
             }
         }
+    }
+
+    /// Ends the single deliveries after a crash if this command blocks its key, because every other key would wait for
+    /// it. If a later command caused the crash, the application crashes again.
+    fn return_to_lane(&mut self, command: &PendingCommand<'_>) -> Result<(), Halt> {
+        let position = command.delivery.place.position;
+        let is_only_suspect = self.attempts.is_in_failed_batch(position) && self.attempts.at(position) == 0;
+        let is_state_known = self.attempts.received().is_none() && !self.state.in_doubt();
+        let is_blocked = command.recording.has_key && command.since.elapsed() >= BLOCKED_AFTER;
+        if !(is_only_suspect && is_state_known && is_blocked && command.recording.stored.is_none()) {
+            return Ok(());
+        }
+        self.attempts.batch = None;
+        self.state.journal.save_attempts(&self.attempts)?;
+        Err(Halt::KeyBlocked)
     }
 
     /// Sends the command once, and collects what the decision depends on.

@@ -12,7 +12,7 @@ use crate::app::instance::verdict::RecordedState;
 use crate::replica::progress::Tally;
 
 /// How long a command with a problem must have been in delivery to block its key. A quick retry does not.
-const BLOCKED_AFTER: Duration = Duration::from_secs(2);
+pub(crate) const BLOCKED_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DeliveryStatus {

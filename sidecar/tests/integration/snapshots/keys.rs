@@ -254,6 +254,21 @@ fn a_rebuilt_application_serves_the_other_keys_while_one_is_blocked() {
 }
 
 #[test]
+fn a_blocked_key_that_was_in_flight_at_a_crash_does_not_keep_the_agent_unready() {
+    let mut stores = holding(1);
+    stores.append_once(0, "a");
+    stores.send_blocked("POST", ("refused", "poison"), "x");
+    stores.append_once(0, "b");
+    stores.members.all[0].kill();
+    stores.restart_app(0);
+    stores.hold_commands(true);
+    stores.members.all[0].start();
+    stores.members.until_ready();
+    stores.append_once(0, "c");
+    assert_eq!(json!(stores.app(0).data()), json!({"a": "x", "b": "x", "c": "x"}));
+}
+
+#[test]
 fn a_rebuilt_application_that_refuses_an_acknowledged_command_is_not_ready() {
     let configure = |document: &mut Document| {
         enable_keys(document);
