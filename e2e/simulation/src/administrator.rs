@@ -72,6 +72,7 @@ impl Administrator {
     }
 
     pub(crate) fn tick(&mut self, mut engine: Engine<'_>) {
+        self.wait_for_next_attempt(&engine);
         if !engine.cluster.once_in(4) {
             return;
         }
@@ -178,6 +179,20 @@ impl Administrator {
                     engine.cluster.world.lock().fixes.insert((class, position), build);
                     engine.cluster.replace_pods(|pod| pod.class() == class);
                 }
+            }
+        }
+    }
+
+    /// `HandoverFailed` advises waiting after the new pod's application restarted. A replay needs one attempt for each
+    /// response that the application aborts, so waiting is a new remedy whenever another command is in doubt.
+    fn wait_for_next_attempt(&mut self, engine: &Engine<'_>) {
+        const REMEDY: &str = "remedies by waiting for the next attempt";
+        let active = engine.cluster.world.lock().models[ROLLING].active();
+        let new_pods =
+            engine.cluster.pods.iter().filter(|pod| pod.class() == ROLLING && pod.revision() != active);
+        for position in new_pods.filter_map(|pod| pod.heartbeat.as_ref()?.0.in_doubt) {
+            if !self.remedies.contains(&(REMEDY, position)) {
+                self.record(engine.cluster, REMEDY, position);
             }
         }
     }
