@@ -31,6 +31,8 @@ pub(crate) struct Workload {
     strategy: Strategy,
     /// The revision to roll out again once the active one is back.
     postponed: Option<Revision>,
+    /// A fix was released without a handover.
+    has_replayed_fix: bool,
 }
 
 fn pods(cluster: &Cluster) -> impl Iterator<Item = &Pod> {
@@ -57,6 +59,7 @@ impl Workload {
             previous: Revision::default(),
             strategy: Strategy::Rolling,
             postponed: None,
+            has_replayed_fix: false,
         };
         workload.write_secret(cluster);
         Some(workload)
@@ -97,6 +100,7 @@ impl Workload {
     /// Lets a fix take over without a handover. It replays the commands of the active revision.
     pub(crate) fn replay_fix(&mut self, cluster: &mut Cluster) {
         let revision = self.release_fix(cluster);
+        self.has_replayed_fix = true;
         while let Some(index) = cluster.pods.iter().position(|pod| pod.class() == ROLLING) {
             cluster.remove_pod(index);
         }
@@ -129,7 +133,7 @@ impl Workload {
         self.postponed.is_none()
             && self.is_rolled_out(cluster)
             && are_handovers_on
-            && (is_claimed || is_suspect)
+            && (is_claimed || self.has_replayed_fix && is_suspect)
     }
 
     fn is_rolled_out(&self, cluster: &Cluster) -> bool {
