@@ -75,7 +75,7 @@ impl Feed {
         }
     }
 
-    /// Sets the annotation to the next number and `action`, in which `{}` stands for the subscription.
+    /// Sets the annotation to the next number and `action`, with the subscription's name in place of `{}`.
     pub(crate) fn ask(&mut self, action: &str) {
         let number = self.request.as_ref().map_or(0, |request| request.number) + 1;
         let text = format!("{number} {}", action.replace("{}", self.route.name));

@@ -98,7 +98,7 @@ impl Operator {
                 subscriptions::check_skip(&mut world, place.position);
                 world.models.iter_mut().for_each(|model| model.skip(place.position));
                 if world.models[ROLLING].receives(place.position) {
-                    // The administrator has given up whatever was decided from there on.
+                    // A skip may change every later decision, so those are no longer checked.
                     world.releases.acknowledged.retain(|at, _| *at < place.position);
                 } else if world.models[ROLLING].active_from() > place.position {
                     world.count("skips behind another class's handover");

@@ -24,7 +24,7 @@ use crate::app::Omitted;
 use crate::app::http::is_json;
 
 const BATCH_MEDIA_TYPE: &str = "application/cloudevents-batch+json";
-/// The attribute that says why an outcome's event stands in for the application's own.
+/// The attribute that says what was wrong with the response, such as an abort or an invalid batch of events.
 pub(super) const ERROR: &str = "decreeerror";
 pub(super) const FIRST_RESPONSE_LOST: &str =
     "the command was delivered twice, and the first response is lost";
