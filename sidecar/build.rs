@@ -19,7 +19,8 @@ fn main() -> io::Result<()> {
 fn list(directory: &Path, installed: &Path, entries: &mut Vec<String>) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        let (path, installed) = (entry.path(), installed.join(entry.file_name()));
+        let path = entry.path();
+        let installed = installed.join(entry.file_name());
         if entry.file_type()?.is_dir() {
             list(&path, &installed, entries)?;
         } else if path

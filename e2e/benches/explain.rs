@@ -53,12 +53,14 @@ fn main() -> Result<()> {
         return application::serve(port, Path::new("."));
     }
     let decree = dev.prepare()?;
-    let (state, program) = (tempfile::tempdir()?, std::env::current_exe()?.display().to_string());
+    let state = tempfile::tempdir()?;
+    let program = std::env::current_exe()?.display().to_string();
     let agents = format!("--agents={agents}");
     let flags = [agents.as_str(), "--replicate=POST /", "--", program.as_str(), "--serve", "{port}"];
     let session = Session::start(&decree, state.path(), &flags, false)?;
 
-    let (mut measured, mut next) = (Vec::new(), 0);
+    let mut measured = Vec::new();
+    let mut next = 0;
     for (name, number) in [("First", 0), ("After 10%", commands / 10), ("Last", commands - 1)] {
         eprintln!("Writing up to command {} of {commands}", number + 1);
         fill(&session.url, next, number)?;
@@ -67,7 +69,8 @@ fn main() -> Result<()> {
     }
     let (agent, replica) = session.settled()?.remove(0);
     let last = replica["position"].as_u64().context("find the last position")?;
-    let (output, status) = (session.output(), agent.status()?);
+    let output = session.output();
+    let status = agent.status()?;
     let engine = status["engine"].as_str().context("find the engine")?;
     let base =
         output.lines().find_map(|line| Some(line.split_once("web page at ")?.1)).context("find the page")?;

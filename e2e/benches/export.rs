@@ -89,11 +89,14 @@ fn log(decree: &Path, mebibytes: usize) -> Result<()> {
     let case = Case::new(decree, format!("Log, {mebibytes} MiB"), false)?;
     let mut random = vec![0; (mebibytes << 20) / 4 * 3];
     File::open("/dev/urandom")?.read_exact(&mut random)?;
-    let (text, data) = (STANDARD.encode(random), case.path(DATA));
+    let text = STANDARD.encode(random);
+    let data = case.path(DATA);
     fs::write(&data, &text)?;
     case.copy_and_hash(&data)?;
-    let ((session, agent), commands) = (case.start(&[])?, text.len() / COMMAND_BYTES);
-    let (text, url) = (text.as_str(), session.url.as_str());
+    let (session, agent) = case.start(&[])?;
+    let commands = text.len() / COMMAND_BYTES;
+    let text = text.as_str();
+    let url = session.url.as_str();
     let write = move |client: usize| -> Result<()> {
         let front = Client::new(url);
         (client..commands).step_by(CLIENTS).try_for_each(|number| {
@@ -165,7 +168,8 @@ impl<'a> Case<'a> {
     /// Measures the baseline, and returns the hash of `data`.
     fn copy_and_hash(&self, data: &Path) -> Result<String> {
         File::open(data)?.sync_all()?;
-        let (copy, started) = (self.path("copy"), Instant::now());
+        let copy = self.path("copy");
+        let started = Instant::now();
         install::check(Command::new("cp").arg("--reflink=never").arg(data).arg(&copy), "cp")?;
         File::open(&copy)?.sync_all()?;
         let hash = sha256(&copy)?;
@@ -176,7 +180,8 @@ impl<'a> Case<'a> {
 
     /// Exports the running engine, deletes it, and starts another from the export.
     fn export_and_import(&self, source: Session, agent: &Agent) -> Result<(Session, Agent)> {
-        let (file, sidecar) = (self.path("bench.decree"), sidecar_pid(agent)?);
+        let file = self.path("bench.decree");
+        let sidecar = sidecar_pid(agent)?;
         // This resets the peak, which so far is that of the preparation.
         fs::write(format!("/proc/{sidecar}/clear_refs"), "5")?;
         let mut export = Command::new(self.decree);
@@ -195,7 +200,8 @@ impl<'a> Case<'a> {
     }
 
     fn report(&self, work: &str, started: Instant, decree_kib: u64, sidecar: u32) -> Result<()> {
-        let (took, sidecar) = (started.elapsed(), usage::mb(usage::peak_resident_kib(sidecar)?));
+        let took = started.elapsed();
+        let sidecar = usage::mb(usage::peak_resident_kib(sidecar)?);
         println!(
             "| {} | {work} | {took:.1?} | {:.0} MB | {sidecar:.0} MB |",
             self.name,
@@ -208,7 +214,8 @@ impl<'a> Case<'a> {
 /// Runs a command, and returns its peak resident memory in KiB at the last poll before its exit.
 fn run_for_peak(command: &mut Command) -> Result<u64> {
     let errors = tempfile::NamedTempFile::new()?;
-    let (mut process, mut peak) = (command.stdout(Stdio::null()).stderr(errors.reopen()?).spawn()?, 0);
+    let mut process = command.stdout(Stdio::null()).stderr(errors.reopen()?).spawn()?;
+    let mut peak = 0;
     let status = wait::until_every(POLL_INTERVAL, "the command to exit", TIMEOUT, || {
         peak = usage::peak_resident_kib(process.id()).unwrap_or(peak);
         Ok(process.try_wait()?)

@@ -138,7 +138,9 @@ struct Pauses {
 }
 
 fn hand_over(session: &Session, writer: &mut Writer, activation: u32) -> Result<Pauses> {
-    let (printed, deadline, mut writes) = (session.output().len(), Instant::now() + TIMEOUT, Vec::new());
+    let printed = session.output().len();
+    let deadline = Instant::now() + TIMEOUT;
+    let mut writes = Vec::new();
     kill_process(Pid::from_child(&session.process), Signal::HUP)?;
     while !session.output()[printed..].contains(ROLLED_OUT) {
         let started = Instant::now();
@@ -166,7 +168,8 @@ fn save_and_load(bytes: u64, path: &Path) -> Result<Duration> {
     let [old, new] = servers.each_ref().map(|server| format!("http://{}", server.server_addr()));
     let transfer = || -> Result<Duration> {
         Writer::new(&old).append(bytes)?;
-        let (http, mut file) = (client::http(&old, TIMEOUT), File::create(path)?);
+        let http = client::http(&old, TIMEOUT);
+        let mut file = File::create(path)?;
         let started = Instant::now();
         std::io::copy(&mut http.get(format!("{old}/snapshot")).call()?.into_body().into_reader(), &mut file)?;
         file.sync_all()?;

@@ -72,7 +72,9 @@ struct Arguments {
 }
 
 fn main() -> Result<()> {
-    let (arguments, progress, cluster) = (Arguments::parse(), Progress::new(), TestCluster::named("bench")?);
+    let arguments = Arguments::parse();
+    let progress = Progress::new();
+    let cluster = TestCluster::named("bench")?;
     let builds = arguments.builds.resolve(&cluster, &progress)?;
     cluster.parts().ensure_opa(&progress)?;
     let builds = Programs::of_each(builds, &cluster.parts().opa_binary());
@@ -123,8 +125,8 @@ fn write(agents: &Agents<'_>, numbers: Range<usize>) -> Result<Duration> {
     let run = |client: usize| {
         let proxy = proxy_client(agents, client % agents.count());
         numbers.clone().skip(client).step_by(CLIENTS).try_for_each(|number| {
-            let (path, body) =
-                (format!("/v1/data/keys/k{}", number % KEYS), json!({"number": number}).to_string());
+            let path = format!("/v1/data/keys/k{}", number % KEYS);
+            let body = json!({"number": number}).to_string();
             let request =
                 Request { method: "PUT", path, id: Some(number.to_string()), body, ..Request::default() };
             let outcome = proxy.send_with_retries(&request, TIMEOUT);

@@ -91,8 +91,8 @@ fn main() -> Result<()> {
         Measurements::default().add_round(&runtime, &mut engine, 1, WARM_UP, Some(PACE))?;
         engines.push(engine);
     }
-    let (round, mut results) =
-        (Duration::from_secs(arguments.seconds), SETUPS.map(|_| Measurements::default()));
+    let round = Duration::from_secs(arguments.seconds);
+    let mut results = SETUPS.map(|_| Measurements::default());
     for _ in 0..ROUNDS {
         for (engine, result) in engines.iter_mut().zip(&mut results) {
             result.add_round(&runtime, engine, arguments.clients, round, None)?;
@@ -100,7 +100,8 @@ fn main() -> Result<()> {
     }
     print_rates(&results);
 
-    let (index, mut light) = (Setup::ToEndpoint as usize, Measurements::default());
+    let index = Setup::ToEndpoint as usize;
+    let mut light = Measurements::default();
     light.add_round(&runtime, &mut engines[index], 1, round * 2, Some(PACE))?;
     println!("\n| From an outcome to its POST | p50 | p99 |\n| --- | --- | --- |");
     print_delays("One paced client", &light.outcomes, &arrivals)?;
@@ -116,7 +117,8 @@ impl Measurements {
         round: Duration,
         pace: Option<Duration>,
     ) -> Result<()> {
-        let (started, earlier) = (Instant::now(), self.outcomes.len());
+        let started = Instant::now();
+        let earlier = self.outcomes.len();
         let apis = engine.apis.iter().cycle().take(clients.into());
         let running: Vec<_> =
             apis.map(|api| runtime.spawn(run_client(*api, started + round, pace))).collect();
@@ -133,7 +135,8 @@ impl Measurements {
 
 async fn run_client(api: SocketAddr, end: Instant, pace: Option<Duration>) -> Result<Outcomes> {
     static NEXT_ID: AtomicUsize = AtomicUsize::new(0);
-    let (mut connection, mut outcomes) = (HttpConnection::connect(api).await?, Vec::new());
+    let mut connection = HttpConnection::connect(api).await?;
+    let mut outcomes = Vec::new();
     while Instant::now() < end {
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         let request = Request::post("/v1/commands").header("host", "bench").header("ce-id", id);
@@ -155,7 +158,8 @@ fn print_rates(results: &[Measurements]) {
     println!("| --- | --- | --- | --- | --- |");
     let rates = |result: &Measurements| (median(result.applied.clone()), median(result.delivered.clone()));
     for (index, (_, title)) in SETUPS.iter().enumerate() {
-        let ((applied, delivered), baseline) = (rates(&results[index]), rates(&results[index - index % 2]));
+        let (applied, delivered) = rates(&results[index]);
+        let baseline = rates(&results[index - index % 2]);
         println!(
             "| {title} | {applied:.0} | {:.2} | {delivered:.0} | {:.2} |",
             applied / baseline.0,
@@ -165,7 +169,8 @@ fn print_rates(results: &[Measurements]) {
 }
 
 fn print_delays(title: &str, outcomes: &[(usize, Instant)], arrivals: &Arrivals) -> Result<()> {
-    let (arrivals, mut delays) = (arrivals.lock(), Vec::new());
+    let arrivals = arrivals.lock();
+    let mut delays = Vec::new();
     for (id, responded) in outcomes {
         let arrived =
             arrivals.get(*id).copied().flatten().with_context(|| format!("event {id} is missing"))?;

@@ -198,7 +198,8 @@ impl Drop for Stopped {
 
 /// The number of the node that a pod is on.
 pub fn node_of(pod: &Value) -> Result<usize> {
-    let (name, node) = (&pod["metadata"]["name"], &pod["spec"]["nodeName"]);
+    let name = &pod["metadata"]["name"];
+    let node = &pod["spec"]["nodeName"];
     let node = node.as_str().with_context(|| format!("pod {name} is not scheduled"))?;
     (1..=NODES)
         .find(|number| node_name(*number) == node)

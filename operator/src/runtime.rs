@@ -105,9 +105,11 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
     let client = Client::try_default().await?;
     let metrics = Metrics::new();
     let readiness = Readiness::default();
-    let (watches_gate, gate) = (readiness.gate("watches"), readiness.gate("webhook"));
+    let watches_gate = readiness.gate("watches");
+    let gate = readiness.gate("webhook");
     let tokens = ShutdownTokens::new(stop.clone());
-    let (mut tasks, mut listeners) = (JoinSet::<TaskExit>::new(), JoinSet::<TaskExit>::new());
+    let mut tasks = JoinSet::<TaskExit>::new();
+    let mut listeners = JoinSet::<TaskExit>::new();
 
     let health = health::serve(health_address, readiness, metrics.clone(), tokens.close.clone());
     listeners.spawn(async move { ("health", health.await.map_err(Into::into)) });
@@ -122,7 +124,8 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
 
     let (heartbeats, changed) = Heartbeats::new();
     tasks.spawn({
-        let (heartbeats, stop) = (heartbeats.clone(), stop.clone());
+        let heartbeats = heartbeats.clone();
+        let stop = stop.clone();
         infallible("heartbeats", async move { heartbeats.run(stop).await })
     });
 
@@ -132,8 +135,10 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
     let clusters: Arc<dyn Clusters> = Arc::new(KafkaClusters::default());
     let (acl_checker, acl_checks) = AclChecker::new();
     tasks.spawn({
-        let (acl_checker, clusters) = (acl_checker.clone(), clusters.clone());
-        let (changed, stop) = (engines_due.clone(), stop.clone());
+        let acl_checker = acl_checker.clone();
+        let clusters = clusters.clone();
+        let changed = engines_due.clone();
+        let stop = stop.clone();
         infallible("rights", async move { acl_checker.run(acl_checks, clusters, changed, stop).await })
     });
     let leader_polls = leader_poll::run(heartbeats.clone(), peer_client.clone(), stop.clone());
@@ -230,7 +235,8 @@ async fn run_engine_controller(
     let triggers = triggers.map(|name| ObjectRef::new(&name.name).within(&name.namespace));
     let (engines, stream) = watches.engines;
     // A standby replica only fills its caches. It reconciles everything when it becomes the leader.
-    let (leadership, stores) = (context.leads.clone(), context.stores.clone());
+    let leadership = context.leads.clone();
+    let stores = context.stores.clone();
     let became_leader = futures::stream::once(async move { leadership.acquired().await });
     let of_service = affected_engines(stores.clone(), "Bypassed", crate::remediation::bypass::selects);
     let of_budget =

@@ -135,7 +135,8 @@ impl Planner {
         skip_annotation: Option<Position>,
     ) -> Plan {
         self.observe(now, log, agents, skip_annotation);
-        let (engine, instant) = (&self.engine, self.origin + now);
+        let engine = &self.engine;
+        let instant = self.origin + now;
         let mut plan = plan::Plan { topic: Some(self.topic_status(log)), ..plan::Plan::default() };
         trim::plan(engine, &self.fetched, log.start, Some(engine.settings(&self.fetched.cluster)), &mut plan);
         let epoch = skip::Log { own: &log.incarnation, ancestors: &[] };
@@ -197,7 +198,8 @@ impl Planner {
         self.fetched.pods = agents.iter().map(pod).collect();
         self.fetched.trims = self.cache.trims(&self.engine.name, instant);
         self.fetched.now = Timestamp::UNIX_EPOCH.checked_add(now).unwrap_or(Timestamp::MAX);
-        let (start, mirrored) = (log.start, BTreeMap::new());
+        let start = log.start;
+        let mirrored = BTreeMap::new();
         let topics = ObservedTopics { brokers: 1, start, log: None, heartbeats: None, mirrored };
         self.fetched.topics = Some(Ok(topics));
         let annotation = skip.map(|position| (labels::SKIP.to_owned(), position.to_string()));
@@ -207,7 +209,9 @@ impl Planner {
     /// Feeds the failure detector. The caller decides liveness, because it does not simulate every heartbeat.
     fn view(&mut self, agents: &[Agent], now: Instant) -> View {
         let expected = |agent: &Agent| {
-            let (uid, pod, class) = (agent.name.clone(), agent.name.clone(), agent.class.clone());
+            let uid = agent.name.clone();
+            let pod = agent.name.clone();
+            let class = agent.class.clone();
             ExpectedPod { uid, pod, class, image: None, runs: true }
         };
         // The first call removes the predecessor of a pod that was replaced under the same name.
@@ -237,7 +241,8 @@ impl Planner {
 
     /// Stores the status. As in a cluster, `passed` and the snapshots are refreshed only periodically.
     fn write_status(&mut self, plan: &plan::Plan, now: Instant) {
-        let (name, fetched) = (&self.engine.name, &self.fetched);
+        let name = &self.engine.name;
+        let fetched = &self.fetched;
         let progress_due = self.cache.is_progress_due(name, now);
         let attempts = self.attempts.to_status();
         let status = Some(status::status(&StatusInputs {
@@ -308,7 +313,8 @@ mod tests {
 
     #[test]
     fn a_command_is_held_and_then_skipped() {
-        let (mut planner, position) = (planner(), Position(7));
+        let mut planner = planner();
+        let position = Position(7);
         let halted = Heartbeat { state: State::Halted, poisoned: Some(position), ..suspect::example("a") };
         let held = planner.reconcile(Duration::ZERO, &log(0), &agents(halted.clone()), Some(position));
         assert_eq!(held.alerts, ["SkipPending"]);

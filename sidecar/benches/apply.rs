@@ -84,7 +84,9 @@ fn main() -> Result<()> {
 }
 
 async fn measure(port: u16, commands: u64) -> Result<()> {
-    let (mut direct, mut backlog, mut live) = (Vec::new(), Vec::new(), Vec::new());
+    let mut direct = Vec::new();
+    let mut backlog = Vec::new();
+    let mut live = Vec::new();
     for _ in 0..ROUNDS {
         direct.push(post(port, commands).await?);
         backlog.push(replicate(port, commands, commands).await?);

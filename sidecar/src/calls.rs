@@ -215,7 +215,8 @@ message: format!(
         call_upstream: impl FnOnce(String) -> F,
     ) -> Result<RecordedResponse, Error> {
         let may_call_live = self.backtest().is_some_and(|budget| budget.covers(&request.upstream));
-        let (pending, mut call_upstream) = (command.start(request)?, Some(call_upstream));
+        let pending = command.start(request)?;
+        let mut call_upstream = Some(call_upstream);
         let encoded = match &command.stored {
             Some(stored) => stored.get(&pending.id).cloned().ok_or(Error::NotRecorded),
             None => self.resolve(command, &pending.id, &mut call_upstream).await,

@@ -20,7 +20,8 @@ pub use crate::snapshot::fuzz::{encode_stored_command, manifest, part_records, s
 /// The last command that the subscription records among `entries` become, if any does.
 #[must_use]
 pub fn subscription_command(entries: &[Entry]) -> Option<Command> {
-    let (mut ledger, mut delivery) = (Ledger::default(), None);
+    let mut ledger = Ledger::default();
+    let mut delivery = None;
     for entry in entries {
         delivery = ledger.observe(entry).and_then(|change| change.delivery).or(delivery);
     }

@@ -21,7 +21,8 @@ const STATUS: &str = "status";
 /// # Errors
 /// Fails if a file cannot be written.
 pub fn install(run: &Path, runtime: Runtime) -> io::Result<PathBuf> {
-    let (directory, language) = (run.join(DIRECTORY), runtime.to_string().to_ascii_lowercase());
+    let directory = run.join(DIRECTORY);
+    let language = runtime.to_string().to_ascii_lowercase();
     create_directory(&directory, 0o755)?;
     create_directory(&directory.join(STATUS), 0o777)?;
     for (path, content) in FILES.iter().filter(|(path, _)| Path::new(path).starts_with(&language)) {
@@ -116,7 +117,8 @@ mod tests {
 
     #[test]
     fn a_second_installation_keeps_the_token_and_everyone_can_read_the_files() {
-        let (run, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let run = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         assert!(Installed::find(run.path()).is_none());
         let token = |run: &Path| {
             install(run, Runtime::Python).unwrap();

@@ -377,7 +377,8 @@ impl Proposer {
     ) -> Result<Duration, Failure<E>> {
         let busy = Error::Busy { what: "too many commands are waiting for upstreams" };
         let _slot = self.enriching.try_acquire().map_err(|_| busy)?;
-        let (started, size) = (Instant::now(), command.payload.len());
+        let started = Instant::now();
+        let size = command.payload.len();
         let enriched = self.cancel_waits.run_until_cancelled(enrich.enrich(command)).await;
         enriched.ok_or(Error::Draining)?.map_err(Failure::Enrichment)?;
         command.mark_enriched(original);

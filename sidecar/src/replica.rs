@@ -174,10 +174,8 @@ impl Replica {
             max_attempts.unwrap_or(ClassSettings::default().max_attempts),
         )?;
         observers.replay_check.resume(recovered.contradictions, recovered.mismatch);
-        let (handle, monitor) = (
-            Handle::new(state.clone()),
-            Monitor { state: state.clone(), class: config.class.clone(), app, checks: monitor },
-        );
+        let handle = Handle::new(state.clone());
+        let monitor = Monitor { state: state.clone(), class: config.class.clone(), app, checks: monitor };
         let context = Context {
             config,
             log,

@@ -128,7 +128,9 @@ impl Revisions {
             }
             HandoverNote::Begin { after, request } if after == self.changed && self.open.is_none() => {
                 let phase = if request.voters == 0 { Phase::Replaying } else { Phase::Stopping };
-                let (begin, time, agent) = (entry.position, entry.log_time, agent.to_owned());
+                let begin = entry.position;
+                let time = entry.log_time;
+                let agent = agent.to_owned();
                 self.open = Some(OpenHandover { begin, time, agent, request, phase, votes: Vec::new() });
             }
             HandoverNote::Stopped { begin, position, vote } => {
@@ -162,7 +164,8 @@ impl Revisions {
             Phase::Replaying => self.final_snapshot.unwrap_or(begin),
             _ => return None,
         };
-        let (OpenHandover { request, time, .. }, active) = (self.open.take()?, &mut self.active);
+        let OpenHandover { request, time, .. } = self.open.take()?;
+        let active = &mut self.active;
         (active.number, active.revision) = (active.number + 1, request.revision);
         (active.first, active.origin) = (last.next(), origin);
         active.pause_ms = entry.log_time.saturating_sub(time).max(0).unsigned_abs();

@@ -110,7 +110,8 @@ pub async fn run(config: Config) -> Result<(), Error> {
     let (watch, config_updates) = Watch::new(locations.document.clone(), pod.class.clone());
     let agent = Agent::new(pod, config_updates, Metrics::default());
     agent.features().watch_extensions(watch.extensions());
-    let (flushed, stopped) = (CancellationToken::new(), CancellationToken::new());
+    let flushed = CancellationToken::new();
+    let stopped = CancellationToken::new();
     let proxy_threads = ProxyThreads::start(locations.proxy_threads).map_err(Error::Threads)?;
     let mut tasks = Tasks::default();
 
@@ -164,8 +165,9 @@ async fn start_listeners(
     let (local, socket) = api::routers(agent.clone(), budget.clone());
     let health = admin::router(agent.clone());
     let replicate = proxy::router(agent.clone(), budget);
-    let (api_listener, health_listener, proxy_listener) =
-        (listen(locations.api).await?, listen(locations.health).await?, listen(locations.replicate).await?);
+    let api_listener = listen(locations.api).await?;
+    let health_listener = listen(locations.health).await?;
+    let proxy_listener = listen(locations.replicate).await?;
     let socket_listener = listen_unix(&locations.socket())?;
     tasks.add("api", serve(api_listener, local, Limits::new(api::CONNECTIONS), stop.clone()));
     tasks.add("socket", serve(socket_listener, socket, Limits::new(api::CONNECTIONS), stop.clone()));
@@ -182,7 +184,8 @@ async fn start_listeners(
 async fn supervise(tasks: &mut Tasks, agent: &Agent, flushed: &CancellationToken) -> Result<(), Error> {
     let mut terminate = signal(SignalKind::terminate()).map_err(Error::Signals)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::Signals)?;
-    let (mut engine_stopped, mut has_left) = (false, false);
+    let mut engine_stopped = false;
+    let mut has_left = false;
     loop {
         let phase = agent.phase();
         tokio::select! {

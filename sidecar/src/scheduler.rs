@@ -42,8 +42,10 @@ impl Scheduler<'_> {
     /// Runs until dropped.
     pub(crate) async fn run(&self) {
         let standby = STANDBY_MS + STANDBY_MS * i64::from(random_id().as_bytes()[0]) / 128;
-        let (mut delay, mut retry_delay) = (standby, MIN_RETRY_DELAY);
-        let (mut schedules, mut progress) = (self.replica.schedules(), self.replica.progress());
+        let mut delay = standby;
+        let mut retry_delay = MIN_RETRY_DELAY;
+        let mut schedules = self.replica.schedules();
+        let mut progress = self.replica.progress();
         loop {
             // The handle keeps both channels open.
             let _ = schedules.wait_for(|schedules| !schedules.is_empty()).await;

@@ -126,9 +126,11 @@ impl Sidecar {
         revision: String,
     ) -> Result<(Self, [Task; 3]), replica::Error> {
         let Surroundings { log, application, bucket, journal_crashes, directory } = surroundings;
-        let (engine, pod, class) = (&config.engine, &config.pod, &config.class);
-        let (snapshots, events) =
-            (Snapshots::in_bucket(Arc::new(bucket::BucketStore(bucket))), Events::default());
+        let engine = &config.engine;
+        let pod = &config.pod;
+        let class = &config.class;
+        let snapshots = Snapshots::in_bucket(Arc::new(bucket::BucketStore(bucket)));
+        let events = Events::default();
         snapshots.locate(directory, None);
         snapshots.attach(log.clone());
         snapshots.configure(Some(Settings {
@@ -200,8 +202,9 @@ impl Sidecar {
     }
 
     fn take_snapshots(&self) -> Task {
-        let (snapshots, replica, events) =
-            (self.snapshots.clone(), self.replica.clone(), self.events.clone());
+        let snapshots = self.snapshots.clone();
+        let replica = self.replica.clone();
+        let events = self.events.clone();
         let handover = self.handover.clone();
         Box::pin(async move {
             let position =
@@ -212,8 +215,11 @@ impl Sidecar {
     }
 
     fn write_history(&self, log: Arc<dyn Log>) -> Task {
-        let (snapshots, replica) = (self.snapshots.clone(), self.replica.clone());
-        let (agent, class, handover) = (self.pod.clone(), self.class.clone(), self.handover.clone());
+        let snapshots = self.snapshots.clone();
+        let replica = self.replica.clone();
+        let agent = self.pod.clone();
+        let class = self.class.clone();
+        let handover = self.handover.clone();
         Box::pin(async move {
             let writer = HistoryWriter { replica: &replica, log: &*log, agent: &agent, class: &class };
             writer.run(|| handover.view().is_leaving(), || snapshots.is_outvoted()).await;
@@ -223,7 +229,8 @@ impl Sidecar {
 
     /// The task that reads and appends the notes of handovers.
     pub fn follow_handovers(&self) -> Task {
-        let (handover, replica) = (self.handover.clone(), self.replica.clone());
+        let handover = self.handover.clone();
+        let replica = self.replica.clone();
         Box::pin(async move {
             handover.run(|| replica.handover_facts()).await;
             "the handover task ended".into()
@@ -232,10 +239,13 @@ impl Sidecar {
 
     /// The task that appends and sends the events of subscriptions.
     pub fn run_subscriptions(&self, endpoint: Box<dyn Endpoint>) -> Task {
-        let (replica, snapshots, handover) =
-            (self.replica.clone(), self.snapshots.clone(), self.handover.clone());
+        let replica = self.replica.clone();
+        let snapshots = self.snapshots.clone();
+        let handover = self.handover.clone();
         let host = subscriptions::SimulatedHost { replica, snapshots, handover, endpoint };
-        let (events, log, agent) = (self.events.clone(), self.log.clone(), self.pod.clone());
+        let events = self.events.clone();
+        let log = self.log.clone();
+        let agent = self.pod.clone();
         Box::pin(async move {
             Session { subscriptions: events.subscriptions(), log: &*log, host: &host, agent: &agent }
                 .run()
@@ -264,7 +274,8 @@ impl Sidecar {
     /// The state of the subscriptions, for the message of a failure.
     #[must_use]
     pub fn describe_subscriptions(&self) -> String {
-        let (facts, role) = (self.replica.subscription_facts(), self.handover.report().map(|own| own.role));
+        let facts = self.replica.subscription_facts();
+        let role = self.handover.report().map(|own| own.role);
         let state = self.replica.with_progress(|progress| progress.state);
         format!("{state:?}, {role:?}, {facts:?}, {}", self.events.subscriptions().state().describe())
     }

@@ -259,7 +259,8 @@ impl Snapshots {
     /// Lists the store again.
     pub(crate) async fn refresh(&self) -> Result<Arc<Catalog>, Error> {
         let _guard = self.0.listing.lock().await;
-        let (active, lineage) = (self.active(), self.lineage().await?);
+        let active = self.active();
+        let lineage = self.lineage().await?;
         let loaded = async { self.load(&*self.store()?, lineage).await.map(Arc::new) }.await;
         if active.as_ref().map(Arc::as_ptr) != self.active().as_ref().map(Arc::as_ptr) {
             return Err(Error::failed("the snapshot settings changed"));

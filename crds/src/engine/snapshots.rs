@@ -53,7 +53,9 @@ pub struct Snapshots {
 
 impl Default for Snapshots {
     fn default() -> Self {
-        let (every_commands, every, keep) = (default_every_commands(), default_every(), default_keep());
+        let every_commands = default_every_commands();
+        let every = default_every();
+        let keep = default_keep();
         Self { every_commands, every, max_replay: None, keep, retain: None, trim_log: false, s3: None }
     }
 }

@@ -102,7 +102,8 @@ pub fn add_margin(known: Position, ancestors: &[Ancestor]) -> Position {
 /// `None`, nothing is inherited.
 #[must_use]
 pub fn forked(epochs: &[Ancestor], source: &Incarnation, last: Option<u64>) -> Vec<Ancestor> {
-    let (mut first, mut past_source) = (0, false);
+    let mut first = 0;
+    let mut past_source = false;
     let mut forked = Vec::new();
     for epoch in epochs {
         let is_source = epoch.incarnation == *source;
@@ -130,7 +131,8 @@ mod tests {
 
     #[test]
     fn indexes_and_positions_convert_both_ways_across_epochs() {
-        let (base, epochs) = (Position(131_209), epochs());
+        let base = Position(131_209);
+        let epochs = epochs();
         for (raft_index, expected) in
             [(0, 0), (70, 70), (71, 65_700), (90, 65_719), (91, 131_300), (99, 131_308)]
         {
@@ -148,7 +150,8 @@ mod tests {
 
     #[test]
     fn positions_grow_with_indexes() {
-        let (base, epochs) = (Position(131_209), epochs());
+        let base = Position(131_209);
+        let epochs = epochs();
         let all: Vec<_> = (0..200).map(|index| position(base, &epochs, index)).collect();
         assert!(all.windows(2).all(|pair| pair[0] < pair[1]));
         let without = (position(Position(7), &[], 3), index(Position(7), &[], Position(2)));

@@ -156,7 +156,8 @@ impl Command {
     #[must_use]
     pub fn sampled_trace_id(&self) -> Option<&str> {
         let mut parts = self.traceparent.as_deref()?.split('-');
-        let (id, flags) = (parts.nth(1)?, u8::from_str_radix(parts.nth(1)?, 16).ok()?);
+        let id = parts.nth(1)?;
+        let flags = u8::from_str_radix(parts.nth(1)?, 16).ok()?;
         (flags & 1 == 1 && id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(id)
     }
 

@@ -459,7 +459,8 @@ mod tests {
             );
             Document::read(text.as_bytes())
         };
-        let (kafka, topic) = (r#""kafka":{"bootstrapServers":["k:1"]},"#, r#","publish":{"topic":"t"}"#);
+        let kafka = r#""kafka":{"bootstrapServers":["k:1"]},"#;
+        let topic = r#","publish":{"topic":"t"}"#;
         let document = read(kafka, topic).unwrap();
         assert_eq!(document.order().unwrap().name(), "raft");
         assert_eq!(document.group.unwrap().publish.unwrap().guarantee, group::Guarantee::ExactlyOnce);

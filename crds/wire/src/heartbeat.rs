@@ -455,7 +455,8 @@ mod tests {
     #[test]
     fn the_texts_of_a_rollout_report_are_truncated() {
         let with = |name: usize, why: usize| {
-            let (name, why) = ("é".repeat(name), "é".repeat(why));
+            let name = "é".repeat(name);
+            let why = "é".repeat(why);
             let report = serde_json::json!({
                 "revision": name, "active": {"revision": name}, "incoming": name,
                 "failure": {"revision": name, "why": why},

@@ -49,7 +49,9 @@ impl FromStr for Peer {
             return Err(invalid());
         }
         let owned = |part: &&str| (*part).to_owned();
-        let (cluster, namespace, engine) = (owned(cluster), owned(namespace), owned(engine));
+        let cluster = owned(cluster);
+        let namespace = owned(namespace);
+        let engine = owned(engine);
         Ok(Self { cluster, namespace, engine, pod: owned(pod), uid: owned(uid) })
     }
 }

@@ -24,7 +24,8 @@ pub fn sorted(body: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn write(value: &RawValue, levels: usize, out: &mut Vec<u8>) {
-    let (text, mut separator) = (value.get(), None);
+    let text = value.get();
+    let mut separator = None;
     let first = text.bytes().next().filter(|_| levels > 0);
     if first == Some(b'{')
         && let Ok(mut fields) = serde_json::Deserializer::from_str(text).deserialize_map(Members)

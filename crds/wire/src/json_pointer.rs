@@ -50,7 +50,8 @@ impl<'de> Visitor<'de> for Child<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Self::Value, A::Error> {
-        let (mut names, mut found) = (HashSet::new(), None);
+        let mut names = HashSet::new();
+        let mut found = None;
         while let Some((name, value)) = members.next_entry::<String, &RawValue>()? {
             if !names.insert(fold(&name)) || names.len() > MAX_MEMBERS {
                 return Err(A::Error::custom("ambiguous members"));
@@ -61,7 +62,9 @@ impl<'de> Visitor<'de> for Child<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Self::Value, A::Error> {
-        let (wanted, mut index, mut found) = (self.0.parse::<usize>().ok(), 0, None);
+        let wanted = self.0.parse::<usize>().ok();
+        let mut index = 0;
+        let mut found = None;
         while let Some(value) = elements.next_element()? {
             found = found.or((Some(index) == wanted).then_some(value));
             index += 1;

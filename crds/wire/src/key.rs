@@ -102,7 +102,8 @@ impl Concurrency {
                 None => Key::of(message.header(PARTITION_KEY_HEADER)?),
             };
         }
-        let (method, path) = (&command.request.as_ref()?.method, message.path()?);
+        let method = &command.request.as_ref()?.method;
+        let path = message.path()?;
         // Most frameworks run the GET handler for HEAD.
         let has_method =
             |rule: &KeyRule| rule.has_method(method) || method == "HEAD" && rule.has_method("GET");

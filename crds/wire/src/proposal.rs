@@ -121,7 +121,8 @@ fn unquote(text: &str) -> Cow<'_, str> {
     let Some(quoted) = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) else {
         return text.into();
     };
-    let (mut content, mut chars) = (String::new(), quoted.chars());
+    let mut content = String::new();
+    let mut chars = quoted.chars();
     while let Some(next) = chars.next() {
         let literal = if next == '\\' { chars.next() } else { Some(next).filter(|next| *next != '"') };
         let Some(literal) = literal else { return text.into() };
@@ -239,7 +240,8 @@ mod tests {
     #[test]
     fn a_structured_event_supplies_the_identity_unless_a_header_does() {
         let identity = |id: Option<&str>, media: &str, body: String| {
-            let (id, content_type) = (id.map(str::to_owned), Some(media.to_owned()));
+            let id = id.map(str::to_owned);
+            let content_type = Some(media.to_owned());
             let mut command = Command { id, content_type, payload: body.into(), ..Command::default() };
             adopt_event_identity(&mut command).map(|()| command.id.zip(command.source))
         };

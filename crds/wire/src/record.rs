@@ -206,7 +206,10 @@ fn read(record: &Record) -> Result<Body, String> {
     check_limits(record)?;
     let payload = record.value.clone().unwrap_or_default();
     let mut command = Command { payload, ..Command::default() };
-    let (mut kind, mut method, mut target, mut headers) = (None, None, None, Vec::new());
+    let mut kind = None;
+    let mut method = None;
+    let mut target = None;
+    let mut headers = Vec::new();
     for (header_name, value) in &record.headers {
         let header = header_name.as_str();
         let bytes = value.as_deref().unwrap_or_default();

@@ -53,7 +53,8 @@ fn is_timestamp(text: &str) -> bool {
 
 /// Parses separated numbers that have exactly these numbers of digits.
 fn numbers<const N: usize>(text: &str, separator: char, widths: [usize; N]) -> Option<[i16; N]> {
-    let (mut parts, mut values) = (text.splitn(N, separator), [0_i16; N]);
+    let mut parts = text.splitn(N, separator);
+    let mut values = [0_i16; N];
     for (value, width) in values.iter_mut().zip(widths) {
         *value = parts.next().filter(|part| part.len() == width && is_digits(part))?.parse().ok()?;
     }

@@ -27,8 +27,8 @@ pub(crate) fn run(cluster: &TestCluster) -> Result<()> {
             let client = api.client();
             let mut times = (Vec::new(), Vec::new());
             for number in 0..PODS + WARMUP_PODS {
-                let (agent, other) =
-                    (time_creation(&client, &path, &agent, 2)?, time_creation(&client, &path, &other, 1)?);
+                let agent = time_creation(&client, &path, &agent, 2)?;
+                let other = time_creation(&client, &path, &other, 1)?;
                 if number >= WARMUP_PODS {
                     times.0.push(agent);
                     times.1.push(other);
@@ -38,10 +38,8 @@ pub(crate) fn run(cluster: &TestCluster) -> Result<()> {
         })?;
         println!("\nDry-run pod creation, {PODS} of each kind, sequential\n");
         println!("{:44} {:>9} {:>9}", "", "p50", "p99");
-        let (injected, uninjected) = (
-            print_row("agent pod, injected by the webhook", injected),
-            print_row("other pod, webhook not called", uninjected),
-        );
+        let injected = print_row("agent pod, injected by the webhook", injected);
+        let uninjected = print_row("other pod, webhook not called", uninjected);
         println!("{:44} {:>9} {:>6.1} ms", "p99 added by the webhook", "", injected - uninjected);
         Ok(())
     })

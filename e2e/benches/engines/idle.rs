@@ -147,7 +147,8 @@ impl IdleUsage {
     fn of(cluster: &TestCluster, duration: Duration) -> Result<Self> {
         std::thread::sleep(SETTLE_TIME);
         let leader = leader(cluster)?;
-        let (mut requests, usage) = (Requests::from_end(cluster)?, Usage::of(leader)?);
+        let mut requests = Requests::from_end(cluster)?;
+        let usage = Usage::of(leader)?;
         std::thread::sleep(duration);
         let request_rates = requests.count_new()?;
         let (memory, cpu) = usage.read()?;
@@ -176,7 +177,8 @@ impl Requests {
         while self.0.read_line(&mut line).context("read the audit log")? > 0 {
             let request: Value = serde_json::from_str(&line).with_context(|| format!("read {line:?}"))?;
             let word = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-            let (verb, object) = (word(&request["verb"]), &request["objectRef"]);
+            let verb = word(&request["verb"]);
+            let object = &request["objectRef"];
             let resource = [word(&object["resource"]), word(&object["subresource"])];
             let resource = resource.iter().filter(|part| !part.is_empty()).cloned().collect::<Vec<_>>();
             let suffix =

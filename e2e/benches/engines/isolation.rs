@@ -81,7 +81,9 @@ fn flood(namespace: &Namespace, stop: &AtomicBool) -> Result<f64> {
     let api = namespace.cluster().api_server()?;
     let path = format!("/apis/decree.dev/v1alpha1/namespaces/{}/decisionengines/{ENGINE}", namespace.name());
     namespace.cluster().inside(|| {
-        let (client, started, mut events) = (api.client(), Instant::now(), 0_u32);
+        let client = api.client();
+        let started = Instant::now();
+        let mut events = 0_u32;
         while !stop.load(Ordering::Relaxed) {
             let patch = json!({"metadata": {"annotations": {"example.org/event": events.to_string()}}});
             let request = Request {

@@ -92,7 +92,8 @@ pub(crate) async fn run(
     clients: &[usize],
     selected: &[Part],
 ) -> Result<()> {
-    let (etcd, round) = (etcd::Cluster::start(&parts.etcd.join("etcd")).await?, seconds / ROUNDS);
+    let etcd = etcd::Cluster::start(&parts.etcd.join("etcd")).await?;
+    let round = seconds / ROUNDS;
     println!("\nMedians of {ROUNDS} alternating rounds\n");
     println!("| Work | Clients | System | Per second | p50 |\n| --- | --- | --- | --- | --- |");
     for part in selected {
@@ -149,7 +150,8 @@ async fn writes(
     clients: &[usize],
     round: Duration,
 ) -> Result<()> {
-    let (mut groups, mut commands) = (start_groups(builds)?, Vec::new());
+    let mut groups = start_groups(builds)?;
+    let mut commands = Vec::new();
     let mut names: Vec<String> = builds.iter().map(|build| build.name.clone()).collect();
     if part == Part::Keys {
         groups.push(block_in_place(|| Agents::start_with(&builds[0], MEMBERS, Value::Null, add_keys))?);
@@ -178,7 +180,8 @@ async fn writes(
         print_row("Applied PUT", clients, "etcd", etcd_rounds);
     }
     let opa = block_in_place(|| Server::opa(&builds[0].opa))?;
-    let (mut direct, mut replays) = (Vec::new(), vec![Vec::new(); groups.len()]);
+    let mut direct = Vec::new();
+    let mut replays = vec![Vec::new(); groups.len()];
     for _ in 0..ROUNDS {
         direct.push(Work::Write.round(&[opa.address], 1, round).await?);
         for (agents, rates) in groups.iter_mut().zip(&mut replays) {
@@ -239,8 +242,8 @@ pub(crate) fn json_payload(bytes: usize) -> Bytes {
 async fn write(agents: &Agents<'_>, clients: usize, round: Duration) -> Result<(Round, [f64; 2])> {
     let (leader, follower) =
         block_in_place(|| anyhow::Ok((agents.with_role("Leader")?, agents.follower()?)))?;
-    let (leader, follower) =
-        (Usage::of(agents.sidecar_pid(leader))?, Usage::of(agents.sidecar_pid(follower))?);
+    let leader = Usage::of(agents.sidecar_pid(leader))?;
+    let follower = Usage::of(agents.sidecar_pid(follower))?;
     let proxies: Vec<_> = (0..MEMBERS).map(|n| agents.proxy_address(n)).collect();
     let writes = Work::Write.round(&proxies, clients, round).await?;
     let cost = [leader.read()?, follower.read()?].map(|(_, cores)| cores * 1e6 / rate(&writes));

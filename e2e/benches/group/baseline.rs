@@ -44,11 +44,13 @@ impl Baseline {
         let file = |n: usize| File::create(directory.path().join(n.to_string()));
         let mut followers = Vec::new();
         for n in 1..MEMBERS {
-            let (listener, log) = (std::net::TcpListener::bind("127.0.0.1:0")?, file(n)?);
+            let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+            let log = file(n)?;
             followers.push(listener.local_addr()?);
             member(move || run_follower(&listener, log));
         }
-        let (log, (started_sender, leader)) = (file(0)?, oneshot::channel());
+        let log = file(0)?;
+        let (started_sender, leader) = oneshot::channel();
         member(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(lead(log, &followers, started_sender))

@@ -44,7 +44,8 @@ impl Cluster {
         let all: Vec<_> = peers.iter().enumerate().map(|(n, peer)| format!("m{n}=http://{peer}")).collect();
         let mut children = Vec::new();
         for n in 0..MEMBERS {
-            let (peer, client) = (format!("http://{}", peers[n]), format!("http://{}", clients[n]));
+            let peer = format!("http://{}", peers[n]);
+            let client = format!("http://{}", clients[n]);
             let mut command = Command::new(etcd);
             command
                 .arg(format!("--name=m{n}"))

@@ -57,7 +57,8 @@ pub(crate) async fn run(sidecar: &Path, seconds: Duration, clients: &[usize]) ->
     println!("\nmedians of {ROUNDS} alternating rounds; a proposal's response waits until it is applied");
     println!("clients | {:<24} |     p50  per second  × proposals", "work");
     // As a command, an increment is an ordinary payload.
-    let (round, increment) = (seconds / crate::rounds::ROUNDS, Bytes::from_static(br#"{"add":1}"#));
+    let round = seconds / crate::rounds::ROUNDS;
+    let increment = Bytes::from_static(br#"{"add":1}"#);
     for &clients in clients {
         let mut rows =
             ["proposals", "proposals, 1% traced", "counter increments"].map(|name| (name, Vec::new()));
@@ -72,7 +73,8 @@ pub(crate) async fn run(sidecar: &Path, seconds: Duration, clients: &[usize]) ->
         for (name, rounds) in &mut rows {
             let p50 =
                 median(rounds.iter_mut().map(|t| percentile(&mut t.latencies, 0.5).as_secs_f64()).collect());
-            let (p50, rate) = (ms(Duration::from_secs_f64(p50)), rate(rounds));
+            let p50 = ms(Duration::from_secs_f64(p50));
+            let rate = rate(rounds);
             println!("{clients:>7} | {name:<24} | {p50:>5}ms {rate:>11.0} {:>12.2}", rate / base);
         }
     }

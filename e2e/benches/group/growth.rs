@@ -19,7 +19,8 @@ pub(crate) async fn run(sidecar: &Path, seconds: Duration) -> Result<()> {
     println!("| --- | --- | --- | --- | --- | --- |");
     for (agents, bytes) in [(MEMBERS, PAYLOAD), (MEMBERS, 10 * PAYLOAD), (10 * MEMBERS, PAYLOAD)] {
         let group = Group::start_with(sidecar, agents, |config| config).await?;
-        let (payload, mut rounds) = (json_payload(bytes), Vec::new());
+        let payload = json_payload(bytes);
+        let mut rounds = Vec::new();
         for _ in 0..ROUNDS {
             let [leader, follower] = group.leader_and_follower().map(Usage::of);
             let writes = group.round_posting(("/v1/commands", &payload), CLIENTS, seconds / ROUNDS).await?;

@@ -54,7 +54,8 @@ pub(crate) async fn repeat_for<F>(round: Duration, mut request: impl FnMut() -> 
 where
     F: Future<Output = Result<()>>,
 {
-    let (mut latencies, started) = (Vec::new(), Instant::now());
+    let mut latencies = Vec::new();
+    let started = Instant::now();
     while started.elapsed() < round {
         let sent = Instant::now();
         request().await?;

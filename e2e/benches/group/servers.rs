@@ -29,7 +29,8 @@ impl Server {
 
     /// Starts a single nginx process that keeps its connections to `upstream` open.
     pub(crate) fn nginx(upstream: SocketAddr) -> Result<Self> {
-        let (address, directory) = (free_address()?, tempfile::tempdir()?);
+        let address = free_address()?;
+        let directory = tempfile::tempdir()?;
         let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
             .map(|kind| format!("{kind}_temp_path {kind};"))
             .concat();

@@ -63,7 +63,8 @@ impl Group {
         count: usize,
         edit: impl Fn(Value) -> Value,
     ) -> Result<Self> {
-        let (directory, authority) = (tempfile::tempdir()?, CertificateAuthority::new()?);
+        let directory = tempfile::tempdir()?;
+        let authority = CertificateAuthority::new()?;
         let endpoint = |number| {
             Ok(Endpoints {
                 number,
@@ -81,7 +82,8 @@ impl Group {
                 |(n, member_endpoints)| json!({"pod": pod(n), "address": member_endpoints.peers.to_string()}),
             )
             .collect();
-        let (mut children, busy) = (Vec::new(), Busy::default());
+        let mut children = Vec::new();
+        let busy = Busy::default();
         for (n, member_endpoints) in endpoints.iter().enumerate() {
             let (application, _) = receiver::start(busy.clone()).await?;
             let at = directory.path().join(n.to_string());
@@ -111,7 +113,8 @@ impl Group {
 
     /// Waits until all members are voters, then moves the leader to the front.
     async fn leader_first(&mut self) -> Result<()> {
-        let (started, count) = (Instant::now(), self.endpoints.len());
+        let started = Instant::now();
+        let count = self.endpoints.len();
         loop {
             for n in 0..count {
                 if let Some(exit) = self.children[n].try_wait()? {
@@ -171,7 +174,8 @@ impl Group {
             let client = Arc::new(Mutex::new(HttpConnection::connect(member_endpoints.api).await?));
             let body = body.clone();
             running.push(repeat_for(round, move || {
-                let (client, body) = (client.clone(), body.clone());
+                let client = client.clone();
+                let body = body.clone();
                 async move {
                     let request = hyper::Request::post(path).header("host", "bench");
                     let request = request.header("content-type", "application/json").body(body.into())?;
@@ -244,7 +248,8 @@ pub(crate) async fn proposed(
         let client = Arc::new(Mutex::new(HttpConnection::connect(*endpoint).await?));
         let payload = payload.clone();
         running.push(repeat_for(round, move || {
-            let (client, payload) = (client.clone(), payload.clone());
+            let client = client.clone();
+            let payload = payload.clone();
             async move {
                 let id = format!("p-{}", IDS.fetch_add(1, Ordering::Relaxed));
                 // The lock is uncontended: one client sends one request at a time.

@@ -43,7 +43,8 @@ pub(crate) async fn run(sidecar: &Path, seconds: Duration) -> Result<()> {
     let model = Model::start(MODEL_TIME).await?;
     let alone = serve(Arc::new(OnceLock::from(model.address))).await?;
     let (_group, apis) = start(sidecar, &model).await?;
-    let (mut direct, mut keyed) = (Vec::new(), Vec::new());
+    let mut direct = Vec::new();
+    let mut keyed = Vec::new();
     for _ in 0..ROUNDS {
         direct.push(conversation_rate(&[alone], seconds / ROUNDS).await?);
         keyed.push(conversation_rate(&apis, seconds / ROUNDS).await?);
@@ -89,9 +90,11 @@ async fn repeat(
     round: Duration,
 ) -> Result<Vec<Duration>> {
     let mut connection = HttpConnection::connect(server).await?;
-    let (mut latencies, started) = (Vec::new(), Instant::now());
+    let mut latencies = Vec::new();
+    let started = Instant::now();
     while started.elapsed() < round {
-        let (request, sent) = (command(&key).body(Full::from(body))?, Instant::now());
+        let request = command(&key).body(Full::from(body))?;
+        let sent = Instant::now();
         let status = connection.send(request).await?;
         ensure!(status == 200, "a command returned status {status}");
         latencies.push(sent.elapsed());
@@ -109,7 +112,8 @@ fn command(key: &str) -> Builder {
 
 /// Returns the group and its members' local APIs.
 async fn start(sidecar: &Path, model: &Model) -> Result<(Group, Vec<SocketAddr>)> {
-    let (upstreams, mut ports) = (<[Upstream; MEMBERS]>::default(), Vec::new());
+    let upstreams = <[Upstream; MEMBERS]>::default();
+    let mut ports = Vec::new();
     for upstream in &upstreams {
         ports.push(serve(Arc::clone(upstream)).await?.port());
     }
@@ -123,7 +127,8 @@ async fn start(sidecar: &Path, model: &Model) -> Result<(Group, Vec<SocketAddr>)
             json!({"recorded": ["model"], "concurrency": {"limit": CONVERSATIONS}});
         config
     });
-    let (group, mut apis) = (group.await?, Vec::new());
+    let group = group.await?;
+    let mut apis = Vec::new();
     for (number, upstream) in upstreams.iter().enumerate() {
         let api = group.api(number).context("find the sidecar")?;
         apis.push(*upstream.get_or_init(|| api));
@@ -136,7 +141,8 @@ async fn serve(upstream: Upstream) -> Result<SocketAddr> {
     let address = listener.local_addr()?;
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (upstream, _) = (Arc::clone(&upstream), stream.set_nodelay(true));
+            let upstream = Arc::clone(&upstream);
+            let _ = stream.set_nodelay(true);
             let service = service_fn(move |request| apply(upstream.get().copied(), request));
             tokio::spawn(
                 hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service),

@@ -64,7 +64,8 @@ pub(crate) async fn run(sidecar: &Path, model: &Model, seconds: Duration) -> Res
 }
 
 async fn start(sidecar: &Path, model: &Model, records: bool) -> Result<(Group, Vec<Shared>)> {
-    let (mut ports, mut applications) = (Vec::new(), Vec::new());
+    let mut ports = Vec::new();
+    let mut applications = Vec::new();
     for _ in 0..MEMBERS {
         let application = Shared::default();
         ports.push(serve(Arc::clone(&application)).await?.port());
@@ -93,7 +94,8 @@ async fn serve(application: Shared) -> Result<SocketAddr> {
     let address = listener.local_addr()?;
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (application, _) = (Arc::clone(&application), stream.set_nodelay(true));
+            let application = Arc::clone(&application);
+            let _ = stream.set_nodelay(true);
             let service = service_fn(move |request| apply(Arc::clone(&application), request));
             tokio::spawn(
                 hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service),
@@ -107,7 +109,8 @@ async fn apply(application: Shared, request: Request<Incoming>) -> Result<Respon
     let body = request.into_body().collect().await?.to_bytes();
     let Application { sidecar, waits } = &mut *application.lock().await;
     if let Some(sidecar) = sidecar.as_mut().filter(|_| !body.is_empty()) {
-        let (call, started) = (Request::post("/v1/upstreams/model").header("host", "bench"), Instant::now());
+        let call = Request::post("/v1/upstreams/model").header("host", "bench");
+        let started = Instant::now();
         let status = sidecar.send(call.body(body.into())?).await?;
         ensure!(status == 200, "a call returned status {status}");
         waits.push(started.elapsed());

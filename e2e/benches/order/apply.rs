@@ -99,7 +99,8 @@ impl Baseline {
     }
 
     async fn at(&self, first: usize, rate: usize, seconds: usize) -> Result<Row> {
-        let (tally, offered) = (Tally::new(first), rate * seconds);
+        let tally = Tally::new(first);
+        let offered = rate * seconds;
         let queues = self.producers.iter().map(|producer| {
             let (queue, work) = mpsc::channel(offered);
             kafka_baseline::produce(producer.clone(), &self.topic, work, tally.clone());
@@ -113,7 +114,8 @@ impl Baseline {
 impl Agents {
     /// Runs one rate. Also returns the highest memory and CPU usage among the sidecars.
     async fn at(&self, first: usize, rate: usize, seconds: usize) -> Result<(Row, (f64, f64))> {
-        let (tally, offered) = (Tally::new(first), rate * seconds);
+        let tally = Tally::new(first);
+        let offered = rate * seconds;
         let mut queues = Vec::new();
         for agent in &self.all {
             // The queue holds the whole run, because an open loop must never block on the system under test.
@@ -132,7 +134,9 @@ async fn publish(agent: &Agent, work: mpsc::Receiver<usize>, tally: &Tally) -> R
     let payload = Bytes::from(vec![7_u8; PAYLOAD]);
     for _ in 0..CONNECTIONS {
         let mut client = HttpConnection::connect(agent.api).await?;
-        let (work, tally, payload) = (Arc::clone(&work), tally.clone(), payload.clone());
+        let work = Arc::clone(&work);
+        let tally = tally.clone();
+        let payload = payload.clone();
         tokio::spawn(async move {
             loop {
                 let next = work.lock().await.recv().await;

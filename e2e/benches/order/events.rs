@@ -50,9 +50,10 @@ async fn apply(agents: &[Agent], round: Duration) -> Result<Round> {
     run_clients(CLIENTS, round, |n| {
         let api = agents[n % agents.len()].api;
         async move {
-            let (mut client, payload) =
-                (HttpConnection::connect(api).await?, Bytes::from(vec![7_u8; PAYLOAD]));
-            let (mut latencies, started) = (Vec::new(), Instant::now());
+            let mut client = HttpConnection::connect(api).await?;
+            let payload = Bytes::from(vec![7_u8; PAYLOAD]);
+            let mut latencies = Vec::new();
+            let started = Instant::now();
             while started.elapsed() < round {
                 let sent = Instant::now();
                 let request = hyper::Request::post("/v1/commands").header(hyper::header::HOST, "bench");

@@ -18,11 +18,13 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Listens on an ephemeral port until the process exits, and appends requests to `topic`.
 pub(crate) async fn start(producer: FutureProducer, topic: &str) -> Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let (address, topic) = (listener.local_addr()?, topic.to_owned());
+    let address = listener.local_addr()?;
+    let topic = topic.to_owned();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let _ = stream.set_nodelay(true);
-            let (producer, topic) = (producer.clone(), topic.clone());
+            let producer = producer.clone();
+            let topic = topic.clone();
             tokio::spawn(async move {
                 let service = service_fn(|request| append(request, &producer, &topic));
                 hyper::server::conn::http1::Builder::new()

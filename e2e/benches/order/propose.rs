@@ -70,7 +70,8 @@ pub(crate) async fn run(brokers: &str, builds: &[Build], seconds: Duration) -> R
         "clients   p50 bare      http   sidecar    added |  p99 bare      http   sidecar | per second bare    http sidecar  vs bare vs http | build"
     );
     for clients in CLIENTS {
-        let (mut direct_samples, mut proxy_samples) = (Samples::default(), Samples::default());
+        let mut direct_samples = Samples::default();
+        let mut proxy_samples = Samples::default();
         let mut sidecar_samples: Vec<_> = agents.iter().map(|_| Samples::default()).collect();
         for _ in 0..ROUNDS {
             direct_samples.add(produce(&direct, &baseline_engine.topic, clients, round).await?);
@@ -80,7 +81,8 @@ pub(crate) async fn run(brokers: &str, builds: &[Build], seconds: Duration) -> R
                 block_in_place(|| agent.settle())?;
             }
         }
-        let ([a50, a99, a_rate], [l50, l99, l_rate]) = (direct_samples.medians(), proxy_samples.medians());
+        let [a50, a99, a_rate] = direct_samples.medians();
+        let [l50, l99, l_rate] = proxy_samples.medians();
         let t = |seconds| ms(Duration::from_secs_f64(seconds));
         for (Build { name, .. }, samples) in builds.iter().zip(sidecar_samples) {
             let [s50, s99, s_rate] = samples.medians();
@@ -104,7 +106,9 @@ pub(crate) async fn run(brokers: &str, builds: &[Build], seconds: Duration) -> R
 async fn produce(producer: &FutureProducer, topic: &str, clients: usize, round: Duration) -> Result<Round> {
     let payload = vec![7_u8; PAYLOAD];
     run_clients(clients, round, |_| {
-        let (producer, topic, payload) = (producer.clone(), topic.to_owned(), payload.clone());
+        let producer = producer.clone();
+        let topic = topic.to_owned();
+        let payload = payload.clone();
         async move {
             let mut latencies = Vec::new();
             let started = Instant::now();

@@ -31,12 +31,14 @@ pub(crate) async fn run(sidecar: &Path, seconds: Duration) -> Result<()> {
     println!("\nProposal latency, {PAYLOAD} bytes, standalone Pulsar; medians of {ROUNDS} rounds");
     println!("clients   p50 bare   sidecar     added |  p99 bare   sidecar | per second bare sidecar");
     for clients in CLIENTS {
-        let (mut direct_samples, mut sidecar_samples) = (Samples::default(), Samples::default());
+        let mut direct_samples = Samples::default();
+        let mut sidecar_samples = Samples::default();
         for _ in 0..ROUNDS {
             direct_samples.add(produce(&direct, clients, round).await?);
             sidecar_samples.add(propose(agent.api, clients, round).await?);
         }
-        let ([a50, a99, a_rate], [s50, s99, s_rate]) = (direct_samples.medians(), sidecar_samples.medians());
+        let [a50, a99, a_rate] = direct_samples.medians();
+        let [s50, s99, s_rate] = sidecar_samples.medians();
         let [a50, a99, s50, s99] = [a50, a99, s50, s99].map(|seconds| seconds * 1000.0);
         println!(
             "{clients:>7} {a50:>8.2}ms {s50:>7.2}ms {:>7.2}ms | {a99:>7.2}ms {s99:>7.2}ms | {a_rate:>15.0} {s_rate:>7.0}",
@@ -50,7 +52,8 @@ async fn produce(producer: &Shared, clients: usize, round: Duration) -> Result<R
     run_clients(clients, round, |_| {
         let producer = producer.clone();
         async move {
-            let (mut latencies, started) = (Vec::new(), Instant::now());
+            let mut latencies = Vec::new();
+            let started = Instant::now();
             while started.elapsed() < round {
                 let sent = Instant::now();
                 let receipt = Box::pin(producer.lock().await.send_non_blocking(vec![7_u8; PAYLOAD])).await?;

@@ -38,7 +38,8 @@ pub(crate) async fn start_on(port: u16, busy: Busy) -> Result<(SocketAddr, Arriv
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let _ = stream.set_nodelay(true);
-            let (shared, busy) = (Arc::clone(&shared), Arc::clone(&busy));
+            let shared = Arc::clone(&shared);
+            let busy = Arc::clone(&busy);
             tokio::spawn(async move {
                 let service = service_fn(|request| handle(request, &shared, &busy));
                 hyper::server::conn::http1::Builder::new()

@@ -94,10 +94,8 @@ impl<'a> Agents<'a> {
         let member = |(n, agent): (usize, &Agent)| json!({"pod": pod(n), "address": format!("127.0.0.1:{}", agent.ports[3])});
         let members: Vec<Value> = all.iter().enumerate().map(member).collect();
         let has_volume = snapshots["sources"]["bench"]["volume"].is_object();
-        let (mut agents, authority) = (
-            Self { programs, all, has_volume, directory: tempfile::tempdir()?, pods: 0 },
-            CertificateAuthority::new()?,
-        );
+        let mut agents = Self { programs, all, has_volume, directory: tempfile::tempdir()?, pods: 0 };
+        let authority = CertificateAuthority::new()?;
         for n in 0..count {
             let mut config = config(&members, SocketAddr::from(([127, 0, 0, 1], agents.all[n].ports[4])));
             let rule = json!({"methods": ["PUT"], "pathPrefix": "/v1/data/"});
@@ -117,7 +115,8 @@ impl<'a> Agents<'a> {
     }
 
     fn spawn(&mut self, n: usize) -> Result<()> {
-        let (ports, mut sidecar) = (&self.all[n].ports, Command::new(&self.programs.sidecar));
+        let ports = &self.all[n].ports;
+        let mut sidecar = Command::new(&self.programs.sidecar);
         sidecar
             .env_clear()
             .envs(ACCESS_KEY)

@@ -71,7 +71,8 @@ fn measure(runtime: &Runtime, agents: &mut Agents<'_>, stretch: Range<usize>) ->
 fn writes(runtime: &Runtime, agents: &Agents<'_>, stretch: Range<usize>) -> Result<String> {
     let leader = Usage::of(agents.sidecar_pid(agents.with_role("Leader")?))?;
     let follower = Usage::of(agents.sidecar_pid(agents.follower()?))?;
-    let (count, started) = (stretch.len() as f64, Instant::now());
+    let count = stretch.len() as f64;
+    let started = Instant::now();
     let numbers = Arc::new(Mutex::new(stretch));
     let clients: Vec<_> = (0..CLIENTS)
         .map(|n| runtime.spawn(overwrite(agents.proxy_address(n % MEMBERS), numbers.clone())))
@@ -90,7 +91,8 @@ fn writes(runtime: &Runtime, agents: &Agents<'_>, stretch: Range<usize>) -> Resu
 
 /// Writes the remaining numbers, without command IDs. Returns the number of retries.
 async fn overwrite(proxy: SocketAddr, numbers: Arc<Mutex<Range<usize>>>) -> Result<usize> {
-    let (mut connection, mut retries) = (HttpConnection::connect(proxy).await?, 0);
+    let mut connection = HttpConnection::connect(proxy).await?;
+    let mut retries = 0;
     loop {
         let next = numbers.lock().next();
         let Some(number) = next else { return Ok(retries) };
@@ -116,7 +118,8 @@ async fn overwrite(proxy: SocketAddr, numbers: Arc<Mutex<Range<usize>>>) -> Resu
 fn rebuild(agents: &mut Agents<'_>) -> Result<String> {
     let follower = agents.follower()?;
     let proxy = Client::new(format!("http://{}", agents.proxy_address(follower)));
-    let (value, before) = (proxy.get_json(KEY)?, agents.status(follower)?);
+    let value = proxy.get_json(KEY)?;
+    let before = agents.status(follower)?;
     let rebuilds = |status: &Value| status["replica"]["tally"]["rebuilds"].as_u64();
     let started = Instant::now();
     agents.restart_application(follower)?;
@@ -133,7 +136,8 @@ fn rebuild(agents: &mut Agents<'_>) -> Result<String> {
 }
 
 fn sizes(agents: &Agents<'_>) -> Result<String> {
-    let (mut disk_kib, mut memory_kib) = (0_u64, 0_u64);
+    let mut disk_kib = 0_u64;
+    let mut memory_kib = 0_u64;
     for n in 0..MEMBERS {
         // This also keeps a snapshot from competing with the next build's writes.
         agents.wait(n, "the end of a snapshot", |status| status["snapshots"]["busy"] != true)?;

@@ -21,7 +21,8 @@ pub(crate) struct S3Server {
 
 impl S3Server {
     pub(crate) fn start(weed: &Path) -> Result<Self> {
-        let (directory, mut command) = (tempfile::tempdir()?, Command::new(weed));
+        let directory = tempfile::tempdir()?;
+        let mut command = Command::new(weed);
         command.args(SERVER_ARGUMENTS).arg("-ip.bind=127.0.0.1").arg("-dir").arg(directory.path());
         let mut ports = Vec::new();
         for server in ["s3", "filer", "master", "volume"] {

@@ -55,7 +55,8 @@ pub(crate) struct Engine {
 
 impl Engine {
     pub(crate) fn start(decree: &Path, setup: Setup, endpoint: SocketAddr) -> Result<Self> {
-        let (directory, program) = (tempfile::tempdir()?, std::env::current_exe()?);
+        let directory = tempfile::tempdir()?;
+        let program = std::env::current_exe()?;
         let file = directory.path().join("engine.json");
         std::fs::write(&file, setup.manifest(endpoint).to_string())?;
         let run = |class: &&str| format!("--run={class}='{}' --serve {{port}}", program.display());

@@ -94,8 +94,10 @@ fn transcode(state: &[(Position, u64)], format: usize) -> State {
 impl Application {
     /// Handles one request over the sidecar's connection.
     fn handle(&self, batch: &[Delivery<'_>]) -> Result<Vec<Outcome>, DeliveryError> {
-        let (mut world, mut container) = (self.process.world.lock(), self.container.lock());
-        let (connected, rate) = (*self.connection.lock(), world.scenario.delivery_failure_rate);
+        let mut world = self.process.world.lock();
+        let mut container = self.container.lock();
+        let connected = *self.connection.lock();
+        let rate = world.scenario.delivery_failure_rate;
         let mut outcomes = Vec::new();
         let is_lost = world.injects(rate);
         let processed = if is_lost { world.rng.usize(..=batch.len()) } else { batch.len() };
@@ -103,7 +105,8 @@ impl Application {
             let event = world.event_payloads.get(&(self.class, place.position)).cloned();
             // The commands of clients have no type.
             if event != command.kind.as_ref().map(|_| command.payload.clone()) {
-                let (pod, position) = (&self.pod, place.position);
+                let pod = &self.pod;
+                let position = place.position;
                 world
                     .fail(&format!("{pod} received {command:?} at {position}, where the event is {event:?}"));
             }
@@ -166,7 +169,8 @@ impl Application {
         let upstreams = self.upstreams.lock().clone();
         if let Some(upstreams) = upstreams {
             for delivery in batch {
-                let (position, rules) = (delivery.place.position, self.revision.rules);
+                let position = delivery.place.position;
+                let rules = self.revision.rules;
                 if !upstream::consult(&self.process, &upstreams, self.class, position, rules).await {
                     return Ok(vec![outcome(503, Bytes::new())]);
                 }
@@ -189,7 +193,8 @@ impl Application {
     async fn transfer<T>(&self, transfer: impl FnOnce(&mut World, &mut Instance) -> T) -> Result<T, String> {
         let number = self.container.lock().number();
         let transferring = self.process.perform("crashes at a state transfer", || {
-            let (mut world, mut container) = (self.process.world.lock(), self.container.lock());
+            let mut world = self.process.world.lock();
+            let mut container = self.container.lock();
             self.in_flight.check_quiet(&mut world, &self.pod);
             Ok(transfer(&mut world, container.instance(number).ok_or("the connection was reset")?))
         });

@@ -44,7 +44,8 @@ impl Clients {
             .filter(|_| age <= 12)
             .map(|index| self.proposed[index].clone());
         let command = retry.unwrap_or_else(|| {
-            let (rate, mut payload) = (world.scenario.poison_rate, String::new());
+            let rate = world.scenario.poison_rate;
+            let mut payload = String::new();
             if world.injects(rate) {
                 world.count("poison commands");
                 // A command that one class applies soon has an event, and can then no longer be skipped.
@@ -71,7 +72,8 @@ impl Clients {
         self.proposed.push(command.clone());
         world.count("commands proposed");
         let position = log::append(&mut world, &NewEntry::Command(command));
-        let (rollouts, active) = (world.scenario.rollouts, world.models[ROLLING].active());
+        let rollouts = world.scenario.rollouts;
+        let active = world.models[ROLLING].active();
         if rollouts.is_some_and(|rollouts| world.injects(rollouts.bug_rate)) {
             world.releases.bugs.insert(position, active);
         }
@@ -81,9 +83,12 @@ impl Clients {
 
 /// Waits at one pod for the result at `position`, as the proposer does.
 fn await_response(cluster: &mut Cluster, index: usize, position: Position) {
-    let (pod, world) = (&cluster.pods[index], cluster.world.clone());
+    let pod = &cluster.pods[index];
+    let world = cluster.world.clone();
     let Some(sidecar) = pod.sidecar.clone() else { return };
-    let (name, class, revision) = (pod.name().to_owned(), pod.class(), pod.revision());
+    let name = pod.name().to_owned();
+    let class = pod.class();
+    let revision = pod.revision();
     let client = async move {
         let resolution = sidecar.replica().resolved(position).await.ok()?;
         let mut world = world.lock();

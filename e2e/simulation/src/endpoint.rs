@@ -23,8 +23,10 @@ pub(crate) struct Connection {
 
 impl Connection {
     fn handle(&self, name: &str, event: &SelectedEvent) -> Result<(u16, Option<Duration>), String> {
-        let (world, now) = (&mut *self.process.world.lock(), simulation::now());
-        let (goes_down, is_lost) = (world.injects(OUTAGE_RATE), world.injects(LOSS_RATE));
+        let world = &mut *self.process.world.lock();
+        let now = simulation::now();
+        let goes_down = world.injects(OUTAGE_RATE);
+        let is_lost = world.injects(LOSS_RATE);
         let feed = world.feeds.get_mut(name).ok_or("the subscription is unknown")?;
         if goes_down {
             let outages = [Outage::Unavailable, Outage::Unavailable, Outage::WrongSecret, Outage::Gone];

@@ -53,7 +53,8 @@ impl Topic {
                 position == emitted && (body == outcome.body || world.damage[class].has_lost_state)
             });
         if !is_correct {
-            let (name, from) = (CLASSES[class], self.cursor);
+            let name = CLASSES[class];
+            let from = self.cursor;
             world.fail(&format!("class {name} emitted {events:?} for the positions from {from} to {cursor}"));
         }
         events.iter().for_each(|_| world.count("events emitted"));

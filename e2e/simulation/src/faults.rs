@@ -16,7 +16,8 @@ pub(crate) struct Faults {
 
 impl Faults {
     pub(crate) fn tick(&mut self, cluster: &mut Cluster, operator: &mut Operator) {
-        let (index, ends_outages) = (cluster.random_pod(), cluster.once_in(8));
+        let index = cluster.random_pod();
+        let ends_outages = cluster.once_in(8);
         let fault = {
             let mut world = cluster.world.lock();
             if ends_outages || !world.has_faults {
@@ -60,7 +61,8 @@ impl Faults {
 /// Empties an application without a restart that the sidecar could see, as when a pre-fork server replaces a worker.
 /// It happens once to a class, because a damaged majority cannot be told from a correct one.
 fn lose_state(cluster: &Cluster, index: usize) {
-    let (mut world, pod) = (cluster.world.lock(), &cluster.pods[index]);
+    let mut world = cluster.world.lock();
+    let pod = &cluster.pods[index];
     if let Some(instance) = &mut pod.application.container.lock().running
         && !std::mem::replace(&mut world.damage[pod.class()].has_lost_state, true)
     {
@@ -73,7 +75,8 @@ fn lose_state(cluster: &Cluster, index: usize) {
 
 /// Changes a byte in one file of the pod's class. It happens once to a class, which is what its snapshots tolerate.
 fn damage_snapshot(cluster: &Cluster, index: usize) {
-    let (world, class) = (&mut *cluster.world.lock(), cluster.pods[index].class());
+    let world = &mut *cluster.world.lock();
+    let class = cluster.pods[index].class();
     let snapshot = world
         .snapshots
         .iter()

@@ -26,7 +26,8 @@ pub(crate) fn observe(world: &mut World, at: Position, text: &str) {
         return;
     };
     tracing::info!(position = %at, "appended {kind} {fields}");
-    let (from, begin) = (world.models[ROLLING].active(), position(&fields["begin"]).unwrap_or(at));
+    let from = world.models[ROLLING].active();
+    let begin = position(&fields["begin"]).unwrap_or(at);
     if let Some(step) = follow(world, begin, agent, kind, fields) {
         let requester = world.releases.attempts.get(&begin).map(|attempt| attempt.agent.clone());
         let pods = requester.into_iter().chain([agent.to_owned()]).collect();
@@ -73,7 +74,8 @@ fn follow(
         }
         ("activate", Some(attempt)) => {
             attempt.has_ended = true;
-            let (attempt, origin) = (attempt.clone(), position(&fields["origin"]));
+            let attempt = attempt.clone();
+            let origin = position(&fields["origin"]);
             // An active agent that the handover has overlooked aborts it with its vote.
             if attempt.stops.values().any(|stop| attempt.is_replay() || Some(*stop) > origin) {
                 return None;

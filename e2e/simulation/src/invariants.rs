@@ -11,15 +11,18 @@ use crate::world::World;
 /// A Ready replica equals the model at its position. It may also hold later commands, each with its serial result.
 pub(crate) fn check_replica(pod: &Pod) {
     let Some(next) = pod.sidecar.as_ref().and_then(|sidecar| sidecar.serving_before()) else { return };
-    let (mut world, container) = (pod.application.process.world.lock(), pod.application.container.lock());
+    let mut world = pod.application.process.world.lock();
+    let container = pod.application.container.lock();
     let Some(instance) = container.running.as_ref().filter(|instance| !instance.is_excused) else { return };
     let model = &world.models[pod.class()];
-    let (state, expected) = (&instance.state, model.before(next));
+    let state = &instance.state;
+    let expected = model.before(next);
     let is_serial = |(at, hash): &(Position, u64)| model.hash_at(*at) == Some(*hash);
     if !state.strip_prefix(expected).is_some_and(|later| later.iter().all(is_serial)) {
         let positions =
             |state: &[(Position, u64)]| state.iter().map(|(position, _)| position.0).collect::<Vec<_>>();
-        let (state, expected) = (positions(state), positions(expected));
+        let state = positions(state);
+        let expected = positions(expected);
         world.fail(&format!(
             "{} is Ready before position {next} with {state:?} instead of {expected:?}",
             pod.name()
@@ -29,7 +32,8 @@ pub(crate) fn check_replica(pod: &Pod) {
 
 /// A replica that is Ready at the end of a run holds every decision that a client got, whatever the model says.
 pub(crate) fn check_acknowledged(pod: &Pod) {
-    let (mut world, container) = (pod.application.process.world.lock(), pod.application.container.lock());
+    let mut world = pod.application.process.world.lock();
+    let container = pod.application.container.lock();
     if pod.class() != ROLLING || world.damage[ROLLING].prevents_recovery() {
         return;
     }
@@ -56,7 +60,8 @@ pub(crate) fn check_rebuilds(world: &mut World) {
         if start.0 == 0 {
             continue;
         }
-        let (skipped, damaged) = (world.models[class].skipped(), world.damage[class].file.as_ref());
+        let skipped = world.models[class].skipped();
+        let damaged = world.damage[class].file.as_ref();
         let is_usable = |snapshot: &&StoredSnapshot| {
             snapshot.class == *name
                 && snapshot.position.next() >= start

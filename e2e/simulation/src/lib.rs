@@ -73,7 +73,8 @@ pub fn run(seed: u64) -> Result<Report, Failure> {
 /// Runs `seeds` on all cores, and starts none after `deadline`. Returns the sum of the reports, and the failures.
 #[must_use]
 pub fn run_all(seeds: Range<u64>, deadline: Option<Instant>) -> (Report, Vec<Failure>) {
-    let (next, results) = (AtomicU64::new(seeds.start), Mutex::new((Report::default(), Vec::new())));
+    let next = AtomicU64::new(seeds.start);
+    let results = Mutex::new((Report::default(), Vec::new()));
     let work = || {
         while deadline.is_none_or(|deadline| Instant::now() < deadline)
             && let Some(seed) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| seeds.contains(seed))

@@ -64,7 +64,8 @@ impl Log for Connection {
         self.log.head().await?;
         let appending = self.process.perform("crashes at a log append", || {
             let mut world = self.process.world.lock();
-            let (position, rate) = (append(&mut world, entry), world.scenario.delivery_failure_rate);
+            let position = append(&mut world, entry);
+            let rate = world.scenario.delivery_failure_rate;
             if world.injects(rate) {
                 Err(Error::Unknown("the acknowledgment was lost".into()))
             } else {

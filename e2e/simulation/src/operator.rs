@@ -34,7 +34,8 @@ impl Operator {
     /// Creates the engine's log.
     pub(crate) fn new(world: &mut World) -> Result<Self, String> {
         let spec = serde_json::from_value(world.scenario.spec()).map_err(|error| error.to_string())?;
-        let (planner, settings) = (Planner::new(spec)?, append_settings(world));
+        let planner = Planner::new(spec)?;
+        let settings = append_settings(world);
         Ok(Self { planner, settings, annotation: None, is_skip_refused: false })
     }
 

@@ -34,7 +34,8 @@ impl InFlight {
         class: ClassId,
         position: Position,
     ) -> DeliveryGuard<'_> {
-        let (mut world, mut others) = (world.lock(), self.0.lock());
+        let mut world = world.lock();
+        let mut others = self.0.lock();
         let limit = world.scenario.classes[class].concurrency.unwrap_or(1) as usize;
         let keys = &world.models[class].keys;
         if others.len() >= limit || others.iter().any(|other| keys.share_state(*other, position)) {

@@ -48,7 +48,8 @@ pub(crate) struct Pod {
 impl Pod {
     /// A pod whose containers have not started.
     pub(crate) fn new(world: &Shared, class: ClassId, revision: Revision, number: usize) -> Self {
-        let (name, process) = (format!("{}-{number}", CLASSES[class]), Arc::new(Process::new(world.clone())));
+        let name = format!("{}-{number}", CLASSES[class]);
+        let process = Arc::new(Process::new(world.clone()));
         let directory =
             if Path::new(TMPFS).is_dir() { tempfile::tempdir_in(TMPFS) } else { tempfile::tempdir() };
         Self {
@@ -88,7 +89,8 @@ impl Pod {
 
     /// Deletes the pod, and returns the task that shuts its sidecar down. Its containers no longer restart.
     pub(crate) fn terminate(&mut self) -> Task {
-        let (sidecar, has_ended) = (self.sidecar.clone(), Rc::new(Cell::new(false)));
+        let sidecar = self.sidecar.clone();
+        let has_ended = Rc::new(Cell::new(false));
         self.shutdown = Some(has_ended.clone());
         Box::pin(async move {
             if let Some(sidecar) = sidecar {
@@ -117,10 +119,12 @@ impl Pod {
         if self.skips.is_none() {
             self.extensions = extensions.clone();
         }
-        let (process, _entered) = (&self.application.process, self.span.clone().entered());
+        let process = &self.application.process;
+        let _entered = self.span.clone().entered();
         tracing::info!("the sidecar starts");
         let (configuration, log) = {
-            let (world, skips) = (process.world.lock(), self.skips.get_or_insert_with(|| secret.clone()));
+            let world = process.world.lock();
+            let skips = self.skips.get_or_insert_with(|| secret.clone());
             (
                 world.scenario.configuration(&self.application.pod, self.application.class, skips),
                 world.log.clone(),

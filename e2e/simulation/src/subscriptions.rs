@@ -38,7 +38,8 @@ pub(crate) fn observe(world: &mut World, at: Position, record: &Command) {
     }
 
     let Route { source, receiver, .. } = feed.route;
-    let (class, model) = (&world.scenario.classes[source], &world.models[source]);
+    let class = &world.scenario.classes[source];
+    let model = &world.models[source];
     let commands = model.before(causes.end).iter().filter(|(cause, _)| causes.contains(cause));
     let expected: Vec<_> = commands.map(|(cause, hash)| (*cause, response(class, *hash))).collect();
     let is_correct = causes.end <= at

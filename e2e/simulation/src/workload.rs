@@ -149,7 +149,8 @@ impl Workload {
 
     /// Undoes the release of a broken revision, and while the faults last, one whose replay differs.
     fn repair(&mut self, cluster: &Cluster) {
-        let (active, wanted) = (active(cluster), self.wanted);
+        let active = active(cluster);
+        let wanted = self.wanted;
         let reports = |reason: &str| {
             heartbeats(cluster, wanted).flat_map(|own| &own.troubles).any(|trouble| trouble.reason == reason)
         };
@@ -213,7 +214,8 @@ impl Workload {
 
     /// The operator's part.
     fn write_secret(&self, cluster: &mut Cluster) {
-        let (rollout, wanted) = (&mut cluster.rollout, Some(self.wanted.number.to_string()));
+        let rollout = &mut cluster.rollout;
+        let wanted = Some(self.wanted.number.to_string());
         if rollout.wanted != wanted {
             (rollout.wanted, rollout.timeout_ms) = (wanted, self.settings.timeout_ms);
             rollout.generation += 1;

@@ -85,7 +85,8 @@ fn main() -> Result<()> {
 
     let Arguments { port, state, fixed } = Arguments::parse();
     let tokens = Tokens::open(state.as_deref())?;
-    let (delayed, garbled) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let delayed = AtomicUsize::new(0);
+    let garbled = AtomicBool::new(false);
     let counter =
         Counter { tokens: Mutex::new(tokens), delayed, largest_batch: AtomicUsize::new(0), garbled, fixed };
     let server = Server::http(SocketAddr::from(([0, 0, 0, 0], port)))

@@ -40,7 +40,8 @@ fn serve(mut client: TcpStream) -> Result<()> {
         }
     };
     client.write_all(b"HTTP/1.1 200 Connected\r\n\r\n")?;
-    let (client_reads, server_writes) = (client.try_clone()?, server.try_clone()?);
+    let client_reads = client.try_clone()?;
+    let server_writes = server.try_clone()?;
     let up = std::thread::spawn(move || copy(client_reads, server_writes));
     copy(server, client);
     let _ = up.join();
@@ -50,7 +51,8 @@ fn serve(mut client: TcpStream) -> Result<()> {
 /// Reads the `CONNECT` target. Returns `None` if the client closes first, as a TCP probe does.
 fn target(client: &mut TcpStream) -> Result<Option<String>> {
     client.set_read_timeout(Some(CONNECT_TIMEOUT))?;
-    let (mut head, mut byte) = (Vec::new(), [0]);
+    let mut head = Vec::new();
+    let mut byte = [0];
     while !head.ends_with(b"\r\n\r\n") {
         ensure!(head.len() < MAX_HEAD_BYTES, "request headers are too long");
         if client.read(&mut byte).context("read request headers")? == 0 {

@@ -39,13 +39,14 @@ pub struct Fold {
 impl Fold {
     /// Reads a topic from its start to its current end. Records must not contain line breaks.
     pub fn of_topic(cluster: &TestCluster, topic: &str) -> Result<Self> {
-        let (start, end) = (offset(cluster, topic, "earliest")?, offset(cluster, topic, "latest")?);
+        let start = offset(cluster, topic, "earliest")?;
+        let end = offset(cluster, topic, "latest")?;
         if start == end {
             return Ok(Self::of_records(Vec::new()));
         }
         let count = (end - start).to_string();
-        let (part, header) =
-            (format!("key.separator={FIELD_SEPARATOR}"), format!("headers.separator={HEADER_SEPARATOR}"));
+        let part = format!("key.separator={FIELD_SEPARATOR}");
+        let header = format!("headers.separator={HEADER_SEPARATOR}");
         let arguments = [
             ["--topic", topic],
             ["--partition", "0"],
@@ -72,7 +73,8 @@ impl Fold {
     }
 
     fn of_records(records: Vec<LoggedCommand>) -> Self {
-        let (mut seen, all) = (BTreeSet::new(), records.len());
+        let mut seen = BTreeSet::new();
+        let all = records.len();
         let commands: Vec<LoggedCommand> = records
             .into_iter()
             .filter(|record| record.id.is_none() || seen.insert((record.source.clone(), record.id.clone())))
@@ -97,7 +99,8 @@ impl Fold {
                 && applied["body"] == command.body.as_str();
             ensure!(same, "command {number}: expected {command:?}, found {applied}");
         }
-        let (ordered, applied) = (self.commands.len(), recorded.len());
+        let ordered = self.commands.len();
+        let applied = recorded.len();
         ensure!(ordered == applied, "the log has {ordered} commands, {applied} were applied");
         Ok(())
     }
@@ -114,7 +117,9 @@ pub fn offset(cluster: &TestCluster, topic: &str, time: &str) -> Result<u64> {
 fn parse_record(line: &str) -> Result<Option<LoggedCommand>> {
     let mut parts = line.splitn(3, FIELD_SEPARATOR);
     let mut part = || parts.next().with_context(|| format!("find three parts in {line:?}"));
-    let (offset, headers, body) = (part()?, part()?, part()?);
+    let offset = part()?;
+    let headers = part()?;
+    let body = part()?;
     let position = offset.trim_start_matches("Offset:").parse();
     let header = |wanted: &str| {
         let wanted = format!("{RECORD_PREFIX}{wanted}:");
@@ -159,11 +164,9 @@ mod tests {
     #[test]
     fn missing_or_reordered_commands_do_not_match_the_log() {
         let applied = |position: u64, id: Option<&str>, body: &str| json!({"position": position, "id": id, "body": body});
-        let (one, two, three) = (
-            applied(1, Some("a"), "{\"n\":1}"),
-            applied(2, None, "{\"n\":2}"),
-            applied(4, None, "{\"n\":2}"),
-        );
+        let one = applied(1, Some("a"), "{\"n\":1}");
+        let two = applied(2, None, "{\"n\":2}");
+        let three = applied(4, None, "{\"n\":2}");
         let fold = fold(&LOG);
         fold.ensure_matches(&[one.clone(), two.clone(), three.clone()]).unwrap();
         for wrong in [vec![one.clone(), two.clone()], vec![two, one.clone(), three.clone()], vec![one, three]]

@@ -139,7 +139,8 @@ impl<S> SearchNode<S> {
 
 impl<A: Operation> History<A> {
     fn new(calls: Vec<Call<A>>) -> Self {
-        let (mut completed, mut pending) = (Vec::new(), Vec::new());
+        let mut completed = Vec::new();
+        let mut pending = Vec::new();
         for call in calls {
             match call.ended {
                 Some(ended) => completed.push((call, ended)),
@@ -153,7 +154,8 @@ impl<A: Operation> History<A> {
 
     /// Completed calls that may be linearized next: those invoked before any remaining call ended.
     fn candidates(&self, node: &SearchNode<A::State>) -> (Vec<usize>, Duration) {
-        let (mut candidates, mut first_end) = (Vec::new(), Duration::MAX);
+        let mut candidates = Vec::new();
+        let mut first_end = Duration::MAX;
         for (index, (call, ended)) in self.completed.iter().enumerate().skip(node.front) {
             if call.started > first_end {
                 break;

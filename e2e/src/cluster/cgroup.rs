@@ -63,7 +63,8 @@ fn delegate_controllers(group: &Path) -> Result<()> {
 }
 
 fn inherit(group: &Path, file: &str) -> Result<()> {
-    let (path, parent) = (group.join(file), group.with_file_name(file));
+    let path = group.join(file);
+    let parent = group.with_file_name(file);
     if path.exists() && fs::read_to_string(&path)?.trim().is_empty() && parent.exists() {
         fs::write(&path, fs::read_to_string(parent)?).with_context(|| format!("write {}", path.display()))?;
     }
@@ -85,7 +86,8 @@ fn groups_of(cluster: &TestCluster) -> Result<Vec<PathBuf>> {
     let mounts = fs::read_to_string("/proc/self/mounts").context("read the table of mounts")?;
     let hierarchies = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ');
-        let (target, kind) = (fields.nth(1)?, fields.next()?);
+        let target = fields.nth(1)?;
+        let kind = fields.next()?;
         kind.starts_with("cgroup").then(|| Path::new(target).join(name(cluster)))
     });
     Ok(hierarchies.collect())

@@ -36,7 +36,8 @@ pub(crate) fn create_credentials(cluster: &TestCluster) -> Result<()> {
     for node in (1..=crate::cluster::NODES).map(node_name) {
         authority.client(&node, &format!("system:node:{node}"), "system:nodes")?;
     }
-    let (key, file) = (KeyPair::generate()?, cluster.dir().join("pki/service-accounts"));
+    let key = KeyPair::generate()?;
+    let file = cluster.dir().join("pki/service-accounts");
     fs::write(file.with_extension("key"), key.serialize_pem())?;
     fs::write(file.with_extension("pub"), key.public_key_pem())
         .with_context(|| format!("write {}", file.display()))
@@ -140,7 +141,8 @@ fn controller_manager(cluster: &TestCluster) -> Result<Program> {
 
 /// Shell command that mounts the test cluster's volumes at the hostPath provisioner's fixed directory.
 pub(crate) fn volumes(cluster: &TestCluster) -> Result<String> {
-    let (source, fixed) = (cluster.volumes(), "/tmp/hostpath_pv");
+    let source = cluster.volumes();
+    let fixed = "/tmp/hostpath_pv";
     for directory in [source.as_path(), fixed.as_ref()] {
         fs::create_dir_all(directory).with_context(|| format!("create {}", directory.display()))?;
     }

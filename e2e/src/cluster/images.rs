@@ -82,7 +82,8 @@ impl Image {
     pub fn with_directory(mut self, path: &str, directory: &Path) -> Result<Self> {
         for entry in fs::read_dir(directory).with_context(|| format!("read {}", directory.display()))? {
             let entry = entry?;
-            let (path, kind) = (format!("{path}/{}", entry.file_name().display()), entry.file_type()?);
+            let path = format!("{path}/{}", entry.file_name().display());
+            let kind = entry.file_type()?;
             if kind.is_dir() {
                 self = self.with_directory(&path, &entry.path())?;
             } else if kind.is_file() {

@@ -140,7 +140,8 @@ pub(crate) fn restore_default_ports(cluster: &TestCluster) -> Result<()> {
 /// Sets the port of a broker's plaintext listener. If the configuration changes, the broker stops and must be
 /// restarted.
 pub(crate) fn set_port(cluster: &TestCluster, broker: usize, port: u16) -> Result<()> {
-    let (file, settings) = (settings_file(cluster, broker), settings(cluster, broker, port));
+    let file = settings_file(cluster, broker);
+    let settings = settings(cluster, broker, port);
     if fs::read_to_string(&file).is_ok_and(|found| found == settings) {
         return Ok(());
     }

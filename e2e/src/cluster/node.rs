@@ -58,7 +58,8 @@ pub(crate) fn start_runtime(cluster: &TestCluster, node: usize) -> Result<()> {
     }
     for setting in KERNEL_SETTINGS {
         let source = directory.join(setting.replace('/', "-"));
-        let (source, host_path) = (source.display(), format!("/proc/sys/{setting}"));
+        let source = source.display();
+        let host_path = format!("/proc/sys/{setting}");
         mounts.push(format!("cat {host_path} > {source}; mount --bind {source} {host_path}"));
     }
     let name = runtime_name(node);

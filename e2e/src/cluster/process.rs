@@ -104,7 +104,8 @@ impl Record {
         // The second field is the program name in parentheses and may contain any character.
         let (_, fields) = stat.rsplit_once(')').context("find the end of the name in /proc/<pid>/stat")?;
         let fields: Vec<&str> = fields.split_whitespace().collect();
-        let (state, started) = (fields.first().copied(), fields.get(19).and_then(|field| field.parse().ok()));
+        let state = fields.first().copied();
+        let started = fields.get(19).and_then(|field| field.parse().ok());
         match (state, started) {
             (Some("Z" | "X") | None, _) => bail!("process {pid} has exited"),
             (_, started) => Ok(Self { pid, started: started.context("read a start time")? }),

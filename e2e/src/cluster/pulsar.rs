@@ -40,7 +40,8 @@ impl TestCluster {
     /// Starts Pulsar unless it runs, and waits until it is ready. It keeps its data from an earlier start.
     pub fn start_pulsar(&self, tuning: Tuning) -> Result<()> {
         self.ensure_local("start Pulsar")?;
-        let (part, data) = (&self.parts.pulsar, self.dir().join(NAME));
+        let part = &self.parts.pulsar;
+        let data = self.dir().join(NAME);
         if !process::is_alive(self, NAME) {
             if data.join("metadata").exists() {
                 unregister_bookie(part, &data.join("metadata"))?;

@@ -160,7 +160,8 @@ impl SmallDisk {
     /// Fills the disk, as another process on it might. Returns the number of bytes written.
     pub fn fill(&self) -> Result<u64> {
         let mut file = File::create(&self.filler).with_context(|| describe(&self.filler))?;
-        let (mut bytes, mut chunk) = (0, vec![0; 1 << 20]);
+        let mut bytes = 0;
+        let mut chunk = vec![0; 1 << 20];
         while !chunk.is_empty() {
             match file.write_all(&chunk) {
                 Ok(()) => bytes += chunk.len() as u64,

@@ -69,7 +69,8 @@ impl Namespace {
         }
         let pod = Agent::of_pod(&target)?.pod;
         let others = self.agents_on_other_nodes(engine, &target)?;
-        let (stop, timings) = (AtomicBool::new(false), Timings::default());
+        let stop = AtomicBool::new(false);
+        let timings = Timings::default();
         let (took, clients) = std::thread::scope(|scope| {
             let clients: Vec<_> =
                 others.iter().map(|other| scope.spawn(|| send_commands(other, &stop, &timings))).collect();
@@ -117,7 +118,8 @@ impl Namespace {
                 first_since(timings, at)
             }
             FailoverFault::Disconnected => {
-                let (node, at) = (node_of(target)?, Instant::now());
+                let node = node_of(target)?;
+                let at = Instant::now();
                 cluster.cut_node(node)?;
                 let responded = wait_responses(timings, at);
                 cluster.heal_node(node)?;
@@ -144,7 +146,8 @@ impl Namespace {
         timings: &Timings,
         is_complete: impl Fn(&str) -> Result<Option<()>>,
     ) -> Result<Duration> {
-        let (name, at) = (Agent::of_pod(pod)?.pod, Instant::now());
+        let name = Agent::of_pod(pod)?.pod;
+        let at = Instant::now();
         self.kubectl(&["delete", "pod", &name, "--wait=false"])?;
         wait::until("the pod deletion to take effect", RECOVERY_TIMEOUT, || is_complete(&name))?;
         wait_responses(timings, Instant::now())?;

@@ -70,7 +70,8 @@ pub(super) fn ensure(
     let prefix = format!("building-{}-", recipe.name);
     remove_interrupted(&parts, &prefix)?;
     let work = tempfile::Builder::new().prefix(&prefix).tempdir_in(&parts)?;
-    let (source, output) = (work.path().join("source"), work.path().join("output"));
+    let source = work.path().join("source");
+    let output = work.path().join("output");
     fs::create_dir(&source)?;
     fs::create_dir(&output)?;
     for (name, content) in &recipe.files {
@@ -147,7 +148,8 @@ mod tests {
 
     #[test]
     fn a_part_is_built_once_for_the_same_input() {
-        let (cache, progress) = (tempfile::tempdir().unwrap(), Progress::new());
+        let cache = tempfile::tempdir().unwrap();
+        let progress = Progress::new();
         let recipe = recipe("one", "");
         ensure(cache.path(), &recipe, &progress, built).unwrap();
         ensure(cache.path(), &recipe, &progress, |_| panic!("built twice")).unwrap();
@@ -164,7 +166,8 @@ mod tests {
 
     #[test]
     fn a_failed_build_is_not_cached_and_reports_the_end_of_its_log() {
-        let (cache, progress) = (tempfile::tempdir().unwrap(), Progress::new());
+        let cache = tempfile::tempdir().unwrap();
+        let progress = Progress::new();
         let recipe = recipe("one", "");
         let fail =
             |context: &BuildContext<'_>| context.run(Command::new("sh").args(["-c", "echo why >&2; exit 3"]));
@@ -186,7 +189,8 @@ mod tests {
 
     #[test]
     fn leftovers_of_an_interrupted_build_are_removed() {
-        let (cache, progress) = (tempfile::tempdir().unwrap(), Progress::new());
+        let cache = tempfile::tempdir().unwrap();
+        let progress = Progress::new();
         let leftover = cache.path().join("parts/building-thing-left/output");
         fs::create_dir_all(&leftover).unwrap();
         ensure(cache.path(), &recipe("one", ""), &progress, built).unwrap();

@@ -14,6 +14,7 @@ pub(super) fn recipe() -> Recipe {
 }
 
 pub(super) fn build(context: &BuildContext<'_>) -> Result<()> {
-    let (source, output) = (context.source.join("pause.c"), context.output.join("pause"));
+    let source = context.source.join("pause.c");
+    let output = context.output.join("pause");
     context.run(Command::new("cc").args(FLAGS).arg("-o").arg(output).arg(source))
 }

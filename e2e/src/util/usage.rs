@@ -74,8 +74,8 @@ mod tests {
 
     #[test]
     fn resident_memory_exceeds_its_file_backed_part() {
-        let (all, program) =
-            (resident_kib(std::process::id()).unwrap(), program_kib(std::process::id()).unwrap());
+        let all = resident_kib(std::process::id()).unwrap();
+        let program = program_kib(std::process::id()).unwrap();
         assert!(program > 0 && all > program, "{all} {program}");
         assert!(peak_resident_kib(std::process::id()).unwrap() > program);
     }

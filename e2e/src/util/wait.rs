@@ -36,7 +36,8 @@ fn poll<T>(
     timeout: Duration,
     mut condition: impl FnMut() -> Result<Option<T>>,
 ) -> Result<T> {
-    let (start, mut seen) = (Instant::now(), String::new());
+    let start = Instant::now();
+    let mut seen = String::new();
     loop {
         seen = match condition() {
             Ok(Some(value)) => {

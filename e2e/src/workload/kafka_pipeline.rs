@@ -111,7 +111,8 @@ impl<'a> KafkaPipeline<'a> {
 
     fn propose_values(&self, count: usize, acks: &[&str]) -> Result<()> {
         let timeout = CLIENT_TIMEOUT + TIMEOUT_PER_VALUE * u32::try_from(count)?;
-        let (topic, count) = (self.topic("proposals"), count.to_string());
+        let topic = self.topic("proposals");
+        let count = count.to_string();
         self.cluster()
             .kafka_python(PROPOSE, &[&[topic.as_str(), count.as_str()], acks].concat(), timeout)
             .map(drop)
@@ -251,7 +252,8 @@ impl<'a> KafkaPipeline<'a> {
         let committed: Vec<&Value> = decisions.iter().filter(|each| each["epoch"] == *epoch).collect();
         let all = self.decisions(&[])?;
         let all: Vec<&Value> = all.iter().filter(|each| each["epoch"] == *epoch).collect();
-        let (mut once, mut highest) = (all.clone(), None::<u64>);
+        let mut once = all.clone();
+        let mut highest = None::<u64>;
         once.retain(|each| {
             let is_new = position(each) > highest;
             highest = highest.max(position(each));

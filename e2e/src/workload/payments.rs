@@ -109,7 +109,8 @@ impl Payments {
 
     /// The class that has just been added counts new decisions, and no earlier one.
     pub fn check_audit(&mut self, audit: &Client) -> Result<()> {
-        let (first, mut expected) = (self.decisions.len(), BTreeMap::<_, u32>::new());
+        let first = self.decisions.len();
+        let mut expected = BTreeMap::<_, u32>::new();
         self.wait_decision(&payment("ann", 25, 3, false), |decision| decision["outcome"] == "approve")?;
         for decision in &self.decisions[first..] {
             *expected.entry(decision["reason"].as_str().context("find the reason")?).or_default() += 1;
@@ -158,7 +159,8 @@ impl Payments {
     }
 
     fn decide(&self, payment: &Value, number: usize) -> Result<Value> {
-        let (id, body) = (Some(format!("payment-{number}")), json!({"input": payment}));
+        let id = Some(format!("payment-{number}"));
+        let body = json!({"input": payment});
         Ok(send(&self.rules, "POST", "/v1/data/payments/decision", id, &body)?.json()?["result"].take())
     }
 }

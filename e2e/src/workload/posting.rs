@@ -50,9 +50,11 @@ pub struct Posted {
 impl Posting<'_> {
     /// Posts until `work` returns, then lets each client finish its current command.
     pub fn during<T>(&self, work: impl FnOnce(&Tally) -> Result<T>) -> Result<(T, Posted)> {
-        let (stop, tally) = (AtomicBool::new(false), Tally::default());
+        let stop = AtomicBool::new(false);
+        let tally = Tally::default();
         std::thread::scope(|scope| {
-            let (stop, tally) = (&stop, &tally);
+            let stop = &stop;
+            let tally = &tally;
             let clients: Vec<_> = (0..self.clients)
                 .map(|client| scope.spawn(move || self.post_until(stop, client, tally)))
                 .collect();
@@ -93,7 +95,8 @@ impl Posting<'_> {
         let outcome = self.service.send_with_retries(&request, self.retry_timeout);
         posted.slowest = posted.slowest.max(start.elapsed());
         posted.repeated += usize::from(outcome.attempts > 1);
-        let (result, last) = (outcome.result(), format!("{:?}", outcome.last));
+        let result = outcome.result();
+        let last = format!("{:?}", outcome.last);
         match result {
             ClientResult::Acknowledged => drop(posted.acknowledged.insert(id)),
             ClientResult::Refused => drop(posted.refused.insert(id, last)),

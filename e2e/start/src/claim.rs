@@ -25,7 +25,8 @@ pub(crate) fn claim(target: &Path, checkout: &Path, copy: &Path) -> Result<bool>
     let mut text = String::new();
     lock_file.read_to_string(&mut text)?;
     let (last, users) = text.split_once('\n').unwrap_or((&text, ""));
-    let (checkout_path, this) = (checkout.display().to_string(), user(process::id()));
+    let checkout_path = checkout.display().to_string();
+    let this = user(process::id());
     let mut users: Vec<&str> = users.lines().filter(|known| is_alive(known)).collect();
     if last != checkout_path {
         if users.iter().any(|user| Some(*user) != this.as_deref()) {

@@ -20,7 +20,8 @@ pub(crate) fn sync(original: &Path, copy: &Path, except: &Path) -> Result<()> {
     let mut names = BTreeSet::new();
     for entry in fs::read_dir(original).map_err(|error| with_path(original, &error))? {
         let entry = entry?;
-        let (from, name) = (entry.path(), entry.file_name());
+        let from = entry.path();
+        let name = entry.file_name();
         if from == except || EXCLUDED.iter().any(|excluded| name == *excluded) {
             continue;
         }
@@ -71,7 +72,8 @@ mod tests {
     #[test]
     fn unchanged_files_keep_their_modification_time_and_deleted_files_are_removed() {
         let directory = tempfile::tempdir().unwrap();
-        let (original, copy) = (directory.path().join("a"), directory.path().join("b"));
+        let original = directory.path().join("a");
+        let copy = directory.path().join("b");
         let write = |name: &str, text: &str| {
             let file = original.join(name);
             fs::create_dir_all(file.parent().unwrap()).unwrap();

@@ -183,7 +183,8 @@ fn running_agents_survive_an_upgrade_an_uninstall_and_a_reinstall() -> Result<()
 
 /// Runs `work` while continuously creating labeled pods as dry runs, and fails if any is rejected.
 fn with_admission_load<T>(namespace: &Namespace, work: impl FnOnce() -> Result<T>) -> Result<T> {
-    let (pod, stop) = (manifests::recorder_pod(ENGINE).to_string(), AtomicBool::new(false));
+    let pod = manifests::recorder_pod(ENGINE).to_string();
+    let stop = AtomicBool::new(false);
     let create = ["--namespace", namespace.name(), "create", "--dry-run=server", "-f", "-"];
     std::thread::scope(|scope| {
         let client = scope.spawn(|| -> Result<()> {

@@ -116,7 +116,8 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     console::announce(&format!("starting {} agents, {verb} {}", agents.len(), options.state_dir.display()));
     let page = ui::Server::bind(0).await?;
     console::announce(&format!("web page at {}", page.url()));
-    let (stop, signaled) = (CancellationToken::new(), signaled_with(!hands_over)?);
+    let stop = CancellationToken::new();
+    let signaled = signaled_with(!hands_over)?;
     let reloads = hands_over.then(Reloads::listen).transpose()?;
     if let Some(revision) = revision {
         let pid = std::process::id();
@@ -215,7 +216,8 @@ async fn check_replay(
 /// Serves the clients of a class, and compares its copies. Runs until dropped.
 async fn serve(class: &Class<'_>, listener: TcpListener, options: &Options, hands_over: bool) {
     let Class { launch, agents, statuses, .. } = class;
-    let ((reads, queue), replicates) = (compare::reads::queue(), launch.apply_path.is_none());
+    let (reads, queue) = compare::reads::queue();
+    let replicates = launch.apply_path.is_none();
     let reads = (options.compare_reads && replicates && launch.copies > 1).then_some(reads);
     tokio::join!(
         Box::pin(compare::run(agents, launch, queue, statuses.subscribe())),
@@ -232,8 +234,8 @@ async fn supervise(
     options: &Options,
     stop: &CancellationToken,
 ) -> Result<()> {
-    let (start_timeout, agents_stopped) =
-        (Duration::from_secs(options.start_timeout), CancellationToken::new());
+    let start_timeout = Duration::from_secs(options.start_timeout);
+    let agents_stopped = CancellationToken::new();
     let start = async |upstream: &LocalUpstream| {
         upstream.start(start_timeout, stop).await.inspect_err(|_| stop.cancel())
     };

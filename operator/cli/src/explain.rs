@@ -60,7 +60,8 @@ pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
             .export()
             .context("a replay needs an export. Create one with `decree export`, and pass --export FILE.")
     });
-    let (export, engine) = (export.transpose()?, source.engine(&name).await?);
+    let export = export.transpose()?;
+    let engine = source.engine(&name).await?;
     let explanation = if options.id || options.id_source.is_some() {
         let lookup = Lookup { position: None, id: Some(command.clone()), source: options.id_source.clone() };
         engine.explain(&lookup).await?

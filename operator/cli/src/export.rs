@@ -43,7 +43,8 @@ pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
 }
 
 async fn export(target: &Target, options: &Options) -> Result<Summary> {
-    let (source, destination) = (options.source()?, Destination::new(&options.output)?);
+    let source = options.source()?;
+    let destination = Destination::new(&options.output)?;
     if let Source::Seed(seed) = &source {
         ensure!(
             !destination.is_within(seed.path()),
@@ -78,7 +79,8 @@ async fn produce(
         }
         Source::StateDir(root) => Box::pin(state_dir::export(&root, request, scratch, out)).await,
         Source::Seed(seed) => {
-            let (class, scratch) = (options.class.clone(), scratch.to_owned());
+            let class = options.class.clone();
+            let scratch = scratch.to_owned();
             tokio::task::spawn_blocking(move || seed.write(class, &scratch, out)).await?
         }
     }

@@ -137,7 +137,8 @@ impl Object {
         if self.value["apiVersion"] != API_VERSION {
             return Err(vec![format!("apiVersion: must be {API_VERSION}")]);
         }
-        let (schema, mut value) = (schema::of::<K>(), self.value.clone());
+        let schema = schema::of::<K>();
+        let mut value = self.value.clone();
         // The API server ignores the status of an applied object.
         value.as_object_mut().map(|object| object.remove("status"));
         let mut errors = metadata_errors(&value["metadata"]);

@@ -45,7 +45,8 @@ pub(crate) fn check(engine: &DecisionEngine, objects: &[Object]) -> Vec<Finding>
 
 /// Checks the operator's Deployment.
 pub(crate) fn check_operator(deployment: &Deployment) -> Vec<Finding> {
-    let (spec, mut findings) = (deployment.spec.as_ref(), Vec::new());
+    let spec = deployment.spec.as_ref();
+    let mut findings = Vec::new();
     if spec.and_then(|spec| spec.replicas).unwrap_or(1) < 2 {
         findings.push(Finding::failure(
             "OperatorNotRedundant",
@@ -67,7 +68,8 @@ pub(crate) fn check_operator(deployment: &Deployment) -> Vec<Finding> {
 /// tools can replace both.
 pub(crate) fn check_operator_namespace(deployment: &Deployment, objects: &[Object]) -> Vec<Finding> {
     let labels = deployment.spec.as_ref().and_then(|spec| spec.template.metadata.as_ref()?.labels.as_ref());
-    let (labels, mut findings) = (json!(labels), Vec::new());
+    let labels = json!(labels);
+    let mut findings = Vec::new();
     if !objects.iter().any(|object| network::restricts(object, network::INGRESS, &labels)) {
         findings.push(Finding::warning(
             "OperatorExposed",

@@ -84,7 +84,8 @@ pub(crate) fn read_for_log(input: &Input) -> Result<impl Iterator<Item = Result<
 
 /// Counts the `commands` of `input`, and prints a warning for each unknown method. Fails at the first error.
 pub(crate) fn check(input: &Input, commands: impl Iterator<Item = Result<Command>>) -> Result<u64> {
-    let (mut count, mut reported) = (0, Vec::new());
+    let mut count = 0;
+    let mut reported = Vec::new();
     for command in commands {
         count += 1;
         if let Some(request) = command?.request
@@ -155,7 +156,8 @@ fn parse(line: &str) -> Result<Line> {
     const HINT: &str = "write one JSON object on each line, as `jq -c` does";
     ensure!(line.starts_with('{'), "it is not a JSON object; {HINT}");
     serde_json::from_str(line).map_err(|error| {
-        let (message, column) = (error.to_string(), error.column());
+        let message = error.to_string();
+        let column = error.column();
         // Its own line number is always 1.
         let message = message.rsplit_once(" at line ").map_or(message.as_str(), |(message, _)| message);
         match error.is_eof() {

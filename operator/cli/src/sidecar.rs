@@ -80,7 +80,8 @@ impl Connection {
 
     /// Connects to a local sidecar, with the token in its configuration directory if there is one.
     pub(crate) async fn local(api: SocketAddr, config_dir: &Path) -> Result<Self> {
-        let (connection, file) = (Self::to(api).await?, config_dir.join(TOKEN_FILE));
+        let connection = Self::to(api).await?;
+        let file = config_dir.join(TOKEN_FILE);
         match std::fs::read(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(connection),
             token => {
@@ -143,7 +144,8 @@ impl Connection {
         if response.status().is_success() {
             return Ok(response);
         }
-        let (status, body) = (response.status().as_u16(), read(response).await?);
+        let status = response.status().as_u16();
+        let body = read(response).await?;
         let detail = serde_json::from_slice::<Problem>(&body)
             .map_or_else(|_| String::from_utf8_lossy(&body).trim().to_owned(), |problem| problem.detail);
         Err(Problem { status, detail }.into())

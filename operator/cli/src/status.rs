@@ -195,7 +195,8 @@ fn describe_rollouts(agents: &[AgentReport]) -> String {
     let mut text = String::new();
     for (class, RolloutReport { active, step, incoming, failure, .. }) in newest {
         if let Some(revision) = &active.revision {
-            let (first, number) = (active.first, active.number);
+            let first = active.first;
+            let number = active.number;
             text += &format!(
                 "Active revision of {class}: {revision} since position {first} (activation {number})\n"
             );

@@ -51,7 +51,8 @@ fn is_meridiem(word: &str) -> bool {
 fn civil(words: &[&str]) -> Option<DateTime> {
     let (time, date): (Vec<&str>, Vec<&str>) =
         words.iter().copied().partition(|word| word.contains(':') || is_meridiem(word));
-    let (time, date) = (time.join(" "), date.join(" "));
+    let time = time.join(" ");
+    let date = date.join(" ");
     let (date, time) = time.split_once('T').filter(|_| date.is_empty()).unwrap_or((&date, &time));
     let date = DATE_FORMATS.iter().find_map(|format| Date::strptime(format, date).ok())?;
     let time = TIME_FORMATS.iter().find_map(|format| Time::strptime(format, time).ok())?;

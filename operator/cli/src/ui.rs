@@ -37,7 +37,8 @@ pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
     let source = Source::open(&options.source, target).await?;
     // A wrong directory or a missing permission is reported here, not only in the browser.
     source.engines().await?;
-    let (server, signaled) = (Server::bind(options.port).await?, signaled()?);
+    let server = Server::bind(options.port).await?;
+    let signaled = signaled()?;
     let url = server.url();
     options.output.print(&serde_json::json!({"url": url}), |_| format!("web page at {url} (Ctrl-C to stop)"));
     tokio::select! {

@@ -83,8 +83,10 @@ impl Cluster {
         if log.id != id {
             return Err(Error::Replaced(name.to_owned()));
         }
-        let (last, mut index) = (log.last, Index::load(log).await?);
-        let (mut reader, deadline) = (index.reader(from), Instant::now() + SCAN_TIMEOUT);
+        let last = log.last;
+        let mut index = Index::load(log).await?;
+        let mut reader = index.reader(from);
+        let deadline = Instant::now() + SCAN_TIMEOUT;
         let start = reader.counted();
         while !reader.has_read(last) && Instant::now() < deadline {
             let Ok(messages) = timeout_at(deadline, reader.next()).await else { break };

@@ -19,7 +19,8 @@ impl EventType {
         reason: &str,
         message: impl Into<String>,
     ) -> PendingEvent {
-        let (about, warning) = (object.object_ref(&()), self == Self::Warning);
+        let about = object.object_ref(&());
+        let warning = self == Self::Warning;
         PendingEvent { about, warning, reason: reason.into(), message: message.into() }
     }
 }

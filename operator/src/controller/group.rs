@@ -238,7 +238,8 @@ async fn write(
     let progress_due = context.group_cache().is_progress_due(name, Instant::now());
     let view = outcome.valid.as_ref().and_then(view);
     let genesis = outcome.valid.as_ref().and_then(|valid| valid.facts.genesis.as_ref());
-    let (problems, mut alerts) = (outcome.problems(), outcome.alerts());
+    let problems = outcome.problems();
+    let mut alerts = outcome.alerts();
     loss::keep_start_time(&mut alerts, loss_message(previous));
     if let Some(valid) = &outcome.valid {
         let agents = context.heartbeats.peek(&engine_of(name, valid), Instant::now());

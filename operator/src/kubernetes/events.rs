@@ -143,7 +143,8 @@ mod tests {
 
     #[test]
     fn a_duplicate_event_is_suppressed_until_the_window_ends() {
-        let (mut published, now) = (PublishedEvents::new(), Instant::now());
+        let mut published = PublishedEvents::new();
+        let now = Instant::now();
         assert!(due(&mut published, key(&warning_event("a", "X")), now));
         assert!(!due(&mut published, key(&warning_event("a", "X")), now + DEDUP_WINDOW / 2));
         assert!(
@@ -158,7 +159,8 @@ mod tests {
 
     #[test]
     fn normal_events_are_deduplicated_by_message_and_warnings_by_reason() {
-        let (mut published, now) = (PublishedEvents::new(), Instant::now());
+        let mut published = PublishedEvents::new();
+        let now = Instant::now();
         let with_message = |warning, message: &str| PendingEvent {
             warning,
             message: message.into(),

@@ -299,8 +299,8 @@ mod tests {
         fn respond(&mut self, method: &Method, body: &[u8]) -> (Duration, u16, Value) {
             let delay = self.stall.take().unwrap_or(self.latency);
             if *method == Method::PUT {
-                let (mut lease, version) =
-                    (serde_json::from_slice::<Value>(body).unwrap(), self.version.to_string());
+                let mut lease = serde_json::from_slice::<Value>(body).unwrap();
+                let version = self.version.to_string();
                 if lease["metadata"]["resourceVersion"] != version {
                     return (delay, 409, json!({"status": "Failure", "reason": "Conflict", "code": 409}));
                 }
@@ -326,7 +326,8 @@ mod tests {
                 Ok::<_, Infallible>(Response::builder().status(status).body(reply).unwrap())
             }
         });
-        let (client, config) = (Client::new(service, "default"), Config { lease: "decree".into() });
+        let client = Client::new(service, "default");
+        let config = Config { lease: "decree".into() };
         let (elector, leadership) = Elector::new(client, "default", config, Some("a"));
         tokio::spawn(elector.run(CancellationToken::new()));
         timeout(RENEW_DEADLINE, leadership.acquired()).await.unwrap();

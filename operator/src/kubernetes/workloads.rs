@@ -163,8 +163,8 @@ mod tests {
 
     #[test]
     fn several_workloads_and_other_controllers_have_no_single_template() {
-        let (workloads, mut all) =
-            (deployment(2, [1, 2]), [pod("a", "v1", true), stateful_pod(0, "v2", true)]);
+        let workloads = deployment(2, [1, 2]);
+        let mut all = [pod("a", "v1", true), stateful_pod(0, "v2", true)];
         assert!(wanted(&workloads, &all).unwrap_err().contains("several workloads"));
         all[0].metadata.owner_references = None;
         assert!(wanted(&workloads, &all[..1]).unwrap_err().contains("no Deployment"));

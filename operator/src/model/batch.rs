@@ -7,7 +7,8 @@ use super::quantity;
 
 /// The class's limits, with defaults. An unparsable value becomes 0, which validation rejects.
 pub(crate) fn limits(agent: &Agent) -> Option<BatchLimits> {
-    let (batch, default) = (agent.apply.as_ref()?.batch.as_ref()?, BatchLimits::default());
+    let batch = agent.apply.as_ref()?.batch.as_ref()?;
+    let default = BatchLimits::default();
     let commands = batch.max_commands.map(|commands| usize::try_from(commands).unwrap_or(0));
     let bytes = batch.max_bytes.as_ref().map(|bytes| quantity::bytes(bytes).unwrap_or(0));
     Some(BatchLimits {

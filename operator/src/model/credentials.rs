@@ -323,7 +323,8 @@ agents: [{{class: x, app: {{port: 80, deliverHeaders: {{secret: {{name: token}}}
 
     #[test]
     fn secrets_from_strimzi_or_with_other_keys_are_read() {
-        let (certificate, key) = ("-----BEGIN CERTIFICATE-----", "-----BEGIN PRIVATE KEY-----");
+        let certificate = "-----BEGIN CERTIFICATE-----";
+        let key = "-----BEGIN PRIVATE KEY-----";
         let resolved = |tls: &str, sasl: &str, entries: &[(&str, &str)]| {
             let kafka = format!(
                 "tls: {{clientSecret: {{name: user}}, {tls}}}, sasl: {{mechanism: PLAIN, secret: {{name: user}}, {sasl}}}"
@@ -331,7 +332,8 @@ agents: [{{class: x, app: {{port: 80, deliverHeaders: {{secret: {{name: token}}}
             let mut secrets = all();
             secrets.insert("user".into(), secret(entries));
             let Connection { tls, sasl, .. } = resolve(&spec(&kafka), &secrets).operator.unwrap()?;
-            let (client, sasl) = (tls.unwrap().client.unwrap(), sasl.unwrap());
+            let client = tls.unwrap().client.unwrap();
+            let sasl = sasl.unwrap();
             Ok::<_, Problem>([client.certificate, client.key, sasl.username, sasl.password])
         };
         let strimzi =
@@ -340,8 +342,8 @@ agents: [{{class: x, app: {{port: 80, deliverHeaders: {{secret: {{name: token}}}
         assert_eq!(resolved("", "", &strimzi(jaas)).unwrap(), [certificate, key, "ann", "p"]);
         assert!(resolved("", "", &strimzi("required;")).unwrap_err().message.contains("has no username"));
 
-        let (tls, sasl) =
-            ("clientSecretKeys: {certificate: c, privateKey: k}", "secretKeys: {username: u, password: s}");
+        let tls = "clientSecretKeys: {certificate: c, privateKey: k}";
+        let sasl = "secretKeys: {username: u, password: s}";
         let entries = [("c", certificate), ("k", key), ("u", "bob"), ("s", "q"), ("password", "other")];
         assert_eq!(resolved(tls, sasl, &entries).unwrap(), [certificate, key, "bob", "q"]);
         assert!(resolved("", sasl, &entries).unwrap_err().message.contains("has no key tls.crt"));

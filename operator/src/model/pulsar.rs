@@ -69,7 +69,8 @@ pub fn secret_names(spec: &pulsar::Pulsar) -> impl Iterator<Item = String> {
 /// Adds the agents' files and the operator's connection to `credentials`, or the reasons why they are missing.
 pub fn resolve(spec: &pulsar::Pulsar, secrets: &Secrets, credentials: &mut Credentials) {
     let ca = spec.tls.as_ref().map(|tls| {
-        let (name, key) = (&tls.ca_secret.name, &tls.ca_secret.key);
+        let name = &tls.ca_secret.name;
+        let key = &tls.ca_secret.key;
         credentials::pem(name, key, credentials::text(name, key, "spec.pulsar.tls.caSecret", secrets)?)
     });
     let token = spec.token.as_ref().map(|token| read_token(token, "token", secrets));

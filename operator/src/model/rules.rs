@@ -36,7 +36,8 @@ pub(super) fn class_extensions(agent: &Agent) -> ProxyExtensions {
 
 fn jwt(agent: &Agent) -> Option<Jwt> {
     let authorize = agent.replicate.as_ref()?.authorize.as_ref()?;
-    let (source, mut jwt) = (authorize.jwt.clone()?, Jwt::default());
+    let source = authorize.jwt.clone()?;
+    let mut jwt = Jwt::default();
     (jwt.audiences, jwt.subjects) = (source.audiences, source.subjects);
     (jwt.issuer, jwt.jwks_url) = (source.issuer, source.jwks_url);
     jwt.subject_header = source.subject_header;

@@ -133,7 +133,8 @@ fn backend(
     name: &str,
     errors: &mut ValidationErrors,
 ) -> (Backend, Option<Box<Kafka>>) {
-    let (kafka, group) = (object.spec.kafka.as_ref(), object.spec.consensus_group.as_ref());
+    let kafka = object.spec.kafka.as_ref();
+    let group = object.spec.consensus_group.as_ref();
     let max_record = raised_body_limit(&object.spec).map(|limit| limit + RECORD_OVERHEAD);
     if let Some(spec) = &object.spec.pulsar {
         let validated = pulsar::validate(object, spec, raised_body_limit(&object.spec), errors);
@@ -197,7 +198,8 @@ fn topics(
             "spec.kafka.topic.config[max.message.bytes] must be between {min_bytes} and {max_bytes}{advice}"
         ),
     );
-    let (servers, config) = (kafka.bootstrap_servers.clone(), kafka.topic.config.clone());
+    let servers = kafka.bootstrap_servers.clone();
+    let config = kafka.topic.config.clone();
     let (access, admin) = credentials::accesses(kafka);
     for (access, field) in [(Some(&access), "spec.kafka"), (admin.as_ref(), "spec.kafka.admin")] {
         let is_cleartext = access
@@ -215,7 +217,8 @@ fn topics(
             ),
         );
     }
-    let (adopt, delete) = (kafka.topic.adopt, kafka.deletion_policy == DeletionPolicy::Delete);
+    let adopt = kafka.topic.adopt;
+    let delete = kafka.deletion_policy == DeletionPolicy::Delete;
     errors.require(
         !(adopt && delete),
         "spec.kafka.deletionPolicy must be Retain with topic.adopt, because Decree never deletes a topic \

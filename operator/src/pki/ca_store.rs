@@ -117,7 +117,8 @@ impl CaStore {
         if !self.leadership.is_leader() {
             return Ok(Some(found));
         }
-        let (now, rotation_requested) = (SystemTime::now(), secret::rotation_requested(&stored));
+        let now = SystemTime::now();
+        let rotation_requested = secret::rotation_requested(&stored);
         let inputs = PlanInputs { profile: &self.profile, asked: rotation_requested, trusted, now };
         match rotation::plan(Some(&found), &inputs) {
             Plan::Keep if emptied => self.write(stored, found).await,
@@ -133,7 +134,8 @@ impl CaStore {
 
     /// Writes `material` to the Secret. Returns `None` on a write conflict.
     async fn write(&self, stored: Secret, material: Material) -> Result<Option<Material>, Error> {
-        let (api, filled) = (self.secrets(), secret::with_material(stored, &material));
+        let api = self.secrets();
+        let filled = secret::with_material(stored, &material);
         let parameters = PostParams::default();
         let replaced = timeout(REQUEST_TIMEOUT, api.replace(&self.name, &parameters, &filled));
         match replaced.await.map_err(|_| Error::TooSlow(self.name.clone()))? {

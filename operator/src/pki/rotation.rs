@@ -129,7 +129,8 @@ fn authority(material: &Material, ca: &X509Certificate<'_>, inputs: &PlanInputs<
 /// certificate that is not valid yet is also due.
 fn due(certificate: &X509Certificate<'_>, now: SystemTime) -> bool {
     let validity = certificate.validity();
-    let (not_before, end) = (time(validity.not_before.timestamp()), time(validity.not_after.timestamp()));
+    let not_before = time(validity.not_before.timestamp());
+    let end = time(validity.not_after.timestamp());
     let lifetime = end.duration_since(not_before).unwrap_or_default();
     now < not_before || now >= not_before + lifetime * 2 / 3
 }

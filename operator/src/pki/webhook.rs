@@ -131,7 +131,8 @@ impl WebhookCertManager {
     /// Performs no I/O. `gate` opens once the API server can call the webhook.
     #[must_use]
     pub fn new(client: Client, config: Config, leadership: Leadership, gate: Gate) -> Self {
-        let (namespace, name) = (config.operator_namespace.clone(), config.webhook_secret.clone());
+        let namespace = config.operator_namespace.clone();
+        let name = config.webhook_secret.clone();
         let profile = Profile::webhook(config.names());
         let store = CaStore::new(client.clone(), namespace, name, profile, leadership.clone());
         Self { client, config, store, leadership, gate }

@@ -48,7 +48,8 @@ pub(crate) fn advice(engine: &Engine, object: &DecisionEngine, view: &View) -> V
     {
         let heartbeats = view.agents.values().filter_map(|agent| agent.heartbeat.as_ref());
         let generation = heartbeats.map(|heartbeat| heartbeat.comparison.generation).max().unwrap_or(0);
-        let (EngineName { namespace, name }, next) = (&engine.name, generation.saturating_add(1));
+        let EngineName { namespace, name } = &engine.name;
+        let next = generation.saturating_add(1);
         let message = format!(
             "Once the cause is fixed, clear this condition: `kubectl -n {namespace} annotate decisionengine {name} \
              --overwrite {key}={next}`."
@@ -60,7 +61,8 @@ pub(crate) fn advice(engine: &Engine, object: &DecisionEngine, view: &View) -> V
 
 /// Suggests the likely cause if a class with keys differs between its agents, or from its own past.
 fn wrong_key(class: &Class, view: &View) -> Option<Alert> {
-    let (name, concurrency) = (&class.name, class.settings.extensions.concurrency.as_ref()?);
+    let name = &class.name;
+    let concurrency = class.settings.extensions.concurrency.as_ref()?;
     let agents = || view.agents.values().filter(|agent| agent.class == *name);
     let reason = if matches!(view.agreement.get(name), Some(Agreement::Diverged { .. }))
         || agents().any(|agent| reports(agent, &[reason::NOT_DETERMINISTIC]))

@@ -179,7 +179,8 @@ fn decide_class(
         .sort_by_key(|pod| (cause_of(pod).map(|cause| (cause.bare, cause.lag.is_some())), pod.name_any()));
     for pod in candidates {
         let Some(cause) = cause_of(pod).cloned() else { continue };
-        let (uid, name) = (uid(pod), pod.name_any());
+        let uid = uid(pod);
+        let name = pod.name_any();
         let blocker = match check_blockers(pod, &uid, history, now) {
             Err(Blocker { why, retry_after }) => {
                 decision.again = [decision.again, retry_after].into_iter().flatten().min();
@@ -189,9 +190,11 @@ fn decide_class(
                 Some(at_limit) => Some(at_limit.clone()),
                 None if decision.next.is_some() => Some("waiting for another eviction to finish".to_owned()),
                 None => {
-                    let (pod, uid, cause) = (name.clone(), uid.clone(), cause.clone());
-                    let (owner, owned_by) =
-                        (controller.uid.clone(), format!("{} {}", controller.kind, controller.name));
+                    let pod = name.clone();
+                    let uid = uid.clone();
+                    let cause = cause.clone();
+                    let owner = controller.uid.clone();
+                    let owned_by = format!("{} {}", controller.kind, controller.name);
                     let class = class.name.clone();
                     decision.next = Some(Eviction { pod, uid, owner, owned_by, class, cause });
                     None
@@ -307,7 +310,9 @@ mod tests {
 
     #[test]
     fn the_next_eviction_waits_for_the_replacement_to_be_ready() {
-        let (engine, now, mut history) = (engine(), Instant::now(), EvictionHistory::default());
+        let engine = engine();
+        let now = Instant::now();
+        let mut history = EvictionHistory::default();
         let candidates = shared(vec![example("a", false), example("b", false), example("c", true)]);
         let first = decide(&engine, &candidates, &causes(&["a", "b"]), &history, now);
         assert_eq!(first.next.as_ref().unwrap().pod, "a");
@@ -345,15 +350,20 @@ mod tests {
 
     #[test]
     fn no_pod_is_evicted_until_the_previous_one_is_replaced() {
-        let (engine, now, mut history) = (engine(), Instant::now(), EvictionHistory::default());
+        let engine = engine();
+        let now = Instant::now();
+        let mut history = EvictionHistory::default();
         let before = shared(vec![example("a", false), example("b", false), example("c", false)]);
         let first = decide(&engine, &before, &causes(&["a", "b", "c"]), &history, now).next.unwrap();
         history.record_eviction(&first.uid, &first.owner, now);
         let existing = before.iter().filter_map(|pod| pod.uid()).collect();
-        let (pod, owner, class) = (first.pod, first.owned_by, first.class);
+        let pod = first.pod;
+        let owner = first.owned_by;
+        let class = first.class;
         history.await_replacement(&first.uid, AwaitedReplacement { pod, owner, class, there: existing });
         let mut reconcile = |all_pods: Vec<Pod>, candidates: &[&str], after: u64| {
-            let (all_pods, now) = (shared(all_pods), now + Duration::from_secs(after));
+            let all_pods = shared(all_pods);
+            let now = now + Duration::from_secs(after);
             history.observe(&all_pods, now);
             history.match_replacements(&engine, &all_pods);
             decide(&engine, &all_pods, &causes(candidates), &history, now)
@@ -385,7 +395,9 @@ mod tests {
 
     #[test]
     fn no_replacement_is_awaited_after_a_scale_down() {
-        let (engine, now, mut history) = (engine(), Instant::now(), EvictionHistory::default());
+        let engine = engine();
+        let now = Instant::now();
+        let mut history = EvictionHistory::default();
         let before = shared(vec![example("a", false), example("b", false)]);
         let awaited = AwaitedReplacement {
             pod: "a".into(),
@@ -444,7 +456,8 @@ mod tests {
 
     #[test]
     fn a_refused_eviction_is_retried_after_a_backoff() {
-        let (now, mut history) = (Instant::now(), EvictionHistory::default());
+        let now = Instant::now();
+        let mut history = EvictionHistory::default();
         history.record_refusal("uid-a", "a PodDisruptionBudget does not allow it".into(), now);
         let pods = shared(vec![example("a", false)]);
         let refused = decide(&engine(), &pods, &causes(&["a"]), &history, now);

@@ -198,7 +198,8 @@ mod tests {
 
     #[test]
     fn an_accepted_eviction_is_remembered_until_the_watch_shows_it_or_it_times_out() {
-        let (mut history, now) = (EvictionHistory::default(), Instant::now());
+        let mut history = EvictionHistory::default();
+        let now = Instant::now();
         history.record_refusal("pod", "a budget".into(), now);
         assert_eq!(history.refusal("pod", now).unwrap().1, "a budget");
         history.record_eviction("pod", "owner", now);
@@ -210,7 +211,8 @@ mod tests {
 
     #[test]
     fn the_backoff_grows_only_for_pods_that_were_never_ready() {
-        let (mut history, now) = (EvictionHistory::default(), Instant::now());
+        let mut history = EvictionHistory::default();
+        let now = Instant::now();
         let ten = Some(Duration::from_secs(10));
         history.observe(&[Arc::new(pods::example("a", true)), Arc::new(pods::example("b", true))], now);
         history.record_eviction("uid-a", "owner", now);
@@ -235,14 +237,16 @@ mod tests {
 
     #[test]
     fn consumer_groups_are_listed_once_per_interval() {
-        let (mut history, now) = (EvictionHistory::default(), Instant::now());
+        let mut history = EvictionHistory::default();
+        let now = Instant::now();
         assert!(history.groups_due(now) && !history.groups_due(now));
         assert!(history.groups_due(now + GROUP_LIST_INTERVAL));
     }
 
     #[test]
     fn repeated_evictions_for_lag_back_off_although_the_pods_were_ready() {
-        let (mut history, now) = (EvictionHistory::default(), Instant::now());
+        let mut history = EvictionHistory::default();
+        let now = Instant::now();
         let delays = ["a", "b", "c"].map(|name| {
             history.observe(&[Arc::new(pods::example(name, true))], now);
             history.record_lag_eviction(&format!("uid-{name}"), "owner", now);

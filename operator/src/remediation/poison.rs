@@ -220,7 +220,9 @@ mod tests {
 
     #[test]
     fn attempts_in_successive_pods_add_up_and_then_stop_evictions() {
-        let (engine, now, mut attempts) = (engine(2), Instant::now(), Attempts::default());
+        let engine = engine(2);
+        let now = Instant::now();
+        let mut attempts = Attempts::default();
         let all = [("a", 7), ("b", 7), ("c", 7)];
         assert!(attempts.poisoned(&engine, &view(&all), now).is_empty(), "each has tried once");
         attempts.record_eviction(&delivery(7), "a", &uids(&["a", "b", "c"]), now);
@@ -259,7 +261,9 @@ mod tests {
 
     #[test]
     fn the_next_operator_resumes_the_stored_counts() {
-        let (engine, now, mut attempts) = (engine(3), Instant::now(), Attempts::default());
+        let engine = engine(3);
+        let now = Instant::now();
+        let mut attempts = Attempts::default();
         attempts.record_eviction(&delivery(7), "a", &uids(&["a"]), now);
         attempts.record_eviction(&delivery(7), "b", &uids(&["b"]), now);
         let mut next = Attempts::default();
@@ -277,7 +281,9 @@ mod tests {
 
     #[test]
     fn attempts_count_per_log_and_only_for_eviction_requests() {
-        let (engine, now, mut attempts) = (engine(2), Instant::now(), Attempts::default());
+        let engine = engine(2);
+        let now = Instant::now();
+        let mut attempts = Attempts::default();
         attempts.record_eviction(&delivery(7), "a", &uids(&["a"]), now);
         let mut other = view(&[("b", 7)]);
         let heartbeat = other.agents.get_mut("b").unwrap().heartbeat.as_mut().unwrap();
@@ -291,9 +297,12 @@ mod tests {
 
     #[test]
     fn a_position_is_forgotten_unless_an_agent_is_in_doubt_there() {
-        let (engine, now, mut attempts) = (engine(2), Instant::now(), Attempts::default());
+        let engine = engine(2);
+        let now = Instant::now();
+        let mut attempts = Attempts::default();
         attempts.record_eviction(&delivery(7), "a", &uids(&["a"]), now);
-        let (in_doubt, day) = (view(&[("b", 7)]), RETENTION - Duration::from_secs(1));
+        let in_doubt = view(&[("b", 7)]);
+        let day = RETENTION - Duration::from_secs(1);
         assert_eq!(attempts.poisoned(&engine, &in_doubt, now + day).len(), 1);
         assert_eq!(attempts.poisoned(&engine, &in_doubt, now + 2 * day).len(), 1);
         assert!(attempts.poisoned(&engine, &view(&[]), now + 4 * day).is_empty());
@@ -302,7 +311,9 @@ mod tests {
 
     #[test]
     fn a_crash_among_overlapping_commands_is_not_an_attempt() {
-        let (mut engine, now, mut attempts) = (engine(2), Instant::now(), Attempts::default());
+        let mut engine = engine(2);
+        let now = Instant::now();
+        let mut attempts = Attempts::default();
         engine.classes[0].settings.extensions.concurrency = Some(decree_wire::key::Concurrency::new(8));
         for pod in ["a", "b"] {
             assert!(attempts.poisoned(&engine, &view(&[(pod, 7)]), now).is_empty());

@@ -377,7 +377,8 @@ mod tests {
 
     #[test]
     fn blocked_drains_are_reported_once_the_expected_pod_count_is_known() {
-        let (pods, none) = ([Arc::new(example("a", true))], Some(DisruptionAllowance { agents: 0, ..ONE }));
+        let pods = [Arc::new(example("a", true))];
+        let none = Some(DisruptionAllowance { agents: 0, ..ONE });
         let mut budget = plan(&engine(), &pods, &[], &[], none).budgets.remove(0);
         let mut reasons = |expected_pods: Option<i32>| -> Vec<_> {
             let status = |expected_pods| PodDisruptionBudgetStatus { expected_pods, ..Default::default() };
@@ -391,7 +392,8 @@ mod tests {
 
     #[test]
     fn a_class_is_complete_when_it_has_the_expected_number_of_pods() {
-        let (engine, pods) = (engine(), ["a", "b"].map(|name| Arc::new(example(name, true))));
+        let engine = engine();
+        let pods = ["a", "b"].map(|name| Arc::new(example(name, true)));
         for allowance in [None, Some(ONE)] {
             let mut budget = plan(&engine, &pods, &[], &[], allowance).budgets.remove(0);
             let mut complete_with = |pods: &[Arc<Pod>], wanted| {

@@ -36,7 +36,8 @@ impl Scope {
             checks.push(is_allowed(client, namespace));
         }
         let results = join_all(checks).await;
-        let (mut namespaces, mut forbidden) = (BTreeSet::new(), Vec::new());
+        let mut namespaces = BTreeSet::new();
+        let mut forbidden = Vec::new();
         for (namespace, allowed) in listed.into_iter().zip(results) {
             if allowed == Some(false) {
                 tracing::error!(

@@ -150,7 +150,8 @@ mod tests {
     async fn listeners_stay_open_while_requests_arrive_up_to_a_limit() {
         for (count, expected) in [(2, Duration::from_secs(13)), (100, MAX_DRAIN_DELAY)] {
             let tokens = ShutdownTokens::new(CancellationToken::new());
-            let ([tasks, listeners], requests) = (running(&tokens), tokens.requests.clone());
+            let [tasks, listeners] = running(&tokens);
+            let requests = tokens.requests.clone();
             tokio::spawn(async move {
                 for _ in 0..count {
                     sleep(Duration::from_secs(4)).await;

@@ -89,7 +89,8 @@ async fn remove_finalizers(client: &Client, engines: Api<DecisionEngine>) -> Res
 }
 
 async fn remove_finalizer(client: &Client, engine: &DecisionEngine) -> Result<(), kube::Error> {
-    let (namespace, name) = (engine.namespace().unwrap_or_default(), engine.name_any());
+    let namespace = engine.namespace().unwrap_or_default();
+    let name = engine.name_any();
     let api = Api::<DecisionEngine>::namespaced(client.clone(), &namespace);
     let mut found = Some(engine.clone());
     while let Some(patch) = found.as_ref().and_then(|engine| finalizers::patch(engine, false)) {

@@ -50,7 +50,8 @@ impl Watches {
     ) -> (Watch<ConsensusGroup>, EngineWatches) {
         let Self { engines: (store, stream), groups, pods: (pods, changes), services, budgets, policies } =
             self;
-        let (trigger, engine_store) = (group_trigger.clone(), engines.clone());
+        let trigger = group_trigger.clone();
+        let engine_store = engines.clone();
         let changes = changes.inspect(move |pod| {
             let engine = pod.as_ref().ok().and_then(|pod| engine_store.get(&engine_of(pod.clone())?));
             queue_group(engine.as_deref(), &trigger);

@@ -77,7 +77,8 @@ mod tests {
 
     #[test]
     fn each_problem_is_one_series_until_it_ends() {
-        let ((engines, mut engine_writer), (groups, mut group_writer)) = (store(), store());
+        let (engines, mut engine_writer) = store();
+        let (groups, mut group_writer) = store();
         let metrics = Metrics::new();
         metrics.watch_conditions(engines, groups);
         let series = || {

@@ -167,7 +167,8 @@ mod tests {
     #[test]
     fn ready_when_every_gate_is_open() {
         let readiness = Readiness::default();
-        let (engines, webhook) = (readiness.gate("engines"), readiness.gate("webhook"));
+        let engines = readiness.gate("engines");
+        let webhook = readiness.gate("webhook");
         engines.open();
         assert_eq!(readiness.closed(), ["webhook"]);
         assert_eq!(ready(&readiness).status(), StatusCode::SERVICE_UNAVAILABLE);

@@ -63,7 +63,8 @@ impl TestServer {
     }
 
     async fn post(&self, ca: &str, body: String) -> std::io::Result<(u16, String)> {
-        let (address, ca) = (self.address, ca.to_owned());
+        let address = self.address;
+        let ca = ca.to_owned();
         tokio::task::spawn_blocking(move || post(address, &ca, &body)).await.unwrap()
     }
 

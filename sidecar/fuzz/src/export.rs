@@ -50,8 +50,8 @@ fn sections() -> Vec<Vec<u8>> {
 }
 
 fn archives() -> Vec<Vec<u8>> {
-    let (folder, mut builder) =
-        (tempfile::tempdir().expect("create a directory"), tar::Builder::new(Vec::new()));
+    let folder = tempfile::tempdir().expect("create a directory");
+    let mut builder = tar::Builder::new(Vec::new());
     fs::write(folder.path().join("long".repeat(30)), "text").expect("write a file");
     fs::File::create(folder.path().join("sparse"))
         .and_then(|file| file.set_len(1 << 20))

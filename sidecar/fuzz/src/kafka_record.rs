@@ -62,7 +62,8 @@ fn check(input: &[u8]) -> bool {
 
 /// Here the input is only the value.
 fn check_subscription(input: &[u8]) -> bool {
-    let (mut settings, mut subscription) = (samples::settings(), Subscription::default());
+    let mut settings = samples::settings();
+    let mut subscription = Subscription::default();
     (subscription.class, subscription.path) = (Some("other".into()), Some("/events".into()));
     settings
         .classes
@@ -92,7 +93,8 @@ fn subscription_record() -> Vec<u8> {
 
 /// Asserts that a record can neither suppress nor add to the headers that Decree sets.
 fn check_delivery(command: &Command, random: u64) {
-    let (incarnation, position) = (Incarnation("log".into()), Position(random));
+    let incarnation = Incarnation("log".into());
+    let position = Position(random);
     // The shift spreads the times over every magnitude.
     let place =
         Place { incarnation: &incarnation, position, log_time: random.cast_signed() >> (random % 64) };

@@ -86,7 +86,9 @@ fn checkpoints() -> Vec<Vec<u8>> {
 }
 
 fn intent() -> Vec<u8> {
-    let (position, attempt, idempotent) = (9u64, 2u32, true);
+    let position = 9u64;
+    let attempt = 2u32;
+    let idempotent = true;
     postcard::to_stdvec(&(position, attempt, instance(), idempotent)).expect("encode the intent")
 }
 

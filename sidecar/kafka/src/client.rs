@@ -319,7 +319,8 @@ mod tests {
 
     #[test]
     fn connection_warnings_are_throttled_to_one_a_minute() {
-        let (mut throttle, start) = (LogThrottle::default(), Instant::now());
+        let mut throttle = LogThrottle::default();
+        let start = Instant::now();
         let lines = (0..7200).filter_map(|tick| throttle.admit(start + Duration::from_millis(500 * tick)));
         let lines: Vec<u64> = lines.collect();
         assert_eq!((lines.len(), lines[0], lines[1]), (60, 0, 119));

@@ -133,7 +133,8 @@ mod tests {
 
     #[test]
     fn an_unreachable_broker_does_not_mask_a_recent_authentication_error() {
-        let (mut last, start) = (LastFailure::default(), Instant::now());
+        let mut last = LastFailure::default();
+        let start = Instant::now();
         let network_failure = || ConnectionFailure::of(Code::BrokerTransportFailure, "refused connection");
         last.record(network_failure(), start);
         last.record(ConnectionFailure::of(Code::Authentication, "wrong password"), start);

@@ -125,7 +125,8 @@ impl Consumer {
 
     /// Starts a watermark query on a blocking thread. It finishes within `timeout`.
     pub(crate) fn start_query(&self, topic: &str, timeout: Duration) -> JoinHandle<KafkaResult<(i64, i64)>> {
-        let (client, topic) = (self.client().clone(), topic.to_owned());
+        let client = self.client().clone();
+        let topic = topic.to_owned();
         tokio::task::spawn_blocking(move || client.fetch_watermarks(&topic, PARTITION, timeout))
     }
 }

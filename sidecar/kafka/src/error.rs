@@ -124,7 +124,9 @@ impl Attempt {
 
     /// Builds an error from the connection failure that caused a timeout.
     pub(crate) fn caused_by(&self, failure: &ConnectionFailure) -> Error {
-        let (attempt, brokers, detail) = (self.action.clone(), self.brokers.clone(), failure.detail.clone());
+        let attempt = self.action.clone();
+        let brokers = self.brokers.clone();
+        let detail = failure.detail.clone();
         match failure.kind {
             Kind::Unreachable => Error::Unreachable { attempt, brokers, detail },
             Kind::Unauthenticated => Error::Unauthenticated { attempt, brokers, detail },
@@ -133,7 +135,9 @@ impl Attempt {
     }
 
     pub(crate) fn error(&self, code: Code, detail: impl Into<String>) -> Error {
-        let (attempt, brokers, topic) = (self.action.clone(), self.brokers.clone(), self.topic.clone());
+        let attempt = self.action.clone();
+        let brokers = self.brokers.clone();
+        let topic = self.topic.clone();
         let detail = detail.into();
         match code {
             Code::AllBrokersDown

@@ -179,7 +179,8 @@ impl MultiReader {
         let timestamp = std::time::SystemTime::now() - ago;
         let timestamp = timestamp.duration_since(std::time::UNIX_EPOCH).unwrap_or_default().as_millis();
         let timestamp = i64::try_from(timestamp).unwrap_or(i64::MAX);
-        let (client, name) = (self.consumer.client().clone(), topic.to_owned());
+        let client = self.consumer.client().clone();
+        let name = topic.to_owned();
         let response = tokio::task::spawn_blocking(move || {
             let found = client.offsets_for_times(
                 partition_list(&name, Offset::Offset(timestamp))?,

@@ -29,7 +29,8 @@ pub struct Watermarks {
 impl Admin {
     pub async fn watermarks(&self, topic: &str) -> Result<Watermarks> {
         let attempt = self.topic_attempt(format!("list the offsets of topic {topic}"), topic, "DESCRIBE");
-        let (topic, timeout) = (topic.to_owned(), self.timeout());
+        let topic = topic.to_owned();
+        let timeout = self.timeout();
         let response =
             self.blocking(attempt, move |client| client.fetch_watermarks(&topic, PARTITION, timeout)).await;
         response.map(|(low, high)| Watermarks { low, high })

@@ -213,7 +213,8 @@ impl Inner {
         else {
             return;
         };
-        let (lookup, name) = (client.clone(), topic.to_owned());
+        let lookup = client.clone();
+        let name = topic.to_owned();
         let has_leader = tokio::task::spawn_blocking(move || {
             let metadata = lookup.client().fetch_metadata(Some(&name), LEADER_LOOKUP_TIMEOUT).ok()?;
             let partitions = metadata.topics().iter().flat_map(|topic| topic.partitions());

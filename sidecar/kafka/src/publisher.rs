@@ -96,7 +96,8 @@ impl Mirror {
 
     /// Adds a record for another topic to the transaction that [`Self::write`] began.
     pub async fn write_to(&self, topic: &str, record: &NewRecord) -> Result<Sent> {
-        let (action, needs) = (format!("publish to topic {topic}"), format!("WRITE on topic {topic}"));
+        let action = format!("publish to topic {topic}");
+        let needs = format!("WRITE on topic {topic}");
         let attempt = Attempt { action, needs, topic: topic.to_owned(), ..self.attempt.clone() };
         producer::enqueue(self.client(), attempt, self.attempt.timeout, record)?.await
     }
@@ -126,7 +127,8 @@ impl Mirror {
     ) -> Result<()> {
         let attempt =
             Attempt { action: format!("{}: {action}", self.attempt.action), ..self.attempt.clone() };
-        let (client, (done, result)) = (self.client().clone(), oneshot::channel());
+        let client = self.client().clone();
+        let (done, result) = oneshot::channel();
         // Avoid the runtime's small blocking pool: the call takes seconds while brokers are down.
         let thread = std::thread::Builder::new().name("kafka-mirror".into());
         // The send fails only if the caller has stopped waiting.

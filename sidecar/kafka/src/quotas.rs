@@ -92,7 +92,8 @@ fn parse_describe(mut response: Decoder, prefix: &str) -> Result<BTreeMap<String
         let client_id = parse_entity(&mut response)?.filter(|id| id.starts_with(prefix));
         let mut rate = None;
         for _ in 0..response.length()? {
-            let (key, value) = (response.string()?, response.f64()?);
+            let key = response.string()?;
+            let value = response.f64()?;
             if key.as_deref() == Some(PRODUCER_BYTE_RATE) {
                 rate = Some(value);
             }
@@ -117,7 +118,8 @@ fn parse_entity(response: &mut Decoder) -> Result<Option<String>, Failure> {
     let components = response.length()?;
     let mut client_id = None;
     for _ in 0..components {
-        let (kind, name) = (response.string()?, response.string()?);
+        let kind = response.string()?;
+        let name = response.string()?;
         client_id = name.filter(|_| components == 1 && kind.as_deref() == Some(CLIENT_ID));
     }
     Ok(client_id)

@@ -162,7 +162,8 @@ impl Reader {
                 return Err(self.stopped_error(stopped).await);
             }
             let end_updated = self.poll_end().await?;
-            let (previous_end, previous_next) = (self.end, self.next);
+            let previous_end = self.end;
+            let previous_next = self.next;
             let records = self.drain(max_records.max(1), max_bytes)?;
             if !records.is_empty() && self.end.is_none() {
                 // The same fetch reported the high watermark, so there is no need to wait for an empty one.

@@ -75,8 +75,8 @@ impl Admin {
     pub async fn retains_everything(&self, topic: &str) -> Result<bool, Error> {
         let get =
             async |path| self.call(Method::GET, topic, path, None, &[]).await.map(Option::unwrap_or_default);
-        let (retention, ttl) =
-            (get("/retention?applied=true").await?, get("/messageTTL?applied=true").await?);
+        let retention = get("/retention?applied=true").await?;
+        let ttl = get("/messageTTL?applied=true").await?;
         let is_unlimited = |key: &str| retention[key].as_i64().is_some_and(|limit| limit < 0);
         Ok(is_unlimited("retentionTimeInMinutes")
             && is_unlimited("retentionSizeInMB")
@@ -115,8 +115,8 @@ impl Admin {
         let url = format!("{}/admin/v2/{}{path}", self.url, topic.replacen("://", "/", 1));
         let body = Bytes::from(body.map(|body| body.to_string()).unwrap_or_default());
         let response = client::with_timeout(topic, self.send(&method, url, &body)).await?;
-        let (status, json) =
-            (response.status(), serde_json::from_slice::<Value>(response.body()).unwrap_or_default());
+        let status = response.status();
+        let json = serde_json::from_slice::<Value>(response.body()).unwrap_or_default();
         if status.is_success() || expected.contains(&status) {
             return Ok(status.is_success().then_some(json));
         }

@@ -84,7 +84,8 @@ impl Index {
 
     /// Reads the cursors that were stored since the last call.
     pub(crate) async fn update(&mut self) -> Result<(), Error> {
-        let (connection, name) = (&self.topic.connection, index_topic(&self.topic.name));
+        let connection = &self.topic.connection;
+        let name = index_topic(&self.topic.name);
         let last = match Subscription::probe(connection, &name).await {
             Ok((_, last)) => last,
             Err(Error::Missing(_)) => None,

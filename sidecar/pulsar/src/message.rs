@@ -55,7 +55,8 @@ impl LogMessage {
 }
 
 pub(crate) fn encode(record: Record) -> Result<pulsar::producer::Message, Error> {
-    let (mut properties, mut http) = (HashMap::new(), Vec::new());
+    let mut properties = HashMap::new();
+    let mut http = Vec::new();
     for (name, value) in record.headers {
         let value = value.unwrap_or_default();
         if let Some(name) = name.strip_prefix(REQUEST_HEADER_PREFIX) {

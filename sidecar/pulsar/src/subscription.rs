@@ -151,7 +151,8 @@ impl Subscription {
             ) => return Ok(Delivery::Undecodable),
             Err(error) => return Err(Error::of(&self.topic, &error)),
         };
-        let (id, metadata) = (&message.message_id.id, &message.payload.metadata);
+        let id = &message.message_id.id;
+        let metadata = &message.payload.metadata;
         let (index, count) = match metadata.num_messages_in_batch {
             Some(count) => (id.batch_index.unwrap_or(0), count),
             None => (0, 1),

@@ -54,8 +54,8 @@ impl Tail {
         let reader = index.reader(index.cursor(u64::MAX).position);
         let progress =
             Progress { counter: *reader.counter(), recent: VecDeque::new(), bytes: 0, error: None };
-        let ((progress_sender, progress), (index_sender, index)) =
-            (watch::channel(progress), watch::channel(index));
+        let (progress_sender, progress) = watch::channel(progress);
+        let (index_sender, index) = watch::channel(index);
         let tasks = [
             tokio::spawn(read_log(reader, progress_sender)),
             tokio::spawn(maintain_index(index_sender, progress.clone())),

@@ -104,7 +104,8 @@ mod tests {
     #[test]
     fn only_the_last_note_of_each_agent_counts() {
         let now = Instant::now();
-        let (mut peers, later) = (among(&[true], now), now + SETTLE_TIME);
+        let mut peers = among(&[true], now);
+        let later = now + SETTLE_TIME;
         peers.observe("0".into(), true, later);
         assert_eq!(peers.trouble(later).unwrap().reason, "Lagging");
         peers.observe("0".into(), false, later);
@@ -114,7 +115,8 @@ mod tests {
     #[test]
     fn without_replies_the_agent_is_ready_again_and_appends_fewer_notes() {
         let now = Instant::now();
-        let (mut peers, later) = (among(&[true, true], now), now + NOTE_TTL);
+        let mut peers = among(&[true, true], now);
+        let later = now + NOTE_TTL;
         assert_eq!((peers.trouble(later), peers.note_interval(later)), (None, OUTAGE_NOTE_INTERVAL));
         peers.observe("0".into(), true, later);
         assert_eq!((peers.trouble(later), peers.note_interval(later)), (None, NOTE_INTERVAL));

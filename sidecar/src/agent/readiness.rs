@@ -102,7 +102,8 @@ fn catching_up(progress: &Progress) -> Trouble {
         Some(head) => {
             let remaining =
                 progress.remaining_ms.map(|ms| format!(", about {} s remaining", ms.div_ceil(1000)));
-            let (next, remaining) = (progress.next, remaining.unwrap_or_default());
+            let next = progress.next;
+            let remaining = remaining.unwrap_or_default();
             let message =
                 format!("catching up: at position {next} of {head} (the head at startup){remaining}");
             trouble("CatchingUp", &message)

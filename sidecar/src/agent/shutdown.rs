@@ -316,7 +316,8 @@ mod tests {
         assert_eq!(shutdown.phase, Phase::Draining);
         shutdown.step(inputs(false, false), at(start, 34_999));
         assert_eq!(shutdown.phase, Phase::Draining, "pending proposals still get the full drain timeout");
-        let (mut idle, mut app_exited) = (shutdown, shutdown);
+        let mut idle = shutdown;
+        let mut app_exited = shutdown;
         idle.step(inputs(true, false), at(start, 20_000));
         assert_eq!(idle.phase, Phase::Flushed);
         app_exited.step(StepInputs { alone: true, ..inputs(true, false) }, at(start, 4000));

@@ -210,12 +210,14 @@ pub fn status(agent: &Agent) -> Status {
 }
 
 fn group(local: &LocalMember) -> Group {
-    let (member, incarnation) =
-        (local.disk().id(), local.genesis().map(|genesis| genesis.incarnation.clone()));
+    let member = local.disk().id();
+    let incarnation = local.genesis().map(|genesis| genesis.incarnation.clone());
     let first = local.disk().store().first();
     let Some(view) = local.log().map(|log| log.view()) else {
-        let (role, members) = (Role::Outside, Vec::new());
-        let (published, ingested) = (None, None);
+        let role = Role::Outside;
+        let members = Vec::new();
+        let published = None;
+        let ingested = None;
         return Group {
             member,
             incarnation,
@@ -230,7 +232,8 @@ fn group(local: &LocalMember) -> Group {
         };
     };
     let View { role, leader, term, committed, members, mirrored, .. } = view;
-    let (published, ingested) = (mirrored.published, mirrored.taken);
+    let published = mirrored.published;
+    let ingested = mirrored.taken;
     let to_status = |progress: MemberProgress| Member {
         id: progress.id,
         pod: progress.member.agent,

@@ -168,7 +168,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn dropped_credentials_are_reported_once_until_they_are_stored() {
-        let (traffic, mut settings) = (Traffic::default(), ProxyExtensions::default());
+        let traffic = Traffic::default();
+        let mut settings = ProxyExtensions::default();
         let deny = |path, header: &str, settings: &ProxyExtensions| {
             let request = (&Method::POST, path);
             traffic.denied_without_credentials(request, StatusCode::FORBIDDEN, &[header.into()], settings);

@@ -105,8 +105,8 @@ mod tests {
     fn results_are_classified_by_status_and_delivery_mode() {
         use Counted::{No, UnlessUnwell, Yes};
         use Disposition::{Again, InDoubt, Outcome};
-        let (not_connected, lost) =
-            (DeliveryError::NotConnected(String::new()), DeliveryError::Lost(String::new()));
+        let not_connected = DeliveryError::NotConnected(String::new());
+        let lost = DeliveryError::Lost(String::new());
         let table: [(Result<u16, &DeliveryError>, Disposition, Disposition); 14] = [
             // end                apply                 replicate
             (Ok(200), Outcome, Outcome),

@@ -147,7 +147,8 @@ impl HttpApp {
                 "the command cannot be encoded as an HTTP request".into(),
             ));
         };
-        let (sent, is_new) = (Instant::now(), !connection.has_responded());
+        let sent = Instant::now();
+        let is_new = !connection.has_responded();
         let response = tokio::select! {
             biased;
             response = connection.send(request) => response,
@@ -188,7 +189,8 @@ impl HttpApp {
         delivery: Option<&Delivery<'_>>,
     ) -> Result<Outcome, String> {
         let (head, body) = response.into_parts();
-        let (status, headers) = (head.status.as_u16(), response::end_to_end(&head.headers));
+        let status = head.status.as_u16();
+        let headers = response::end_to_end(&head.headers);
         let mut outcome = Outcome { status, headers, body: Bytes::new(), omitted: None };
         if let Some(delivery) = delivery {
             request_summary::record(delivery.command, &mut outcome);
@@ -282,7 +284,8 @@ impl HttpApp {
 
     async fn open(&self, is_responding: bool) -> Result<(Connection, Connected), HealthError> {
         let settings = self.settings();
-        let (check, port) = (Box::pin(self.check(&settings, is_responding)), settings.port);
+        let check = Box::pin(self.check(&settings, is_responding));
+        let port = settings.port;
         let connected = match self.is_sibling && !is_responding {
             true => self.shared.siblings.share_check(check).await?,
             false => check.await?,

@@ -179,7 +179,8 @@ impl Reader for KafkaReader {
 
 fn stored(record: decree_kafka::Record) -> Result<StoredEntry, Error> {
     let position = convert::position(record.offset)?;
-    let (log_time, leader_epoch) = (record.timestamp, record.leader_epoch);
+    let log_time = record.timestamp;
+    let leader_epoch = record.leader_epoch;
     let record = convert::from_kafka(record);
     Ok(StoredEntry {
         mark: EntryFingerprint::of(&record, log_time, leader_epoch),

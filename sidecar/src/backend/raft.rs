@@ -124,10 +124,12 @@ impl RaftLog {
         let config = config::openraft(election_timeout, heartbeat_interval).map_err(|why| unusable(&why))?;
         let genesis =
             disk.genesis().cloned().ok_or_else(|| unusable(&"this disk is not assigned to a group"))?;
-        let (addresses, freeze) = (AddressBook::default(), disk.freeze_state().clone());
+        let addresses = AddressBook::default();
+        let freeze = disk.freeze_state().clone();
         let transport: Arc<dyn RaftTransport> =
             Arc::new(ResolvingTransport { ask: transport, places: addresses.clone(), hold: freeze.clone() });
-        let (store, monitor) = (disk.store().clone(), disk.monitor().map_err(|e| unusable(&e))?);
+        let store = disk.store().clone();
+        let monitor = disk.monitor().map_err(|e| unusable(&e))?;
         let snapshot_bound = SnapshotBound::default();
         let network = Network {
             incarnation: genesis.incarnation.0.clone(),
@@ -153,8 +155,8 @@ impl RaftLog {
             holders: SnapshotHolders::default(),
         };
         let this = Self::run(node, settings);
-        let (count_elections, stopped) =
-            (disk.metrics().clone().count(this.node.raft.clone()), this.stop.clone());
+        let count_elections = disk.metrics().clone().count(this.node.raft.clone());
+        let stopped = this.stop.clone();
         this.tasks.spawn(async move {
             tokio::select! {
                 () = stopped.cancelled() => {}
@@ -166,13 +168,15 @@ impl RaftLog {
 
     fn run(node: RaftNode, settings: Settings) -> Self {
         let node = Arc::new(node);
-        let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+        let tasks = TaskTracker::new();
+        let stop = CancellationToken::new();
         let sequencer = Arc::new(Sequencer::new(node.clone()));
         let (append_batcher, appends) = append::AppendBatcher::new(node.clone(), sequencer.clone());
         let (head_batcher, head) = read_index::ReadIndexBatcher::new(node.clone());
         tasks.spawn(append_batcher.run(stop.clone()));
         tasks.spawn(head_batcher.run(stop.clone()));
-        let (task_node, stopped) = (node.clone(), stop.clone());
+        let task_node = node.clone();
+        let stopped = stop.clone();
         tasks.spawn(async move {
             tokio::select! {
                 () = stopped.cancelled() => {}
@@ -321,7 +325,8 @@ impl RaftLog {
         let mut store = self.node.store.failed();
         // Only the full metrics carry the running state, but they change with every entry. Wait on the server
         // metrics, which rarely change.
-        let (metrics, mut server) = (self.node.raft.metrics(), self.node.raft.server_metrics());
+        let metrics = self.node.raft.metrics();
+        let mut server = self.node.raft.server_metrics();
         let stopped = async {
             let mut stalled_since: Option<Instant> = None;
             loop {

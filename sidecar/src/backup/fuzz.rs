@@ -31,8 +31,8 @@ pub fn encode_export_entry(body: Body) -> Vec<u8> {
 
 /// An export with only this header.
 pub fn export_with_header(json: &[u8]) -> Vec<u8> {
-    let (mut chain, trailer) =
-        (Chain::new(), serde_json::to_vec(&Trailer::default()).expect("encode the trailer"));
+    let mut chain = Chain::new();
+    let trailer = serde_json::to_vec(&Trailer::default()).expect("encode the trailer");
     [
         MAGIC.to_vec(),
         FORMAT.to_be_bytes().to_vec(),
@@ -68,8 +68,8 @@ fn compress(content: &[u8]) -> Vec<u8> {
 
 fn seed(state: Option<AppState>, section: &Section, data: &[u8]) -> Vec<u8> {
     let content = Content::Seed { class: None, state };
-    let (header, mut file) =
-        (Header { id: "id".into(), created: 0, first_position: Position(1000), content }, Vec::new());
+    let header = Header { id: "id".into(), created: 0, first_position: Position(1000), content };
+    let mut file = Vec::new();
     let mut writer = Writer::new(&mut file, &header).expect("write the header");
     writer.section(section).expect("start the section");
     writer.write_all(data).expect("write the section");

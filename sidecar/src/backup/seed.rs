@@ -64,8 +64,10 @@ pub fn seed_from_requests(
     out: impl Write,
 ) -> Result<(), Error> {
     let header = header(count, Content::Seed { class: None, state: None });
-    let (mut writer, log_time) = (Writer::new(out, &header)?, header.created);
-    let (mut commands, mut last) = ((1..=count).zip(commands), 0);
+    let mut writer = Writer::new(out, &header)?;
+    let log_time = header.created;
+    let mut commands = (1..=count).zip(commands);
+    let mut last = 0;
     let written = writer.entries(|| {
         let Some((position, command)) = commands.next() else { return Ok(None) };
         last = position;

@@ -38,7 +38,8 @@ impl Spool {
             .into_iter()
             .filter(|(_, kind)| matches!(kind, PartKind::Body(_) | PartKind::Files));
         let states: BTreeSet<_> = states.map(|(part, _)| part.name.clone()).collect();
-        let (mut file, mut end) = (tempfile::tempfile()?, header.start());
+        let mut file = tempfile::tempfile()?;
+        let mut end = header.start();
         let mut sections: Vec<(Section, Range<u64>)> = Vec::new();
         let copy = |frame: &Frame| -> Result<(), Error> {
             if frame.kind == Kind::Section {
@@ -53,7 +54,8 @@ impl Spool {
             Ok(())
         };
         let (summary, _) = verify_rest(frames, &header, copy, |entry| end = end.max(entry.position.next()))?;
-        let (mut entries, mut parts) = (BTreeMap::new(), BTreeMap::new());
+        let mut entries = BTreeMap::new();
+        let mut parts = BTreeMap::new();
         for (section, bytes) in sections {
             match section {
                 Section::Entries(first) => entries.insert(first, bytes),
@@ -72,9 +74,11 @@ impl Spool {
         let first =
             self.entries.range(..=positions.start).next_back().map_or(Position(0), |(first, _)| *first);
         for (_, bytes) in self.entries.range(first..) {
-            let (mut records, mut record) = (decompress(Slice(&self.file, bytes.clone()))?, Vec::new());
+            let mut records = decompress(Slice(&self.file, bytes.clone()))?;
+            let mut record = Vec::new();
             while copy_record(&mut records, &mut record)? {
-                let (position, record) = (entry::position(&record)?, std::mem::take(&mut record));
+                let position = entry::position(&record)?;
+                let record = std::mem::take(&mut record);
                 if position >= positions.end
                     || position >= positions.start && !visit(entry::decode(record.into())?)
                 {

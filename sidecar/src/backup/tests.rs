@@ -40,7 +40,8 @@ fn refusal(file: &[u8]) -> String {
 #[test]
 fn entries_round_trip_across_frames_and_sections() {
     let commands: Vec<_> = (1..=10).map(|n| command(n, MAX_PAYLOAD + 16)).collect();
-    let (file, mut read) = (export(&commands), Vec::new());
+    let file = export(&commands);
+    let mut read = Vec::new();
     let summary = inspect(&file[..], |entry| read.push((entry.position.0, entry.body))).unwrap();
     assert!(read == (1..).zip(commands.into_iter().map(Body::Command)).collect::<Vec<_>>());
     assert_eq!((summary.commands, summary.last.0, summary.first_position.0), (10, 10, 1000));
@@ -78,7 +79,8 @@ fn a_newer_format_asks_for_an_upgrade() {
 
 #[test]
 fn a_failed_export_ends_in_its_error() {
-    let (error, mut file) = (Error::Unavailable("the log is gone".into()), Vec::new());
+    let error = Error::Unavailable("the log is gone".into());
+    let mut file = Vec::new();
     let commands = [Ok(command(1, 32)), Err(error.clone())];
     assert_eq!(seed_from_requests(2, commands.into_iter(), &mut file), Err(error));
     assert_eq!(verify(&file[..]).unwrap_err().to_string(), "the export was aborted: the log is gone");
@@ -113,7 +115,9 @@ fn a_path_that_leaves_the_volume_is_refused() {
         }
         export_with_files(&builder.into_inner().unwrap())
     };
-    let (file, link, folder) = (EntryType::Regular, EntryType::Symlink, EntryType::Directory);
+    let file = EntryType::Regular;
+    let link = EntryType::Symlink;
+    let folder = EntryType::Directory;
     assert!(verify(&archive(&[("a", folder), ("a/b", file), ("c", link)])[..]).is_ok());
     for entries in [
         &[("../a", file)][..],
@@ -130,7 +134,8 @@ fn a_path_that_leaves_the_volume_is_refused() {
 
 #[test]
 fn the_files_of_a_real_directory_pass_verification() {
-    let (folder, scratch) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let scratch = tempfile::tempdir().unwrap();
     let nested = folder.path().join("a").join("long ü".repeat(30));
     fs::create_dir_all(&nested).unwrap();
     fs::write(nested.join("data"), command(1, 2 << 20).payload).unwrap();

@@ -45,7 +45,8 @@ mod tests {
 
     #[test]
     fn parallel_calls_stay_within_the_limit() {
-        let (directory, mut settings) = (tempfile::tempdir().unwrap(), LiveCalls::default());
+        let directory = tempfile::tempdir().unwrap();
+        let mut settings = LiveCalls::default();
         (settings.limit, settings.counter) = (100, directory.path().join("calls"));
         let budget = CallBudget::new(settings);
         let call = || (0..50).filter(|_| budget.take().is_ok()).count();

@@ -332,7 +332,8 @@ mod tests {
 
     #[test]
     fn evicted_records_are_read_again_and_pinned_ones_count_each_note_once() {
-        let (mut ledger, data) = (Ledger { has_keys: true, ..Ledger::default() }, vec![0; CACHE_BYTES / 2]);
+        let mut ledger = Ledger { has_keys: true, ..Ledger::default() };
+        let data = vec![0; CACHE_BYTES / 2];
         let claims = [(0, "a"), (3000, "b")].map(|(time, caller)| (time, keyed(call(COMMAND, caller, None))));
         let responses = [11, 12].map(|at| (3000, keyed(call(Position(at), "a", Some((0, 1, &data))))));
         ledger.pin(COMMAND);

@@ -78,7 +78,8 @@ impl Lookahead {
 
     pub(super) fn pin(&self, command: Position) -> PinnedRecords {
         let mut ledger = self.ledger.lock();
-        let (next, changed) = (ledger.next, ledger.pin(command));
+        let next = ledger.next;
+        let changed = ledger.pin(command);
         if ledger.next < next {
             self.end.send_replace(None);
             self.rewound.notify_waiters();

@@ -39,7 +39,8 @@ impl RequestHash {
         body: &[u8],
     ) -> Option<Self> {
         let media = content_type.parse::<Mime>().ok().filter(|media| media.type_() == MULTIPART)?;
-        let (delimiter, mut start) = (multipart::delimiter(&media)?, 0);
+        let delimiter = multipart::delimiter(&media)?;
+        let mut start = 0;
         let ends = multipart::offsets(body, delimiter.as_bytes()).chain([body.len()]);
         let parts = ends.map(|end| &body[std::mem::replace(&mut start, end + delimiter.len())..end]);
         let hash = hash([upstream, method, target].map(str::as_bytes).into_iter().chain(parts));
@@ -49,7 +50,8 @@ impl RequestHash {
 
 /// The `Idempotency-Key` of a call. Every agent of the class derives the same one.
 pub(super) fn idempotency_key(epoch: &Incarnation, class: &str, position: Position, id: &CallId) -> String {
-    let (position, occurrence) = (position.0.to_be_bytes(), id.occurrence.to_be_bytes());
+    let position = position.0.to_be_bytes();
+    let occurrence = id.occurrence.to_be_bytes();
     hash([epoch.0.as_bytes(), class.as_bytes(), &position, id.hash.as_bytes(), &occurrence])
 }
 

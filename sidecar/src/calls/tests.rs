@@ -51,7 +51,8 @@ impl Fixture {
     }
 
     async fn record_outcome(&self) {
-        let (statuses, last) = (vec![(self.position, 200)], self.position);
+        let statuses = vec![(self.position, 200)];
+        let last = self.position;
         let content = Content::History(HistoryRecord { statuses, last, ..HistoryRecord::default() });
         self.log.append(&Note { agent: "a-0".into(), class: "a".into(), content }.entry()).await.unwrap();
     }
@@ -96,7 +97,8 @@ async fn an_outage_of_the_log_causes_no_takeover() {
 #[tokio::test(start_paused = true)]
 async fn parallel_calls_are_matched_by_their_content_and_occurrence() {
     let fixture = Fixture::new().await;
-    let (first, second) = (fixture.agent(None), fixture.agent(None));
+    let first = fixture.agent(None);
+    let second = fixture.agent(None);
     let (a, b, again) = tokio::join!(
         fixture.call(&first, "a", 2),
         fixture.call(&first, "b", 1),
@@ -112,7 +114,8 @@ async fn parallel_calls_are_matched_by_their_content_and_occurrence() {
 #[tokio::test(start_paused = true)]
 async fn a_call_is_finished_for_the_others_after_its_delivery_has_ended() {
     let fixture = Fixture::new().await;
-    let (caller, other) = (fixture.agent(None), fixture.agent(None));
+    let caller = fixture.agent(None);
+    let other = fixture.agent(None);
     let ending = async {
         sleep(Duration::from_secs(1)).await;
         caller.command.ended.cancel();

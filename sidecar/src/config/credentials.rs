@@ -167,7 +167,8 @@ fn load_sasl(files: &document::Sasl, text: ReadText<'_>) -> Result<Sasl, Error> 
     let oauth = files.oauth.clone().map(|document::OAuth { token_url, scope, audience, ca, extensions }| {
         Ok(OAuth { token_url, scope, audience, ca: ca.as_ref().map(text).transpose()?, extensions })
     });
-    let (username, password) = (text(&files.username)?, text(&files.password)?);
+    let username = text(&files.username)?;
+    let password = text(&files.password)?;
     Ok(Sasl { mechanism, username, password, oauth: oauth.transpose()? })
 }
 

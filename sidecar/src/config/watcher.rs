@@ -122,7 +122,8 @@ impl Watch {
         match parsed {
             Ok((document, credentials, extensions)) => {
                 tracing::info!(engine = %document.engine, "loaded the sidecar configuration");
-                let (current, credentials) = (Some(Arc::new(document)), Arc::new(credentials));
+                let current = Some(Arc::new(document));
+                let credentials = Arc::new(credentials);
                 self.sender.send_modify(|state| {
                     self.extensions.send_replace(extensions);
                     *state = State { current, credentials, trouble: None };

@@ -100,7 +100,9 @@ fn next_records(known: &Shards, logged: &LogTotals) -> Vec<TotalsRecord> {
 /// Splits `changes` into at least one part. Live additions come before removals, and removed additions after them. No
 /// part then shows a member that is already removed, or hides one that was added again.
 fn split(changes: &Shards) -> Vec<Shards> {
-    let (mut parts, mut part, mut bytes) = (Vec::new(), Shards::default(), 0);
+    let mut parts = Vec::new();
+    let mut part = Shards::default();
+    let mut bytes = 0;
     for (id, fields) in &changes.0 {
         let removed: BTreeSet<_> = fields.removed_additions().collect();
         let (late, early): (Vec<_>, Vec<_>) = fields.0.iter().partition(|(field, _)| removed.contains(field));
@@ -166,10 +168,8 @@ mod tests {
     #[test]
     fn a_record_is_needed_only_after_a_change() {
         let shards = |text: &str| serde_json::from_str::<Shards>(text).unwrap();
-        let (before, after) = (
-            shards(r#"{"counter:n":{"p":1,"q":2},"set:s":{"+p:a":1}}"#),
-            shards(r#"{"counter:n":{"p":1,"q":5},"set:s":{"+p:a":1}}"#),
-        );
+        let before = shards(r#"{"counter:n":{"p":1,"q":2},"set:s":{"+p:a":1}}"#);
+        let after = shards(r#"{"counter:n":{"p":1,"q":5},"set:s":{"+p:a":1}}"#);
         let unchanged = logged(&before, TotalsSettings::default());
         assert_eq!(next_records(&before, &unchanged), []);
         let record = serde_json::to_string(&next_records(&after, &unchanged)[0]).unwrap();
@@ -182,7 +182,8 @@ mod tests {
     fn large_changes_are_split_without_showing_removed_members() {
         let fields = (0..4000).flat_map(|n| ["+", "-"].map(|sign| (format!("{sign}p:{n:0200}"), 1)));
         let known = Shards([("set:s".to_owned().try_into().unwrap(), Fields(fields.collect()))].into());
-        let (mut log, mut records) = (Shards::default(), 0);
+        let mut log = Shards::default();
+        let mut records = 0;
         for record in next_records(&known, &logged(&log, TotalsSettings::default())) {
             assert!(serde_json::to_vec(&record).unwrap().len() < MAX_CHANGE_BYTES + 1024);
             log.merge(&record.shards);
@@ -198,7 +199,8 @@ mod tests {
             let fields = (0..2000).map(|n| (format!("+p#{}:{n:0200}", first + n), 1)).chain(range);
             Shards([("set:s".to_owned().try_into().unwrap(), Fields(fields.collect()))].into())
         };
-        let (mut log, known) = (set(1, None), set(2001, Some(("~p#1".into(), 2000))));
+        let mut log = set(1, None);
+        let known = set(2001, Some(("~p#1".into(), 2000)));
         let records = next_records(&known, &logged(&log, TotalsSettings::default()));
         for record in &records {
             log.merge(&record.shards);

@@ -81,7 +81,8 @@ pub(super) struct Shared {
 impl Default for Shared {
     fn default() -> Self {
         let (queue, operations) = mpsc::channel(MAX_PENDING);
-        let (settings, operations) = (watch::Sender::new(None), Mutex::new(Some(operations)));
+        let settings = watch::Sender::new(None);
+        let operations = Mutex::new(Some(operations));
         Self { settings, queue, operations, log: OnceLock::new(), status: Mutex::default() }
     }
 }

@@ -201,7 +201,8 @@ mod tests {
     fn updates_in_one_batch_see_each_other() {
         let mut view = View::default();
         apply(&mut view, "counter:n", &[Update::Increment(1), Update::Increment(2)]).unwrap();
-        let (a, b) = (|| "a".to_owned(), || "b".to_owned());
+        let a = || "a".to_owned();
+        let b = || "b".to_owned();
         let updates = [Update::Insert(a()), Update::Remove(a()), Update::Remove(b()), Update::Insert(b())];
         apply(&mut view, "set:s", &updates).unwrap();
         apply(&mut view, "set:never", &[Update::Remove(a())]).unwrap();
@@ -248,7 +249,8 @@ mod tests {
         let mut view = View::default();
         view.start_reclaiming();
         for number in 0..100 {
-            let (kept, member) = (Update::Insert("kept".into()), number.to_string());
+            let kept = Update::Insert("kept".into());
+            let member = number.to_string();
             apply(&mut view, "set:s", &[Update::Insert(member.clone()), kept, Update::Remove(member)])
                 .unwrap();
         }

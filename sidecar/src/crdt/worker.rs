@@ -93,10 +93,12 @@ struct Worker {
 
 impl Worker {
     fn new(shared: Arc<Shared>, file: ShardFile) -> Self {
-        let (shard, mut view) = (file.shard().to_owned(), View::default());
+        let shard = file.shard().to_owned();
+        let mut view = View::default();
         view.merge(file.own());
         shared.status.lock().shard = Some(shard.clone());
-        let (file, aggregator) = (Arc::new(Mutex::new(file)), Aggregator::default());
+        let file = Arc::new(Mutex::new(file));
+        let aggregator = Aggregator::default();
         Self {
             shared,
             file,
@@ -128,7 +130,8 @@ impl Worker {
         let mut connecting = Some(connect(Duration::ZERO));
         let mut ticks = interval(settings.interval());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut changed, mut batch) = (std::pin::pin!(changed), Vec::new());
+        let mut changed = std::pin::pin!(changed);
+        let mut batch = Vec::new();
         loop {
             if self.redis.is_none() && connecting.is_none() {
                 connecting = Some(connect(RETRY_DELAY));
@@ -187,7 +190,8 @@ impl Worker {
         if changes.0.is_empty() {
             return Ok(());
         }
-        let (file, copy) = (Arc::clone(&self.file), changes.clone());
+        let file = Arc::clone(&self.file);
+        let copy = changes.clone();
         let written = blocking(move || file.lock().append(&copy));
         written.await.map_err(|error| Error::Disk(error.to_string()))?;
         self.view.merge(changes);

@@ -133,7 +133,8 @@ impl Emitter<'_> {
     async fn read_cursors(&self) -> decree_kafka::Result<Infallible> {
         let Destination { connection, topics, origin } = self.destination;
         let settings = ReaderSettings::new(topics.cursors_topic(), 0, &connection.client_id);
-        let (mut reader, source) = (Reader::open(connection, settings)?, origin.source());
+        let mut reader = Reader::open(connection, settings)?;
+        let source = origin.source();
         loop {
             let fetched = match reader.next(MAX_RECORDS, MAX_BYTES, RETRY_DELAY).await {
                 Ok(fetched) => fetched,
@@ -190,7 +191,8 @@ impl Emitter<'_> {
     }
 
     async fn wait_for_takeover(&self) {
-        let (started, factor) = (Instant::now(), 1.0 + f64::from(uuid::Uuid::new_v4().as_bytes()[0]) / 128.0);
+        let started = Instant::now();
+        let factor = 1.0 + f64::from(uuid::Uuid::new_v4().as_bytes()[0]) / 128.0;
         loop {
             sleep(POLL_INTERVAL).await;
             let (claimed, is_superseded) = {
@@ -257,7 +259,8 @@ impl Emitter<'_> {
     /// The next records, the cursor after them, and whether they are all that is pending.
     fn next_transaction(&self) -> Option<(Vec<NewRecord>, Position, bool)> {
         let (outcomes, cursor) = self.events.outbox().unemitted(MAX_RECORDS)?;
-        let (mut records, mut bytes) = (Vec::with_capacity(outcomes.len()), 0);
+        let mut records = Vec::with_capacity(outcomes.len());
+        let mut bytes = 0;
         for applied in &outcomes {
             if records.len() >= MAX_RECORDS || bytes >= MAX_BYTES {
                 return Some((records, applied.position, false));

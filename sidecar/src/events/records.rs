@@ -106,7 +106,8 @@ impl Origin {
         if events.len() > MAX_EVENTS {
             return Err(format!("the batch has more than {MAX_EVENTS} events"));
         }
-        let (mut records, mut bytes) = (Vec::with_capacity(events.len()), 0);
+        let mut records = Vec::with_capacity(events.len());
+        let mut bytes = 0;
         for (index, event) in events.into_iter().enumerate() {
             let (mut headers, data) = to_binary_mode(event, applied.level >= ATTRIBUTES_LEVEL)
                 .map_err(|why| format!("event {index}: {why}"))?;
@@ -182,7 +183,8 @@ fn to_binary_mode(
     omits_invalid: bool,
 ) -> Result<(Vec<Header>, Bytes), String> {
     event.retain(|_, value| value.get() != "null");
-    let (data, encoded) = (event.remove("data"), event.remove("data_base64"));
+    let data = event.remove("data");
+    let encoded = event.remove("data_base64");
     let mut attributes = BTreeMap::new();
     for (name, value) in event {
         let is_name = validity::is_valid_name(&name);

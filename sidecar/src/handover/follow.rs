@@ -18,7 +18,8 @@ impl Handover {
     pub(super) async fn follow(&self, replica: &impl Fn() -> ReplicaFacts) {
         let mut roll_call = None;
         let mut is_needed = || {
-            let (ReplicaFacts { is_running, is_behind, .. }, view) = (replica(), self.view());
+            let ReplicaFacts { is_running, is_behind, .. } = replica();
+            let view = self.view();
             std::mem::replace(&mut roll_call, view.roll_call) != view.roll_call
                 || view.limit().is_some()
                 || !is_running
@@ -44,9 +45,12 @@ impl Handover {
 
     async fn read_while(&self, is_needed: &mut impl FnMut() -> bool) -> Result<(), log::Error> {
         let mut from = self.view().next;
-        let (mut reader, mut needed, mut announced) = (self.log.read(from).await?, Instant::now(), None);
+        let mut reader = self.log.read(from).await?;
+        let mut needed = Instant::now();
+        let mut announced = None;
         while needed.elapsed() < LINGER {
-            let (batch, mut is_rewound) = (reader.next(POLL_INTERVAL).await?, false);
+            let batch = reader.next(POLL_INTERVAL).await?;
+            let mut is_rewound = false;
             self.change(|view| {
                 is_rewound = view.next < from;
                 if !is_rewound {

@@ -44,7 +44,8 @@ impl Handover {
 }
 
 fn due(view: &View, replica: ReplicaFacts, is_renewal_due: bool) -> Option<HandoverNote> {
-    let (revisions, role) = (&view.revisions, view.role());
+    let revisions = &view.revisions;
+    let role = view.role();
     if let Some(open) = &revisions.open {
         // A skip before the handover's snapshot would leave the new revision without a state to start from.
         let hold =
@@ -74,7 +75,8 @@ fn due(view: &View, replica: ReplicaFacts, is_renewal_due: bool) -> Option<Hando
         return (can_vote && has_started && !replica.is_suspect)
             .then(|| HandoverNote::Claim { revision: view.own.revision.clone() });
     }
-    let (activation, address) = (revisions.active.number, view.own.address.clone());
+    let activation = revisions.active.number;
+    let address = view.own.address.clone();
     let presence = Presence { activation, can_vote, is_leaving, address };
     // Retired agents learn from these notes where to forward requests.
     let is_known = view

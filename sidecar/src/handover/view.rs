@@ -172,8 +172,8 @@ impl View {
     }
 
     pub(crate) fn may_restore(&self, manifest: &Manifest) -> bool {
-        let (position, began) =
-            (Some(manifest.id.position), self.stored_in(manifest).and_then(|own| own.began));
+        let position = Some(manifest.id.position);
+        let began = self.stored_in(manifest).and_then(|own| own.began);
         position == self.origin() || position > self.origin() && began == self.revisions.began
     }
 
@@ -204,7 +204,8 @@ impl View {
 
     /// Forgets the log, which has lost entries.
     pub(crate) fn rewind(&mut self) {
-        let (has_history, rollout) = (self.is_used(), self.rollout.take());
+        let has_history = self.is_used();
+        let rollout = self.rollout.take();
         *self = Self {
             rollout,
             has_history,
@@ -293,8 +294,8 @@ impl View {
     }
 
     pub(super) fn report(&self) -> RolloutReport {
-        let (Revisions { changed, active, open, failure, .. }, mut report) =
-            (self.revisions.clone(), RolloutReport::default());
+        let Revisions { changed, active, open, failure, .. } = self.revisions.clone();
+        let mut report = RolloutReport::default();
         (report.revision, report.role) = (self.own.revision.clone(), self.role());
         (report.changed, report.active, report.failure) = (changed, active, failure);
         report.step = open.as_ref().map(OpenHandover::step);

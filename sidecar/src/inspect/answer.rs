@@ -11,7 +11,9 @@ const MAX_TOOL_CALLS: usize = 64;
 
 /// `None` if `stream` has no event of those APIs. The answer's texts have at most `limit` bytes together.
 pub(super) fn reassemble(stream: &str, limit: usize) -> Option<Answer> {
-    let (mut assembly, mut data, mut is_model) = (Assembly::default(), String::new(), false);
+    let mut assembly = Assembly::default();
+    let mut data = String::new();
+    let mut is_model = false;
     for line in stream.lines().chain([""]) {
         if let Some(more) = line.strip_prefix("data:") {
             data.extend([more, "\n"]);

@@ -72,7 +72,8 @@ impl<'a> Deciders<'a> {
     }
 
     pub(super) fn decide(&mut self, stored: StoredEntry) -> Result<Decision, Error> {
-        let (facts, position) = (self.scan.facts, stored.entry.position);
+        let facts = self.scan.facts;
+        let position = stored.entry.position;
         let command = match &stored.entry.body {
             Body::Command(own) if !(own.is_trigger() || own.is_subscription_record() || own.is_import()) => {
                 Some(own)
@@ -97,7 +98,8 @@ impl<'a> Deciders<'a> {
             };
             let own =
                 facts.class.clone().map(|class| (Verdict { class, result, is_first: is_in_window }, None));
-            let (time, classes) = (stored.entry.log_time, own.into_iter().collect());
+            let time = stored.entry.log_time;
+            let classes = own.into_iter().collect();
             return Ok(Decision { entry: stored.entry, time, identity, classes });
         };
         let state = shared.state();
@@ -126,7 +128,8 @@ impl<'a> Deciders<'a> {
                 Some(decided),
             ));
         }
-        let (entry, decided) = (stored.entry.clone(), shared.decide_without_deduplication(stored));
+        let entry = stored.entry.clone();
+        let decided = shared.decide_without_deduplication(stored);
         if decided.new_settings.is_some() {
             self.classes.clear();
         }

@@ -35,7 +35,8 @@ struct Member<'a> {
 
 /// Returns the command as the client sent it.
 pub(super) fn separate(command: &Command) -> Option<(Command, Added<'_>)> {
-    let (body, fingerprint) = (str::from_utf8(&command.payload).ok()?, command.fingerprint());
+    let body = str::from_utf8(&command.payload).ok()?;
+    let fingerprint = command.fingerprint();
     let mut original = command.clone();
     original.extensions.remove(name::ENRICHED);
     let mut matches = |rest: String| {
@@ -84,7 +85,8 @@ impl<'a> Search<'a> {
         members.sort_by_key(|(_, value)| value.as_ptr());
         let first_appended = members.len().saturating_sub(MAX_MEMBERS);
         // The sets in which every member so far is the client's, and those in which the last ones are appended.
-        let (mut kept, mut appended): (Vec<Vec<usize>>, Vec<Vec<usize>>) = (vec![Vec::new()], Vec::new());
+        let mut kept: Vec<Vec<usize>> = vec![Vec::new()];
+        let mut appended: Vec<Vec<usize>> = Vec::new();
         for (index, (name, value)) in members.into_iter().enumerate() {
             let pointer = || format!("{pointer}/{}", name.replace('~', "~0").replace('/', "~1"));
             match (index >= first_appended).then(|| self.place(&name, value)).flatten() {

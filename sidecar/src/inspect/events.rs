@@ -72,7 +72,8 @@ impl EventTracker {
             }
             _ => {}
         }
-        let (ledger, cause) = (&self.ledger, self.cause);
+        let ledger = &self.ledger;
+        let cause = self.cause;
         self.open.retain(|name| active(ledger, name, cause).is_some_and(|own| own.cursor.cause <= cause));
         for (number, event) in &mut self.events {
             let active = active(ledger, &event.subscription, cause);

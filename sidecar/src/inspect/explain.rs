@@ -79,7 +79,8 @@ fn locate(scan: &Scan<'_>, id: &str, source: Option<&str>) -> Result<Position, E
 }
 
 fn explain_entry(scan: &Scan<'_>, story: &mut Story) -> Result<(), Error> {
-    let (position, head) = (story.position, scan.facts.positions.end);
+    let position = story.position;
+    let head = scan.facts.positions.end;
     if position >= head {
         return Err(Error::NotFound(format!("position {position} is past the end of the log ({head})")));
     }
@@ -90,7 +91,8 @@ fn explain_entry(scan: &Scan<'_>, story: &mut Story) -> Result<(), Error> {
     }
     let mut deciders = Deciders::new(scan, sample.as_ref().ok().map(|sample| &sample.state));
     let mut found: Option<Effects> = None;
-    let (mut lookahead, mut settled) = (0, 0);
+    let mut lookahead = 0;
+    let mut settled = 0;
     let next = scan.read(sample.map_or(position, |sample| sample.next)..head, |stored| {
         if stored.entry.position < position {
             deciders.pass(stored);
@@ -142,8 +144,9 @@ struct Effects {
 
 impl Effects {
     fn new(decision: Decision, ledger: Ledger) -> Self {
-        let (position, mut outcomes, mut transcripts) =
-            (decision.entry.position, Outcomes::default(), BTreeMap::new());
+        let position = decision.entry.position;
+        let mut outcomes = Outcomes::default();
+        let mut transcripts = BTreeMap::new();
         for (verdict, decided) in &decision.classes {
             outcomes.await_record(verdict, position);
             let records = decided.iter().all(|decided| !decided.recording().upstreams.is_empty());
@@ -192,7 +195,8 @@ impl Effects {
 
     /// `next` is the first entry that was not read.
     fn finish(mut self, scan: &Scan<'_>, story: &mut Story, next: Position) -> Result<(), Error> {
-        let (position, head) = (story.position, scan.facts.positions.end);
+        let position = story.position;
+        let head = scan.facts.positions.end;
         for (verdict, decided) in self.decision.classes {
             let RowOutcome { class, result, status } =
                 self.outcomes.resolve(scan, verdict, position, next < head)?;
@@ -257,7 +261,8 @@ fn follow_backlog(scan: &Scan<'_>, events: &mut EventTracker, next: Position) ->
     let sample = scan.facts.index.lock().last_where(|own| {
         (next..=head).contains(&own.next) && events.is_unchanged_in(&own.state.subscriptions)
     });
-    let (from, may_read) = (sample.as_ref().map_or(next, |sample| sample.next), scan.step());
+    let from = sample.as_ref().map_or(next, |sample| sample.next);
+    let may_read = scan.step();
     if let Some(sample) = sample {
         events.ledger = sample.state.subscriptions;
     }

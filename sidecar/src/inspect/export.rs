@@ -107,7 +107,8 @@ impl ExportFile {
         positions: Range<Position>,
         mut visit: impl FnMut(Position, String) -> bool,
     ) -> Result<(), Error> {
-        let (file, (sender, mut lines)) = (self.clone(), tokio::sync::mpsc::channel(64));
+        let file = self.clone();
+        let (sender, mut lines) = tokio::sync::mpsc::channel(64);
         let reading = tokio::task::spawn_blocking(move || {
             let engine = file.summary().engine.as_ref().unwrap_or(&file.facts.origin.engine);
             file.content.spool.read(positions, |StoredEntry { entry, .. }| {
@@ -134,7 +135,8 @@ impl ExportFile {
 
 /// Decides every entry, to fill the source's index and collect the IDs.
 fn index(scan: &Scan<'_>) -> Result<Ids, Error> {
-    let (facts, mut ids) = (scan.facts, Ids::default());
+    let facts = scan.facts;
+    let mut ids = Ids::default();
     for segment in facts.snapshots.iter().flat_map(|manifest| &manifest.window) {
         scan.records(&segment.part, |record| {
             let (position, key, fingerprint) = decode_window_record(record).map_err(Error::unavailable)?;
@@ -145,9 +147,11 @@ fn index(scan: &Scan<'_>) -> Result<Ids, Error> {
         })?;
     }
     let Some(start) = scan.nearest_state(facts.positions.start)? else { return Ok(ids) };
-    let (mut decider, mut index) = (facts.shared_decider(&start.state), LogIndex::starting_at(start));
+    let mut decider = facts.shared_decider(&start.state);
+    let mut index = LogIndex::starting_at(start);
     scan.read(facts.positions.clone(), |stored| {
-        let (position, input) = (stored.entry.position, decider.identify(stored));
+        let position = stored.entry.position;
+        let input = decider.identify(stored);
         let earlier = input.key().and_then(|key| ids.find(key, position));
         let decided = decider.decide(input, earlier);
         index.observe(&decided);

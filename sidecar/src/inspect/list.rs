@@ -26,7 +26,9 @@ pub(crate) fn list(scan: &Scan<'_>, query: &Query) -> Result<Page, Error> {
     let limit = query.limit.unwrap_or(DEFAULT_ROWS).clamp(1, MAX_ROWS);
     let Range { start: earliest, end: head } = scan.facts.positions.clone();
     let mut page = Page { earliest, head, ..Page::default() };
-    let (mut rest, mut width, may_read) = (bounds(scan, query)?, FIRST_WIDTH, scan.step());
+    let mut rest = bounds(scan, query)?;
+    let mut width = FIRST_WIDTH;
+    let may_read = scan.step();
     while !rest.is_empty() && page.commands.len() < limit && may_read() {
         let chunk = take_chunk(&mut rest, width, query.oldest_first);
         let chunk_weight = add_chunk(scan, query, chunk.clone(), &mut page)?;
@@ -60,7 +62,8 @@ fn bounds(scan: &Scan<'_>, query: &Query) -> Result<Range<Position>, Error> {
 }
 
 fn take_chunk(rest: &mut Range<Position>, width: u64, from_start: bool) -> Range<Position> {
-    let (Range { start, end }, width) = (rest.clone(), width.min(rest.end.0 - rest.start.0));
+    let Range { start, end } = rest.clone();
+    let width = width.min(rest.end.0 - rest.start.0);
     if from_start {
         rest.start.0 += width;
         start..rest.start
@@ -76,7 +79,10 @@ fn add_chunk(scan: &Scan<'_>, query: &Query, chunk: Range<Position>, page: &mut 
     let mut missing = sample.as_ref().err().copied();
     let mut later = if missing.is_some() { scan.first_state_in(&chunk)? } else { None };
     let mut deciders = Deciders::new(scan, sample.as_ref().ok().map(|sample| &sample.state));
-    let (mut outcomes, mut rows, mut chunk_weight, mut lookahead) = (Outcomes::default(), Vec::new(), 0, 0);
+    let mut outcomes = Outcomes::default();
+    let mut rows = Vec::new();
+    let mut chunk_weight = 0;
+    let mut lookahead = 0;
     let next = scan.read(sample.map_or(chunk.start, |sample| sample.next)..page.head, |stored| {
         let position = stored.entry.position;
         if position < chunk.start {

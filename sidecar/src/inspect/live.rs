@@ -79,7 +79,8 @@ impl LiveAgent {
         // The thread keeps the turn, even if the client leaves.
         let task = spawn_blocking(move || {
             let scan = Scan::new(&source, &source.facts);
-            let (result, now) = (work(&scan), Instant::now());
+            let result = work(&scan);
+            let now = Instant::now();
             *paid = Some(
                 paid.unwrap_or(now).max(now) + Duration::from_millis(scan.spent() * 1000 / WEIGHT_PER_SECOND),
             );
@@ -112,7 +113,8 @@ impl LiveAgent {
             Some(end) => end,
             None => timeout(HEAD_TIMEOUT, self.log.head()).await.ok().and_then(Result::ok).unwrap_or(next),
         };
-        let (positions, index) = (self.log.earliest().await?..head, self.journal.index());
+        let positions = self.log.earliest().await?..head;
+        let index = self.journal.index();
         let origin = index.lock().latest().and_then(|latest| latest.state.settings.engine.origin.clone());
         let mut origin = origin.unwrap_or_else(|| Origin::new(self.engine.clone()));
         let skipped =
@@ -121,7 +123,8 @@ impl LiveAgent {
         let mut snapshots =
             self.snapshots.catalog().map(|catalog| catalog.snapshots.clone()).unwrap_or_default();
         snapshots.retain(|manifest| self.snapshots.respects(manifest, &self.skips, &lineage));
-        let (class, replicating) = (Some(self.class.clone()), Some(self.replicating.clone()));
+        let class = Some(self.class.clone());
+        let replicating = Some(self.replicating.clone());
         Ok(Facts { positions, lineage, origin, class, replicating, snapshots, index })
     }
 }
@@ -196,7 +199,8 @@ impl Source for LiveSource {
 
     fn revision(&self, class: &str, position: Position) -> Option<String> {
         let index = self.facts.index.lock();
-        let (next, (from, entries)) = (index.latest()?.next, index.revision_entries());
+        let next = index.latest()?.next;
+        let (from, entries) = index.revision_entries();
         drop(index);
         if let Some(active) = &self.agent.activation
             && class == self.agent.class

@@ -95,8 +95,8 @@ impl<'a> Scan<'a> {
         mut visit: impl FnMut(&[u8]) -> Result<bool, Error>,
     ) -> Result<(), Error> {
         self.charge(part.bytes >> 10);
-        let (mut records, mut record) =
-            (decompress(self.source.part(part)?).map_err(Error::unavailable)?, Vec::new());
+        let mut records = decompress(self.source.part(part)?).map_err(Error::unavailable)?;
+        let mut record = Vec::new();
         while copy_record(&mut records, &mut record).map_err(Error::unavailable)? && visit(&record)? {
             record.clear();
         }
@@ -109,8 +109,9 @@ impl<'a> Scan<'a> {
         if position.0 - base.next.0 <= STRIDE {
             return Ok(Ok(base));
         }
-        let (mut decider, may_read, mut cached) =
-            (self.facts.shared_decider(&base.state), self.step(), self.spent());
+        let mut decider = self.facts.shared_decider(&base.state);
+        let may_read = self.step();
+        let mut cached = self.spent();
         let next = self.read(base.next..position, |stored| {
             let next = decider.decide_without_deduplication(stored).position().next();
             if self.spent() - cached >= CACHE_STRIDE {
@@ -197,7 +198,8 @@ impl<'a> Scan<'a> {
             }
         }
         while end.0.saturating_sub(start.0) > BISECTION_WIDTH {
-            let (middle, mut is_earlier) = (Position(start.0.midpoint(end.0)), false);
+            let middle = Position(start.0.midpoint(end.0));
+            let mut is_earlier = false;
             let next = self.read(middle..end, |stored| {
                 is_earlier = stored.entry.log_time < time;
                 Ok(false)

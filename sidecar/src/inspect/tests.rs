@@ -42,7 +42,8 @@ fn results(story: &Story) -> Vec<(CommandResult, Option<u16>)> {
 
 /// The positions on all pages, and whether any page was incomplete.
 fn pages(file: &ExportFile, mut query: Query) -> (Vec<u64>, bool) {
-    let (mut positions, mut incomplete) = (Vec::new(), false);
+    let mut positions = Vec::new();
+    let mut incomplete = false;
     loop {
         let page = list(&scan_of(file), &query).unwrap();
         positions.extend(page.commands.iter().map(|row| row.position.0));
@@ -202,7 +203,8 @@ async fn a_command_before_the_log_comes_from_a_snapshot_or_is_reported_as_trimme
     history.engine.snapshot(position).await;
     let snapshots = &history.engine.snapshots;
     let mut manifest = snapshots.refresh().await.unwrap().snapshots[0].clone();
-    let (store, staging) = (snapshots.store().unwrap(), snapshots.staging().unwrap().create().unwrap());
+    let store = snapshots.store().unwrap();
+    let staging = snapshots.staging().unwrap().create().unwrap();
     let stored = StoredCommand {
         position,
         log_time: 20,
@@ -244,7 +246,8 @@ async fn an_imported_command_keeps_its_id_and_is_listed_across_the_gap() {
     let retry = engine.log.append(&crate::log::NewEntry::Command(post("old", "/"))).await.unwrap();
 
     let file = ExportFile::open(&engine.export(None, None).await.unwrap()[..]).unwrap();
-    let (story, retried) = (by_id(&file, "old").await, at(&file, retry));
+    let story = by_id(&file, "old").await;
+    let retried = at(&file, retry);
     assert_eq!((story.imported, results(&story)), (true, vec![(CommandResult::Applied, Some(200))]));
     assert_eq!(
         (retried.imported, results(&retried)),

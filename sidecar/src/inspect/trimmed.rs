@@ -14,7 +14,8 @@ use crate::snapshot::command::StoredCommand;
 use crate::snapshot::manifest::{AppState, Segment};
 
 pub(super) fn explain(scan: &Scan<'_>, story: &mut Story) -> Result<(), Error> {
-    let (position, start) = (story.position, scan.facts.positions.start);
+    let position = story.position;
+    let start = scan.facts.positions.start;
     story.found_in = FoundIn::Trimmed;
     for (class, segments) in segments(scan, position) {
         let Some(segment) = segments.iter().find(|own| (own.first..=own.last).contains(&position)) else {
@@ -55,7 +56,8 @@ pub(super) fn explain(scan: &Scan<'_>, story: &mut Story) -> Result<(), Error> {
 
 /// Searches the newest stored commands, up to the scan's limit and the first unreadable file.
 pub(super) fn locate(scan: &Scan<'_>, matches: impl Fn(&Identity) -> bool) -> Option<Position> {
-    let (mut found, mut left) = (None, scan.limit);
+    let mut found = None;
+    let mut left = scan.limit;
     for segment in segments(scan, Position(0)).into_values().flatten().rev() {
         let searched = scan.records(&segment.part, |record| {
             let stored = StoredCommand::decode(record).map_err(Error::unavailable)?;

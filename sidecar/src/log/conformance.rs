@@ -121,7 +121,8 @@ async fn a_reader_receives_new_entries(factory: &dyn Factory) {
 
 async fn appending_an_entry_twice_stores_it_twice(factory: &dyn Factory) {
     let log = factory.create().await;
-    let (first, second) = (append(&log, 7).await, append(&log, 7).await);
+    let first = append(&log, 7).await;
+    let second = append(&log, 7).await;
     assert_ne!(first, second);
     let read = read(&log, Position(0), 2).await;
     assert_eq!(read[0].entry.body, read[1].entry.body);
@@ -216,7 +217,8 @@ async fn fingerprints_are_stable_and_distinct(factory: &dyn Factory) {
     let log = factory.create().await;
     append(&log, 0).await;
     append(&log, 1).await;
-    let (once, twice) = (read(&log, Position(0), 2).await, read(&log, Position(0), 2).await);
+    let once = read(&log, Position(0), 2).await;
+    let twice = read(&log, Position(0), 2).await;
     assert_eq!(once, twice);
     assert_ne!(once[0].mark, once[1].mark);
 }

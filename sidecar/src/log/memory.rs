@@ -52,7 +52,8 @@ impl LogData {
     }
 
     fn check(&self, from: Position) -> Result<(), Error> {
-        let (earliest, end) = (Position(self.base), self.head());
+        let earliest = Position(self.base);
+        let end = self.head();
         if from < earliest {
             return Err(Error::Trimmed { asked: from, earliest });
         }

@@ -310,10 +310,8 @@ mod tests {
             (Content::Behind {}, r#""behind":{}"#),
             (Content::KeepsUp(false), r#""keepsUp":false"#),
         ] {
-            let (note, text) = (
-                Note { agent: "a-0".into(), class: "a".into(), content },
-                format!(r#"a-0 {{"class":"a",{json}}}"#),
-            );
+            let note = Note { agent: "a-0".into(), class: "a".into(), content };
+            let text = format!(r#"a-0 {{"class":"a",{json}}}"#);
             assert_eq!(note.entry(), NewEntry::Control(Control::Barrier(Barrier { agent: text.clone() })));
             assert_eq!(
                 [Note::read(&barrier(&text), "a"), Note::read(&barrier(&text), "b")],

@@ -108,7 +108,8 @@ mod tests {
 
     #[tokio::test]
     async fn every_position_is_shifted_including_those_in_errors() {
-        let (topic, command) = (MemoryLog::new(), NewEntry::Command(Command::default()));
+        let topic = MemoryLog::new();
+        let command = NewEntry::Command(Command::default());
         let log = ShiftedLog::new(Arc::new(topic.clone()), Position(100));
         for expected in 100..103 {
             assert_eq!(log.append(&command).await, Ok(Position(expected)));

@@ -37,7 +37,8 @@ impl Linger {
         if pending < MIN_PENDING {
             return None;
         }
-        let (mut state, now) = (self.0.lock(), Instant::now());
+        let mut state = self.0.lock();
+        let now = Instant::now();
         if state.release <= Some(now) {
             let delay = (state.apply_wait / 2).min(MAX_DELAY);
             state.release = (delay >= MIN_DELAY).then_some(now + delay);
@@ -52,7 +53,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn proposals_are_delayed_as_a_group_for_half_the_apply_backlog() {
-        let (linger, ms) = (Linger::default(), Duration::from_millis);
+        let linger = Linger::default();
+        let ms = Duration::from_millis;
         let delay = |pending| linger.release_time(pending).map(|release| release - Instant::now());
         assert_eq!(delay(100), None, "no command has had to wait");
         linger.observe(ms(8));

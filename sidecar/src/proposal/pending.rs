@@ -81,7 +81,8 @@ mod tests {
     fn a_command_is_tracked_until_it_is_applied_or_evicted() {
         let pending = PendingCommands::default();
         let identity = |id: u64| Identity { source: "s".into(), id: id.to_string() };
-        let (one, other) = (Fingerprint([1; 32]), Fingerprint([2; 32]));
+        let one = Fingerprint([1; 32]);
+        let other = Fingerprint([2; 32]);
         pending.insert(&identity(0), one, Position(5), Position(0));
         pending.insert(&identity(0), other, Position(6), Position(0));
         assert_eq!(pending.position(&identity(0)), Some(Position(5)));

@@ -71,7 +71,8 @@ impl Bucket {
     /// Refills the bucket and returns the time until it can pay `cost`. A full bucket pays any cost, or a
     /// large command would never be admitted.
     fn wait(&mut self, cost: f64) -> Duration {
-        let (rate, now) = (self.per_second as f64, Instant::now());
+        let rate = self.per_second as f64;
+        let now = Instant::now();
         self.tokens = rate.min(self.tokens + (now - self.refilled).as_secs_f64() * rate);
         self.refilled = now;
         Duration::try_from_secs_f64((cost.min(rate) - self.tokens) / rate).unwrap_or_default()

@@ -39,8 +39,8 @@ impl Retry {
 /// Clients choose a new boundary for each attempt. Returns `None` if the two cannot differ only in that.
 pub(super) fn fingerprint_with_original_boundary(upload: &Command, outcome: &Outcome) -> Option<Fingerprint> {
     let content_type = request_summary::recorded_multipart_type(outcome)?;
-    let (original, own): (Mime, Mime) =
-        (content_type.parse().ok()?, upload.content_type.as_ref()?.parse().ok()?);
+    let original: Mime = content_type.parse().ok()?;
+    let own: Mime = upload.content_type.as_ref()?.parse().ok()?;
     let parameters = |media| Mime::params(media).filter(|(name, _)| *name != BOUNDARY);
     if original.essence_str() != own.essence_str() || !parameters(&original).eq(parameters(&own)) {
         return None;
@@ -62,7 +62,8 @@ fn replace_delimiter(body: &[u8], from: &[u8], to: &[u8]) -> Option<Bytes> {
     if growth > body.len() + MAX_DELIMITER * 16 {
         return None;
     }
-    let (mut out, mut copied) = (Vec::with_capacity(body.len() + growth), 0);
+    let mut out = Vec::with_capacity(body.len() + growth);
+    let mut copied = 0;
     for (end, delimiter) in delimiters().map(|at| (at, to)).chain([(body.len(), &[][..])]) {
         let part = &body[copied..end];
         if memmem::find(part, to).is_some() {
@@ -129,7 +130,9 @@ mod tests {
             let request = Request { method: "POST".into(), target: "/".into(), headers };
             Command { id: Some("a".into()), request: Some(request), ..Command::default() }
         };
-        let (alice, bob, token) = (("cookie", "alice"), ("cookie", "bob"), ("authorization", "t"));
+        let alice = ("cookie", "alice");
+        let bob = ("cookie", "bob");
+        let token = ("authorization", "t");
         for (original, retry, expected) in [
             (&[alice, token][..], &[token, ("x-attempt", "2"), alice][..], true),
             (&[], &[bob], true),

@@ -9,7 +9,8 @@ use crate::telemetry::trace::{Span, Tracing};
 
 /// Starts the `propose` span. Returns `None`, and leaves the command unchanged, if tracing is off.
 pub(super) fn start(tracing: &Tracing, command: &mut Command) -> Option<Span> {
-    let (parent, state) = (command.traceparent.as_deref(), command.tracestate.as_deref());
+    let parent = command.traceparent.as_deref();
+    let state = command.tracestate.as_deref();
     let mut span = tracing.start("propose", SpanKind::Server, parent, state)?;
     if let Some(request) = &command.request {
         span.set("http.request.method", || request.method.clone());

@@ -180,7 +180,8 @@ async fn follow(
 ) -> Result<Infallible, Halt> {
     driver.context.check_replay().await?;
     driver.apply(ahead).await?;
-    let (mut committed, mut polled) = ((Instant::now(), None), Instant::now());
+    let mut committed = (Instant::now(), None);
+    let mut polled = Instant::now();
     loop {
         let (entries, next) = match driver.deliver_during(read(reader, stop)).await? {
             Some(batch) => {

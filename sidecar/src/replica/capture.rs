@@ -44,8 +44,8 @@ pub(super) struct Round<'a> {
 
 impl<'a> Round<'a> {
     pub(super) fn at_checkpoint(context: &'a mut Context) -> Option<Self> {
-        let (access, last) =
-            (context.observers.snapshots.access.clone()?, context.checkpointer.checkpoint()?.last?);
+        let access = context.observers.snapshots.access.clone()?;
+        let last = context.checkpointer.checkpoint()?.last?;
         Some(Self { context, access, last })
     }
 
@@ -81,7 +81,8 @@ impl<'a> Round<'a> {
     /// This replica's vote, and the state check that went into it.
     pub(super) async fn vote(&mut self) -> (Vote, Result<Option<StateHash>, String>) {
         let state = self.context.hash_state(self.last.position).await;
-        let (Context { checkpointer, observers, .. }, position) = (&*self.context, self.last.position);
+        let Context { checkpointer, observers, .. } = &*self.context;
+        let position = self.last.position;
         let digest = checkpointer
             .checkpoint()
             .map(|checkpoint| checkpoint.chain.at(position).hash)
@@ -128,7 +129,9 @@ impl<'a> Round<'a> {
         let Current { checkpoint, settings, totals, schedules, subscriptions } =
             context.checkpointer.current().ok_or_else(unprocessed)?;
         let Checkpoint { log_time, chain, floor, swept, kept, .. } = checkpoint.clone();
-        let (settings, totals, schedules) = (settings.log.clone(), (**totals).clone(), (**schedules).clone());
+        let settings = settings.log.clone();
+        let totals = (**totals).clone();
+        let schedules = (**schedules).clone();
         let export = Box::new(ReplicaExport {
             values: Values {
                 last: self.last,
@@ -169,7 +172,8 @@ impl<'a> Round<'a> {
         } else {
             let missing =
                 || Error::failed("this pod was created before agents[].snapshot.volume was set; restart it");
-            let (volume, staging) = (self.context.volume.clone().ok_or_else(missing)?, staging.clone());
+            let volume = self.context.volume.clone().ok_or_else(missing)?;
+            let staging = staging.clone();
             AppState::Volume { part: blocking(move || volume.capture(&staging, &name)).await? }
         };
         // A restarted application would have exported an empty state.

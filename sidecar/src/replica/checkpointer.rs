@@ -295,7 +295,8 @@ impl Checkpointer {
     fn advance(&self, next: Option<Position>, resolved: Vec<(Position, Resolution)>, with_digest: bool) {
         let Some(Current { checkpoint, settings, .. }) = self.current() else { return };
         let Checkpoint { incarnation, chain, kept, floor, .. } = checkpoint;
-        let (position, next) = (checkpoint.position(), next.unwrap_or(checkpoint.next()));
+        let position = checkpoint.position();
+        let next = next.unwrap_or(checkpoint.next());
         self.state.status.waiters.advance(Watermarks { next, kept: kept.from, floor: *floor }, resolved);
         let mut status = self.status.lock();
         (status.incarnation, status.position, status.next) = (Some(incarnation.clone()), position, next);

@@ -103,7 +103,8 @@ impl Context {
 
     /// Whether the listening instance is the one that holds the applied commands.
     pub(super) fn is_instance_known(&self) -> bool {
-        let (recorded, observation) = (self.state.recorded(), self.state.observe());
+        let recorded = self.state.recorded();
+        let observation = self.state.observe();
         // An open connection still leads to the same instance. If it is lost, the reconnect decides.
         let is_undecided =
             observation == Observation::Hidden && recorded.begun.is_none() && !recorded.haunted;

@@ -274,7 +274,9 @@ impl Dispatcher {
         if response.is_ok() {
             self.attempts.reject_late(intent.position);
         }
-        let (position, attempt, response) = (intent.position, intent.attempt, describe_result(response));
+        let position = intent.position;
+        let attempt = intent.attempt;
+        let response = describe_result(response);
         tracing::warn!(%position, attempt, end = response, ?took, "a delivery is in doubt");
         self.connection.instance = None;
         self.set_problem(None);

@@ -189,7 +189,8 @@ impl<'a> Driver<'a> {
     async fn deliver(&mut self, commands: &[Arc<Decided>]) -> Result<(), Halt> {
         let Context { dispatcher, observers, .. } = &mut *self.context;
         let batch: Vec<_> = commands.iter().filter_map(|entry| entry.delivery()).collect();
-        let (first, class) = (&batch[0], &commands[0].settings.class);
+        let first = &batch[0];
+        let class = &commands[0].settings.class;
         let policy = RetryPolicy::of(first.command, class);
         let was_received =
             dispatcher.attempts.received().is_some_and(|range| range.contains(&first.place.position));

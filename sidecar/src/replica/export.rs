@@ -135,7 +135,8 @@ impl ReplicaExport {
     ) -> Result<Option<T>, Error> {
         let last = self.values.last.position;
         let mut reader = wait_for_log(self.log.read(from))?;
-        let (mut next, mut progressed) = (from, Instant::now());
+        let mut next = from;
+        let mut progressed = Instant::now();
         while next <= last {
             let batch = wait_for_log(reader.next(READ_TIMEOUT))?;
             for stored in batch.entries.into_iter().filter(|stored| stored.entry.position <= last) {
@@ -199,7 +200,8 @@ fn stream_stop(position: Position, lookahead: &Lookahead) -> Result<Option<Strea
 
 /// The recorded calls of a command. Their responses may lie after the snapshot, but not after the votes on it.
 fn stored_calls(entry: &Decided, lookahead: &Lookahead) -> Result<StoredCalls, Error> {
-    let (position, upstreams) = (entry.position(), entry.settings.class.extensions.recorded.clone());
+    let position = entry.position();
+    let upstreams = entry.settings.class.extensions.recorded.clone();
     if upstreams.is_empty() {
         return Ok(StoredCalls::default());
     }

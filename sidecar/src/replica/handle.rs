@@ -90,7 +90,8 @@ impl Handle {
     ) -> Result<T, Error> {
         let failed = |detail: String| Error { attempt: "read", detail };
         let permit = Arc::clone(&self.state.reads).acquire_owned().await;
-        let (permit, handle) = (permit.map_err(|error| failed(error.to_string()))?, self.clone());
+        let permit = permit.map_err(|error| failed(error.to_string()))?;
+        let handle = self.clone();
         let task = spawn_blocking(move || {
             let _permit = permit;
             read(&handle)
@@ -255,8 +256,10 @@ impl Handle {
 
     /// What a handover needs to know about the replica.
     pub(crate) fn handover_facts(&self) -> ReplicaFacts {
-        let (is_behind, is_wrong) = (self.is_behind(), self.has_wrong_outcomes());
-        let (has_hold, has_keys) = (self.state.has_hold(), self.has_keys());
+        let is_behind = self.is_behind();
+        let is_wrong = self.has_wrong_outcomes();
+        let has_hold = self.state.has_hold();
+        let has_keys = self.has_keys();
         self.with_progress(|progress| ReplicaFacts {
             is_running: progress.state == State::Running,
             has_application: !matches!(

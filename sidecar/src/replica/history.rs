@@ -263,7 +263,8 @@ impl History {
     }
 
     fn compare_digest(&mut self, record: &HistoryRecord, digest: u32, other: Option<&str>) {
-        let (position, is_reply) = (record.last, record.first().is_none());
+        let position = record.last;
+        let is_reply = record.first().is_none();
         let Some(&mut Applied { digest: Some(own), is_live, .. }) = self.command_mut(position) else {
             return;
         };

@@ -78,7 +78,9 @@ impl LogIndex {
             self.thin(entry.position().next());
         }
         if entry.new_settings.is_some() || Note::may_be_handover(entry.body()) {
-            let (position, log_time, body) = (entry.position(), entry.append_time(), entry.body().clone());
+            let position = entry.position();
+            let log_time = entry.append_time();
+            let body = entry.body().clone();
             self.revision_entries.push_back(Arc::new(Entry { position, log_time, body }));
         }
         if self.revision_entries.len() > MAX_REVISION_ENTRIES

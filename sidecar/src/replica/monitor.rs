@@ -117,8 +117,8 @@ impl Monitor {
     ) -> Result<Option<Withheld>, Error> {
         let is_current = held == self.state.skips.borrow().withheld;
         let Some((held, is_finished)) = held.zip(is_finished).filter(|_| is_current) else { return Ok(None) };
-        let (position, applied) =
-            (held.place.position, is_finished || self.has_applied(held.place.position)?);
+        let position = held.place.position;
+        let applied = is_finished || self.has_applied(held.place.position)?;
         let Status { delivery, catch_up, .. } = &*self.state.status.read();
         let is_in_flight = delivery.in_flight.as_ref().is_some_and(|positions| positions.contains(&position))
             || delivery.lanes.contains_key(&position)

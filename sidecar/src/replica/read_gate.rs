@@ -66,7 +66,8 @@ impl ReadGate {
 
     /// Gets a value only while commands overlap, so the caller must also wait for the replica to pass `barrier`.
     pub(super) fn wait_for_key(&self, key: Key, barrier: Position) -> oneshot::Receiver<()> {
-        let ((sender, receiver), mut readers) = (oneshot::channel(), self.key_readers.lock());
+        let (sender, receiver) = oneshot::channel();
+        let mut readers = self.key_readers.lock();
         readers.retain(|(.., reader)| !reader.is_closed());
         if readers.len() < MAX_KEY_READERS {
             readers.push((key, barrier, sender));
@@ -97,7 +98,8 @@ mod tests {
     fn a_hold_covers_every_started_command_and_the_earliest_one_limits_the_overlap() {
         let gate = Arc::new(ReadGate::default());
         gate.order.lock().started = Position(7);
-        let (first, second) = (gate.hold(Position(3)), gate.hold(Position(9)));
+        let first = gate.hold(Position(3));
+        let second = gate.hold(Position(9));
         assert_eq!((first.position(), second.position()), (Position(7), Position(9)));
         let observe = || (gate.order.lock().overlap_until(), is_driver_woken(&gate));
         assert_eq!(observe(), (Some(Position(7)), false));
@@ -109,7 +111,8 @@ mod tests {
 
     #[test]
     fn a_reader_is_released_once_its_key_is_settled_at_its_barrier() {
-        let (gate, [own, other]) = (ReadGate::default(), ["a", "b"].map(|key| Key::of(key).unwrap()));
+        let gate = ReadGate::default();
+        let [own, other] = ["a", "b"].map(|key| Key::of(key).unwrap());
         let readers = [(own, 3), (own, 5), (other, 3)].map(|(key, at)| gate.wait_for_key(key, Position(at)));
         assert!(is_driver_woken(&gate));
         gate.release_readers(|key, barrier| key == own && barrier <= Position(4));
@@ -119,7 +122,8 @@ mod tests {
 
     #[test]
     fn readers_are_bounded_and_canceled_ones_free_their_slots() {
-        let (gate, key) = (ReadGate::default(), Key::of("a").unwrap());
+        let gate = ReadGate::default();
+        let key = Key::of("a").unwrap();
         let wait = || gate.wait_for_key(key, Position(1));
         let mut readers: Vec<_> = (0..MAX_KEY_READERS).map(|_| wait()).collect();
         assert_eq!(wait().try_recv(), Err(TryRecvError::Closed));

@@ -47,7 +47,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_report_is_bounded_by_age_and_by_positions() {
-        let (mut recent, ok) = (RecentResponses::default(), ResponseFingerprint::new(200, [1, 2]));
+        let mut recent = RecentResponses::default();
+        let ok = ResponseFingerprint::new(200, [1, 2]);
         recent.push(Position(1), ok, "PUT /old".into());
         tokio::time::advance(Duration::from_secs(1)).await;
         let start = Instant::now();

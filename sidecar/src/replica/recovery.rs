@@ -87,7 +87,8 @@ pub(super) async fn wait_until_known(context: &mut Context, stop: &CancellationT
 }
 
 fn plan(context: &Context) -> Recovery {
-    let (recorded, observation) = (context.state.recorded(), context.state.observe());
+    let recorded = context.state.recorded();
+    let observation = context.state.observe();
     match (plan_recovery(verdict(&recorded, &observation), context.config.restart), recorded.lost) {
         // The volume is reset only before the application starts.
         (Recovery::GoOn, Some(why)) | (Recovery::Rebuild(why), _) if context.is_volume_released() => {

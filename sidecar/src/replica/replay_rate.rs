@@ -27,7 +27,8 @@ impl ReplayEstimator {
 
     /// The progress at `next`. `target` is `None` until the log's head is known.
     pub(super) fn at(&self, next: Position, target: Option<Position>, now: Instant) -> Rebuild {
-        let (done, elapsed) = (next.0.saturating_sub(self.from.0), now.saturating_duration_since(self.began));
+        let done = next.0.saturating_sub(self.from.0);
+        let elapsed = now.saturating_duration_since(self.began);
         let left = target.map(|target| u128::from(target.0.saturating_sub(next.0)));
         let remaining_ms = left
             .filter(|_| done >= MIN_SAMPLE)

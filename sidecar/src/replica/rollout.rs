@@ -133,7 +133,8 @@ pub(super) async fn take_part(context: &mut Context, stop: &CancellationToken) -
 
 /// Continues with what the previous sidecar process knew.
 pub(super) fn attach(context: &mut Context, handover: Arc<Handover>) {
-    let (stored, checkpoint) = (context.revisions.as_ref(), context.checkpointer.checkpoint());
+    let stored = context.revisions.as_ref();
+    let checkpoint = context.checkpointer.checkpoint();
     handover.change(|view| {
         view.adopt(stored, checkpoint.map_or(Position(0), Checkpoint::next));
         if stored.is_some() || checkpoint.is_some() {

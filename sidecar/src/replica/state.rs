@@ -36,8 +36,11 @@ impl ReplicaState {
         detector: Arc<dyn InstanceDetector>,
         skips: watch::Receiver<Skips>,
     ) -> (Arc<Self>, Writers) {
-        let (journal, reads) = (Arc::new(journal), Arc::new(Semaphore::new(MAX_CONCURRENT_READS)));
-        let ((status, writers), history, traffic) = (Publisher::new(), Arc::default(), Traffic::default());
+        let journal = Arc::new(journal);
+        let reads = Arc::new(Semaphore::new(MAX_CONCURRENT_READS));
+        let (status, writers) = Publisher::new();
+        let history = Arc::default();
+        let traffic = Traffic::default();
         (
             Arc::new(Self {
                 journal,

@@ -35,7 +35,8 @@ impl StateChecker {
     }
 
     pub(super) async fn hash(&self, path: &str, ignored: &Ignored) -> Result<String, String> {
-        let (limit, mut hash) = (self.app.timeout(), StateHasher::new(ignored));
+        let limit = self.app.timeout();
+        let mut hash = StateHasher::new(ignored);
         let request = self.app.open_transfer().await?.save(path, &mut hash);
         timeout(limit, request).await.map_err(|_| format!("GET {path} timed out after {limit:?}"))??;
         hash.finish()
@@ -110,8 +111,8 @@ mod tests {
     #[test]
     fn only_a_small_state_is_sorted_and_only_with_the_setting() {
         let plain = |state: &str| format!("{:x}", Sha256::digest(state));
-        let (small, large) =
-            (r#"{"b":2,"a":1}"#, format!(r#"{{"b":"{}","a":1}}"#, "x".repeat(MAX_SORTED_BYTES)));
+        let small = r#"{"b":2,"a":1}"#;
+        let large = format!(r#"{{"b":"{}","a":1}}"#, "x".repeat(MAX_SORTED_BYTES));
         assert_eq!(hash(small, true), plain(r#"{"a":1,"b":2}"#));
         assert_eq!(hash(small, false), plain(small));
         assert_eq!(hash(&large, true), plain(&large));

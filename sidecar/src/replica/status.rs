@@ -67,8 +67,9 @@ impl Status {
         let remaining_ms = self.catch_up.estimate(now);
         let Self { catch_up, delivery, halts, log, checks, end, findings } = &*self;
         let is_active = halts.inactive.is_none();
-        let (next, start_head, reached) =
-            (catch_up.next, catch_up.start_head(), catch_up.reached() && is_active);
+        let next = catch_up.next;
+        let start_head = catch_up.start_head();
+        let reached = catch_up.reached() && is_active;
         let unknown = halts.unknown.as_ref().map(|(trouble, _)| trouble);
         let contradiction = findings.contradiction.as_ref().filter(|_| reached);
         let rebuild = catch_up
@@ -184,7 +185,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn lag_and_replay_rate_count_from_the_first_position_of_the_log() {
-        let (mut status, at) = (Status::default(), |index: u64| Position((1 << 40) + index));
+        let mut status = Status::default();
+        let at = |index: u64| Position((1 << 40) + index);
         status.catch_up.start_rebuild(None);
         status.catch_up.set_first_position(at(0));
         status.end.raise(at(300));

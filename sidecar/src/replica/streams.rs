@@ -114,7 +114,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn streams_that_end_out_of_order_keep_their_own_stops() {
-        let (log, names) = (Arc::new(MemoryLog::new()), ("a-0".to_owned(), "a".to_owned()));
+        let log = Arc::new(MemoryLog::new());
+        let names = ("a-0".to_owned(), "a".to_owned());
         let calls = Calls::new(log.clone(), names.clone());
         let streams = Streams::new(log.clone(), names, watch::channel(StreamLimits::default()).1, calls);
         let command = NewEntry::Command(Command::default());

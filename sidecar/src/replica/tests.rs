@@ -22,9 +22,11 @@ use crate::log::memory::MemoryLog;
 
 #[tokio::test]
 async fn a_backtest_does_not_follow_the_subscriptions() {
-    let (mut decider, mut stored) = (decider(Dedup::default(), Position(0)), command(1, 1));
+    let mut decider = decider(Dedup::default(), Position(0));
+    let mut stored = command(1, 1);
     let first = decider.decide(decider.identify(command(0, 0)), None);
-    let (mut settings, class) = (first.settings.log.clone(), first.role.class.clone());
+    let mut settings = first.settings.log.clone();
+    let class = first.role.class.clone();
     settings.level = Some(decree_wire::PROTOCOL_LEVEL);
     settings
         .classes

@@ -226,10 +226,8 @@ mod tests {
     #[test]
     fn a_waiter_gets_its_result_and_a_gap_resolves_as_passed() {
         let waiters = Waiters::default();
-        let (mut gap, mut own) = (
-            receiver(waiters.wait(Position(3), Until::Resolved)),
-            receiver(waiters.wait(Position(4), Until::Resolved)),
-        );
+        let mut gap = receiver(waiters.wait(Position(3), Until::Resolved));
+        let mut own = receiver(waiters.wait(Position(4), Until::Resolved));
         let mut later = receiver(waiters.wait(Position(5), Until::Resolved));
         let void = Resolution::Void("x".into());
         waiters.advance(watermarks(5), vec![(Position(4), void.clone())]);
@@ -271,9 +269,11 @@ mod tests {
 
     #[test]
     fn an_early_result_wakes_only_those_who_do_not_wait_for_earlier_entries() {
-        let (waiters, applied) = (Waiters::default(), Resolution::Applied { outcome: outcome(200) });
+        let waiters = Waiters::default();
+        let applied = Resolution::Applied { outcome: outcome(200) };
         let wait = |until| waiters.wait(Position(4), until);
-        let (mut own, mut prefix) = (receiver(wait(Until::Resolved)), receiver(wait(Until::Passed)));
+        let mut own = receiver(wait(Until::Resolved));
+        let mut prefix = receiver(wait(Until::Passed));
         waiters.resolve_early(Position(4), applied.clone(), None);
         assert_eq!(own.try_recv(), Ok(applied.clone()));
         assert!(prefix.try_recv().is_err());
@@ -301,7 +301,8 @@ mod tests {
     fn an_early_duplicate_keeps_no_copy_of_a_large_outcome() {
         let large = || crate::app::Outcome { body: vec![0; 2000].into(), ..outcome(200) };
         let duplicate = |of| Resolution::Duplicate { of: Position(of), outcome: Some(large()) };
-        let (waiters, original) = (Waiters::default(), large());
+        let waiters = Waiters::default();
+        let original = large();
         let wait = |position| waiters.wait(Position(position), Until::Resolved);
         let mut waiting = receiver(wait(6));
         waiters.resolve_early(Position(4), Resolution::Applied { outcome: original.clone() }, None);

@@ -264,7 +264,8 @@ pub fn open(
     traced.watch(handle.progress());
     features.crdts.attach(LogAccess { log: log.clone(), replica: handle.clone() });
     let (barriers, barrier) = Barriers::new(agent.pod().name.clone(), log.clone(), handle.clone());
-    let (name, version) = (document.engine.clone(), agent.pod().version);
+    let name = document.engine.clone();
+    let version = agent.pod().version;
     agent.set_engine(Engine {
         proposer: Proposer::new(
             name.clone(),

@@ -33,7 +33,8 @@ pub(super) fn open_import(
     (document, class): (&Document, &Class),
     backend: Arc<dyn Log>,
 ) -> Arc<dyn Log> {
-    let (features, loaded) = (agent.features(), agent.features().extensions());
+    let features = agent.features();
+    let loaded = agent.features().extensions();
     // The configuration may be newer than the last one that was applied, and no write may pass meanwhile.
     features.write_gate.set_closed(loaded.extensions.read_only);
     if loaded.extensions.import.is_none() {

@@ -108,7 +108,8 @@ impl LagCheck<'_> {
     }
 
     async fn append(&self, keeps_up: bool) -> Result<Position, Error> {
-        let (agent, class) = (self.agent.pod().name.clone(), self.class.to_owned());
+        let agent = self.agent.pod().name.clone();
+        let class = self.class.to_owned();
         let entry = Note { agent, class, content: Content::KeepsUp(keeps_up) }.entry();
         self.engine.log.append(&entry).await
     }

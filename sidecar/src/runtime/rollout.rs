@@ -78,8 +78,8 @@ async fn find_active_agents(agent: &Agent, handover: &Handover) {
 
 /// Saves a final snapshot if no active agent stays. Call it after the drain, and before the engine stops.
 pub(super) async fn leave(agent: &Agent) {
-    let (handover, deadline) =
-        (agent.features().rollout.handover.get(), agent.shutdown().current().flush_deadline());
+    let handover = agent.features().rollout.handover.get();
+    let deadline = agent.shutdown().current().flush_deadline();
     let can_save = agent.features().rollout.is_used() && !agent.application_exited();
     let Some((handover, deadline)) = handover.zip(deadline).filter(|_| can_save) else {
         return;

@@ -51,7 +51,8 @@ impl Host for AgentHost<'_> {
 
 /// What decides whether this agent's events may leave, for a subscription or for Kafka.
 pub(super) fn facts(agent: &Agent, engine: &Engine) -> AgentFacts {
-    let (features, replica) = (agent.features(), engine.replica.subscription_facts());
+    let features = agent.features();
+    let replica = engine.replica.subscription_facts();
     AgentFacts {
         is_inactive: features.rollout.with_view(|view| view.role() != Role::Active) == Some(true),
         is_wrong: replica.is_wrong || features.snapshots.is_outvoted(),
@@ -62,7 +63,8 @@ pub(super) fn facts(agent: &Agent, engine: &Engine) -> AgentFacts {
 /// Runs until dropped, except in a backtest, whose events must not leave.
 pub(super) async fn run(agent: &Agent, engine: &Engine) {
     if !agent.features().is_backtest() {
-        let (subscriptions, host) = (agent.features().events.subscriptions(), AgentHost { agent, engine });
+        let subscriptions = agent.features().events.subscriptions();
+        let host = AgentHost { agent, engine };
         Session { subscriptions, log: &*engine.log, host: &host, agent: &agent.pod().name }.run().await;
     }
 }

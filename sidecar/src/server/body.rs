@@ -254,7 +254,8 @@ mod tests {
     async fn a_response_is_chunked_and_holds_its_budget_until_the_last_chunk_is_dropped() {
         let budget = BodyBudget::default();
         let mut body = budget.reserve_response(response(8 << 20)).await.unwrap().into_body();
-        let (mut read, mut last) = (0, Bytes::new());
+        let mut read = 0;
+        let mut last = Bytes::new();
         while let Some(chunk) = body.frame().await {
             last = chunk.unwrap().into_data().unwrap();
             assert!(last.len() <= CHUNK_BYTES);

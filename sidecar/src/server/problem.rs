@@ -52,7 +52,8 @@ impl Problem {
     /// Creates a problem whose `type` URI ends in `name`.
     #[must_use]
     pub fn new(status: StatusCode, name: &str, title: &'static str, detail: impl Into<String>) -> Self {
-        let (kind, detail) = (format!("{TYPE}{name}"), detail.into());
+        let kind = format!("{TYPE}{name}");
+        let detail = detail.into();
         Self(Box::new(Members {
             kind,
             title,

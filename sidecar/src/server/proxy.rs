@@ -156,7 +156,9 @@ impl Proxy {
         if let Some(jwt) = &jwt {
             remove_if(request.headers_mut(), |sent| is_same_header(sent, jwt.settings.header()));
         }
-        let (method, uri, headers) = (request.method(), request.uri(), request.headers());
+        let method = request.method();
+        let uri = request.uri();
+        let headers = request.headers();
         let matches = rules::matches(rules, method, uri, headers);
         let is_form =
             class.proxy.order_forms != Some(false) && rules::matches_as_form(rules, method, uri, headers);

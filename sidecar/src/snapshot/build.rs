@@ -138,7 +138,8 @@ fn window(capture: &Capture, base: Option<Manifest>) -> Result<Vec<Segment>, Err
 /// The command segments of `base` that a snapshot at `position` reuses, and those that it merges with its new commands.
 fn split_commands(base: &Manifest, position: Position) -> (Vec<Segment>, Vec<Segment>) {
     let AppState::Commands { segments } = &base.state else { return Default::default() };
-    let (mut reused, new) = (segments.clone(), position.0.saturating_sub(base.id.position.0));
+    let mut reused = segments.clone();
+    let new = position.0.saturating_sub(base.id.position.0);
     let merged = take_mergeable(&mut reused, |segment| segment.records, new, COMMAND_SEGMENT_RECORDS);
     (reused, merged)
 }
@@ -149,7 +150,9 @@ async fn commands(
     base: Option<&Base>,
     store: &dyn Store,
 ) -> Result<Vec<Segment>, Error> {
-    let (mut segments, mut merged, mut values) = (Vec::new(), Vec::new(), None);
+    let mut segments = Vec::new();
+    let mut merged = Vec::new();
+    let mut values = None;
     if let Some(base) = base {
         let manifest @ Manifest { values: part, .. } = base.for_commands(capture.id.position);
         (segments, merged) = split_commands(manifest, capture.id.position);
@@ -207,10 +210,12 @@ fn read_all(capture: &Capture, part: &Part) -> Result<Vec<u8>, Error> {
 
 /// Stages an independent copy of a stored part under a new name.
 async fn copy(capture: &Capture, part: &Part, store: &dyn Store) -> Result<Part, Error> {
-    let (staging, copy) =
-        (capture.staging.clone(), Part { name: capture.id.part_name("commands"), ..part.clone() });
+    let staging = capture.staging.clone();
+    let copy = Part { name: capture.id.part_name("commands"), ..part.clone() };
     fetch_or_mark(store, part, &staging).await?;
-    let (from, to, is_download) = (staging.path(&part.name), staging.path(&copy.name), store.is_remote());
+    let from = staging.path(&part.name);
+    let to = staging.path(&copy.name);
+    let is_download = store.is_remote();
     blocking(move || {
         if is_download {
             fs::rename(from, to)?;
@@ -274,7 +279,8 @@ mod tests {
 
     #[test]
     fn a_new_snapshot_shares_no_file_with_the_newest() {
-        let (first, second) = (manifest("a", 10), manifest("a", 20));
+        let first = manifest("a", 10);
+        let second = manifest("a", 20);
         let third = Manifest { values: first.values.clone(), ..manifest("a", 30) };
         let base = |kept: &[&Manifest], keep| {
             let base = Base::choose(kept.iter().copied(), Position(40), kept.last().unwrap(), keep).unwrap();

@@ -58,7 +58,8 @@ impl Snapshots {
 
     /// Downloads and verifies all parts of a snapshot.
     pub(crate) async fn stage(&self, snapshot: &Candidate) -> Result<Staging, Error> {
-        let (staging, Candidate { manifest, store, .. }) = (self.staging()?.create()?, snapshot.clone());
+        let staging = self.staging()?.create()?;
+        let Candidate { manifest, store, .. } = snapshot.clone();
         let staged = self.on_main_runtime(async move {
             for part in manifest.parts() {
                 store::fetch_or_mark(&*store, part, &staging).await?;
@@ -72,8 +73,9 @@ impl Snapshots {
     ///
     /// It stays available, because the fault may be this agent's version of the application.
     pub(crate) async fn reject(&self, snapshot: &Candidate, why: &str) -> bool {
-        let (snapshots, Candidate { manifest, store, is_rejected }, why) =
-            (self.clone(), snapshot.clone(), why.to_owned());
+        let snapshots = self.clone();
+        let Candidate { manifest, store, is_rejected } = snapshot.clone();
+        let why = why.to_owned();
         tracing::warn!(position = %manifest.id.position, why, "a snapshot failed its check");
         let marked = self.on_main_runtime(async move {
             mark(&*store, &manifest.name(), &why).await?;

@@ -242,7 +242,8 @@ mod tests {
         let old = manifest("a", 10);
         let new = Manifest { values: old.values.clone(), ..manifest("a", 30) };
         let mut catalog = catalog(&[old.clone(), manifest("b", 15), manifest("a", 20), new]);
-        let (abandoned, uploading) = (manifest("a", 25).values.name, manifest("a", 40).values.name);
+        let abandoned = manifest("a", 25).values.name;
+        let uploading = manifest("a", 40).values.name;
         let foreign = "a/00000000000000000011-0123456789abcdef.manifest".to_owned();
         catalog.files.extend([abandoned.clone(), uploading, foreign.clone()].map(|name| (name, 1)));
         assert_eq!(catalog.garbage("a", 2, &[], false), [old.name(), old.outcomes.name.clone(), abandoned]);

@@ -46,7 +46,8 @@ impl LocalStore {
         if !name.split_once('/').is_some_and(|(folder, file)| is_plain(folder) && is_plain(file)) {
             return Err(Error::Failed(format!("{name:?} is not the name of a snapshot file")));
         }
-        let (path, name) = (self.root.join(name), name.to_owned());
+        let path = self.root.join(name);
+        let name = name.to_owned();
         blocking(move || {
             work(&path).map_err(|error| match error.kind() {
                 ErrorKind::NotFound => Error::Missing(name),

@@ -245,7 +245,8 @@ pub(crate) fn take_mergeable<S>(
     new: u64,
     limit: u64,
 ) -> Vec<S> {
-    let (mut merged, mut kept) = (new, segments.len());
+    let mut merged = new;
+    let mut kept = segments.len();
     for size in segments.iter().rev().map(weight) {
         if size > merged.saturating_mul(2) || merged.saturating_add(size) > limit {
             break;

@@ -35,7 +35,8 @@ impl Snapshots {
         let Settings { agent, class, configured, .. } =
             self.settings().ok_or_else(|| Error::failed("snapshots are off"))?;
         capture.export.store_class_starts().await?;
-        let (store, before) = (self.store()?, self.refresh().await?);
+        let store = self.store()?;
+        let before = self.refresh().await?;
         // The rules may be why a snapshot failed its check, and this one is going to replace the log.
         let may_compact = before.of(&class).all(|manifest| !before.is_rejected(manifest));
         let base = Base::of(&capture, &before, configured.keep, may_compact || self.has_whole_log().await?);

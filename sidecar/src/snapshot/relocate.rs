@@ -17,7 +17,8 @@ impl Snapshots {
         let Some(active) = self.active().filter(|active| !active.previous.is_empty()) else { return true };
         let copied = self.copy_previous(&active).await;
         let is_enough = self.is_self_sufficient(&active).await.unwrap_or(false);
-        let (configured, previous) = (&active.settings.configured, &active.settings.previous);
+        let configured = &active.settings.configured;
+        let previous = &active.settings.previous;
         let moving = (!is_enough).then(|| {
             let previous: Vec<_> = previous.iter().map(|bucket| bucket.s3.location()).collect();
             let failure = copied.err().map(|error| format!(" Cannot copy them: {error}.")).unwrap_or_default();
@@ -59,8 +60,8 @@ impl Snapshots {
     }
 
     async fn is_self_sufficient(&self, active: &Active) -> Result<bool, Error> {
-        let (catalog, earliest) =
-            (self.refresh().await?, self.log()?.earliest().await.map_err(Error::failed)?);
+        let catalog = self.refresh().await?;
+        let earliest = self.log()?.earliest().await.map_err(Error::failed)?;
         let is_covered = |class: &String| catalog.of(class).any(|own| own.id.position.next() >= earliest);
         Ok(active.settings.classes.iter().all(is_covered) || self.has_whole_log().await?)
     }

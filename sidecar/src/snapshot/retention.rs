@@ -37,7 +37,8 @@ impl Retention {
     /// Selects the anchor, or else the oldest, the first of each later slot, and each later one from which a revision
     /// started. `trusted` are one class's snapshots, oldest first.
     pub(crate) fn select(self, trusted: &[&Manifest]) -> Vec<Position> {
-        let (width, mut slots) = ((self.period_ms / SLOTS).max(1), BTreeSet::new());
+        let width = (self.period_ms / SLOTS).max(1);
+        let mut slots = BTreeSet::new();
         // Each origin names the one before it, so pruning the snapshots between them loses none.
         let origins: BTreeSet<Position> =
             trusted.iter().filter_map(|own| own.revisions.as_ref()?.revisions.active.origin).collect();
@@ -73,8 +74,10 @@ mod tests {
 
     #[test]
     fn repeated_pruning_keeps_few_snapshots_and_never_shortens_the_period() {
-        let (retention, mut kept) = (Retention::from_millis(HOUR.unsigned_abs()), Vec::new());
-        let (start, mut time) = (1234_i64, 1234_i64);
+        let retention = Retention::from_millis(HOUR.unsigned_abs());
+        let mut kept = Vec::new();
+        let start = 1234_i64;
+        let mut time = 1234_i64;
         for position in 1..3000 {
             kept.push(taken("a", position, time));
             let selected = retention.select(&kept.iter().collect::<Vec<_>>());
@@ -89,7 +92,8 @@ mod tests {
 
     #[test]
     fn the_origin_of_every_revision_is_kept_until_it_is_older_than_the_anchor() {
-        let (retention, mut kept) = (Retention::from_millis(HOUR.unsigned_abs()), Vec::new());
+        let retention = Retention::from_millis(HOUR.unsigned_abs());
+        let mut kept = Vec::new();
         let mut revisions = Revisions::default();
         let mut take = |position: u64, time: i64| {
             let mut new = taken("a", position, time);

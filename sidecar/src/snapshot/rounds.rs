@@ -163,8 +163,8 @@ impl Rounds {
         waited: Duration,
     ) -> Option<Result<(), Unconfirmed>> {
         let others = self.votes.get(&round).into_iter().flatten().filter(|(voter, _)| *voter != agent);
-        let (received, agreeing) =
-            (others.clone().count() + 1, others.filter(|(_, other)| other.agrees_with(vote)).count() + 1);
+        let received = others.clone().count() + 1;
+        let agreeing = others.filter(|(_, other)| other.agrees_with(vote)).count() + 1;
         let late = self.behind.iter().filter(|(other, _)| *other != agent && !self.has_voted(round, other));
         let earlier = self.votes.range(..round).map(|(_, votes)| votes.len()).max().unwrap_or(0);
         if earlier <= 1 && waited < DISCOVERY_TIME {
@@ -221,7 +221,8 @@ mod tests {
 
     #[test]
     fn the_first_of_concurrent_requests_wins_and_a_silent_round_expires() {
-        let (now, mut rounds) = (Instant::now(), Rounds { token: Some("mine".into()), ..Rounds::default() });
+        let now = Instant::now();
+        let mut rounds = Rounds { token: Some("mine".into()), ..Rounds::default() };
         assert_eq!(rounds.observe(Position(10), "b", &start(9, "theirs"), now), Duty::Vote);
         assert_eq!(rounds.observe(Position(11), "a", &start(8, "mine"), now), Duty::Abandon);
         rounds.token = Some("mine".into());
@@ -270,7 +271,8 @@ mod tests {
 
     #[test]
     fn only_a_stored_snapshot_resets_the_count() {
-        let (now, mut rounds) = (Instant::now(), Rounds::default());
+        let now = Instant::now();
+        let mut rounds = Rounds::default();
         for (round, saved, left) in [(10, false, 7), (20, true, 2)] {
             rounds.unsaved.commands += 5;
             rounds.observe(Position(round), "b", &start(round - 1, "t"), now);

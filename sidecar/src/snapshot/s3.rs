@@ -188,7 +188,8 @@ impl Files for S3Store {
         if found.meta.size != *bytes {
             return Err(Error::Damaged(name.clone()));
         }
-        let (mut chunks, mut file) = (found.into_stream(), File::create(to).await?);
+        let mut chunks = found.into_stream();
+        let mut file = File::create(to).await?;
         while let Some(chunk) =
             self.call(name, REQUEST_TIMEOUT, async { chunks.next().await.transpose() }).await?
         {
@@ -201,7 +202,8 @@ impl Files for S3Store {
 #[async_trait]
 impl Store for S3Store {
     async fn list(&self) -> Result<Listing, Error> {
-        let (mut objects, mut listing) = (self.bucket.list(Some(&self.root)), Listing::new());
+        let mut objects = self.bucket.list(Some(&self.root));
+        let mut listing = Listing::new();
         let root = format!("{}/", self.root);
         while let Some(object) = self
             .call(&self.url, REQUEST_TIMEOUT, async { objects.next().await.transpose() })

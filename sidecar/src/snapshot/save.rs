@@ -123,7 +123,8 @@ impl Snapshots {
     async fn take_when_due(&self, position: impl Fn() -> Option<Position>) {
         let area = self.staging().cloned();
         let volume_bytes = blocking(move || Ok(area?.space()?.size)).await.unwrap_or(u64::MAX);
-        let (started, mut backoff) = (now_ms(), BACKOFF.build());
+        let started = now_ms();
+        let mut backoff = BACKOFF.build();
         let due = || position().filter(|position| self.is_due(*position, started, volume_bytes));
         loop {
             self.enabled().await;
@@ -184,7 +185,8 @@ impl Snapshots {
 
     /// Asks to take the next snapshot, and takes it unless another agent asked first.
     async fn take(&self, after: Position) -> Result<(), Error> {
-        let (token, (request, elected)) = (random_id().simple().to_string(), oneshot::channel());
+        let token = random_id().simple().to_string();
+        let (request, elected) = oneshot::channel();
         self.0.rounds.lock().token = Some(token.clone());
         *self.0.request.lock() = Some(request);
         if let Err(error) = self.append(Step::Start { after, token }).await {
@@ -226,7 +228,8 @@ impl Snapshots {
     /// Waits for the votes of the other agents, and fails if this replica is not in the majority.
     async fn confirm_vote(&self, Capture { id, vote, .. }: &Capture) -> Result<(), Error> {
         let agent = self.settings().map(|settings| settings.agent).unwrap_or_default();
-        let (started, mut voted) = (Instant::now(), None);
+        let started = Instant::now();
+        let mut voted = None;
         loop {
             // Time counts from this agent's own vote, because a replica that is behind sees no others either.
             if self.0.rounds.lock().has_voted(id.position, &agent) {

@@ -27,7 +27,9 @@ impl Snapshots {
 
     /// The content of a snapshot's values. Returns `None` if they are damaged or were just pruned.
     pub(crate) async fn read_values(&self, manifest: &Manifest) -> Result<Option<Vec<u8>>, Error> {
-        let (store, staging, part) = (self.store()?, self.staging()?.create()?, manifest.values.clone());
+        let store = self.store()?;
+        let staging = self.staging()?.create()?;
+        let part = manifest.values.clone();
         let read = self.on_main_runtime(async move {
             fetch_or_mark(&*store, &part, &staging).await?;
             blocking(move || {
@@ -52,7 +54,8 @@ impl Snapshots {
         revisions: Option<Box<StoredRevisions>>,
         values: Vec<u8>,
     ) -> Result<(), Error> {
-        let (snapshots, staging) = (self.clone(), self.staging()?.create()?);
+        let snapshots = self.clone();
+        let staging = self.staging()?.create()?;
         let files = StagedFiles(staging.clone());
         let manifest = blocking(move || {
             let mut out = PartWriter::create(&staging, "values".into())?;

@@ -35,7 +35,8 @@ pub(crate) struct SnapshotStatus {
 impl Snapshots {
     /// Describes the stored snapshots of this agent's class.
     pub(crate) fn newest(&self) -> Option<SnapshotReport> {
-        let (active, catalog) = (self.active()?, self.catalog()?);
+        let active = self.active()?;
+        let catalog = self.catalog()?;
         let settings = &active.settings;
         // The operator would take a class's start to include the earlier commands, and refuse to skip one.
         let newest = catalog.of(&settings.class).next_back().filter(|own| !own.is_start())?;
@@ -68,14 +69,16 @@ impl Snapshots {
 
     /// The class's oldest snapshot, if unsent events keep the reported `trim_before` below it.
     pub(crate) fn oldest_after_backlog(&self) -> Option<Position> {
-        let (active, catalog) = (self.active()?, self.catalog()?);
+        let active = self.active()?;
+        let catalog = self.catalog()?;
         let oldest = catalog.trusted_of(&active.settings.class).next()?;
         (oldest.events.unsent_from? == self.newest()?.trim_before?).then_some(oldest.id.position)
     }
 
     /// Returns `None` if snapshots are off.
     pub(crate) fn status(&self) -> Option<SnapshotStatus> {
-        let (active, catalog) = (self.active()?, self.catalog());
+        let active = self.active()?;
+        let catalog = self.catalog();
         let kept = catalog.iter().flat_map(|catalog| catalog.of(&active.settings.class));
         Some(SnapshotStatus {
             newest: self.newest(),
@@ -102,8 +105,8 @@ impl Snapshots {
                 messages.insert(reason::SNAPSHOT_DAMAGED, message);
             }
             if let Some(manifest) = catalog.snapshots.iter().rfind(|manifest| catalog.is_rejected(manifest)) {
-                let (SnapshotId { class, position, .. }, why) =
-                    (&manifest.id, &catalog.rejected[&manifest.name()]);
+                let SnapshotId { class, position, .. } = &manifest.id;
+                let why = &catalog.rejected[&manifest.name()];
                 let message = format!(
                     "The snapshot of class {class} at position {position} failed its check: {why}. The log is not \
                      trimmed behind it. Check the rules with compact, or the application's export and import."

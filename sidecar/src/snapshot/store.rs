@@ -56,12 +56,14 @@ pub(crate) trait Store: Files {
 pub(crate) async fn fetch(from: &(impl Files + ?Sized), part: &Part, staging: &Staging) -> Result<(), Error> {
     let path = staging.path(&part.name);
     if from.is_remote() {
-        let (staging, bytes) = (staging.clone(), part.bytes);
+        let staging = staging.clone();
+        let bytes = part.bytes;
         blocking(move || Ok(staging.check_space(bytes)?)).await?;
     }
     let attempt = async || {
         from.download(part, &path).await?;
-        let (part, path) = (part.clone(), path.clone());
+        let part = part.clone();
+        let path = path.clone();
         blocking(move || part.verify(&path)).await
     };
     match attempt().await {

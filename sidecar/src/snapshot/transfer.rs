@@ -23,7 +23,9 @@ impl Snapshots {
 
     /// Copies a snapshot into the store, replacing any damaged files that it shares.
     pub(crate) async fn import(&self, manifest: &Manifest, from: &dyn Files) -> Result<(), Error> {
-        let (store, catalog, staging) = (self.store()?, self.refresh().await?, self.staging()?.create()?);
+        let store = self.store()?;
+        let catalog = self.refresh().await?;
+        let staging = self.staging()?.create()?;
         let repaired = async |name: &str| match catalog.is_damaged(name) {
             true => store.delete(&format!("{name}{DAMAGED_SUFFIX}")).await,
             false => Ok(()),

@@ -38,7 +38,8 @@ pub(crate) struct Volume {
 impl Volume {
     /// Claims the volume for `owner`, the engine and class. Fails if it holds anyone else's files.
     pub(crate) fn claim(root: &Path, owner: &str, pod_uid: &str) -> io::Result<Self> {
-        let (path, owner) = (root.join(MARKER), format!("{owner:?}\n"));
+        let path = root.join(MARKER);
+        let owner = format!("{owner:?}\n");
         let is_empty = contents(root)?.is_empty();
         let foreign = || {
             io::Error::other(

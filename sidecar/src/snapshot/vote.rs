@@ -16,7 +16,8 @@ impl Vote {
             let mut parts = vote.0.splitn(3, '/');
             std::array::from_fn(|_| parts.next().map(str::to_owned))
         };
-        let ([digest, path, state], [other_digest, other_path, other_state]) = (parts(self), parts(other));
+        let [digest, path, state] = parts(self);
+        let [other_digest, other_path, other_state] = parts(other);
         digest == other_digest && (path != other_path || state == other_state)
     }
 }

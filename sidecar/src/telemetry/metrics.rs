@@ -291,7 +291,8 @@ fn register_progress(registry: &mut Registry, progress: &Progress) {
     ];
     let state = one_hot("state", &progress.state, states);
     registry.register("decree_replica_state", "State of the replica (1 for the current state)", state);
-    let (counts, tally) = (progress.counts, progress.tally);
+    let counts = progress.counts;
+    let tally = progress.tally;
     for (name, help, count) in [
         ("decree_entries_applied", "Commands applied to the application", counts.applied),
         ("decree_entries_rejected", "Applied commands with a status of 400 or above", counts.rejected),

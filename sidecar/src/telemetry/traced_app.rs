@@ -132,7 +132,8 @@ impl App for TracedApp {
     }
 
     fn sibling(&self) -> Option<Arc<dyn App>> {
-        let (tracing, progress) = (self.tracing.clone(), self.progress.clone());
+        let tracing = self.tracing.clone();
+        let progress = self.progress.clone();
         Some(Arc::new(Self { app: self.app.sibling()?, tracing, progress }))
     }
 

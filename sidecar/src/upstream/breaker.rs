@@ -44,7 +44,9 @@ struct Counts {
 
 impl Breaker {
     pub(super) fn new(settings: Settings, now: Instant) -> Self {
-        let (state, generation, counts) = (State::Closed, Generation(0), Counts::default());
+        let state = State::Closed;
+        let generation = Generation(0);
+        let counts = Counts::default();
         let mut breaker = Self { settings, state, generation, expiry: None, counts };
         breaker.enter(State::Closed, now);
         breaker

@@ -57,7 +57,8 @@ impl Space {
 
 /// Returns the disk usage of a directory tree, counted the way the kubelet does.
 fn used(folder: &Path) -> io::Result<u64> {
-    let (mut bytes, mut files) = (0_u64, 0);
+    let mut bytes = 0_u64;
+    let mut files = 0;
     let mut folders = vec![folder.to_owned()];
     while let Some(folder) = folders.pop() {
         let Some(entries) = if_accessible(std::fs::read_dir(&folder))? else { continue };

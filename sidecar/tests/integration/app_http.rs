@@ -39,12 +39,14 @@ impl Server {
         let port = listener.local_addr().unwrap().port();
         let (sender, requests) = mpsc::channel(256);
         let connections = Arc::new(AtomicUsize::new(0));
-        let (count, closed) = (Arc::clone(&connections), watch::Sender::new(0));
+        let count = Arc::clone(&connections);
+        let closed = watch::Sender::new(0);
         let closes = closed.clone();
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
                 count.fetch_add(1, Ordering::SeqCst);
-                let (sender, closes) = (sender.clone(), closes.clone());
+                let sender = sender.clone();
+                let closes = closes.clone();
                 tokio::spawn(async move {
                     while let Some(request) = read(&mut stream).await {
                         sender.send(request).await.unwrap();
@@ -124,7 +126,8 @@ fn command() -> Command {
 
 #[tokio::test]
 async fn a_batch_is_posted_as_cloudevents_and_needs_a_list_of_outcomes() {
-    let (incarnation, command) = (Incarnation("t".into()), command());
+    let incarnation = Incarnation("t".into());
+    let command = command();
     let identity = Identity { source: "s".into(), id: "1".into() };
     let place = Place { incarnation: &incarnation, position: Position(7), log_time: 0 };
     let batch = [Delivery { command: &command, identity: &identity, place }; 2];
@@ -184,7 +187,8 @@ async fn deliveries_get_the_engines_headers_and_the_health_check_does_not() {
             .collect(),
         ..app_settings(port)
     };
-    let (one, two) = ("Bearer one", "Bearer two");
+    let one = "Bearer one";
+    let two = "Bearer two";
     // Columns: new token, whether to swap credentials, whether previous ones exist, expected token.
     let steps = [
         (Some(one), false, false, one),

@@ -201,7 +201,8 @@ fn seed(payloads: &[String]) -> Vec<u8> {
 fn an_interrupted_import_takes_no_writes_and_can_be_repeated_or_replaced() {
     let random = |_| (0..20_000).map(|_| uuid::Uuid::new_v4().simple().to_string()).collect::<String>();
     let payloads: Vec<String> = (0..6).map(random).collect();
-    let (abandoned, file) = (seed(&payloads[..4]), seed(&payloads));
+    let abandoned = seed(&payloads[..4]);
+    let file = seed(&payloads);
     let mut group = importing(3, 1000, |_| {});
     let mut damaged = abandoned.clone();
     *damaged.last_mut().unwrap() ^= 1;
@@ -231,8 +232,8 @@ fn an_engine_refuses_an_export_that_it_cannot_continue() {
     apply(&source.all[0], "b");
     snapshot(&source);
     let (file, summary) = export(&source.all[0], &json!({}));
-    let (low, without_snapshots) =
-        (importing(1, 5, with_snapshots), importing(1, summary.first_position.0, |_| {}));
+    let low = importing(1, 5, with_snapshots);
+    let without_snapshots = importing(1, summary.first_position.0, |_| {});
     for (target, expected) in
         [(&source, "its own history"), (&low, "at least 100000"), (&without_snapshots, "set spec.snapshots")]
     {

@@ -110,8 +110,8 @@ fn bad_requests_are_refused_and_change_nothing() {
     let redis = Redis::start();
     let group = agents(1, &redis);
     let member = &group.all[0];
-    let (long_name, long_member) =
-        (format!("/v1/sets/{}", "n".repeat(129)), format!("/v1/sets/s/{}", "m".repeat(257)));
+    let long_name = format!("/v1/sets/{}", "n".repeat(129));
+    let long_member = format!("/v1/sets/s/{}", "m".repeat(257));
     for (method, path, body, status, expected) in [
         ("POST", "/v1/counters/n", r#"{"add": -1}"#, 400, "cannot decrease"),
         ("POST", "/v1/counters/n", r#"{"add": 1.5}"#, 400, "whole number"),

@@ -59,7 +59,8 @@ fn every_replica_receives_the_same_values_and_the_rest_of_the_body_unchanged() {
 
     let enriched = response.body.strip_suffix(" taken").unwrap();
     let values: Value = serde_json::from_str(enriched).unwrap();
-    let (id, at) = (values["id"].as_str().unwrap(), values["meta"]["at"].as_str().unwrap());
+    let id = values["id"].as_str().unwrap();
+    let at = values["meta"]["at"].as_str().unwrap();
     assert!(uuid::Uuid::parse_str(id).is_ok() && parse_time(at).is_some(), "{enriched}");
     let added = format!(r#","meta":{{"at":"{at}"}} }}"#);
     assert_eq!(enriched, sent.replace(" }", &added).replace(": 0,", ": 1.10,").replace("mine", id));
@@ -167,7 +168,8 @@ fn retries_that_race_through_two_members_get_one_outcome_and_later_ones_need_no_
     assert_ne!(one.header("decree-duplicate"), other.header("decree-duplicate"));
 
     drop(model);
-    let (third, applied) = (&group.all[2], one.body.strip_suffix(" taken").unwrap());
+    let third = &group.all[2];
+    let applied = one.body.strip_suffix(" taken").unwrap();
     until("the third member knows the outcome", || {
         third.call("GET", "/v1/commands/payment", "").json()["state"] == "applied"
     });
@@ -180,7 +182,8 @@ fn retries_that_race_through_two_members_get_one_outcome_and_later_ones_need_no_
 
 #[test]
 fn a_request_that_is_unauthorized_or_over_the_quota_makes_no_call() {
-    let (model, denying) = (Model::start(), Model::start());
+    let model = Model::start();
+    let denying = Model::start();
     let rules = [("/pay", json!([risk("/")]))];
     let unauthorized = replicating(1, &rules, &with_model(&model), |document| {
         let url = format!("{}/missing", denying.upstream("", TIMEOUT)["url"].as_str().unwrap());
@@ -211,7 +214,8 @@ fn a_command_of_an_apply_class_is_enriched_once_even_if_it_is_retried_before_it_
         request(member.api(), "POST", "/v1/commands", &headers, body)
     };
     member.application.hang();
-    let (first, retry) = (propose(("ce-id", "a"), "{}"), propose(("ce-id", "a"), "{}"));
+    let first = propose(("ce-id", "a"), "{}");
+    let retry = propose(("ce-id", "a"), "{}");
     assert_eq!((first.status, retry.header("decree-duplicate")), (202, Some("true")));
     assert_eq!((&first.body, model.calls().len()), (&retry.body, 1));
     until("it is delivered", || member.application.received() == [r#"{"risk":1.10}"#]);

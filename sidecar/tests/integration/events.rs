@@ -66,7 +66,8 @@ impl Fixture {
     /// Waits until every member has applied `count` commands and seen their events committed. Returns how many
     /// applications had to be restarted.
     fn until_emitted(&mut self, count: usize) -> usize {
-        let (deadline, mut restarts) = (Instant::now() + EMIT_TIMEOUT, 0);
+        let deadline = Instant::now() + EMIT_TIMEOUT;
+        let mut restarts = 0;
         loop {
             restarts += self.members.all.iter_mut().filter_map(|member| member.heal().then_some(())).count();
             let statuses: Vec<Value> = self.members.all.iter().map(|member| member.status()).collect();
@@ -87,7 +88,8 @@ impl Fixture {
     fn committed(&self) -> Vec<Record> {
         self.runtime.block_on(async {
             let settings = ReaderSettings::new(&self.topics.topic, 0, "decree-events-test");
-            let (mut reader, mut all) = (Reader::open(&self.connection, settings).unwrap(), Vec::new());
+            let mut reader = Reader::open(&self.connection, settings).unwrap();
+            let mut all = Vec::new();
             loop {
                 let fetched = reader.next(1000, 1 << 20, TIMEOUT).await.unwrap();
                 let is_end = fetched.caught_up();

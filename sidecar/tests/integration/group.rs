@@ -49,7 +49,8 @@ fn three_sidecars_form_a_group_and_all_apply_commands_proposed_to_any() {
 fn killing_the_leader_under_load_loses_and_duplicates_no_acknowledged_command() {
     let mut members = Members::new(3).running();
     let acknowledged = Mutex::new(BTreeSet::new());
-    let (stop, next) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let stop = AtomicBool::new(false);
+    let next = AtomicUsize::new(0);
     let proposed = || acknowledged.lock().len();
     let endpoints: Vec<_> = members.all.iter().map(member::Member::api).collect();
     let mut failovers = Vec::new();
@@ -69,7 +70,8 @@ fn killing_the_leader_under_load_loses_and_duplicates_no_acknowledged_command() 
             until("proposals are committed", || proposed() > before + 60);
             let leader = members.until_leader();
             members.all[leader].kill();
-            let (killed, before) = (Instant::now(), proposed());
+            let killed = Instant::now();
+            let before = proposed();
             until("another member is the leader", || proposed() > before + 6);
             failovers.push(killed.elapsed());
             members.all[leader].start();

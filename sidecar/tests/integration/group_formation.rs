@@ -127,7 +127,8 @@ impl Formation {
     /// Joins member `n`, adds it as a learner and promotes it to voter.
     fn grow(&self, among: &[usize], n: usize, genesis: &Genesis, instead_of: Option<MemberId>) {
         assert_eq!(self.join(n, genesis).0, 200);
-        let (id, place) = (self.id(n), self.place(n));
+        let id = self.id(n);
+        let place = self.place(n);
         self.change(among, path::LEARNER, |expected| Learner { seen: expected, id, place: place.clone() });
         // Once it is a voter it may become the leader.
         self.change(&[among, &[n]].concat(), path::PROMOTE, |expected| Promote {
@@ -163,7 +164,8 @@ fn a_group_is_initialized_once_grows_and_replaces_a_killed_leader() {
     let early_scan = group.operator.post(group.at(0), path::SCAN, &Scan { from: None });
     assert_eq!(early_scan.0, 409, "{early_scan:?}");
 
-    let (genesis, other) = (group.genesis(0, "one"), group.genesis(0, "other"));
+    let genesis = group.genesis(0, "one");
+    let other = group.genesis(0, "other");
     assert_eq!(group.initialize(1, &genesis).0, 409, "it is not the founding member");
     assert_eq!(group.initialize(0, &genesis).0, 200);
     assert_eq!(group.initialize(0, &genesis).0, 200, "the request is idempotent");
@@ -228,7 +230,8 @@ fn a_membership_change_needs_the_leader_and_the_current_configuration() {
     assert_eq!(group.initialize(0, &genesis).0, 200);
     let (_, expected) = group.leader(&[0]);
     let old = expected.membership.unwrap().at;
-    let (id, place) = (group.id(1), group.place(1));
+    let id = group.id(1);
+    let place = group.place(1);
     let learner = |expected, place: &Place| {
         group.operator.post(group.at(0), path::LEARNER, &Learner { seen: expected, id, place: place.clone() })
     };
@@ -352,7 +355,8 @@ fn a_released_voter_exits_and_is_still_a_voter_after_a_restart() {
 #[test]
 fn a_disk_of_another_incarnation_is_kept_and_reported_with_a_remedy() {
     let mut group = Formation::new(1);
-    let (genesis, other) = (group.genesis(0, "one"), group.genesis(0, "other"));
+    let genesis = group.genesis(0, "one");
+    let other = group.genesis(0, "other");
     assert_eq!(group.initialize(0, &genesis).0, 200);
     group.leader(&[0]);
     group.members.all[0].kill();

@@ -51,7 +51,8 @@ impl Topics {
     }
 
     fn log(&self, topic: &str) -> KafkaLog {
-        let (connection, topic) = (self.connection.clone(), topic.to_owned());
+        let connection = self.connection.clone();
+        let topic = topic.to_owned();
         let blocked = BlockedOperations::default();
         KafkaLog::new(Settings { connection, group: topic.clone(), topic, refusals: blocked }).unwrap()
     }

@@ -67,8 +67,8 @@ impl Agent {
         expected: &watch::Sender<Option<Incarnation>>,
     ) -> Self {
         let config = Config { expected: expected.subscribe(), ..replica_config(state) };
-        let (app, detector) =
-            (Arc::new(HttpApp::new(app_settings(port))), Arc::new(KernelDetector::new(port)));
+        let app = Arc::new(HttpApp::new(app_settings(port)));
+        let detector = Arc::new(KernelDetector::new(port));
         let (replica, handle) = Replica::open(config, log.clone(), app, detector).unwrap();
         let stop = CancellationToken::new();
         let run = replica.run(stop.clone());
@@ -109,7 +109,8 @@ async fn the_replica_follows_kafka_through_restarts_and_halts_on_a_recreated_top
     let log = LogSettings { connection, topic: topic.clone(), group: topic.clone(), refusals: blocked };
     let log = Arc::new(KafkaLog::new(log).unwrap());
     log.append(&NewEntry::Control(Control::Settings(log_settings()))).await.unwrap();
-    let (applied, folder) = (Applied::default(), tempfile::tempdir().unwrap());
+    let applied = Applied::default();
+    let folder = tempfile::tempdir().unwrap();
     let (port, listening) = application(0, applied.clone());
 
     let agent = Agent::start(&log, port, folder.path(), &expected);

@@ -94,7 +94,8 @@ fn payload(stored: &StoredEntry) -> String {
 
 /// Reads the positions `from..to`, through one reader and across outages.
 async fn read(log: &Arc<dyn Log>, from: u64, to: u64) -> Vec<StoredEntry> {
-    let (mut reader, mut all) = (log.read(Position(from)).await.unwrap(), Vec::new());
+    let mut reader = log.read(Position(from)).await.unwrap();
+    let mut all = Vec::new();
     let deadline = Instant::now() + TIMEOUT * 3;
     while (all.len() as u64) < to - from {
         assert!(Instant::now() < deadline, "only {} entries arrived", all.len());
@@ -116,12 +117,15 @@ async fn the_pulsar_log_conforms_and_keeps_acknowledged_entries_across_a_broker_
     conformance::all(&topics).await;
 
     const BEFORE: u64 = 3 * ENTRIES_PER_LEDGER;
-    let (log, stop) = (topics.create().await, Arc::new(AtomicBool::new(false)));
+    let log = topics.create().await;
+    let stop = Arc::new(AtomicBool::new(false));
     let id = log.incarnation().await.unwrap();
     let acknowledged = Arc::new(Mutex::new(BTreeMap::new()));
     let writers: Vec<_> = (0..4)
         .map(|writer| {
-            let (log, stop, acknowledged) = (topics.log(), stop.clone(), acknowledged.clone());
+            let log = topics.log();
+            let stop = stop.clone();
+            let acknowledged = acknowledged.clone();
             tokio::spawn(async move {
                 let mut refused = Vec::new();
                 for text in

@@ -10,7 +10,8 @@ use crate::support::member::Members;
 #[test]
 fn a_flooding_agent_is_limited_and_the_others_are_not() {
     let group = Members::with_features(3, &json!({"quota": {"commandsPerSecond": 5}})).running();
-    let (flooding, other) = (&group.all[0], &group.all[1]);
+    let flooding = &group.all[0];
+    let other = &group.all[1];
     let started = Instant::now();
     flooding.commit("first", "first");
     let api = flooding.api();

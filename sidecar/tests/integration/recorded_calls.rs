@@ -98,7 +98,8 @@ fn the_calls_after_a_skipped_command_are_replayed() {
 /// Checks that a replay and a restore reach the same answers without a call. With one attempt for each command, a
 /// rejection that counted or a delivery in doubt would halt them.
 fn assert_rebuilds(class: &mut Class) {
-    let (answers, calls) = (class.until_equal(), class.calls().len());
+    let answers = class.until_equal();
+    let calls = class.calls().len();
     class.restart_app(1);
     assert_eq!(class.until_equal(), answers);
     class.snapshot();
@@ -134,7 +135,8 @@ fn a_response_that_every_replica_aborts_is_an_outcome_and_its_retry_is_final() {
     let send = |n: usize| {
         request(class.members.all[n].api(), "POST", "/v1/commands", &[("ce-id", "x")], "/failing?abort")
     };
-    let (first, retry) = (send(0), send(1));
+    let first = send(0);
+    let retry = send(1);
     assert_eq!((first.status, first.header("decree-aborted")), (200, Some("true")), "{first:?}");
     assert!(first.body.contains("from agent 0") && !first.body.ends_with("0\r\n\r\n"), "{first:?}");
     assert_eq!(retry.status, 410, "{retry:?}");
@@ -160,7 +162,8 @@ fn redirects_are_followed_once_from_the_level_that_an_agent_asks_for() {
     let mut class = Class::start(3);
     assert!(class.ask(0, "/moved?/random").body.starts_with("307 /random "));
     assert!(class.members.all[0].trouble("CallsNotNormalized").is_some());
-    let (listed, unlisted) = (class.mirror(), class.mirror());
+    let listed = class.mirror();
+    let unlisted = class.mirror();
     class.upgrade(&listed);
     for (path, expected, keys) in [
         ("/moved?/random", "200 ", &[Some(KEY); 2][..]),

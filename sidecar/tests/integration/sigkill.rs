@@ -106,7 +106,8 @@ fn kill_one(folder: &Path, after: Duration) {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let (before, deadline) = (delivered_in(folder).len(), Instant::now() + LIMIT);
+    let before = delivered_in(folder).len();
+    let deadline = Instant::now() + LIMIT;
     while delivered_in(folder).len() == before {
         assert!(Instant::now() < deadline, "the sidecar delivers nothing");
         std::thread::sleep(Duration::from_millis(5));
@@ -141,7 +142,9 @@ async fn inspect_journal(folder: &Path) -> (bool, u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_sidecar_loses_no_command_and_delivers_none_twice() {
     let mut folder = tempfile::tempdir().unwrap();
-    let (mut seed, mut doubts, mut applied) = (0x5EED_u64, 0, 0);
+    let mut seed = 0x5EED_u64;
+    let mut doubts = 0;
+    let mut applied = 0;
     println!("seed {seed:#x}");
     for kill in 0..KILLS {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

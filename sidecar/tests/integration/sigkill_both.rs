@@ -52,7 +52,8 @@ fn child_application() {
 fn serve(mut stream: TcpStream, count: &AtomicU64) -> std::io::Result<()> {
     let mut reader = BufReader::new(stream.try_clone()?);
     loop {
-        let (mut first, mut length) = (String::new(), 0);
+        let mut first = String::new();
+        let mut length = 0;
         if reader.read_line(&mut first)? == 0 {
             return Ok(());
         }
@@ -138,8 +139,8 @@ fn after_killing_both_processes_the_last_instance_has_the_logs_count() {
     let port = ports::free_port();
     std::fs::write(folder.path().join("port"), port.to_string()).unwrap();
     let read_report = || std::fs::read_to_string(folder.path().join("report")).unwrap_or_default();
-    let (mut application, mut sidecar) =
-        (start(folder.path(), "application"), start(folder.path(), "sidecar"));
+    let mut application = start(folder.path(), "application");
+    let mut sidecar = start(folder.path(), "sidecar");
     let mut seed = 0xB07_u64;
     println!("seed {seed:#x}");
     for kill_number in 0..KILLS {

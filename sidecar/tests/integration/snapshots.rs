@@ -172,7 +172,8 @@ fn disk_usage_stays_within_the_volume_while_three_times_its_size_is_written() {
     let value = |n: usize| format!("{n}:{}", &noise[n * 7919 % (noise.len() - VALUE)..][..VALUE]);
     let writes = 3 * VOLUME / VALUE;
     let peaks = std::thread::scope(|scope| {
-        let (stores, value) = (&stores, &value);
+        let stores = &stores;
+        let value = &value;
         let clients = [0, 1, 2, 3].map(|client| {
             scope.spawn(move || {
                 let mut peak = 0;

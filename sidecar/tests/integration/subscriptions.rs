@@ -51,7 +51,8 @@ fn signed_events_are_retried_unless_refused_and_a_full_backlog_stops_writes() {
 
 fn assert_metric(engine: &Engine, name: &str, value: u64) {
     let metrics = engine.members.all[0].metrics();
-    let (start, end) = (format!("decree_subscription_{name}{{"), format!(r#"subscription="pay"}} {value}"#));
+    let start = format!("decree_subscription_{name}{{");
+    let end = format!(r#"subscription="pay"}} {value}"#);
     assert!(
         metrics.lines().any(|line| line.starts_with(&start) && line.ends_with(&end)),
         "{name}: {metrics}"

@@ -91,7 +91,8 @@ fn one_trace_spans_the_client_and_every_application_and_a_replay_adds_no_span() 
     until("all spans are exported", || {
         collector.named("apply").len() == 3 && collector.named("propose").len() == 1
     });
-    let (proposed, appended) = (collector.named("propose").remove(0), collector.named("append").remove(0));
+    let proposed = collector.named("propose").remove(0);
+    let appended = collector.named("append").remove(0);
     assert_eq!([&proposed.trace, &proposed.parent, &proposed.state], [TRACE, CLIENT_SPAN, "a=1,b=2"]);
     assert_eq!(appended.parent, proposed.id);
     for member in &group.all {

@@ -24,7 +24,8 @@ fn agent(url: &str, egress: &Value, environment: Vec<(&'static str, String)>) ->
 
 #[test]
 fn only_an_upstream_with_the_setting_uses_the_proxy() {
-    let (runtime, (seen, received)) = (Runtime::new().unwrap(), watch::channel(Vec::new()));
+    let runtime = Runtime::new().unwrap();
+    let (seen, received) = watch::channel(Vec::new());
     let refuse = move |request: Request| async move {
         seen.send_modify(|seen| seen.push(format!("{} {}", request.method(), request.uri())));
         StatusCode::FORBIDDEN
@@ -52,7 +53,8 @@ async fn bedrock(headers: HeaderMap, body: String) -> String {
     let field = |name: &str| {
         header("authorization").split([' ', ',']).find_map(|part| part.strip_prefix(name)).unwrap()
     };
-    let (names, date) = (field("SignedHeaders="), header("x-amz-date"));
+    let names = field("SignedHeaders=");
+    let date = header("x-amz-date");
     let lines: Vec<_> = names.split(';').map(|name| format!("{name}:{}\n", header(name))).collect();
     let canonical = format!(
         "POST\n/model/v1%253A0/invoke\na=x%20y&b=1\n{}\n{names}\n{:x}",
@@ -103,7 +105,8 @@ fn a_call_is_signed_with_the_current_access_key() {
 
 #[test]
 fn without_an_access_key_a_call_is_signed_with_the_pods_identity() {
-    let (runtime, directory) = (Runtime::new().unwrap(), tempfile::tempdir().unwrap());
+    let runtime = Runtime::new().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let token = directory.path().join("token");
     let group = signing(&runtime, None, token.to_str().unwrap());
     assert!(invoke(&group.all[0]).contains("cannot get AWS credentials"));

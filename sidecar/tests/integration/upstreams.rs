@@ -45,8 +45,10 @@ fn count(replies: &[TestResponse], status: u16) -> usize {
 #[test]
 fn a_failing_and_recovering_upstream_drives_the_breaker_through_every_state() {
     // The upstream holds each call until it is given a status.
-    let (status, received) = (watch::Sender::new(Some(StatusCode::NOT_FOUND)), Arc::new(AtomicUsize::new(0)));
-    let (watched, counted) = (status.subscribe(), Arc::clone(&received));
+    let status = watch::Sender::new(Some(StatusCode::NOT_FOUND));
+    let received = Arc::new(AtomicUsize::new(0));
+    let watched = status.subscribe();
+    let counted = Arc::clone(&received);
     let predict = move || async move {
         counted.fetch_add(1, SeqCst);
         watched.clone().wait_for(Option::is_some).await.unwrap().unwrap()
@@ -57,7 +59,8 @@ fn a_failing_and_recovering_upstream_drives_the_breaker_through_every_state() {
     let settings = json!({"maxRequests": 3, "timeoutMs": 4000});
     let group =
         agent(&json!([{"name": "ml", "url": url, "timeoutMs": 30_000, "breaker": settings}])).running();
-    let (member, api) = (&group.all[0], group.all[0].api());
+    let member = &group.all[0];
+    let api = group.all[0].api();
     // Sends 20 calls, and responds with `code` once each has been admitted or rejected.
     let round = |code: StatusCode| {
         status.send_replace(None);
@@ -128,7 +131,8 @@ fn requests_reach_an_https_upstream_unchanged_and_both_bodies_stream() {
         ([("connection", "close")], seen.to_string())
     };
     let router = Router::new().route("/base/echo", post(|body: Body| async { body })).fallback(describe);
-    let (runtime, authority) = (Runtime::new().unwrap(), Authority::new("upstream"));
+    let runtime = Runtime::new().unwrap();
+    let authority = Authority::new("upstream");
     let host = format!("localhost:{}", runtime.block_on(web::serve_tls(router, &authority)).port());
     let upstream = |name, ca| json!({"name": name, "url": format!("https://{host}/base/"), "timeoutMs": 20_000, "tls": {"ca": ca}});
     let group = agent(&json!([upstream("ml", "ca.crt"), upstream("untrusted", "peers.crt")]));

@@ -127,7 +127,8 @@ async fn a_slow_download_does_not_count_as_idle() {
     agent.app.then([ScriptedResponse::Answer(200, large)]);
     let request = "POST /v1/commands HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nx";
     let mut stream = slow(&agent.api, request, 64 << 10).await;
-    let (mut received, mut chunk) = (0, vec![0; 64 << 10]);
+    let mut received = 0;
+    let mut chunk = vec![0; 64 << 10];
     while received < large.len() {
         let read = stream.read(&mut chunk).await.unwrap();
         assert_ne!(read, 0, "the response was cut off after {received} bytes");

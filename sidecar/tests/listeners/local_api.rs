@@ -258,7 +258,8 @@ async fn a_barrier_waits_for_earlier_commands_and_concurrent_callers_share_one()
     let url = format!("{}/v1/barrier", agent.api);
     let late = send("POST", &url, &[("prefer", "wait=1")], "").await;
     assert_eq!((late.status.as_u16(), late.problem().as_str()), (504, "not-applied-in-time"));
-    let (first, second) = (send("POST", &url, &[], ""), send("POST", &url, &[], ""));
+    let first = send("POST", &url, &[], "");
+    let second = send("POST", &url, &[], "");
     let release = async {
         // The agent does not expose how many requests wait for the next barrier.
         tokio::time::sleep(Duration::from_millis(50)).await;

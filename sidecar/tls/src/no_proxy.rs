@@ -8,7 +8,8 @@ const LOCAL: &str = "127.0.0.0/8,::1,svc,cluster.local";
 /// Whether `host` is local or matches `no_proxy`, a list of domains, addresses and CIDR ranges.
 pub(crate) fn is_exempt(host: &str, port: u16, no_proxy: &str) -> bool {
     let host = host.trim_matches(['[', ']', '.']).to_ascii_lowercase();
-    let (address, port) = (host.parse::<IpAddr>().ok(), format!(":{port}"));
+    let address = host.parse::<IpAddr>().ok();
+    let port = format!(":{port}");
     let is_match = |entry: &str| {
         let entry = entry.trim();
         let entry = entry.strip_suffix(port.as_str()).unwrap_or(entry).trim_matches(['[', ']']);

@@ -133,7 +133,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut connector = through(&format!("http://ann:p%40ss@{}/", listener.local_addr().unwrap()));
         let proxy = async {
-            let (mut stream, mut head) = (listener.accept().await.unwrap().0, String::new());
+            let mut stream = listener.accept().await.unwrap().0;
+            let mut head = String::new();
             while !head.ends_with("\r\n\r\n") {
                 head.push(char::from(stream.read_u8().await.unwrap()));
             }

@@ -15,7 +15,8 @@ struct Ranges(BTreeMap<String, Vec<(u64, u64)>>);
 
 impl Ranges {
     fn new<'a>(ranges: impl Iterator<Item = (&'a str, u64, u64)>) -> Self {
-        let (mut sorted, mut joined) = (ranges.collect::<Vec<_>>(), Self::default());
+        let mut sorted = ranges.collect::<Vec<_>>();
+        let mut joined = Self::default();
         sorted.sort_unstable();
         for of_shard in sorted.chunk_by(|a, b| a.0 == b.0) {
             let ranges = joined.0.entry(of_shard[0].0.to_owned()).or_default();

@@ -130,7 +130,8 @@ mod tests {
         let text = r#"{"withheld":{"log":"a","position":7,"asked":1},"skipped":[{"log":"a","position":3}]}"#;
         let mut skips: Skips = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_string(&skips).unwrap(), text);
-        let (own, other) = (Incarnation("a".into()), Incarnation("b".into()));
+        let own = Incarnation("a".into());
+        let other = Incarnation("b".into());
         let at = |skips: &Skips, log, position| {
             (skips.holds_back(log, Position(position)), skips.skips(log, Position(position)))
         };

@@ -52,7 +52,8 @@ fn translate(text: &str) -> Result<(String, Vec<String>), String> {
     let written: Vec<_> = text.split_whitespace().collect();
     check_layout(&written)?;
     let has_seconds = written.len() == FIELDS.len();
-    let (mut lists, mut warnings) = (Vec::new(), Vec::new());
+    let mut lists = Vec::new();
+    let mut warnings = Vec::new();
     for (field, list) in FIELDS.into_iter().skip(usize::from(!has_seconds)).zip(&written) {
         let hint = |error| if has_seconds { format!("{error}. {SIX_FIELDS}") } else { error };
         lists.push(field.translate(list).map_err(hint)?);

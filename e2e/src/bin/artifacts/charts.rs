@@ -55,9 +55,11 @@ pub(crate) fn write(
         helm.package(&checkout.join("charts").join(chart), version, out)
             .map(|()| format!("{chart}-{version}.tgz"))
     };
-    let (crds, operator) = (package(CRDS_CHART)?, package(OPERATOR_CHART)?);
+    let crds = package(CRDS_CHART)?;
+    let operator = package(OPERATOR_CHART)?;
 
-    let (registry, tag) = (&images.registry, images.tag.as_deref().unwrap_or(version));
+    let registry = &images.registry;
+    let tag = images.tag.as_deref().unwrap_or(version);
     let values = format!(
         "--set-string=image.repository={registry}/operator,image.tag={tag},\
          sidecar.image.repository={registry}/sidecar,sidecar.image.tag={tag}"

@@ -89,7 +89,9 @@ fn parse_tree(tree: &str, packages: &[Package]) -> Result<Program> {
 
 fn parse_line<'a>(line: &str, packages: &'a [Package]) -> Option<(usize, &'a Package)> {
     let mut words = line.split(' ');
-    let (depth, name, version) = (words.next()?, words.next()?, words.next()?.strip_prefix('v')?);
+    let depth = words.next()?;
+    let name = words.next()?;
+    let version = words.next()?.strip_prefix('v')?;
     let package = packages.iter().find(|package| package.name == name && package.version == version)?;
     Some((depth.parse().ok()?, package))
 }

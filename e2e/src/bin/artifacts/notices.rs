@@ -53,7 +53,8 @@ pub(crate) fn write(
 
 /// A crate's license texts, by origin. If it ships none for its own code, the declared license's standard text is added.
 fn texts(package: &Package, rust_documents: &Path) -> Result<BTreeMap<String, String>> {
-    let (directory, license) = (package.directory(), package.license()?);
+    let directory = package.directory();
+    let license = package.license()?;
     let mut texts = BTreeMap::new();
     for path in license_files(&directory, false)? {
         texts.insert(path.strip_prefix(&directory)?.display().to_string(), read(&path)?);
@@ -79,7 +80,8 @@ fn license_files(directory: &Path, all: bool) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory).with_context(|| format!("list {}", directory.display()))? {
         let entry = entry?;
-        let (path, matches) = (entry.path(), all || is_license(&entry.file_name().to_string_lossy()));
+        let path = entry.path();
+        let matches = all || is_license(&entry.file_name().to_string_lossy());
         if SKIPPED.iter().any(|skipped| path.ends_with(skipped)) {
             continue;
         }

@@ -12,7 +12,8 @@ use crate::dependencies::{Package, Program};
 
 /// Writes the SBOM to `out` and returns its name.
 pub(crate) fn write(Program { root, graph }: &Program, out: &Path) -> Result<String> {
-    let (mut components, mut dependencies) = (BTreeMap::new(), Vec::new());
+    let mut components = BTreeMap::new();
+    let mut dependencies = Vec::new();
     for (package, direct) in graph {
         let mut depends_on: Vec<String> = direct.iter().map(package_url).collect();
         for library in bundled::libraries(package)? {

@@ -35,7 +35,8 @@ pub(crate) fn write<T>(service: &str, midway: impl FnOnce() -> Result<T>) -> Res
     send(&format!("{run}-policy"), "PUT", &format!("{service}/v1/policies/discount"), "text/plain", POLICY)?;
     let data = format!("{service}/v1/data/discounts");
     send(&format!("{run}-data"), "PUT", &data, "application/json", "{}")?;
-    let (sent, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let sent = AtomicUsize::new(0);
+    let stop = AtomicBool::new(false);
     let client = |client: usize| {
         let mut longest = Duration::ZERO;
         for number in (client..).step_by(CLIENTS) {
@@ -45,7 +46,8 @@ pub(crate) fn write<T>(service: &str, midway: impl FnOnce() -> Result<T>) -> Res
             let customer = number % CUSTOMERS;
             let patch =
                 json!([{"op": "add", "path": format!("/customer-{customer}"), "value": customer % 7}]);
-            let (id, patch) = (format!("{run}-{number}"), patch.to_string());
+            let id = format!("{run}-{number}");
+            let patch = patch.to_string();
             longest = longest.max(send(&id, "PATCH", &data, "application/json-patch+json", &patch)?);
             sent.fetch_add(1, Ordering::Relaxed);
             std::thread::sleep(PACE);

@@ -53,7 +53,8 @@ impl Report<'_> {
     }
 
     fn next(&self, cluster: &TestCluster) {
-        let (command_prefix, namespace) = (self.command_prefix, self.backend.namespace());
+        let command_prefix = self.command_prefix;
+        let namespace = self.backend.namespace();
         println!("What to try next:");
         println!("  {command_prefix}kubectl -n {namespace} scale deployment opa --replicas=5");
         println!("  {command_prefix}kubectl -n {namespace} rollout restart deployment opa");

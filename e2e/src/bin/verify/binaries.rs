@@ -69,7 +69,8 @@ impl Binary {
                 .and_then(Value::as_str)
                 .with_context(|| format!("find {pointer} in {artifact}"))
         };
-        let (target, executable) = (field("/target/name")?, Path::new(field("/executable")?));
+        let target = field("/target/name")?;
+        let executable = Path::new(field("/executable")?);
         let source = Path::new(field("/target/src_path")?);
         let ignored = list(executable, &["--ignored"])?;
         let test = |name: String| Test::new(target, &name, ignored.contains(&name));

@@ -46,7 +46,8 @@ const SECOND_CLUSTER: &str = "second-verify";
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let (progress, tally) = (Progress::new(), Tally::default());
+    let progress = Progress::new();
+    let tally = Tally::default();
     let result = match arguments.external.clone().cluster() {
         Some(external) => on_external_cluster(external, &arguments, &progress, &tally),
         None => on_this_machine(&arguments, &progress, &tally),

@@ -86,7 +86,8 @@ mod tests {
         let mut calls = Vec::new();
         for round in 0..1000 {
             for client in 0..16 {
-                let (started, count) = (100 * round + client, 16 * round + client + 1);
+                let started = 100 * round + client;
+                let count = 16 * round + client + 1;
                 calls.push(call(Counter::Add(Some(count)), started, Some(started + 50)));
                 calls.push(call(Counter::Count(count), started + 50, Some(started + 51)));
             }

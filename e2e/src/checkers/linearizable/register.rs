@@ -100,7 +100,8 @@ fn values(calls: &[Call<Register>]) -> Result<BTreeMap<Option<u64>, Value<'_>>, 
     for call in calls {
         let Register::Put(number) = call.operation else { continue };
         let first_end = call.ended.unwrap_or(Duration::MAX);
-        let (ends_first, begins_last) = (None, None);
+        let ends_first = None;
+        let begins_last = None;
         let value = Value { put: Some(call), first_end, last_begin: call.started, ends_first, begins_last };
         if values.insert(Some(number), value).is_some() {
             return Err(format!("{number} was put more than once"));
@@ -146,7 +147,8 @@ mod tests {
 
     /// Returns the verdict, and asserts that the general search agrees.
     fn is_linearizable(calls: &[Call<Register>]) -> bool {
-        let (reason, searched) = (contradiction(calls), check(calls.to_vec(), 1_000_000));
+        let reason = contradiction(calls);
+        let searched = check(calls.to_vec(), 1_000_000);
         match &searched {
             Verdict::Linearizable { .. } => assert_eq!(reason, None, "{calls:?}"),
             Verdict::Not { .. } => assert!(reason.is_some(), "{calls:?} {searched:?}"),
@@ -203,9 +205,11 @@ mod tests {
 
     #[test]
     fn the_register_check_agrees_with_the_exhaustive_search_on_random_histories() {
-        let (mut rng, mut linearizable) = (SeededRng::new(7), 0);
+        let mut rng = SeededRng::new(7);
+        let mut linearizable = 0;
         for _ in 0..20_000 {
-            let (puts, gets) = (rng.below(4), rng.below(5));
+            let puts = rng.below(4);
+            let gets = rng.below(5);
             let mut span = |end: u64| {
                 let started = 1 + rng.below(12);
                 (started, if rng.below(end) == 0 { 0 } else { started + rng.below(6) })
@@ -228,7 +232,8 @@ mod tests {
         let mut calls = Vec::new();
         for round in 0..1000 {
             for client in 1..=16 {
-                let (started, value) = (100 * round + client, 16 * round + client);
+                let started = 100 * round + client;
+                let value = 16 * round + client;
                 calls.push(put((value, started, started + 50)));
                 calls.push(get((value, started + 49, started + 50)));
             }

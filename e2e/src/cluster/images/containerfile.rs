@@ -24,7 +24,9 @@ impl Containerfile {
     fn parse(text: &str) -> Result<Self> {
         let (build, last) =
             text.rsplit_once("\nFROM scratch\n").context("find the last stage, FROM scratch")?;
-        let (mut user, mut entrypoint, mut copied) = (None, None, false);
+        let mut user = None;
+        let mut entrypoint = None;
+        let mut copied = false;
         for line in last.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')) {
             match line.split_once(' ').unwrap_or((line, "")) {
                 ("COPY", COPY) => copied = true,

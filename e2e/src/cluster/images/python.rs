@@ -43,7 +43,8 @@ impl Python {
 fn add_files(directory: &Path, files: &mut BTreeSet<PathBuf>) -> Result<()> {
     for entry in directory.read_dir().with_context(|| format!("read {}", directory.display()))? {
         let entry = entry?;
-        let (path, name) = (entry.path(), entry.file_name());
+        let path = entry.path();
+        let name = entry.file_name();
         if path.is_dir() && !UNUSED.iter().any(|unused| name == *unused) {
             add_files(&path, files)?;
         } else if path.is_file() && path.extension().is_none_or(|end| end != "a") {

@@ -102,7 +102,8 @@ mod tests {
     #[test]
     fn a_program_without_libraries_still_gets_its_loader() {
         let directory = tempfile::tempdir().unwrap();
-        let (source, program) = (directory.path().join("minimal.c"), directory.path().join("minimal"));
+        let source = directory.path().join("minimal.c");
+        let program = directory.path().join("minimal");
         fs::write(&source, "void _start(void) {}").unwrap();
         let compiled =
             Command::new("cc").args(["-nostdlib", "-fPIE", "-pie", "-o"]).args([&program, &source]).status();

@@ -14,10 +14,13 @@ const GUIDE: &str = include_str!("../../../../docs/how-to/backtest.md");
 #[test]
 #[ignore = "needs OPA: cargo verify"]
 fn the_guide_finds_the_decision_that_a_new_policy_changes() -> Result<()> {
-    let (parts, directory) = (Parts::locate()?, tempfile::tempdir()?);
+    let parts = Parts::locate()?;
+    let directory = tempfile::tempdir()?;
     parts.ensure_opa(&Progress::new())?;
-    let (opa, policy) = (parts.opa_binary(), guides::block(GUIDE, "rego")?);
-    let (old, new) = (policy.replace("<=", "<"), policy.to_owned());
+    let opa = parts.opa_binary();
+    let policy = guides::block(GUIDE, "rego")?;
+    let old = policy.replace("<=", "<");
+    let new = policy.to_owned();
     let queries = guides::block(GUIDE, "json")?.to_owned();
     for (name, content) in [("old.rego", old), ("new.rego", new), ("reads.jsonl", queries)] {
         std::fs::write(directory.path().join(name), content)?;

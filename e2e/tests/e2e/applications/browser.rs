@@ -13,7 +13,8 @@ const TESTS: &str = "e2e/browser";
 
 /// Copies the files that the tools read, so that they leave nothing in the work tree.
 fn copy(parts: &Parts) -> Result<tempfile::TempDir> {
-    let (checkout, copy) = (Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), tempfile::tempdir()?);
+    let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let copy = tempfile::tempdir()?;
     for folder in [TESTS, "operator/cli/src/ui/assets", "docs/examples/payments"] {
         let target = copy.path().join(folder);
         std::fs::create_dir_all(&target)?;
@@ -38,10 +39,12 @@ fn npm(copy: &Path, script: &str) -> Command {
 #[test]
 #[ignore = "needs Chromium, Playwright and the payments example's packages: cargo verify --full"]
 fn the_page_passes_its_tests_in_chromium() -> Result<()> {
-    let (parts, progress) = (Parts::locate()?, Progress::new());
+    let parts = Parts::locate()?;
+    let progress = Progress::new();
     Parts::ensure_chromium(&progress)?;
     parts.ensure_opa(&progress)?;
-    let (copy, packages) = (copy(&parts)?, parts.ensure_payments(&progress)?);
+    let copy = copy(&parts)?;
+    let packages = parts.ensure_payments(&progress)?;
     let inherited = std::env::var_os("PATH").unwrap_or_default();
     let path = [programs()?, parts.opa.clone()].into_iter().chain(std::env::split_paths(&inherited));
     run(npm(copy.path(), "test").env("PATH", std::env::join_paths(path)?).env("PYTHONPATH", packages))?;

@@ -9,8 +9,8 @@ use decree_e2e::parts::progress::Progress;
 
 /// Copies a hook's folder, so that the tools leave nothing in the work tree.
 fn copy(language: &str) -> Result<tempfile::TempDir> {
-    let (source, copy) =
-        (Path::new(env!("CARGO_MANIFEST_DIR")).join("../sidecar/hooks").join(language), tempfile::tempdir()?);
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../sidecar/hooks").join(language);
+    let copy = tempfile::tempdir()?;
     for entry in source.read_dir()? {
         let entry = entry?;
         if entry.file_name() != "node_modules" {
@@ -28,14 +28,16 @@ fn run(command: &mut Command) -> Result<()> {
 }
 
 fn python(commands: &[&[&str]]) -> Result<()> {
-    let (hook, python) = (copy("python")?, Parts::locate()?.ensure_python_hook_tools(&Progress::new())?);
+    let hook = copy("python")?;
+    let python = Parts::locate()?.ensure_python_hook_tools(&Progress::new())?;
     commands.iter().try_for_each(|arguments| {
         run(Command::new("timeout").arg("600").arg(&python).arg("-m").args(*arguments).current_dir(&hook))
     })
 }
 
 fn npm(scripts: &[&str]) -> Result<()> {
-    let (hook, tools) = (copy("node")?, Parts::locate()?.ensure_node_hook_tools(&Progress::new())?);
+    let hook = copy("node")?;
+    let tools = Parts::locate()?.ensure_node_hook_tools(&Progress::new())?;
     std::os::unix::fs::symlink(tools, hook.path().join("node_modules"))?;
     scripts.iter().try_for_each(|script| {
         run(Command::new("timeout").args(["600", "npm", "run", script]).current_dir(&hook))

@@ -72,9 +72,11 @@ fn gunicorn_without_a_state_check_gets_a_warning() -> Result<()> {
 #[test]
 #[ignore = "needs ruff and mypy: cargo verify"]
 fn the_example_passes_the_linter_and_the_type_checker() -> Result<()> {
-    let (directory, tools) = (tempfile::tempdir()?, python_tools()?);
+    let directory = tempfile::tempdir()?;
+    let tools = python_tools()?;
     let source = save(directory.path(), HEADING, "python")?;
-    let (mut ruff, mut mypy) = (Command::new(tools.join("bin/ruff")), Command::new("python3"));
+    let mut ruff = Command::new(tools.join("bin/ruff"));
+    let mut mypy = Command::new("python3");
     for check in [ruff.arg("check"), mypy.args(["-m", "mypy", "--strict"]).env("PYTHONPATH", &tools)] {
         let output = check.arg(&source).current_dir(directory.path()).output()?;
         ensure!(

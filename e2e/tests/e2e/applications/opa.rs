@@ -13,7 +13,8 @@ const READER: (&str, &str) = ("authorization", "Bearer reader-token");
 #[test]
 #[ignore = "needs OPA: cargo verify"]
 fn authenticated_large_and_form_requests_work_and_a_direct_write_is_noticed() -> Result<()> {
-    let (parts, directory) = (Parts::locate()?, tempfile::tempdir()?);
+    let parts = Parts::locate()?;
+    let directory = tempfile::tempdir()?;
     parts.ensure_opa(&Progress::new())?;
     let manifests = save(directory.path(), "## Example: OPA", "yaml")?;
     let policy = save(directory.path(), "## Example: OPA", "rego")?;

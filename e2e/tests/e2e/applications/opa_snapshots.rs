@@ -60,7 +60,8 @@ fn random_request(rng: &mut SeededRng) -> Request {
     match kind {
         0..13 => ("PUT", format!("data/@{path}"), value),
         13..15 => {
-            let (op, below) = (pick(&["add", "remove", "replace"]), pick(&["/a", "/b", "/0", "/-"]));
+            let op = pick(&["add", "remove", "replace"]);
+            let below = pick(&["/a", "/b", "/0", "/-"]);
             (
                 "PATCH",
                 format!("data/@{path}"),
@@ -104,8 +105,10 @@ fn puts(agent: &Agent) -> Result<u64> {
 fn restore_and_compare(session: &Session) -> Result<()> {
     restore_second_agent(session)?;
     let mut agents = session.agents()?;
-    let (victim, live) = (agents.remove(1), agents.remove(0));
-    let (expected, found) = (state(&live)?, state(&victim)?);
+    let victim = agents.remove(1);
+    let live = agents.remove(0);
+    let expected = state(&live)?;
+    let found = state(&victim)?;
     ensure!(found == expected, "restored: {found}\nlive: {expected}");
     ensure!(problems(&victim)?.is_empty(), "{}", victim.status()?["troubles"]);
     ensure!(puts(&victim)? < puts(&live)?, "nothing was compacted");
@@ -125,7 +128,8 @@ fn a_restored_opa_equals_a_live_one_after_random_requests() -> Result<()> {
 
     let seed = std::env::var("DECREE_SEED").map_or(Ok(42), |seed| seed.parse())?;
     let sequences = short_or_long(2 * SEQUENCES_PER_RESTORE, 500);
-    let (mut rng, mut refused) = (SeededRng::new(seed), 0);
+    let mut rng = SeededRng::new(seed);
+    let mut refused = 0;
     for sequence in 0..sequences {
         let requests: Vec<Request> = match KNOWN.get(sequence as usize) {
             Some(known) => {
@@ -151,7 +155,8 @@ fn a_restored_opa_equals_a_live_one_after_random_requests() -> Result<()> {
 #[test]
 #[ignore = "needs OPA: cargo verify"]
 fn a_replay_that_loses_a_write_halts_decree_dev_until_it_is_accepted() -> Result<()> {
-    let (directory, opa) = (tempfile::tempdir()?, opa_command()?);
+    let directory = tempfile::tempdir()?;
+    let opa = opa_command()?;
     let flags = ["--agents=1", "--replicate=PUT,DELETE /v1/"];
     let arguments: Vec<&str> = flags.into_iter().chain(opa.iter().map(String::as_str)).collect();
     let session = start(directory.path(), &arguments)?;

@@ -45,9 +45,11 @@ fn learners(session: &Session) -> Result<Vec<Client>> {
 #[test]
 #[ignore = "needs OPA, scikit-learn and River: cargo verify"]
 fn payments_are_decided_paid_and_learned_through_outages_and_a_restart_that_adds_a_class() -> Result<()> {
-    let (parts, directory) = (Parts::locate()?, tempfile::tempdir()?);
+    let parts = Parts::locate()?;
+    let directory = tempfile::tempdir()?;
     parts.ensure_opa(&Progress::new())?;
-    let (example, packages) = (copy_example(directory.path())?, parts.ensure_payments(&Progress::new())?);
+    let example = copy_example(directory.path())?;
+    let packages = parts.ensure_payments(&Progress::new())?;
     let start =
         |flags: &[&str]| start(&example, &mut python(&[&packages])?, std::slice::from_ref(&parts.opa), flags);
     let mut session = start(&[])?;
@@ -75,7 +77,8 @@ fn payments_are_decided_paid_and_learned_through_outages_and_a_restart_that_adds
     for learner in learners(&session)? {
         ensure!(learner.get_json("/model")? == learned, "the replay did not learn {learned}");
     }
-    let (earlier, decisions) = (payments.decisions.len(), payments.decisions);
+    let earlier = payments.decisions.len();
+    let decisions = payments.decisions;
     let mut payments = client(&session)?;
     payments.decisions = decisions;
     payments.check_audit(&Client::new(session.front("audit")?))?;
@@ -120,11 +123,15 @@ fn the_script_installs_what_the_example_needs() -> Result<()> {
 #[test]
 #[ignore = "needs OPA, ruff and mypy: cargo verify"]
 fn the_example_passes_the_linters_and_the_type_checker() -> Result<()> {
-    let (parts, directory, progress) = (Parts::locate()?, tempfile::tempdir()?, Progress::new());
+    let parts = Parts::locate()?;
+    let directory = tempfile::tempdir()?;
+    let progress = Progress::new();
     parts.ensure_opa(&progress)?;
     parts.ensure_python_tools(&progress)?;
-    let (example, packages) = (copy_example(directory.path())?, parts.ensure_payments(&progress)?);
-    let (ruff, opa) = (parts.python_tools.join("bin/ruff"), parts.opa_binary());
+    let example = copy_example(directory.path())?;
+    let packages = parts.ensure_payments(&progress)?;
+    let ruff = parts.python_tools.join("bin/ruff");
+    let opa = parts.opa_binary();
     for check in [
         Command::new(&ruff).arg("check"),
         Command::new(&ruff).args(["format", "--check"]),

@@ -161,7 +161,8 @@ fn langgraph_stays_equal_with_a_snapshot_of_commands() -> Result<()> {
 fn langgraph_with_sqlite_continues_with_a_new_prompt_and_repeats_no_model_call() -> Result<()> {
     const APP: &str = "langgraph_sqlite_app.py";
     const HEADING: &str = "Change a prompt";
-    let (recipes, [first, second, third]) = (Recipes::python()?, ["Be brief.", "Be polite.", "Be exact."]);
+    let recipes = Recipes::python()?;
+    let [first, second, third] = ["Be brief.", "Be polite.", "Be exact."];
     let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
     let mut history: Vec<Value> = Vec::new();
     // `prompts` are those of all model calls in the current run.
@@ -242,7 +243,9 @@ fn drools_passes_the_replay_check_only_with_a_clock_that_follows_the_log() -> Re
 #[test]
 #[ignore = "needs the frameworks and their linters: cargo verify --full"]
 fn the_recipes_pass_the_linters_and_the_type_checkers() -> Result<()> {
-    let (parts, python, node) = (Parts::locate()?, Recipes::python()?, Recipes::node()?);
+    let parts = Parts::locate()?;
+    let python = Recipes::python()?;
+    let node = Recipes::node()?;
     parts.ensure_python_tools(&Progress::new())?;
     let ruff = parts.python_tools.join("bin/ruff");
     run(Command::new(&ruff).arg("check").current_dir(&python.0))?;

@@ -23,7 +23,8 @@ const QUESTIONS: usize = 10;
 /// Starts the model. Returns its URL and the number of completions.
 fn serve_model() -> Result<(String, Arc<AtomicUsize>)> {
     let server = Server::http("127.0.0.1:0").map_err(|error| anyhow!(error))?;
-    let (url, completions) = (format!("http://{}/v1", server.server_addr()), Arc::<AtomicUsize>::default());
+    let url = format!("http://{}/v1", server.server_addr());
+    let completions = Arc::<AtomicUsize>::default();
     let counted = Arc::clone(&completions);
     std::thread::spawn(move || {
         server.incoming_requests().for_each(|request| drop(answer(request, &counted)))
@@ -65,8 +66,8 @@ fn ensure_answers(session: &Session, answers: &[Value]) -> Result<()> {
 #[test]
 #[ignore = "needs the openai package: cargo verify"]
 fn each_request_makes_one_call_and_a_rebuild_or_restart_makes_none() -> Result<()> {
-    let (directory, python) =
-        (tempfile::tempdir()?, Parts::locate()?.ensure_python_hook_tools(&Progress::new())?);
+    let directory = tempfile::tempdir()?;
+    let python = Parts::locate()?.ensure_python_hook_tools(&Progress::new())?;
     let [engine, app] =
         ["engine.yaml", "app.py"].map(|name| directory.path().join(name).display().to_string());
     std::fs::write(&engine, guides::block(GUIDE, "yaml")?)?;
@@ -116,8 +117,8 @@ fn each_request_makes_one_call_and_a_rebuild_or_restart_makes_none() -> Result<(
 #[test]
 #[ignore = "needs ruff, mypy and the openai package: cargo verify"]
 fn the_example_passes_the_linter_and_the_type_checker() -> Result<()> {
-    let (directory, python) =
-        (tempfile::tempdir()?, Parts::locate()?.ensure_python_hook_tools(&Progress::new())?);
+    let directory = tempfile::tempdir()?;
+    let python = Parts::locate()?.ensure_python_hook_tools(&Progress::new())?;
     std::fs::write(directory.path().join("app.py"), guides::block(GUIDE, "python")?)?;
     for check in [["ruff", "check"], ["mypy", "--strict"]] {
         let output =

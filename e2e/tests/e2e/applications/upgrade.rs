@@ -41,7 +41,8 @@ fn directories_and_exports_of_0_2_open_with_a_snapshot() -> Result<()> {
 
 /// The release applies two commands, and runs `between` after the first.
 fn open_released_data(directory: &Path, flags: &[&str], between: fn(&Session) -> Result<()>) -> Result<()> {
-    let (old, new) = (Parts::locate()?.exports_release().join("decree"), programs()?.join("decree"));
+    let old = Parts::locate()?.exports_release().join("decree");
+    let new = programs()?.join("decree");
     let start = |decree: &Path, state: &str, export: Option<&str>| {
         let from = export.map(|file| format!("--from={}", directory.join(file).display()));
         let mut arguments = flags.to_vec();

@@ -92,7 +92,8 @@ fn one_id_from_two_pods(apis: &[Client]) -> Result<()> {
             let one = scope.spawn(|| propose(&apis[0]));
             (propose(&apis[1]), one.join())
         });
-        let (one, other) = (one?, other.map_err(|_| anyhow!("a proposer panicked"))??);
+        let one = one?;
+        let other = other.map_err(|_| anyhow!("a proposer panicked"))??;
         ensure!(
             one.json()? == other.json()? && position(&one)? == position(&other)?,
             "one ID got two different responses: {one:?} and {other:?}"

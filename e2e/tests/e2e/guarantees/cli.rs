@@ -136,7 +136,8 @@ fn compare_stories(namespace: &Namespace, engine: &Value) -> Result<()> {
     }
 
     cli.script(&format!("decree export {ENGINE} -n shop -o tally.decree"))?;
-    let (programs, directory) = (applications::programs()?, tempfile::tempdir()?);
+    let programs = applications::programs()?;
+    let directory = tempfile::tempdir()?;
     let [export, counter] =
         [cli.file("tally.decree"), programs.join("counter")].map(|path| path.display().to_string());
     let explain = |source: &[&str]| -> Result<Value> {

@@ -71,7 +71,8 @@ fn set_limit(service: &Client, limit: u64) -> Result<()> {
 }
 
 fn increment(api: &Client) -> Result<u16> {
-    let (path, body) = ("/v1/counters/requests".into(), r#"{"add": 1}"#.into());
+    let path = "/v1/counters/requests".into();
+    let body = r#"{"add": 1}"#.into();
     let reply = api.send(&Request { method: "POST", path, body, ..Request::default() })?;
     ensure!(matches!(reply.status, 200 | 202), "{reply:?}");
     Ok(reply.status)

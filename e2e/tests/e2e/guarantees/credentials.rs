@@ -102,7 +102,8 @@ fn a_wrong_ca_is_reported_and_certificate_renewal_needs_no_restart() -> Result<(
         let pem =
             |file: &str| fs::read_to_string(directory.join(file)).with_context(|| format!("read {file}"));
         let client = |file: &str, [certificate_key, private_key]: [&str; 2]| -> Result<()> {
-            let (certificate, key) = (pem(&format!("{file}.crt"))?, pem(&format!("{file}.key"))?);
+            let certificate = pem(&format!("{file}.crt"))?;
+            let key = pem(&format!("{file}.key"))?;
             namespace.apply_secret("client", &[(certificate_key, &certificate), (private_key, &key)])
         };
         let mut engine = manifests::replicated_recorder_engine(namespace.cluster(), ENGINE);

@@ -52,7 +52,8 @@ fn an_injected_hook_keeps_restricted_pods_identical_through_a_snapshot_restore()
 #[ignore = "needs a cluster: cargo verify"]
 fn the_hook_is_turned_on_after_a_rollout_and_a_pod_without_it_stays_unready() -> Result<()> {
     TestCluster::of_test()?.in_namespace("hook-rollout", |namespace| {
-        let (with_hook, mut without_hook) = (guides::example(GUIDE)?, guides::example(GUIDE)?);
+        let with_hook = guides::example(GUIDE)?;
+        let mut without_hook = guides::example(GUIDE)?;
         let app = without_hook["spec"]["agents"][0]["app"].as_object_mut().context("find the application")?;
         app.remove("deterministic");
         namespace.apply_on(without_hook.clone(), Backend::Kafka)?;

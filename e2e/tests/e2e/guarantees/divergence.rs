@@ -39,7 +39,8 @@ fn a_counter_that_two_keys_share_is_reported_as_a_wrong_key() -> Result<()> {
         namespace.apply_on(engine, Backend::Raft)?;
         namespace.apply(&manifests::counters(ENGINE, 3).to_string())?;
         let agents = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
-        let (proxy, slow) = (agents[0].replicated(), &agents[1]);
+        let proxy = agents[0].replicated();
+        let slow = &agents[1];
         let increment = |path: &str, account: &str| {
             let headers = vec![("x-account", account.to_owned())];
             proxy.send_acknowledged(&Request { headers, ..Request::post_token(path, account) }, TIMEOUT)

@@ -92,7 +92,9 @@ fn fault_counts(application: Application) -> FaultCounts {
 fn run_with_faults(application: Application, snapshots: bool) -> Result<Vec<InDoubtDelivery>> {
     TestCluster::of_test()?.in_namespace("once", |namespace| {
         let service = application.start(namespace, ENGINE, snapshots)?;
-        let (seed, fault_counts, start) = (seed(), fault_counts(application), Instant::now());
+        let seed = seed();
+        let fault_counts = fault_counts(application);
+        let start = Instant::now();
         println!("{application:?}: seed {seed}, {fault_counts:?}");
         let load = Load::new(application, &service, seed, POSTS);
         let watch = Watch::new(namespace, ENGINE);

@@ -114,7 +114,8 @@ fn try_commit_while_applications_block(
     let delayed_path = format!("/increment?hold-until={}", until.duration_since(UNIX_EPOCH)?.as_millis());
     std::thread::scope(|scope| {
         let send = |path: &str, token: String| {
-            let (path, sent) = (path.to_owned(), token.clone());
+            let path = path.to_owned();
+            let sent = token.clone();
             (token, scope.spawn(move || post_to(service, &path, &sent, RETRY_TIMEOUT).0))
         };
         let mut posted = vec![send(&delayed_path, format!("held-{round}"))];
@@ -237,9 +238,11 @@ pub(super) fn with_load(
     retry_timeout: Duration,
     work: impl FnOnce(&Progress) -> Result<()>,
 ) -> Result<History> {
-    let (stop, progress) = (AtomicBool::new(false), Progress(AtomicUsize::new(0)));
+    let stop = AtomicBool::new(false);
+    let progress = Progress(AtomicUsize::new(0));
     let write = |client: usize| {
-        let (mut history, mut slowest) = (History::default(), Duration::ZERO);
+        let mut history = History::default();
+        let mut slowest = Duration::ZERO;
         for number in 0.. {
             if stop.load(Ordering::SeqCst) {
                 break;
@@ -264,13 +267,14 @@ pub(super) fn with_load(
             threads.into_iter().map(|thread| thread.join().map_err(|_| anyhow!("a client panicked")));
         (work_result, written.collect::<Result<Vec<_>>>())
     });
-    let (mut history, mut slowest) = (History::default(), Duration::ZERO);
+    let mut history = History::default();
+    let mut slowest = Duration::ZERO;
     for (one, slow) in written? {
         history.append(one);
         slowest = slowest.max(slow);
     }
-    let (acknowledged, unknown) =
-        (history.count(ClientResult::Acknowledged), history.count(ClientResult::Unknown));
+    let acknowledged = history.count(ClientResult::Acknowledged);
+    let unknown = history.count(ClientResult::Unknown);
     println!("{name}: {acknowledged} acknowledged, {unknown} unknown, the slowest took {slowest:?}");
     work_result?;
     Ok(history)

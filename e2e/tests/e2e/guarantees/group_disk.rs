@@ -56,9 +56,11 @@ fn another_member_takes_over_when_the_leaders_disk_stalls() -> Result<()> {
 }
 
 fn posts_at(others: &[Agent]) -> Result<History> {
-    let (mut history, mut slowest) = (History::default(), Duration::ZERO);
+    let mut history = History::default();
+    let mut slowest = Duration::ZERO;
     for (number, agent) in (0..POSTS).zip(others.iter().cycle()) {
-        let (token, started) = (format!("meanwhile-{number}"), Instant::now());
+        let token = format!("meanwhile-{number}");
+        let started = Instant::now();
         let request = Request::post_token("/increment", &token);
         let proxy = Client::with_timeout(agent.replicated_base(), ATTEMPT_TIMEOUT);
         let outcome = proxy.send_with_retries(&request, RESPONSE_TIMEOUT);

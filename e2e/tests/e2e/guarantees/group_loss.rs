@@ -135,7 +135,8 @@ fn with_persistent_volumes_killing_all_pods_loses_nothing() -> Result<()> {
             "LogEphemeral is reported despite persistent volumes: {}",
             group["status"]
         );
-        let (members, epoch) = (ids(&group), incarnation(&group)?);
+        let members = ids(&group);
+        let epoch = incarnation(&group)?;
         let mut history = under_load(&service, "kept", |progress| {
             for _ in 0..2 {
                 progress.wait(20)?;
@@ -173,7 +174,8 @@ fn with_persistent_volumes_a_restart_removes_no_voter_and_one_lost_disk_is_toler
     TestCluster::of_test()?.in_namespace("votes", |namespace| {
         let service = start_persistent(namespace)?;
         let group = namespace.get_json("consensusgroup", ENGINE)?;
-        let (members, epoch) = (ids(&group), incarnation(&group)?);
+        let members = ids(&group);
+        let epoch = incarnation(&group)?;
         let mut history = under_load(&service, "restarted", |progress| {
             progress.wait(20)?;
             let pods = pods(namespace)?;

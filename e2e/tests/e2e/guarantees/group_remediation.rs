@@ -54,7 +54,8 @@ fn pods_with_outdated_timings_are_reported_and_a_deleted_pod_is_revoked() -> Res
         let pods = namespace.list_json("pods", &format!("app={ENGINE}"))?;
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let first = pods.first().context("find a pod")?;
-        let (pod, uid) = (text(&first["metadata"]["name"]), text(&first["metadata"]["uid"]));
+        let pod = text(&first["metadata"]["name"]);
+        let uid = text(&first["metadata"]["uid"]);
         wait_outdated_timings(namespace, &pod)?;
         ensure!(!revoked_uids(namespace)?.contains(&uid), "{pod} is revoked before its deletion");
         namespace.delete_pod(&pod)?;

@@ -60,11 +60,14 @@ impl Writer {
 
     /// Makes a random change to the token list, a document or a policy.
     pub(crate) fn change(&mut self) {
-        let (name, value) = (self.name.clone(), self.sent.to_string());
+        let name = self.name.clone();
+        let value = self.sent.to_string();
         let document = format!("{name}/k{}", self.rng.below(6));
         let policy = format!("{name}_p{}", self.rng.below(3));
-        let (data, module) = (format!("/v1/data/clients/{document}"), format!("/v1/policies/{policy}"));
-        let (document, policy) = (format!("data {document}"), format!("policy {policy}"));
+        let data = format!("/v1/data/clients/{document}");
+        let module = format!("/v1/policies/{policy}");
+        let document = format!("data {document}");
+        let policy = format!("policy {policy}");
         let package = policy.trim_start_matches("policy ");
         match self.rng.below(100) {
             0..40 => self.append(),
@@ -91,7 +94,8 @@ impl Writer {
 
     fn patch(&self, path: &str, patch: &Value) -> Request {
         let headers = vec![("content-type", "application/json-patch+json".to_owned())];
-        let (path, body) = (path.to_owned(), patch.to_string());
+        let path = path.to_owned();
+        let body = patch.to_string();
         Request { method: "PATCH", path, id: Some(self.id()), headers, body }
     }
 

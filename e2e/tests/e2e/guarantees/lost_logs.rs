@@ -99,7 +99,8 @@ fn a_recreated_topic_is_not_applied_without_approval() -> Result<()> {
 fn a_log_trimmed_past_an_agent_halts_only_that_agent() -> Result<()> {
     TestCluster::of_test()?.in_namespace("trimmed", |namespace| {
         let (log, agents) = start(namespace)?;
-        let (behind, ahead) = (&agents[0], &agents[1]);
+        let behind = &agents[0];
+        let ahead = &agents[1];
         let stopped = namespace.stop_container(&behind.pod, CONTAINER)?;
         // Two batches, because a fetch that was already in flight may still deliver the first.
         log.produce("missed", 1)?;

@@ -137,7 +137,8 @@ fn reject_then_throttle(namespace: &Namespace, agent: &Agent, flood: &Flood) -> 
     namespace.wait("429 responses", TIMEOUT, || Ok((flood.rejected.load(Relaxed) >= 50).then_some(())))?;
 
     // The sidecar still admits the full rate, so the broker must throttle the agent's producer.
-    let (client, lower) = (client_id(namespace, &agent.pod), format!("producer_byte_rate={}", RATE / 8));
+    let client = client_id(namespace, &agent.pod);
+    let lower = format!("producer_byte_rate={}", RATE / 8);
     let alter = ["--alter", "--entity-type", "clients", "--entity-name", &client, "--add-config", &lower];
     namespace.cluster().kafka_tool("kafka-configs", &alter, None)?;
     let before = flood.delayed.load(Relaxed);
@@ -150,7 +151,8 @@ fn reject_then_throttle(namespace: &Namespace, agent: &Agent, flood: &Flood) -> 
 }
 
 fn send_flood(agent: &Agent, flood: &Flood) -> Result<()> {
-    let (client, body) = (agent.replicated(), json!("x".repeat(PAYLOAD_BYTES)).to_string());
+    let client = agent.replicated();
+    let body = json!("x".repeat(PAYLOAD_BYTES)).to_string();
     for number in (0..).take_while(|_| !flood.stop.load(Relaxed)) {
         let request = Request { id: Some(format!("flood-{number}")), body: body.clone(), ..command(number) };
         let start = Instant::now();
@@ -204,7 +206,8 @@ fn client_id(namespace: &Namespace, pod: &str) -> String {
 
 /// Waits until `kafka-configs` shows a quota for each of `agents`, and for no other client of the engine.
 fn wait_quotas(namespace: &Namespace, agents: &[Agent]) -> Result<()> {
-    let (prefix, config) = (client_id(namespace, ""), format!("producer_byte_rate={RATE}.0"));
+    let prefix = client_id(namespace, "");
+    let config = format!("producer_byte_rate={RATE}.0");
     let expected: BTreeMap<&str, &str> = agents.iter().map(|agent| (&*agent.pod, &*config)).collect();
     namespace.wait(&format!("the quotas {expected:?}"), TIMEOUT, || {
         let describe = ["--describe", "--entity-type", "clients"];

@@ -23,7 +23,8 @@ fn a_pod_is_ready_only_after_catching_up() -> Result<()> {
         namespace.cluster().kafka_tool("kafka-console-producer", &["--topic", &topic], Some(&lines))?;
 
         namespace.apply(&manifests::recorders(ENGINE, 1, &[("APPLY_DELAY_MS", "2")]).to_string())?;
-        let (mut lagging_polls, mut max_recorded) = (0, 0);
+        let mut lagging_polls = 0;
+        let mut max_recorded = 0;
         let agent = namespace.wait("a ready pod", Duration::from_secs(180), || {
             let selector = format!("app={ENGINE}");
             let Some(pod) = namespace.list_json("pods", &selector)?.pop() else { return Ok(None) };

@@ -53,7 +53,8 @@ fn a_rollout_under_load_loses_nothing() -> Result<()> {
         rolled_out?;
 
         let mut history = History::default();
-        let (mut repeated, mut slowest) = (0, Duration::ZERO);
+        let mut repeated = 0;
+        let mut slowest = Duration::ZERO;
         for (writer, slow) in writers? {
             repeated += writer.repeated;
             slowest = slowest.max(slow);

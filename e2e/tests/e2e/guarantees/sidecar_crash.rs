@@ -36,7 +36,8 @@ fn a_killed_sidecar_resumes_without_repeating_a_command() -> Result<()> {
             stop.store(true, Ordering::SeqCst);
             (kills, load.join().map_err(|_| anyhow!("the proposer panicked")))
         });
-        let (resumed, proposed) = (kills?, proposed??);
+        let resumed = kills?;
+        let proposed = proposed??;
         agents.iter().try_for_each(|agent| agent.wait_recorded(proposed, TIMEOUT).map(drop))?;
         ensure_same_commands_once(&agents)?;
         ensure!(resumed > 0, "every kill interrupted a delivery");
@@ -140,7 +141,8 @@ fn kill_repeatedly(namespace: &Namespace, agent: &Agent) -> Result<usize> {
 
 /// Returns whether the sidecar resumed with the same application instance.
 fn resumes_after_kill(namespace: &Namespace, agent: &Agent) -> Result<bool> {
-    let (before, rebuilds) = (sidecar_restarts(namespace, agent)?, rebuilds(agent)?);
+    let before = sidecar_restarts(namespace, agent)?;
+    let rebuilds = rebuilds(agent)?;
     namespace.kill_container(&agent.pod, CONTAINER, "SIGKILL")?;
     let at_kill = agent.recorded()?.len();
     namespace.wait("the sidecar to resume", Duration::from_secs(180), || {

@@ -30,7 +30,8 @@ fn a_breaker_opens_and_closes_with_its_upstream() -> Result<()> {
         };
         let wait_for = |status: u16, state: &str| {
             namespace.wait(&format!("status {status} from a breaker that is {state}"), TIMEOUT, || {
-                let (reply, breaker) = (call("GET", "/livez")?, agent.status()?["upstreams"][0].take());
+                let reply = call("GET", "/livez")?;
+                let breaker = agent.status()?["upstreams"][0].take();
                 ensure!(reply.status == status && breaker["state"] == state, "{reply:?}, {breaker}");
                 Ok(Some(reply))
             })

@@ -91,7 +91,8 @@ fn ensure_halted(namespace: &Namespace, old: &Agent) -> Result<()> {
     let recorded = old.recorded()?.len();
     ensure!(recorded == COMMANDS, "{} has recorded {recorded}", old.pod);
     let forward = namespace.forward(&old.pod, port::API)?;
-    let (path, body) = ("/v1/commands".to_owned(), "late".to_owned());
+    let path = "/v1/commands".to_owned();
+    let body = "late".to_owned();
     let reply = forward.client().send(&Request { method: "POST", path, body, ..Request::default() })?;
     ensure!(reply.status == 409 && reply.body.contains("version-behind"), "{reply:?}");
     Ok(())

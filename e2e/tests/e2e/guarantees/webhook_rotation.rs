@@ -27,7 +27,8 @@ fn no_admission_fails_during_a_ca_rotation() -> Result<()> {
         let before = authority(cluster, "webhook-tls")?;
         ensure!(webhook_bundle(cluster)?.contains(&before), "the API server does not trust the active CA");
 
-        let (stop, admitted) = (AtomicBool::new(false), AtomicUsize::new(0));
+        let stop = AtomicBool::new(false);
+        let admitted = AtomicUsize::new(0);
         std::thread::scope(|scope| {
             let clients: Vec<_> =
                 (0..CLIENTS).map(|_| scope.spawn(|| create_pods(namespace, &stop, &admitted))).collect();

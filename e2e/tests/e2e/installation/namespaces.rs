@@ -18,7 +18,8 @@ const TIMEOUT: Duration = Duration::from_secs(240);
 fn a_limited_operator_serves_only_its_namespaces_even_if_one_loses_its_role() -> Result<()> {
     let _guard = INSTALLATION.lock();
     let cluster = TestCluster::of_test()?;
-    let (second, outside) = (cluster.namespace("second")?, cluster.namespace("outside")?);
+    let second = cluster.namespace("second")?;
+    let outside = cluster.namespace("outside")?;
     let mut engine = manifests::recorder_engine(&cluster, ENGINE);
     engine["spec"]["kafka"]["deletionPolicy"] = json!("Delete");
     let engine = engine.to_string();

@@ -89,7 +89,8 @@ fn a_plain_deployment_becomes_a_production_engine() -> Result<()> {
 }
 
 fn only_the_writer_writes(namespace: &Namespace, other: &Namespace, agents: &[Agent]) -> Result<()> {
-    let (service, audience) = (namespace.service_client(ENGINE)?, format!("{ENGINE}.{}", namespace.name()));
+    let service = namespace.service_client(ENGINE)?;
+    let audience = format!("{ENGINE}.{}", namespace.name());
     let issue = |namespace: &Namespace, audience: &str| {
         namespace
             .kubectl(&["create", "token", WRITER, "--audience", audience])
@@ -97,7 +98,8 @@ fn only_the_writer_writes(namespace: &Namespace, other: &Namespace, agents: &[Ag
     };
     let token = issue(namespace, &audience)?;
     let parts: Vec<_> = token.split('.').collect();
-    let (header, payload) = (parts[0], parts[1]);
+    let header = parts[0];
+    let payload = parts[1];
     // The API server issues no token for less than ten minutes, so the expired one is signed here.
     let key = KeyPair::from_pem(&std::fs::read_to_string(
         namespace.cluster().dir().join("pki/service-accounts.key"),
@@ -158,7 +160,8 @@ fn data_and_restrictions_survive_the_deletion_of_all_pods(
     namespace: &Namespace,
     cli: &Cli<'_>,
 ) -> Result<()> {
-    let (service, token) = (namespace.service_client(ENGINE)?, writer_token(namespace)?);
+    let service = namespace.service_client(ENGINE)?;
+    let token = writer_token(namespace)?;
     cli.script("decree snapshot opa -n shop")?;
     service.send_acknowledged(&put("after-snapshot", Some(token.clone())), TIMEOUT)?;
 

@@ -90,7 +90,8 @@ fn broker_outages_lose_and_duplicate_no_command() -> Result<()> {
 fn kill_log_leader(namespace: &Namespace, tally: &Tally) -> Result<usize> {
     let cluster = namespace.cluster();
     let runtime = Runtime::new()?;
-    let (brokers, topic) = (cluster.kafka_bootstrap(), namespace.log_topic(ENGINE));
+    let brokers = cluster.kafka_bootstrap();
+    let topic = namespace.log_topic(ENGINE);
     let connection = Connection::plain(brokers.split(','), "test");
     let admins = {
         let _entered = runtime.enter();
@@ -122,7 +123,8 @@ pub(super) fn leader(cluster: &TestCluster, topic: &str) -> Result<usize> {
 async fn describe_topic(admins: &[Admin], topic: &str) -> Result<()> {
     let mut requests = JoinSet::new();
     for admin in admins {
-        let (admin, topic) = (admin.clone(), topic.to_owned());
+        let admin = admin.clone();
+        let topic = topic.to_owned();
         requests.spawn(async move {
             let end = Instant::now() + ADMIN_TIMEOUT;
             loop {

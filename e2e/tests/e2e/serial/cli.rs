@@ -16,7 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[ignore = "needs a cluster: cargo verify"]
 fn check_reports_a_stopped_operator_and_still_finds_a_missing_secret() -> Result<()> {
     repair::in_namespace("cli-operator", |namespace| {
-        let (cli, deployment) = (Cli::new(namespace)?, format!("deployment/{RELEASE}"));
+        let cli = Cli::new(namespace)?;
+        let deployment = format!("deployment/{RELEASE}");
         let kubectl =
             |arguments: &[&str]| namespace.cluster().kubectl(&[&["-n", NAMESPACE], arguments].concat());
         let replicas = kubectl(&["get", &deployment, "-o", "jsonpath={.spec.replicas}"])?;

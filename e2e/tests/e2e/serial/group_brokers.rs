@@ -27,7 +27,8 @@ const RESPONSES: usize = 5;
 #[ignore = "needs a cluster: cargo verify"]
 fn random_faults_lose_no_proposal_and_repeat_no_decision() -> Result<()> {
     repair::in_namespace("group-brokers", |namespace| {
-        let (seed, count) = (seed(), short_or_long(SHORT, LONG));
+        let seed = seed();
+        let count = short_or_long(SHORT, LONG);
         println!("seed {seed}: {count} proposals on Kafka");
         let pipeline = KafkaPipeline::start(namespace, TARGET.name, AGENTS, count)?;
         let mut injector = Injector::new(namespace, &[TARGET], SeededRng::new(seed)).with_brokers();

@@ -39,7 +39,8 @@ fn a_group_with_keys_survives_random_faults_and_stays_linearizable() -> Result<(
 
 fn run(prefix: &str, applications: &[Application], short: Duration) -> Result<()> {
     repair::in_namespace(prefix, |namespace| {
-        let (seed, time) = (seed(), short_or_long(short, LONG));
+        let seed = seed();
+        let time = short_or_long(short, LONG);
         println!("seed {seed}: {} s of faults", time.as_secs());
         let services = Application::start_all(applications, namespace)?;
         let loads = applications

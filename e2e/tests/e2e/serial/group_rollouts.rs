@@ -40,7 +40,8 @@ const KILL_WINDOW_MS: u64 = 15_000;
 #[ignore = "needs a cluster: cargo verify"]
 fn rollouts_with_operator_kills_and_a_drain_lose_no_command() -> Result<()> {
     repair::in_namespace("rollouts", |namespace| {
-        let (seed, times) = (seed(), short_or_long(SHORT, LONG));
+        let seed = seed();
+        let times = short_or_long(SHORT, LONG);
         println!("seed {seed}: {times} rollouts");
         let next = NextCa::announce(namespace.cluster())?;
         let service = start(namespace)?;
@@ -61,7 +62,8 @@ fn rollouts_with_operator_kills_and_a_drain_lose_no_command() -> Result<()> {
                 drain(namespace, tally)
             })
         })?;
-        let ((), observations) = (rolled, watch.observations()?);
+        let () = rolled;
+        let observations = watch.observations()?;
         println!(
             "{} acknowledged, the slowest took {:.1?}; {observations}",
             posted.acknowledged.len(),
@@ -86,7 +88,8 @@ fn start(namespace: &Namespace) -> Result<Client> {
 
 /// Runs one rollout, during which either all operator replicas are killed or the leading one is deleted.
 fn roll(namespace: &Namespace, rng: &mut SeededRng, number: u64, tally: &Tally) -> Result<()> {
-    let (cluster, deployment) = (namespace.cluster(), format!("deployment/{ENGINE}"));
+    let cluster = namespace.cluster();
+    let deployment = format!("deployment/{ENGINE}");
     tally.wait_more(PROGRESS_COMMANDS, Duration::from_secs(60))?;
     let started = std::time::Instant::now();
     namespace.kubectl(&["rollout", "restart", &deployment])?;
@@ -115,7 +118,8 @@ fn roll(namespace: &Namespace, rng: &mut SeededRng, number: u64, tally: &Tally) 
 
 /// Drains the node of the group's leader, then uncordons it.
 fn drain(namespace: &Namespace, tally: &Tally) -> Result<()> {
-    let (cluster, started) = (namespace.cluster(), std::time::Instant::now());
+    let cluster = namespace.cluster();
+    let started = std::time::Instant::now();
     let leader = namespace.wait("a leader", GROUP_TIMEOUT, || namespace.leader_pod(ENGINE).map(Some))?;
     let node = leader["spec"]["nodeName"].as_str().context("find the leader's node")?;
     cluster.kubectl(&["drain", node, "--ignore-daemonsets", "--delete-emptydir-data", "--timeout=180s"])?;

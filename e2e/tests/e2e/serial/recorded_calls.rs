@@ -76,7 +76,8 @@ fn the_replicas_stay_equal_on_kafka() -> Result<()> {
 #[ignore = "needs a cluster: cargo verify"]
 fn the_replicas_stay_equal_on_pulsar() -> Result<()> {
     repair::in_namespace("calls-pulsar", |namespace| {
-        let (cluster, mut engine) = (namespace.cluster(), engine(namespace)?);
+        let cluster = namespace.cluster();
+        let mut engine = engine(namespace)?;
         let mut pulsar = guides::example(PULSAR_GUIDE)?["spec"]["pulsar"].take();
         (pulsar["serviceUrl"], pulsar["adminUrl"]) = (json!(TLS_SERVICE_URL), json!(TLS_ADMIN_URL));
         pulsar["topic"] = json!(format!("persistent://public/default/{}", namespace.name()));

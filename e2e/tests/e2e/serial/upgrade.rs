@@ -81,7 +81,8 @@ fn upgrade_under_load(namespace: &Namespace, level: u32, upgrade: Steps) -> Resu
         wait_levels(namespace, engine, [level; 3])?;
     }
 
-    let (kafka, raft) = (namespace.service_client("kafka")?, namespace.service_client("raft")?);
+    let kafka = namespace.service_client("kafka")?;
+    let raft = namespace.service_client("raft")?;
     let (((), on_raft), on_kafka) = load(&kafka)
         .during(|on_kafka| load(&raft).during(|on_raft| upgrade(namespace, [on_kafka, on_raft])))?;
     check_nothing_lost(namespace, "kafka", &on_kafka)?;

@@ -68,7 +68,8 @@ fn check_sbom(path: &Path, notices: &str, present: &[&str], absent: &str) -> Res
 
     let with_text: BTreeSet<_> = notices.lines().filter_map(|line| Some(line.split_once(", ")?.0)).collect();
     for component in items(&sbom["components"]) {
-        let (version, license) = (text(&component["version"]), text(&component["licenses"][0]["expression"]));
+        let version = text(&component["version"]);
+        let license = text(&component["licenses"][0]["expression"]);
         assert!(version.starts_with(|first: char| first.is_ascii_digit()), "{component}");
         assert!(!license.is_empty() && !license.contains('/'), "{component}");
         if text(&component["purl"]).starts_with("pkg:cargo/") && license != "0BSD" {
@@ -104,7 +105,8 @@ fn check_manifest(objects: &[Value]) {
     let namespaced =
         ["Deployment", "PodDisruptionBudget", "Role", "RoleBinding", "Secret", "Service", "ServiceAccount"];
     for object in objects {
-        let (kind, metadata) = (text(&object["kind"]), &object["metadata"]);
+        let kind = text(&object["kind"]);
+        let metadata = &object["metadata"];
         assert!(global.contains(&kind) || namespaced.contains(&kind), "unexpected {kind}: {metadata}");
         assert_eq!(
             metadata["namespace"].as_str(),

@@ -10,7 +10,8 @@ const ALL: &str = "podMonitor.enabled=true,prometheusRule.enabled=true,grafanaDa
 #[test]
 #[ignore = "needs Helm: cargo verify"]
 fn monitoring_is_off_by_default_and_only_adds_objects() -> Result<()> {
-    let (default, all) = (render("")?, render(ALL)?);
+    let default = render("")?;
+    let all = render(ALL)?;
     let (kept, added): (Vec<_>, Vec<_>) = all.iter().partition(|object| default.contains(object));
     assert_eq!(kept.len(), default.len());
     let added: Vec<&str> = added.iter().map(|object| text(&object["kind"])).collect();
@@ -58,7 +59,8 @@ fn the_pod_monitors_select_the_real_pods_and_ports() -> Result<()> {
 #[test]
 #[ignore = "needs Helm: cargo verify"]
 fn watch_namespaces_moves_every_namespaced_permission_into_roles() -> Result<()> {
-    let (default, limited) = (render("")?, render("watchNamespaces={shop,bank}")?);
+    let default = render("")?;
+    let limited = render("watchNamespaces={shop,bank}")?;
     assert_eq!(render("watchNamespaces=null")?, default);
     let cluster_rules = |objects: &[Value]| -> Vec<Value> {
         let roles = of_kind(objects, "ClusterRole").into_iter();

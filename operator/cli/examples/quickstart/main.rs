@@ -20,7 +20,8 @@ const ACCOUNTS: [&str; 3] = ["ann", "bob", "eve"];
 fn main() -> Result<()> {
     // Cargo puts examples in a directory next to the binaries.
     let own = std::env::current_exe()?;
-    let (credit, decree) = (own.with_file_name("credit"), own.with_file_name("../decree").canonicalize()?);
+    let credit = own.with_file_name("credit");
+    let decree = own.with_file_name("../decree").canonicalize()?;
     let state = tempfile::tempdir()?;
 
     println!("1. Starting three copies of a credit service that keeps its accounts in memory.\n");
@@ -67,8 +68,8 @@ fn pay_and_kill_leader(session: &Session) -> Result<Duration> {
             if number == PAYMENTS / 3 {
                 kill_leader(session)?;
             }
-            let (started, path) =
-                (Instant::now(), format!("/payments/{}", ACCOUNTS[number % ACCOUNTS.len()]));
+            let started = Instant::now();
+            let path = format!("/payments/{}", ACCOUNTS[number % ACCOUNTS.len()]);
             let (status, body) =
                 session.write("POST", &path, &number.to_string(), &(1 + number % 29).to_string())?;
             ensure!(status == 200, "payment {number} failed: {status} {body}");

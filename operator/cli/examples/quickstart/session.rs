@@ -47,8 +47,8 @@ impl Session {
     /// Runs a command that becomes `decree dev` with this state directory.
     pub(crate) fn of_command(command: &mut Command, state_dir: &Path, echo: bool) -> Result<Self> {
         let mut process = command.stdout(Stdio::piped()).spawn().context("cannot run decree")?;
-        let (lines, output) =
-            (BufReader::new(process.stdout.take().context("no output")?).lines(), Arc::default());
+        let lines = BufReader::new(process.stdout.take().context("no output")?).lines();
+        let output = Arc::default();
         let session =
             Self { process, url: String::new(), state_dir: state_dir.into(), output: Arc::clone(&output) };
         std::thread::spawn(move || {
@@ -109,7 +109,8 @@ impl Session {
         until(&format!("a response to {method} {path}"), || {
             let request = ureq::http::Request::builder().method(method).uri(format!("{}{path}", self.url));
             let mut response = client().run(request.header("Idempotency-Key", id).body(body)?)?;
-            let (status, body) = (response.status().as_u16(), response.body_mut().read_to_string()?);
+            let status = response.status().as_u16();
+            let body = response.body_mut().read_to_string()?;
             anyhow::ensure!(status < 500, "{status} {body}");
             Ok(Some((status, body)))
         })

@@ -59,7 +59,8 @@ impl Engine {
 
     async fn wait_until_read_only(&self) -> Result<()> {
         output::note("Waiting for the engine to become read-only...");
-        let (name, deadline) = (self.object.name_any(), Instant::now() + READ_ONLY_TIMEOUT);
+        let name = self.object.name_any();
+        let deadline = Instant::now() + READ_ONLY_TIMEOUT;
         while is_becoming_read_only(&self.cluster.engine(&name).await?) {
             ensure!(
                 Instant::now() < deadline,

@@ -49,7 +49,8 @@ impl Options {
 }
 
 pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
-    let (name, file) = (&options.engine, Input::new(&options.filename)?);
+    let name = &options.engine;
+    let file = Input::new(&options.filename)?;
     let summary = inspect::verify(file.path(), &file.name)?;
     inspect::restore_advice(&summary).for_each(|advice| output::note(&advice));
     let cluster = Cluster::connect(target).await?;
@@ -65,7 +66,8 @@ pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
 
 /// Checks that the engine can take the export, and makes sure that its own log starts after it.
 async fn prepare(cluster: &Cluster, name: &str, export: &Summary) -> Result<DecisionEngine> {
-    let (needed, mut attempts) = (export.first_position.0, 0);
+    let needed = export.first_position.0;
+    let mut attempts = 0;
     loop {
         let engine = cluster.engine(name).await?;
         let Some(import) = &engine.spec.import else {
@@ -110,7 +112,10 @@ async fn prepare(cluster: &Cluster, name: &str, export: &Summary) -> Result<Deci
 
 /// Tries the agents in turn until one has put the whole export into the log. Each attempt resumes the earlier ones.
 async fn upload(cluster: &Cluster, engine: &DecisionEngine, file: &Input, options: &Options) -> Result<()> {
-    let (mut deadline, mut turn, mut interruptions, mut shown) = (options.deadline(), 0, 0, String::new());
+    let mut deadline = options.deadline();
+    let mut turn = 0;
+    let mut interruptions = 0;
+    let mut shown = String::new();
     loop {
         let started = Instant::now();
         let Err(error) = Box::pin(upload_once(cluster, engine, file, turn)).await else { return Ok(()) };
@@ -146,7 +151,8 @@ async fn upload_once(cluster: &Cluster, engine: &DecisionEngine, file: &Input, t
 
 /// Waits for a ready agent in each class that has pods.
 async fn wait_until_ready(cluster: &Cluster, engine: &DecisionEngine, options: &Options) -> Result<()> {
-    let (mut deadline, mut furthest) = (options.deadline(), None);
+    let mut deadline = options.deadline();
+    let mut furthest = None;
     loop {
         let mut agents = agents::list(cluster, engine).await?;
         agents.retain(|agent| {

@@ -22,7 +22,8 @@ pub(crate) struct Options {
 }
 
 pub(super) async fn run(cluster: &Cluster, options: &Options) -> Result<()> {
-    let (engine, name) = (cluster.engine(&options.engine).await?, &options.engine);
+    let engine = cluster.engine(&options.engine).await?;
+    let name = &options.engine;
     let group = cluster.group(&engine).await?.with_context(|| format!("engine {name} has no Raft group"))?;
     let lost =
         incarnation(&group).context("the group has not started yet, so there is nothing to recover")?;

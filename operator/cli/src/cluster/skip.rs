@@ -52,7 +52,8 @@ fn is_skipped(engine: &DecisionEngine, position: u64) -> bool {
 async fn skip(cluster: &Cluster, engine: &DecisionEngine, options: &Options) -> Result<u64> {
     let agents = agents::list(cluster, engine).await?;
     let entry = poison_command(cluster, engine, &agents, options.position).await?;
-    let (position, name) = (entry.position, &options.engine);
+    let position = entry.position;
+    let name = &options.engine;
     let consequence = format!(
         "The command at position {position} of engine {}/{name}:\n  {}\n  ID {:?}, logged at {}\n\n\
          No agent of any class will ever apply it, and a client that retries it gets 422. This cannot be undone.",

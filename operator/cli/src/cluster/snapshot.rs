@@ -33,7 +33,8 @@ struct Accepted {
 }
 
 pub(super) async fn run(cluster: &Cluster, options: &Options) -> Result<()> {
-    let (engine, name) = (cluster.engine(&options.engine).await?, &options.engine);
+    let engine = cluster.engine(&options.engine).await?;
+    let name = &options.engine;
     ensure!(
         engine.spec.snapshots.is_some(),
         "snapshots are off for engine {name}. Set spec.snapshots first."

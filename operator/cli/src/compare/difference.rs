@@ -146,7 +146,8 @@ fn parse(body: &str) -> (Vec<Json<'_>>, Vec<&str>) {
     if let Some(document) = Json::parse(body) {
         return (vec![document], Vec::new());
     }
-    let (mut documents, mut texts) = (Vec::new(), Vec::new());
+    let mut documents = Vec::new();
+    let mut texts = Vec::new();
     for line in body.lines() {
         match Json::parse(line.strip_prefix("data:").unwrap_or(line)) {
             Some(document) => documents.push(document),

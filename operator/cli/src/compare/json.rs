@@ -25,7 +25,8 @@ impl<'a> Json<'a> {
     }
 
     fn from_raw(raw: &'a RawValue, depth: usize) -> Option<Self> {
-        let (text, depth) = (raw.get(), depth.checked_sub(1)?);
+        let text = raw.get();
+        let depth = depth.checked_sub(1)?;
         match text.bytes().next()? {
             b'{' => {
                 let members: BTreeMap<String, &RawValue> = serde_json::from_str(text).ok()?;

@@ -77,7 +77,8 @@ pub(crate) fn hide_credentials(text: &str) -> String {
 
 /// At most `length` characters of each text. Long ones are shown from shortly before their first difference.
 pub(crate) fn excerpts(texts: impl Iterator<Item = String>, length: usize) -> Vec<String> {
-    let (texts, lead): (Vec<_>, _) = (texts.map(|text| hide_credentials(&text)).collect(), length * 2 / 5);
+    let texts: Vec<_> = texts.map(|text| hide_credentials(&text)).collect();
+    let lead = length * 2 / 5;
     let common = |pair: &[String]| pair[0].chars().zip(pair[1].chars()).take_while(|(a, b)| a == b).count();
     let common = texts.windows(2).filter(|pair| pair[0] != pair[1]).map(common).min().unwrap_or(0);
     let start = if common > length - lead { common - lead } else { 0 };

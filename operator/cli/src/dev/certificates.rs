@@ -16,7 +16,8 @@ impl Authority {
 
     /// The authority's certificate, a new certificate for `peer` and its key, in PEM format.
     pub(super) fn issue(&self, peer: &Peer) -> Result<[String; 3]> {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate()?);
+        let mut params = CertificateParams::default();
+        let key = KeyPair::generate()?;
         params.subject_alt_names.push(SanType::URI(peer.to_string().try_into()?));
         params.extended_key_usages.extend([ServerAuth, ClientAuth]);
         Ok([self.0.pem(), params.signed_by(&key, &self.0)?.pem(), key.serialize_pem()])

@@ -107,7 +107,8 @@ impl Configuration {
         agents: &[Agent],
         upstreams: &[LocalUpstream],
     ) -> Result<Self> {
-        let (mut object, mut files) = (spec.engine.clone(), spec.files()?);
+        let mut object = spec.engine.clone();
+        let mut files = spec.files()?;
         local_api::add_token(&object.spec, None, &mut files);
         for upstream in &mut object.spec.upstreams {
             if let Some(local) = upstreams.iter().find(|local| local.name == upstream.name) {
@@ -203,7 +204,8 @@ impl Configuration {
 
     /// Replaces each agent's configuration directory.
     pub(super) fn install(&self, agents: &[Agent]) -> Result<()> {
-        let (authority, Document { engine, cluster, .. }) = (Authority::new()?, &self.document);
+        let authority = Authority::new()?;
+        let Document { engine, cluster, .. } = &self.document;
         for agent in agents {
             let peer = Peer {
                 cluster: cluster.clone(),
@@ -212,7 +214,8 @@ impl Configuration {
                 pod: agent.name.clone(),
                 uid: agent.name.clone(),
             };
-            let (mut files, directory) = (self.files.clone(), agent.config_dir());
+            let mut files = self.files.clone();
+            let directory = agent.config_dir();
             files.extend(
                 IDENTITY_FILES.map(String::from).into_iter().zip(authority.issue(&peer)?.map(Vec::from)),
             );
@@ -244,7 +247,8 @@ fn keep_snapshots(
         let entry = entry?;
         stored.insert(entry.file_name().to_string_lossy().into(), std::fs::read(entry.path())?);
     }
-    let (stored, snapshots) = (StoredLocations::read(stored), &mut document.features.snapshots);
+    let stored = StoredLocations::read(stored);
+    let snapshots = &mut document.features.snapshots;
     let is_removed = snapshots.is_none();
     if is_removed {
         *snapshots = stored.keep_settings(files);

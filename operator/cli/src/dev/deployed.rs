@@ -24,7 +24,8 @@ pub(crate) fn apply(rules: &[Rule], flags: &SpecFlags, spec: &mut Value) -> Resu
         notes.push(format!("Create the Secret {secret} with a key for each of these headers: {keys}."));
     }
     for upstream in &flags.upstream {
-        let (name, url) = (&upstream.name, &upstream.value);
+        let name = &upstream.name;
+        let url = &upstream.value;
         notes.push(format!(
             "Check that pods can reach {url}, and point the application to http://localhost:7070/v1/upstreams/{name}."
         ));

@@ -36,7 +36,8 @@ pub(super) async fn serve(
     hands_over: bool,
 ) {
     let relays = hands_over || reads.is_some();
-    let (mut connections, mut next) = (JoinSet::new(), 0);
+    let mut connections = JoinSet::new();
+    let mut next = 0;
     loop {
         tokio::select! {
             Some(_) = connections.join_next() => {}

@@ -115,7 +115,9 @@ impl Rollouts<'_> {
         revision: u64,
         limit: Duration,
     ) -> Result<Activation> {
-        let (launch, candidate, name) = (class.launch, &class.agents[index], revision.to_string());
+        let launch = class.launch;
+        let candidate = &class.agents[index];
+        let name = revision.to_string();
         self.configuration.set_wanted(launch, class.agents, Some(revision))?;
         Box::pin(replace(self.classes, class, index, Duty::Candidate, revision)).await;
         let mut hold = None;

@@ -48,8 +48,10 @@ pub(super) async fn run(
     let agents: Vec<_> = classes.iter().flat_map(|class| class.agents).collect();
     let mut connections: Vec<Option<Connection>> = agents.iter().map(|_| None).collect();
     let mut reporters: Vec<Reporter> = agents.iter().map(|_| Reporter::default()).collect();
-    let (mut listed, mut has_started) = ((Vec::new(), Vec::new()), false);
-    let (mut awaited_settings, mut advised_flags) = (settings.filter(|_| !state.is_new), BTreeSet::new());
+    let mut listed = (Vec::new(), Vec::new());
+    let mut has_started = false;
+    let mut awaited_settings = settings.filter(|_| !state.is_new);
+    let mut advised_flags = BTreeSet::new();
     let mut hook_reported = vec![false; classes.len()];
     loop {
         let mut statuses =

@@ -55,7 +55,8 @@ mod tests {
 
     #[test]
     fn a_port_that_nothing_listens_on_yet_is_not_given_to_another_run() {
-        let (mut own, mut other) = (Ports::default(), Ports::default());
+        let mut own = Ports::default();
+        let mut other = Ports::default();
         let address = own.choose().unwrap();
         assert!(other.keep(address.port()).is_err());
         assert!(TcpListener::bind(address).is_ok());

@@ -96,9 +96,10 @@ impl Relay {
         if let Some(reads) = &self.reads {
             reads.pass_gate().await;
         }
-        let (started, upgrade) = (Instant::now(), hyper::upgrade::on(&mut request));
-        let (read, (send_body, mut body)) =
-            (self.reads.clone().and_then(|reads| Some((reads, repeatable(&request)?))), oneshot::channel());
+        let started = Instant::now();
+        let upgrade = hyper::upgrade::on(&mut request);
+        let read = self.reads.clone().and_then(|reads| Some((reads, repeatable(&request)?)));
+        let (send_body, mut body) = oneshot::channel();
         let request =
             request.map(|body| Recording::new(body, MAX_REQUEST_BYTES, |all| drop(send_body.send(all))));
         let (mut response, lease) = self.send(request).await?;

@@ -82,8 +82,11 @@ async fn replay(options: &Options) -> Result<Option<Report>> {
     let mut local = options.for_local_run(&export.summary);
     let mut spec = LocalSpec::of(&local, Some(&export), |spec| isolation::isolate(spec, options))?;
 
-    let (stop, signaled) = (CancellationToken::new(), signaled()?);
-    let (mut ports, key, mut subjects) = (Ports::default(), EntropyKey::random(), Vec::new());
+    let stop = CancellationToken::new();
+    let signaled = signaled()?;
+    let mut ports = Ports::default();
+    let key = EntropyKey::random();
+    let mut subjects = Vec::new();
     for program in
         [("program", Program(options.command.clone()), options.checks_keys())].into_iter().chain(baseline)
     {

@@ -196,7 +196,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_held_request_goes_to_an_agent_that_is_ready_after_the_hold() {
         let router = router([true, false, false]);
-        let (hold, mut lease) = (router.hold(), Box::pin(router.lease(0)));
+        let hold = router.hold();
+        let mut lease = Box::pin(router.lease(0));
         assert!(timeout(READY_TIMEOUT * 2, &mut lease).await.is_err());
         router.set_ready([false, true, false].into_iter());
         drop(hold);

@@ -178,10 +178,8 @@ impl StateDir {
         if self.progress.replace(progress.clone()) == progress {
             return Ok(());
         }
-        let (saved, path) = (
-            SavedProgress { format: PROGRESS_FORMAT, id: self.saved.id.clone(), progress },
-            self.root.join(PROGRESS),
-        );
+        let saved = SavedProgress { format: PROGRESS_FORMAT, id: self.saved.id.clone(), progress };
+        let path = self.root.join(PROGRESS);
         let temporary = path.with_added_extension("new");
         let written =
             fs::write(&temporary, serde_json::to_vec(&saved)?).and_then(|()| fs::rename(&temporary, &path));
@@ -244,8 +242,8 @@ impl Drop for StateDir {
 
 impl Saved {
     fn new(spec: &LocalSpec, export: Option<&Summary>, ports: &mut Ports) -> Result<Self> {
-        let (classes, agents) =
-            (several_classes(spec), spec.classes.iter().flat_map(|class| 0..class.agents));
+        let classes = several_classes(spec);
+        let agents = spec.classes.iter().flat_map(|class| 0..class.agents);
         Ok(Self {
             format: match export {
                 Some(_) => IMPORT_FORMAT,

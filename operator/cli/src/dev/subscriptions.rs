@@ -38,7 +38,8 @@ fn reports(statuses: &Statuses) -> Vec<&SubscriptionReport> {
 
 /// Prints each problem of the subscriptions to a class's events when it appears. Runs until dropped.
 pub(super) async fn report(class: &Class<'_>, engine: &DecisionEngine) {
-    let (mut statuses, mut printed) = (class.statuses.subscribe(), BTreeSet::new());
+    let mut statuses = class.statuses.subscribe();
+    let mut printed = BTreeSet::new();
     // The advised commands then address this run, and not a cluster.
     let mut engine = engine.clone();
     engine.metadata.name = None;

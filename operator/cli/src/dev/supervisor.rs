@@ -66,7 +66,8 @@ impl<'a> Supervisor<'a> {
         let hook = self.launch.hook.map(|runtime| hook::install(self.agent, runtime));
         let variables = hook.transpose()?.unwrap_or_default();
         while !stop.is_cancelled() {
-            let (uid, pod) = (uuid::Uuid::new_v4().to_string(), stop.child_token());
+            let uid = uuid::Uuid::new_v4().to_string();
+            let pod = stop.child_token();
             remove_dir(&self.agent.files_dir())?;
             std::fs::create_dir(self.agent.files_dir())?;
             let replace = async {
@@ -86,7 +87,8 @@ impl<'a> Supervisor<'a> {
     async fn keep_sidecar(&self, uid: &str, pod: &CancellationToken) -> Result<()> {
         let name = &self.agent.name;
         while !pod.is_cancelled() {
-            let (started, mut command) = (Instant::now(), self.sidecar_command(uid));
+            let started = Instant::now();
+            let mut command = self.sidecar_command(uid);
             let mut sidecar = Process::spawn(&mut command, name, console::sidecar_line)?;
             self.agent.sidecar_pid.set(sidecar.id());
             let exit = pod.run_until_cancelled(sidecar.exited()).await;
@@ -113,7 +115,8 @@ impl<'a> Supervisor<'a> {
         variables: &[(&str, String)],
         pod: &CancellationToken,
     ) -> Result<()> {
-        let (name, files) = (&self.agent.name, self.agent.files_dir());
+        let name = &self.agent.name;
+        let files = self.agent.files_dir();
         if self.agent.is_spare() {
             pod.cancelled().await;
         } else if self.launch.has_volume {
@@ -123,7 +126,8 @@ impl<'a> Supervisor<'a> {
             wait.stop(Duration::ZERO).await;
         }
         while !pod.is_cancelled() {
-            let (started, mut command) = (Instant::now(), self.application_command());
+            let started = Instant::now();
+            let mut command = self.application_command();
             command.envs(variables.iter().cloned());
             let mut application = Process::spawn(&mut command, name, str::to_owned)?;
             self.agent.application_pid.set(application.id());
@@ -185,7 +189,8 @@ impl<'a> Supervisor<'a> {
         if self.has_listened.get() || self.agent.duty.get() != Duty::Copy {
             return Ok(cause);
         }
-        let (name, program) = (&self.agent.name, &self.launch.program);
+        let name = &self.agent.name;
+        let program = &self.launch.program;
         let advice =
             "Each copy must stay in the foreground and listen on localhost, on the port in {port} or $PORT.";
         if has_exited {
@@ -214,7 +219,9 @@ impl<'a> Supervisor<'a> {
     }
 
     fn sidecar_command(&self, uid: &str) -> Command {
-        let (agent, launch, mut command) = (self.agent, self.launch, process::own("sidecar"));
+        let agent = self.agent;
+        let launch = self.launch;
+        let mut command = process::own("sidecar");
         // The sidecar would read these as flags.
         for (name, _) in
             std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"DECREE_"))

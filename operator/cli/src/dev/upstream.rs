@@ -44,7 +44,8 @@ impl LocalUpstream {
 
     /// Starts the program, and waits until it listens or `stop` is canceled.
     pub(super) async fn start(&self, limit: Duration, stop: &CancellationToken) -> Result<Process> {
-        let (mut process, port) = (self.spawn()?, self.address.port());
+        let mut process = self.spawn()?;
+        let port = self.address.port();
         let cause = tokio::select! {
             () = stop.cancelled() => return Ok(process),
             () = ports::listening(std::slice::from_ref(&self.address)) => return Ok(process),

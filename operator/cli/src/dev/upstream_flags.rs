@@ -28,7 +28,8 @@ pub(super) fn apply(
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Effects> {
     let mut upstreams = spec["upstreams"].as_array().cloned().unwrap_or_default();
-    let (mut effects, mut redirected) = (Effects::default(), BTreeSet::new());
+    let mut effects = Effects::default();
+    let mut redirected = BTreeSet::new();
     let urls = options.fields.upstream.iter().map(|flag| (&flag.name, Some(&flag.value)));
     for (name, url) in urls.chain(options.run_upstream.iter().map(|flag| (&flag.name, None))) {
         ensure!(redirected.insert(name), "upstream {name} has more than one --upstream or --run-upstream");
@@ -100,7 +101,8 @@ fn remove(upstream: &mut Value, field: &str) {
 
 /// Replaces `$NAME` and `${NAME}` with environment variables, and `$$` with `$`.
 fn expand(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<String> {
-    let (mut expanded, mut end) = (String::new(), 0);
+    let mut expanded = String::new();
+    let mut end = 0;
     for reference in Regex::new(r"\$(\$|[A-Za-z_][A-Za-z0-9_]*|\{[A-Za-z_][A-Za-z0-9_]*\})")?.find_iter(text)
     {
         expanded += &text[end..reference.start()];
@@ -119,8 +121,8 @@ mod tests {
     use super::*;
 
     fn applied(flags: &[&str], upstreams: &Value) -> Result<(Value, Effects)> {
-        let (options, mut spec) =
-            (Options::of(&[&["-f=x"], flags, &["app"]].concat())?, json!({"upstreams": upstreams}));
+        let options = Options::of(&[&["-f=x"], flags, &["app"]].concat())?;
+        let mut spec = json!({"upstreams": upstreams});
         let variable = |name: &str| (name == "KEY").then(|| "s$HOME".to_owned());
         let effects = apply(&options, &mut spec, |name| name == "present", variable)?;
         Ok((spec["upstreams"].take(), effects))

@@ -87,7 +87,8 @@ impl Text {
                 format!("the command at position {position}, through subscription {subscription}")
             }
         });
-        let (request, imported) = (story.request.as_ref(), if story.imported { " (imported)" } else { "" });
+        let request = story.request.as_ref();
+        let imported = if story.imported { " (imported)" } else { "" };
         for (name, value) in [
             ("Position:", Some(format!("{}{imported}", story.position))),
             ("ID:", request.map(|own| own.id.clone())),
@@ -188,8 +189,8 @@ impl Text {
             self.quote(2, &answer.reasoning);
         }
         let model = answer.model.as_deref().unwrap_or("the model");
-        let (end, cut) =
-            (answer.finish_reason.as_deref().unwrap_or("unfinished"), if answer.cut { ", cut" } else { "" });
+        let end = answer.finish_reason.as_deref().unwrap_or("unfinished");
+        let cut = if answer.cut { ", cut" } else { "" };
         self.line(2, &format!("Streamed answer of {model} ({end}{cut}):"));
         self.quote(2, &answer.text);
         for call in &answer.tool_calls {

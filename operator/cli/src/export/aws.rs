@@ -94,7 +94,8 @@ struct Profile {
 impl Profile {
     fn load() -> Result<Self> {
         let chosen = variable(&["AWS_PROFILE", "AWS_DEFAULT_PROFILE"]);
-        let (is_chosen, name) = (chosen.is_some(), chosen.unwrap_or_else(|| "default".into()));
+        let is_chosen = chosen.is_some();
+        let name = chosen.unwrap_or_else(|| "default".into());
         let files =
             [("AWS_CONFIG_FILE", "~/.aws/config"), ("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials")]
                 .map(|(name, default)| variable(&[name]).unwrap_or_else(|| default.into()));
@@ -148,7 +149,9 @@ impl Profile {
 
 /// One section of an INI file. A setting that is indented below `parent =` gets the name `parent.setting`.
 fn section(text: &str, wanted: &str) -> Settings {
-    let (mut settings, mut is_inside, mut parent) = (Settings::new(), false, None::<(usize, String)>);
+    let mut settings = Settings::new();
+    let mut is_inside = false;
+    let mut parent = None::<(usize, String)>;
     for line in text.lines() {
         let indent = line.len() - line.trim_start().len();
         let words = line.split_whitespace().take_while(|word| !word.starts_with(['#', ';']));
@@ -156,7 +159,8 @@ fn section(text: &str, wanted: &str) -> Settings {
         if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             (is_inside, parent) = (name.trim().replace(['"', '\''], "") == wanted, None);
         } else if is_inside && let Some((key, value)) = line.split_once(['=', ':']) {
-            let (key, value) = (key.trim().to_lowercase(), value.trim());
+            let key = key.trim().to_lowercase();
+            let value = value.trim();
             parent.take_if(|(outer, _)| indent <= *outer);
             let key = parent.as_ref().map(|(_, parent)| format!("{parent}.{key}")).unwrap_or(key);
             if value.is_empty() {

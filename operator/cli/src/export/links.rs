@@ -23,7 +23,8 @@ shlex::try_quote(&root).unwrap_or_default()
 
 /// Each link's path within `root`, and its target. The export itself reports what cannot be read.
 fn leaving(root: &Path) -> Vec<(PathBuf, PathBuf)> {
-    let (mut folders, mut links) = (vec![PathBuf::new()], Vec::new());
+    let mut folders = vec![PathBuf::new()];
+    let mut links = Vec::new();
     while let Some(folder) = folders.pop() {
         let parent = root.join(&folder);
         // A target that leaves and comes back depends on where the directory is, so every step counts.

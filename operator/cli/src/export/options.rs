@@ -73,7 +73,8 @@ impl Options {
     pub(super) fn source(&self) -> Result<Source> {
         let engine = self.engine.clone().map(|name| match self.bucket.clone() {
             Some(s3) => {
-                let (endpoint, region) = (self.endpoint.clone(), self.region.clone());
+                let endpoint = self.endpoint.clone();
+                let region = self.region.clone();
                 Source::Bucket(name, Box::new(S3 { endpoint, region, ..s3 }))
             }
             None => Source::Engine(name),

@@ -60,7 +60,8 @@ pub(super) fn build(
 }
 
 fn describe(application: &Application, app: &mut Value, notes: &mut Vec<String>) {
-    let (container, port) = (text(&application.container["name"]), application.port);
+    let container = text(&application.container["name"]);
+    let port = application.port;
     app["container"] = json!(container);
     app["port"] = json!(port);
     notes.push(format!("Check that container {container} serves its HTTP API on port {port}."));

@@ -29,7 +29,8 @@ pub(super) fn redirect(
     let mut has_service = class["replicate"]["service"].is_object();
     let own = pod_labels(&input.workload);
     for service in input.others.iter_mut().filter(|object| is_service_of(object, own)) {
-        let (name, mut is_redirected) = (service.name().to_owned(), false);
+        let name = service.name().to_owned();
+        let mut is_redirected = false;
         let spec = &mut service.value["spec"];
         for entry in spec["ports"].as_array_mut().into_iter().flatten() {
             let target = port_number(&application.container, target_port(entry));

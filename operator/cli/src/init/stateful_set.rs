@@ -16,7 +16,8 @@ pub(super) fn convert(input: &mut Input, engine: &Value, options: &Options, note
     notes.extend(migration(input));
     scale(input);
     retarget(input, notes);
-    let (name, workload) = (input.workload.name().to_owned(), &mut input.workload.value);
+    let name = input.workload.name().to_owned();
+    let workload = &mut input.workload.value;
     if workload["kind"] == "Deployment" {
         workload["apiVersion"] = json!("apps/v1");
         workload["kind"] = json!("StatefulSet");
@@ -48,7 +49,9 @@ pub(super) fn convert(input: &mut Input, engine: &Value, options: &Options, note
 
 /// What to do if the workload already runs.
 fn migration(input: &Input) -> Vec<String> {
-    let (namespace, kind, name) = (&input.namespace, input.workload.kind(), input.workload.name());
+    let namespace = &input.namespace;
+    let kind = input.workload.kind();
+    let name = input.workload.name();
     if pod_labels(&input.workload)[labels::ENGINE].is_string() {
         return vec![format!(
             "If {kind} {name} already runs, its pods hold the log. Do not delete it: follow \

@@ -13,8 +13,10 @@ pub(super) fn check(spare: u64, classes: &[Class<'_>], objects: &[&Object]) -> V
     for budget in
         objects.iter().filter(|object| object.kind() == "PodDisruptionBudget" && !is_managed(object))
     {
-        let (name, spec) = (budget.name(), &budget.value["spec"]);
-        let (mut selected, mut others) = (0_u64, 0_u64);
+        let name = budget.name();
+        let spec = &budget.value["spec"];
+        let mut selected = 0_u64;
+        let mut others = 0_u64;
         for class in classes {
             for workload in &class.workloads {
                 if spec["selector"].is_object() && selects(&spec["selector"], &class.pod_labels(workload)) {

@@ -13,8 +13,10 @@ pub(super) const INGRESS: &str = "ingress";
 const EGRESS: &str = "egress";
 
 pub(super) fn check(spec: &DecisionEngineSpec, class: &Class<'_>, objects: &[&Object]) -> Vec<Finding> {
-    let (agent, mut findings) = (class.agent, Vec::new());
-    let (name, application) = (&agent.class, i64::from(agent.app.port));
+    let agent = class.agent;
+    let mut findings = Vec::new();
+    let name = &agent.class;
+    let application = i64::from(agent.app.port);
     if class.workloads.is_empty() {
         findings.extend(exposure(class, &[], &Value::Null));
     }
@@ -65,7 +67,8 @@ fn blocked_peers(class: &str, direction: &str, policies: &[&Object]) -> Option<F
 
 /// `isolate` counts only without `policies`, because the operator otherwise adds no policy of its own.
 fn exposure(class: &Class<'_>, policies: &[&Object], container: &Value) -> Option<Finding> {
-    let (name, port) = (&class.agent.class, class.agent.app.port);
+    let name = &class.agent.class;
+    let port = class.agent.app.port;
     let (reason, advice, container) = match class.agent.replicate {
         // Injection moves the port's name to the sidecar.
         Some(_) => ("AppPortExposed", "Set replicate.isolate to true.", &Value::Null),

@@ -101,7 +101,8 @@ fn group(
 
 /// Whether a group on ephemeral storage acknowledges only what it can recover from Kafka.
 fn is_published(group: &Value) -> bool {
-    let (spec, started) = (&group["spec"], &group["status"]["genesis"]["durability"]);
+    let spec = &group["spec"];
+    let started = &group["status"]["genesis"]["durability"];
     let durability = started.as_str().or(spec["durability"].as_str());
     durability.map_or(spec["publish"].is_object(), |durability| durability == "Published")
         && spec["publish"]["guarantee"] != "AtLeastOnce"
@@ -114,7 +115,8 @@ fn has_claim_template(workload: &Object, name: &str) -> bool {
 }
 
 fn template(class: &Class<'_>, workload: &Object) -> Vec<Finding> {
-    let (title, container) = (format!("{} {}", workload.kind(), workload.name()), class.container(workload));
+    let title = format!("{} {}", workload.kind(), workload.name());
+    let container = class.container(workload);
     let mut findings = Vec::new();
     if !is_spread(pod_spec(workload)) {
         findings.push(Finding::failure(

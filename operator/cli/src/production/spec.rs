@@ -18,7 +18,8 @@ pub(super) fn check(spec: &DecisionEngineSpec) -> Vec<Finding> {
 }
 
 fn class(agent: &Agent) -> Vec<Finding> {
-    let (name, mut findings) = (&agent.class, Vec::new());
+    let name = &agent.class;
+    let mut findings = Vec::new();
     if agent.replicate.as_ref().is_some_and(|replicate| replicate.authorize.is_none()) {
         let fix = "Set replicate.authorize, for example to {jwt: {audiences: [ENGINE], subjects: \
                    [\"system:serviceaccount:NAMESPACE:NAME\"]}}.";

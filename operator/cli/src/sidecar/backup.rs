@@ -86,7 +86,8 @@ impl Download {
 
     /// Copies the export to `out`, which may block.
     pub(crate) async fn copy_to(self, mut out: impl Write + Send + 'static) -> Result<()> {
-        let (runtime, Self(mut body)) = (Handle::current(), self);
+        let runtime = Handle::current();
+        let Self(mut body) = self;
         let copy = move || -> Result<()> {
             loop {
                 let frame = runtime.block_on(async { timeout(IDLE_TIMEOUT, body.frame()).await });

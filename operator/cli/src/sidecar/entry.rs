@@ -145,7 +145,8 @@ impl Entry {
             (_, _, Some(bytes)) => format!("({bytes} bytes)"),
             (None, None, None) => String::new(),
         };
-        let (head, payload) = (excerpt(&head, EXCERPT_LENGTH), excerpt(payload.trim(), EXCERPT_LENGTH));
+        let head = excerpt(&head, EXCERPT_LENGTH);
+        let payload = excerpt(payload.trim(), EXCERPT_LENGTH);
         format!("{head} {payload}").trim_end().to_owned()
     }
 }

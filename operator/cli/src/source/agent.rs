@@ -86,8 +86,8 @@ impl Agent {
 
     #[cfg(test)]
     pub(crate) fn with_status(status: serde_json::Value) -> Self {
-        let (status, api): (Status, _) =
-            (serde_json::from_value(status).unwrap(), SocketAddr::from(([127, 0, 0, 1], 0)));
+        let status: Status = serde_json::from_value(status).unwrap();
+        let api = SocketAddr::from(([127, 0, 0, 1], 0));
         let address = Address::Local { api, health: api, config_dir: PathBuf::new() };
         Self {
             name: "pod".into(),

@@ -33,7 +33,8 @@ pub(super) async fn engine(cluster: &Rc<Cluster>, name: &EngineName) -> Result<E
     let (pods, group) =
         tokio::join!(Box::pin(agents::list(cluster, &object)), Box::pin(cluster.group(&object)));
     // The group only adds findings, so the user needs no permission to read it.
-    let (pods, group) = (pods?, group.ok().flatten());
+    let pods = pods?;
+    let group = group.ok().flatten();
     let findings = check::engine::findings(&object, group.as_ref(), &pods);
     let agents: Vec<_> = pods.into_iter().map(|pod| agent(cluster, &object, pod)).collect();
     let status = object.status.clone().unwrap_or_default();
@@ -81,7 +82,8 @@ fn agent(
 fn snapshot(class: &str, engine: &DecisionEngine, agents: &[Agent]) -> Option<Snapshot> {
     Snapshot::newest(class, agents).or_else(|| {
         let known = engine.status.as_ref()?.snapshots.iter().find(|known| known.class == class)?;
-        let (position, bytes) = (known.position.unsigned_abs(), known.bytes.unsigned_abs());
+        let position = known.position.unsigned_abs();
+        let bytes = known.bytes.unsigned_abs();
         Some(Snapshot { class: class.to_owned(), position, bytes, time: known.time.as_ref()?.0 })
     })
 }

@@ -54,7 +54,8 @@ pub(super) fn name(root: &Path) -> Result<EngineName> {
 }
 
 pub(super) async fn engine(root: &Path, name: &EngineName) -> Result<Engine> {
-    let (saved, shown) = (saved(root)?, root.display());
+    let saved = saved(root)?;
+    let shown = root.display();
     ensure!(saved.id == name.namespace && saved.engine == name.name, "there is no engine {name} in {shown}");
     let listed: Vec<Listed> = read_json(&root.join("agents.json"))?.with_context(|| {
         format!(
@@ -159,10 +160,12 @@ fn subscription_problems(root: &Path, reports: &[&SubscriptionReport]) -> Result
 fn agent_findings(agents: &[Agent]) -> Vec<Finding> {
     let active: Vec<_> =
         agents.iter().filter(|agent| agent.status.iter().all(|own| own.is_active())).collect();
-    let (mut findings, mut reasons) = (Vec::new(), BTreeSet::new());
+    let mut findings = Vec::new();
+    let mut reasons = BTreeSet::new();
     for (name, status) in active.iter().filter_map(|agent| Some((&agent.name, agent.status.as_ref().ok()?))) {
         for Trouble { reason, message } in status.troubles.iter().chain(&status.unready) {
-            let (message, fix) = (format!("{name}: {message}"), manual(reason));
+            let message = format!("{name}: {message}");
+            let fix = manual(reason);
             findings.extend(reasons.insert(reason).then(|| match status.halted() {
                 Some(_) => Finding::failure(reason, message, fix),
                 None => Finding::warning(reason, message, fix),
@@ -170,8 +173,8 @@ fn agent_findings(agents: &[Agent]) -> Vec<Finding> {
         }
     }
     let ready = active.iter().filter(|agent| agent.ready).count();
-    let (summary, fix) =
-        (format!("{ready} of {} agents are ready.", active.len()), "See the output of decree dev.");
+    let summary = format!("{ready} of {} agents are ready.", active.len());
+    let fix = "See the output of decree dev.";
     findings.push(match ready {
         0 => Finding::failure("AgentsNotReady", summary, fix),
         _ if ready < active.len() => Finding::warning("AgentsNotReady", summary, fix),

@@ -55,7 +55,8 @@ pub(crate) struct Divergence {
 
 impl Engine {
     pub(crate) async fn explain(&self, lookup: &Lookup) -> Result<Explanation> {
-        let (story, mut responses) = (Box::pin(self.story(lookup)).await?, Vec::new());
+        let story = Box::pin(self.story(lookup)).await?;
+        let mut responses = Vec::new();
         for class in &story.classes {
             let agents: Vec<_> = self.agents.iter().filter(|agent| agent.is_in(&class.class)).collect();
             let may_have_applied = matches!(
@@ -164,7 +165,9 @@ mod tests {
     #[test]
     fn agents_agree_only_on_evidence_and_differ_only_in_what_the_digest_covers() {
         let large = "x".repeat(1 << 20);
-        let (large, one, other) = (large.as_str(), r#"{"n":1,"took":1}"#, r#"{"n":2,"took":1}"#);
+        let large = large.as_str();
+        let one = r#"{"n":1,"took":1}"#;
+        let other = r#"{"n":2,"took":1}"#;
         for (digest, bodies, later, expected) in [
             (DigestOf::Outcome, vec![one, r#"{"n":1,"took":2}"#], Digests::Diverged, Digests::Equal),
             (DigestOf::Outcome, vec![one, other], Digests::Unknown, Digests::Diverged),

@@ -58,7 +58,8 @@ impl Engine {
         }
         let classes: BTreeSet<_> =
             self.ranked().into_iter().filter_map(|(agent, _)| agent.class.as_deref()).collect();
-        let (mut found, mut failure) = (None, None);
+        let mut found = None;
+        let mut failure = None;
         for &class in &classes {
             match self.ask::<Story>(|agent| agent.is_in(class), &lookup.target()).await {
                 Ok(story) => {

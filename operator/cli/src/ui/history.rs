@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn samples_leave_out_a_restart_and_count_the_lag_of_an_unreachable_agent() {
-        let (mut history, start) = (History::default(), Instant::now());
+        let mut history = History::default();
+        let start = Instant::now();
         for (second, total) in [(0_u64, 10), (2, 30), (4, 5)] {
             let status = json!({"replica": {"position": 10 * second, "lag": 0}});
             let mut agents = [status.clone(), status].map(Agent::with_status);

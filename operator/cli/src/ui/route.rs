@@ -91,7 +91,8 @@ impl Parameters {
     }
 
     pub(super) fn lookup(&self) -> Result<Lookup, String> {
-        let (position, id) = (self.number("position")?.map(Position), self.get("id").map(str::to_owned));
+        let position = self.number("position")?.map(Position);
+        let id = self.get("id").map(str::to_owned);
         if position.is_none() && id.is_none() {
             return Err("Enter a command's ID or position.".into());
         }
@@ -133,7 +134,8 @@ mod tests {
         let form = Parameters::parse("engine=a%2Fb&path=%2Fx%26y&type=&since=1970-01-01T00%3A01");
         let link = form.with("before", 7).link(View::Commands);
         let next = Parameters::parse(link.strip_prefix("./commands?").unwrap());
-        let (before, path) = (Some(Position(7)), Some("/x&y".into()));
+        let before = Some(Position(7));
+        let path = Some("/x&y".into());
         assert_eq!(next.query(), Ok(Query { before, path, since: Some(60_000), ..Query::default() }));
         assert_eq!(next.engine().unwrap().to_string(), "a/b");
         for invalid in ["before=-1", "until=soon", "status=fine"] {

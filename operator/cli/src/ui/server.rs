@@ -154,7 +154,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_needs_the_token_and_a_loopback_host_and_every_response_has_the_policy() {
-        let (server, other) = (Server::bind(0).await.unwrap(), Server::bind(0).await.unwrap());
+        let server = Server::bind(0).await.unwrap();
+        let other = Server::bind(0).await.unwrap();
         let cases = [
             ("GET /TOKEN/list?a=b", "127.0.0.1:80", 200),
             ("GET /TOKEN/list?a=b", "localhost", 200),
@@ -170,8 +171,8 @@ mod tests {
         let check = async {
             for (line, host, status) in cases {
                 let line = line.replace("TOKEN", &server.token).replace("OTHER", &other.token);
-                let (mut stream, mut text) =
-                    (TcpStream::connect(server.address).await.unwrap(), String::new());
+                let mut stream = TcpStream::connect(server.address).await.unwrap();
+                let mut text = String::new();
                 stream
                     .write_all(format!("{line} HTTP/1.1\r\nHost: {host}\r\n\r\n").as_bytes())
                     .await

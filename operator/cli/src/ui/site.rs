@@ -35,7 +35,8 @@ pub(super) struct Site {
 
 impl Pages for Site {
     async fn render(&self, path: &str, query: &str) -> (StatusCode, String) {
-        let (view, parameters) = (View::at(path), Parameters::parse(query));
+        let view = View::at(path);
+        let parameters = Parameters::parse(query);
         let content = timeout(VIEW_TIMEOUT, Box::pin(self.content(view, &parameters))).await;
         let content = content.unwrap_or_else(|_| Err(anyhow!("no response within {VIEW_TIMEOUT:?}")));
         let mut content = content.unwrap_or_else(|error| {
@@ -103,7 +104,8 @@ impl Site {
             Some((agent.name.clone(), Counters::parse(&metrics)))
         });
         let counters = join_all(counters).await.into_iter().flatten().collect();
-        let (mut histories, now) = (self.histories.borrow_mut(), Instant::now());
+        let mut histories = self.histories.borrow_mut();
+        let now = Instant::now();
         histories.retain(|_, history| !history.is_expired(now));
         let history = histories.entry(name.clone()).or_default();
         // Another request may have taken a sample meanwhile.

@@ -30,7 +30,8 @@ fn the_quickstart_passes() {
 
 #[test]
 fn state_survives_a_crash_and_a_restart_and_no_process_survives_the_end() {
-    let (directory, credit) = (tempfile::tempdir().unwrap(), example("credit"));
+    let directory = tempfile::tempdir().unwrap();
+    let credit = example("credit");
     // The application has a child of its own, and finds its directory empty at every start.
     let script = r#"set -e; mkdir '{dir}/mark'; echo "{agent} on {port}=$PORT"; sleep 600 & exec "$0""#;
     let arguments = [REPLICATE, "--", "sh", "-c", script, &credit];
@@ -64,7 +65,8 @@ fn state_survives_a_crash_and_a_restart_and_no_process_survives_the_end() {
 
 #[test]
 fn differing_responses_are_reported_with_the_command() {
-    let (directory, credit) = (tempfile::tempdir().unwrap(), example("credit"));
+    let directory = tempfile::tempdir().unwrap();
+    let credit = example("credit");
     let session = start(directory.path(), &[REPLICATE, &credit]);
     pay(&session, "equal", 1);
     bypass(&session, 5);
@@ -91,7 +93,8 @@ decree  |   agent-2: 200 {"approved":true,"available":992}
 
 #[test]
 fn a_poison_command_halts_the_agent_and_is_named() {
-    let (directory, credit) = (tempfile::tempdir().unwrap(), example("credit"));
+    let directory = tempfile::tempdir().unwrap();
+    let credit = example("credit");
     let path = directory.path().join("engine.yaml");
     std::fs::write(&path, ENGINE.replace("8000", "8000, maxAttempts: 1")).unwrap();
     let session = start(directory.path(), &["-f", path.to_str().unwrap(), "--agents=1", &credit]);
@@ -120,7 +123,8 @@ fn a_poison_command_halts_the_agent_and_is_named() {
 
 #[test]
 fn a_cluster_manifest_runs_with_its_snapshots() {
-    let (directory, credit) = (tempfile::tempdir().unwrap(), example("credit"));
+    let directory = tempfile::tempdir().unwrap();
+    let credit = example("credit");
     let engine =
         ENGINE.replace("consensusGroup: {name: credit}", "kafka: {bootstrapServers: ['kafka.invalid:9092']}");
     let engine = engine.replace("8000", "8000, deliverHeaders: {secret: {name: token}}");

@@ -8,7 +8,8 @@ use crate::support::{ENGINE, SECOND_CLASS, assert_spent, example, processes, run
 
 #[test]
 fn classes_share_one_log_and_each_has_its_own_command_agents_and_front() {
-    let (directory, credit) = (tempfile::tempdir().unwrap(), example("credit"));
+    let directory = tempfile::tempdir().unwrap();
+    let credit = example("credit");
     let path = directory.path().join("engine.yaml");
     let kafka = "  kafka: {bootstrapServers: ['kafka.invalid:9092']}\n  events: {}\n";
     std::fs::write(&path, format!("{ENGINE}{SECOND_CLASS}{kafka}")).unwrap();
@@ -53,7 +54,8 @@ fn classes_share_one_log_and_each_has_its_own_command_agents_and_front() {
 
 #[test]
 fn a_local_upstream_is_reached_through_each_sidecar_and_restarted() {
-    let (directory, credit) = (tempfile::tempdir().unwrap(), example("credit"));
+    let directory = tempfile::tempdir().unwrap();
+    let credit = example("credit");
     let path = directory.path().join("engine.yaml");
     let upstream =
         "  upstreams: [{name: bank, url: 'https://bank.invalid/payments', headers: {secret: {name: key}}}]";

@@ -15,8 +15,8 @@ fn assert_fails(directory: &Path, arguments: &[&str], expected: &str) {
 
 #[test]
 fn a_busy_port_or_a_missing_program_fails_before_anything_is_created() {
-    let (directory, busy) =
-        (tempfile::tempdir().unwrap(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let busy = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = busy.local_addr().unwrap().to_string();
     let expected = format!("{address} is already in use");
     assert_fails(directory.path(), &["--listen", &address, "--replicate=POST /", "true"], &expected);
@@ -83,7 +83,8 @@ fn mistakes_in_classes_and_upstreams_are_reported() {
 
 #[test]
 fn a_state_directory_is_never_shared_or_taken_from_the_user() {
-    let (directory, credit) = (tempfile::tempdir().unwrap(), example("credit"));
+    let directory = tempfile::tempdir().unwrap();
+    let credit = example("credit");
     let fails = |flags: &[&str], expected| {
         assert_fails(directory.path(), &[&FLAGS, flags, &[&credit]].concat(), expected)
     };

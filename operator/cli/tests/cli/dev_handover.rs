@@ -117,7 +117,8 @@ impl Client {
 
 #[test]
 fn a_limit_is_lowered_and_raised_under_writes() {
-    let (project, mut client) = (Project::new(&[&[REPLICATE, HTTP]]), Client::new("/pay"));
+    let project = Project::new(&[&[REPLICATE, HTTP]]);
+    let mut client = Client::new("/pay");
     let mut session = project.start(&["--handover", "--state-check=/state", "--check-replay"]);
     client.pay(&session);
     project.reload(&session, &mut client, "10", "every copy runs revision 2");
@@ -130,7 +131,8 @@ fn a_limit_is_lowered_and_raised_under_writes() {
 
 #[test]
 fn the_old_copies_keep_serving_if_the_new_code_does_not_start_or_load() {
-    let (project, mut client) = (Project::new(&[&[REPLICATE, HTTP, HANDOVER]]), Client::new("/pay"));
+    let project = Project::new(&[&[REPLICATE, HTTP, HANDOVER]]);
+    let mut client = Client::new("/pay");
     let session = project.start(&[]);
     project.reload(
         &session,
@@ -146,7 +148,8 @@ fn the_old_copies_keep_serving_if_the_new_code_does_not_start_or_load() {
 
 #[test]
 fn an_only_copy_with_a_volume_gets_handovers_on_its_existing_log() {
-    let (project, mut client) = (Project::new(&[&[REPLICATE, VOLUME]]), Client::new("/pay"));
+    let project = Project::new(&[&[REPLICATE, VOLUME]]);
+    let mut client = Client::new("/pay");
     client.pay(&project.start(&["--agents=1"]));
     let session = project.start(&["--agents=1", "--handover"]);
     project.reload(&session, &mut client, "exit", "revision 2 did not take over");
@@ -158,7 +161,8 @@ fn an_only_copy_with_a_volume_gets_handovers_on_its_existing_log() {
 #[test]
 fn a_class_with_apply_hands_over_under_writes() {
     let project = Project::new(&[&["apply: {path: /pay}", HTTP, HANDOVER]]);
-    let (session, mut client) = (project.start(&["--agents=2"]), Client::new("/propose"));
+    let session = project.start(&["--agents=2"]);
+    let mut client = Client::new("/propose");
     client.pay(&session);
     project.reload(&session, &mut client, "10", "every copy runs revision 2");
     client.check(&session, &[true, false], 2);
@@ -167,7 +171,8 @@ fn a_class_with_apply_hands_over_under_writes() {
 #[test]
 fn two_classes_hand_over_and_keep_their_state_across_a_stop_and_an_edit() {
     let project = Project::new(&[&[REPLICATE, HTTP, HANDOVER], &[REPLICATE, VOLUME, HANDOVER]]);
-    let (flags, mut client) = (["--agents=a=3", "--agents=b=1"], Client::new("/pay"));
+    let flags = ["--agents=a=3", "--agents=b=1"];
+    let mut client = Client::new("/pay");
     let mut session = project.start(&flags);
     project.reload(&session, &mut client, "90", "class b: every copy runs revision 2");
     assert!(session.output().contains("class a: every copy runs revision 2") && session.interrupt().unwrap());
@@ -182,7 +187,8 @@ fn two_classes_hand_over_and_keep_their_state_across_a_stop_and_an_edit() {
 
 #[test]
 fn edited_code_halts_after_a_crash_and_the_earlier_code_continues() {
-    let (project, mut client) = (Project::new(&[&[REPLICATE, HTTP, HANDOVER]]), Client::new("/pay"));
+    let project = Project::new(&[&[REPLICATE, HTTP, HANDOVER]]);
+    let mut client = Client::new("/pay");
     let mut session = project.start(&["--agents=1"]);
     client.pay(&session);
     until("the revision and the history to be in the log", || {

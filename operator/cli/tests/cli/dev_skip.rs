@@ -22,10 +22,8 @@ impl Engine {
 
     fn of(credit: &str, audit: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let (path, manifest) = (
-            directory.path().join("engine.yaml"),
-            format!("{credit}{audit}  snapshots: {{everyCommands: 5}}\n"),
-        );
+        let path = directory.path().join("engine.yaml");
+        let manifest = format!("{credit}{audit}  snapshots: {{everyCommands: 5}}\n");
         std::fs::write(&path, manifest.replace("8000", "8000, maxAttempts: 1")).unwrap();
         let flags = [
             format!("-f={}", path.display()),
@@ -81,7 +79,8 @@ fn a_write_that_another_class_acknowledged_is_not_skipped() {
 
 #[test]
 fn a_command_that_no_class_applied_stays_skipped_in_later_runs_and_snapshots() {
-    let (engine, orders) = (Engine::new(SECOND_CLASS), ["a", "b", "c", "d", "e"]);
+    let engine = Engine::new(SECOND_CLASS);
+    let orders = ["a", "b", "c", "d", "e"];
     let session = engine.start(&[]);
     drop(client().post(format!("{}/write/named", session.url)).send("poison"));
     let position = halted_at(&session);

@@ -30,8 +30,8 @@ struct Endpoint {
 
 impl Endpoint {
     fn start() -> Self {
-        let (server, received) =
-            (Arc::new(Server::http("127.0.0.1:0").unwrap()), Arc::new(Mutex::new(Vec::new())));
+        let server = Arc::new(Server::http("127.0.0.1:0").unwrap());
+        let received = Arc::new(Mutex::new(Vec::new()));
         let url = format!("http://{}", server.server_addr());
         let status = Arc::new(Mutex::new(None));
         let endpoint = Self {
@@ -103,7 +103,9 @@ fn wait_report(session: &Session, events: u64, backlog: u64) -> Value {
 
 #[test]
 fn a_refusal_is_printed_and_neither_a_replay_check_nor_a_restart_sends_an_event_again() {
-    let (directory, credit, endpoint) = (tempfile::tempdir().unwrap(), example("credit"), Endpoint::start());
+    let directory = tempfile::tempdir().unwrap();
+    let credit = example("credit");
+    let endpoint = Endpoint::start();
     let file = endpoint.manifest(directory.path(), false, SECRET);
     let mut session = start(directory.path(), &[&file, "--agents=2", "--check-replay", &credit]);
     pay(&session, "bad");
@@ -113,8 +115,8 @@ fn a_refusal_is_printed_and_neither_a_replay_check_nor_a_restart_sends_an_event_
     assert!(session.interrupt().unwrap());
     wait_output(&session, "after 2 new commands");
 
-    let (file, hook) =
-        (endpoint.manifest(directory.path(), false, ""), format!("--upstream=hook={}", endpoint.url));
+    let file = endpoint.manifest(directory.path(), false, "");
+    let hook = format!("--upstream=hook={}", endpoint.url);
     let session = start(directory.path(), &[&file, &hook, "--agents=2", &credit]);
     wait_output(&session, "upstream hook gets unsigned events");
     pay(&session, "b");
@@ -134,7 +136,9 @@ fn events(directory: &Path, arguments: &[&str], expected: &str) -> String {
 
 #[test]
 fn undelivered_events_are_listed_and_controlled_across_a_snapshot_and_restarts() {
-    let (directory, credit, endpoint) = (tempfile::tempdir().unwrap(), example("credit"), Endpoint::start());
+    let directory = tempfile::tempdir().unwrap();
+    let credit = example("credit");
+    let endpoint = Endpoint::start();
     let directory = directory.path();
     let file = endpoint.manifest(directory, false, &format!("  snapshots: {{}}\n{SECRET}"));
     let session = start(directory, &[&file, "--agents=2", &credit]);
@@ -193,7 +197,9 @@ fn undelivered_events_are_listed_and_controlled_across_a_snapshot_and_restarts()
 
 #[test]
 fn a_structured_event_is_signed_with_both_secrets_of_a_rotation() {
-    let (directory, credit, endpoint) = (tempfile::tempdir().unwrap(), example("credit"), Endpoint::start());
+    let directory = tempfile::tempdir().unwrap();
+    let credit = example("credit");
+    let endpoint = Endpoint::start();
     let file = endpoint.manifest(directory.path(), false, &SECRET.replace("key: ", "key: whsec_YQ== "));
     let path = directory.path().join("engine.yaml");
     let manifest = std::fs::read_to_string(&path).unwrap();
@@ -205,16 +211,20 @@ fn a_structured_event_is_signed_with_both_secrets_of_a_rotation() {
 
 #[test]
 fn an_export_sends_nothing_until_it_is_resumed_and_then_continues_at_the_cursor() {
-    let (original, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (original, copy, credit, endpoint) =
-        (original.path(), copy.path(), example("credit"), Endpoint::start());
+    let original = tempfile::tempdir().unwrap();
+    let copy = tempfile::tempdir().unwrap();
+    let original = original.path();
+    let copy = copy.path();
+    let credit = example("credit");
+    let endpoint = Endpoint::start();
     for (id, paused, events) in [("sent", false, 1), ("waits", true, 2)] {
         let session = start(original, &[&endpoint.manifest(original, paused, SECRET), "--agents=1", &credit]);
         pay(&session, id);
         wait_report(&session, events, events - 1);
     }
     endpoint.expect(&["sent+"]);
-    let (file, hook) = (endpoint.manifest(copy, false, SECRET), format!("--upstream=hook={}", endpoint.url));
+    let file = endpoint.manifest(copy, false, SECRET);
+    let hook = format!("--upstream=hook={}", endpoint.url);
     let export = ["export", "--state-dir=state", "-o=all.decree"];
     let replay = ["replay", "all.decree", &file, &hook, "--", &credit];
     for arguments in [&export[..], &replay[..]] {
@@ -238,9 +248,12 @@ fn an_export_sends_nothing_until_it_is_resumed_and_then_continues_at_the_cursor(
 
 #[test]
 fn an_export_sends_the_backlog_from_before_its_snapshot() {
-    let (original, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (original, copy, credit, endpoint) =
-        (original.path(), copy.path(), example("credit"), Endpoint::start());
+    let original = tempfile::tempdir().unwrap();
+    let copy = tempfile::tempdir().unwrap();
+    let original = original.path();
+    let copy = copy.path();
+    let credit = example("credit");
+    let endpoint = Endpoint::start();
     let rest = format!("  snapshots: {{}}\n{SECRET}");
     let session = start(original, &[&endpoint.manifest(original, true, &rest), "--agents=1", &credit]);
     pay(&session, "waits");
@@ -252,8 +265,8 @@ fn an_export_sends_the_backlog_from_before_its_snapshot() {
     let (code, out, error) = run(original, &["export", "--state-dir=state", "-o=all.decree"]);
     assert_eq!(code, 0, "{out}{error}");
 
-    let (file, from) =
-        (endpoint.manifest(copy, false, &rest), format!("--from={}", original.join("all.decree").display()));
+    let file = endpoint.manifest(copy, false, &rest);
+    let from = format!("--from={}", original.join("all.decree").display());
     let session = start(copy, &[&file, &from, "--resume-subscriptions", "--agents=1", &credit]);
     pay(&session, "new");
     endpoint.expect(&["waits+", "new+"]);
@@ -261,8 +274,10 @@ fn an_export_sends_the_backlog_from_before_its_snapshot() {
 
 #[test]
 fn an_added_class_starts_empty_and_a_loop_with_it_stops() {
-    let (directory, credit) = (tempfile::tempdir().unwrap(), example("credit"));
-    let (first, second) = (format!("--run=credit='{credit}'"), format!("--run=audit='{credit}'"));
+    let directory = tempfile::tempdir().unwrap();
+    let credit = example("credit");
+    let first = format!("--run=credit='{credit}'");
+    let second = format!("--run=audit='{credit}'");
     let added = "  - class: audit
     startAt: Now
     app: {port: 8000}

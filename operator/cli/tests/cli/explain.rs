@@ -41,8 +41,10 @@ fn shared(mut story: Value) -> Value {
 
 #[test]
 fn dev_and_its_export_give_the_same_stories_and_a_replay_gives_the_response() {
-    let (directory, screening) = (tempfile::tempdir().unwrap(), example("screening"));
-    let (directory, bank) = (directory.path(), format!("--run-upstream=bank='{}'", example("credit")));
+    let directory = tempfile::tempdir().unwrap();
+    let screening = example("screening");
+    let directory = directory.path();
+    let bank = format!("--run-upstream=bank='{}'", example("credit"));
     // The replay must show the body, although the digest does not cover it.
     let flags =
         ["--replicate=POST /", "--agents=2", "--digest=Status", &bank, "--record=bank", &screening, "100"];
@@ -88,8 +90,8 @@ fn dev_and_its_export_give_the_same_stories_and_a_replay_gives_the_response() {
 }
 
 fn check_filters(directory: &Path, source: &str, log: &[Value]) {
-    let (since, until) =
-        (format!("--since={}", log[1]["position"]), format!("--until={}", log[2]["position"]));
+    let since = format!("--since={}", log[1]["position"]);
+    let until = format!("--until={}", log[2]["position"]);
     let kind = format!("--type={}", log[0]["type"].as_str().unwrap());
     for (filters, expected) in [
         (vec!["--path=/pay", "--status=4xx"], &log[1..2]),

@@ -50,7 +50,8 @@ fn pay(session: &Session, id: &str, amount: u64) -> (u64, u64) {
 
 #[test]
 fn exports_of_a_running_and_a_stopped_run_keep_its_state_ids_and_positions() {
-    let (directory, credit) = (tempfile::tempdir().unwrap(), example("credit"));
+    let directory = tempfile::tempdir().unwrap();
+    let credit = example("credit");
     let directory = directory.path();
     let session = start(directory, &[REPLICATE, &credit]);
     let first = pay(&session, "a", 600);
@@ -63,7 +64,8 @@ fn exports_of_a_running_and_a_stopped_run_keep_its_state_ids_and_positions() {
     export(directory, "stopped.decree", &["--state-dir=state"]);
 
     for (name, spent) in [("running.decree", 700), ("earlier.decree", 600), ("stopped.decree", 700)] {
-        let (new, file) = (tempfile::tempdir().unwrap(), directory.join(name));
+        let new = tempfile::tempdir().unwrap();
+        let file = directory.join(name);
         let session = start(new.path(), &["--from", file.to_str().unwrap(), "--agents=1", &credit]);
         assert_eq!(pay(&session, "a", 600), first, "{name}: a retry gets the original outcome");
         assert_spent(&session, spent);
@@ -75,7 +77,8 @@ fn exports_of_a_running_and_a_stopped_run_keep_its_state_ids_and_positions() {
 
 #[test]
 fn a_run_starts_from_requests_as_windows_saves_them() {
-    let (directory, credit) = (tempfile::tempdir().unwrap(), example("credit"));
+    let directory = tempfile::tempdir().unwrap();
+    let credit = example("credit");
     let payment = json!({"method": "POST", "path": "/payments/ann", "text": "200"});
     let lines = format!("\u{feff}{REQUEST}\r\n\r\n{payment}\r\n{payment}");
     fs::write(directory.path().join("requests.jsonl"), lines).unwrap();

@@ -26,8 +26,10 @@ fn serve() -> (String, String, mpsc::Receiver<String>) {
         .unwrap()
         .with_no_client_auth()
         .with_single_cert(vec![identity.cert.der().clone()], key.into());
-    let (config, listener) = (Arc::new(config.unwrap()), TcpListener::bind("127.0.0.1:0").unwrap());
-    let (url, (sender, lines)) = (format!("https://{}", listener.local_addr().unwrap()), mpsc::channel());
+    let config = Arc::new(config.unwrap());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("https://{}", listener.local_addr().unwrap());
+    let (sender, lines) = mpsc::channel();
     std::thread::spawn(move || {
         for socket in listener.incoming() {
             let mut stream =
@@ -43,7 +45,8 @@ fn serve() -> (String, String, mpsc::Receiver<String>) {
 
 /// Runs an export with these `NAME=VALUE` variables. Returns the requests and the error.
 fn export(variables: &str) -> (String, String) {
-    let (home, (url, ca, requests)) = (tempfile::tempdir().unwrap(), serve());
+    let home = tempfile::tempdir().unwrap();
+    let (url, ca, requests) = serve();
     fs::create_dir(home.path().join(".aws")).unwrap();
     for (name, text) in [(".aws/credentials", CREDENTIALS), (".aws/config", CONFIG), ("ca.pem", &ca)] {
         fs::write(home.path().join(name), text).unwrap();

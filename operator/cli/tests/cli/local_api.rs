@@ -40,7 +40,8 @@ fn served(agent: &Agent, token: Option<&str>) -> Vec<&'static str> {
 
 #[test]
 fn each_class_gets_only_its_own_routes() {
-    let (directory, credit) = (tempfile::tempdir().unwrap(), example("credit"));
+    let directory = tempfile::tempdir().unwrap();
+    let credit = example("credit");
     let (directory, manifest) = (directory.path(), directory.path().join("engine.yaml"));
     let writer = "  - {class: writer, app: {port: 8000}, apply: {path: /}}\n";
     let reader = "  - {class: reader, app: {port: 8000}, apply: {path: /}, localApi: [Decisions]}\n";
@@ -63,7 +64,8 @@ fn each_class_gets_only_its_own_routes() {
 
 #[test]
 fn the_commands_find_the_token_and_an_export_keeps_the_restriction() {
-    let (directory, credit) = (tempfile::tempdir().unwrap(), example("credit"));
+    let directory = tempfile::tempdir().unwrap();
+    let credit = example("credit");
     let directory = directory.path();
     let [manifest, export] = ["engine.yaml", "history.decree"].map(|name| directory.join(name));
     std::fs::write(&manifest, format!("{ENGINE}{RESTRICT}")).unwrap();

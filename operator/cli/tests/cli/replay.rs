@@ -128,7 +128,8 @@ fn queries_are_compared_at_the_end_and_ignored_fields_are_not() {
         let describe = |row: &Value| ["route", "kind"].map(|name| row[name].as_str().unwrap()).join(": ");
         report["counts"].as_array().unwrap().iter().map(describe).collect::<Vec<_>>()
     };
-    let (payment, total) = ("POST /payments: status 200 -> 402", "GET /total: field /total");
+    let payment = "POST /payments: status 200 -> 402";
+    let total = "GET /total: field /total";
     assert_eq!(differences(&[]), ["POST /ping: field /pid", payment, "GET /ping: field /pid", total]);
     assert_eq!(differences(&["--digest-ignore=/pid"]), [payment, total]);
 }
@@ -204,7 +205,8 @@ fn an_error_or_an_interrupt_is_not_a_difference_and_leaves_nothing_behind() {
 
 #[test]
 fn dev_starts_from_an_export_and_resumes_with_or_without_it() {
-    let (directory, screening) = (tempfile::tempdir().unwrap(), example("screening"));
+    let directory = tempfile::tempdir().unwrap();
+    let screening = example("screening");
     export_history(directory.path(), &[], &[("/payments", 10), ("/payments", 20)]);
     let from = format!("--from={}", directory.path().join(EXPORT).display());
     let fails = |flags: &[&str], expected: &str| {
@@ -231,7 +233,8 @@ fn dev_starts_from_an_export_and_resumes_with_or_without_it() {
 
 #[test]
 fn a_class_that_the_export_lacks_does_not_get_the_history_of_another() {
-    let (directory, screening) = (tempfile::tempdir().unwrap(), example("screening"));
+    let directory = tempfile::tempdir().unwrap();
+    let screening = example("screening");
     export_history(directory.path(), &[], &[("/payments", 10)]);
     let class = |name| format!("  - {{class: {name}, app: {{port: 8000}}, apply: {{path: /}}}}\n");
     std::fs::write(

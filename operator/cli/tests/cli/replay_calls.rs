@@ -11,7 +11,8 @@ use crate::support::{ASSISTANT, ENGINE, run, start};
 
 /// Starts a model that repeats its prompt. Returns its `--upstream` flag, and each call's prompt and key.
 fn serve_model() -> (String, Receiver<String>) {
-    let (server, (sender, calls)) = (Server::http("127.0.0.1:0").unwrap(), sync_channel(100));
+    let server = Server::http("127.0.0.1:0").unwrap();
+    let (sender, calls) = sync_channel(100);
     let flag = format!("--upstream=llm=http://{}", server.server_addr());
     std::thread::spawn(move || {
         for mut request in server.incoming_requests() {
@@ -44,8 +45,10 @@ fn replay(directory: &Path, flags: &[&str], prompt: &str) -> Value {
 
 #[test]
 fn only_calls_without_a_record_are_made_and_only_up_to_the_limit() {
-    let (directory, (upstream, calls)) = (tempfile::tempdir().unwrap(), serve_model());
-    let (directory, made) = (directory.path(), || calls.try_iter().collect::<Vec<_>>());
+    let directory = tempfile::tempdir().unwrap();
+    let (upstream, calls) = serve_model();
+    let directory = directory.path();
+    let made = || calls.try_iter().collect::<Vec<_>>();
     let manifest = directory.join("engine.yaml").display().to_string();
     std::fs::write(&manifest, format!("{ENGINE}  snapshots: {{}}\n")).unwrap();
     let session = start(
@@ -84,7 +87,8 @@ fn only_calls_without_a_record_are_made_and_only_up_to_the_limit() {
 
 #[test]
 fn the_limit_covers_queries_and_an_upstream_that_was_never_recorded() {
-    let (directory, (upstream, calls)) = (tempfile::tempdir().unwrap(), serve_model());
+    let directory = tempfile::tempdir().unwrap();
+    let (upstream, calls) = serve_model();
     let request = json!({"method": "POST", "path": "/ask", "body": 1});
     std::fs::write(directory.path().join("asks.jsonl"), request.to_string()).unwrap();
     export(directory.path(), "--from-requests=asks.jsonl");

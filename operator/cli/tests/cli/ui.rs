@@ -11,7 +11,8 @@ fn every_view_is_served_and_shows_a_command_only_as_text() {
     let request = request.header("User-Agent", "<img header>").header("Authorization", "Bearer hunter2");
     request.send("<img body>\x1b[2J").unwrap();
 
-    let (output, status) = (session.output(), session.settled().unwrap()[0].0.status().unwrap());
+    let output = session.output();
+    let status = session.settled().unwrap()[0].0.status().unwrap();
     let base = output.lines().find_map(|line| Some(line.split_once("web page at ")?.1)).unwrap();
     let engine = status["engine"].as_str().unwrap();
     for (view, query, status, expected) in [

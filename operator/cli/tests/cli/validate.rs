@@ -152,8 +152,8 @@ fn tabs_no_break_spaces_and_fences_are_named() {
 
 #[test]
 fn the_manifests_in_the_manual_are_valid() {
-    let (directory, docs) =
-        (tempfile::tempdir().unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs"));
+    let directory = tempfile::tempdir().unwrap();
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
     let pages = ["", "how-to", "reference"].map(|folder| docs.join(folder).read_dir().unwrap());
     for page in pages
         .into_iter()

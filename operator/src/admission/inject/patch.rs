@@ -87,7 +87,8 @@ pub(super) fn load_hook(pod: &Pod, injection: &Injection, settings: &Determinist
 
 /// The patch, to follow [`patch`], that gives only the sidecar credentials for the API server.
 pub(super) fn mount_service_account(pod: &Pod) -> Patch {
-    let (mut edit, sidecar) = (Edit::default(), sidecar_index(pod).to_string());
+    let mut edit = Edit::default();
+    let sidecar = sidecar_index(pod).to_string();
     edit.add(&["spec", "volumes", "-"], service_account::volume());
     edit.add(&["spec", "initContainers", &sidecar, "volumeMounts", "-"], service_account::mount());
     edit.add(&["spec", "initContainers", &sidecar, "env", "-"], service_account::variable());
@@ -99,7 +100,8 @@ pub(super) fn await_drain(pod: &Pod, injection: &Injection) -> Patch {
     let mut edit = Edit::default();
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers).enumerate();
     for (index, application) in containers.filter(|(_, container)| container.name == injection.application) {
-        let (index, hook) = (index.to_string(), pre_stop::drain_hook());
+        let index = index.to_string();
+        let hook = pre_stop::drain_hook();
         match &application.lifecycle {
             Some(lifecycle) if lifecycle.pre_stop.is_some() => {}
             Some(_) => edit.add(&["spec", "containers", &index, "lifecycle", "preStop"], hook),

@@ -9,7 +9,8 @@ pub(crate) const DRAINED: &str = "/drained";
 
 /// The hook that keeps the application running for a final snapshot.
 pub(super) fn drain_hook() -> LifecycleHandler {
-    let (path, port) = (Some(DRAINED.to_owned()), IntOrString::Int(port::HEALTH.into()));
+    let path = Some(DRAINED.to_owned());
+    let port = IntOrString::Int(port::HEALTH.into());
     let http_get = Some(HTTPGetAction { path, port, ..HTTPGetAction::default() });
     LifecycleHandler { http_get, ..LifecycleHandler::default() }
 }

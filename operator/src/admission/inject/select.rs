@@ -66,7 +66,8 @@ pub fn select<E: Borrow<DecisionEngine>>(
     let Some(engine) = named else {
         let mut engines: Vec<_> = engines.iter().map(|engine| engine.borrow().name_any()).collect();
         engines.sort();
-        let (wanted, namespace) = (wanted.clone(), namespace.to_owned());
+        let wanted = wanted.clone();
+        let namespace = namespace.to_owned();
         return Decision::Refuse(Refusal::UnknownEngine { wanted, namespace, engines });
     };
     of_engine(pod, engine, defaults).unwrap_or_else(Decision::Refuse)
@@ -126,7 +127,8 @@ fn of_engine(pod: &Pod, engine: &DecisionEngine, defaults: &Sidecar) -> Result<D
 /// Checks that the volume for the sidecar's state exists and that no other container mounts it.
 fn check_state_volume(spec: &PodSpec, engine: &DecisionEngine, volume: Option<&str>) -> Result<(), Refusal> {
     let Some(volume) = volume else { return Ok(()) };
-    let (engine, volume) = (engine.name_any(), volume.to_owned());
+    let engine = engine.name_any();
+    let volume = volume.to_owned();
     if !spec.volumes.iter().flatten().any(|known| known.name == volume) {
         return Err(Refusal::SidecarVolumeMissing { engine, volume });
     }
@@ -194,7 +196,8 @@ fn check_surviving_volumes(
     if surviving.pod.is_empty() {
         return Ok(surviving);
     }
-    let (container, engine) = (application.name.clone(), engine.name_any());
+    let container = application.name.clone();
+    let engine = engine.name_any();
     Err(Refusal::OutlivingVolume { container, engine, volumes: surviving.pod })
 }
 
@@ -227,7 +230,8 @@ fn application<'a>(
     // A mesh proxy is never the application, whether or not it is a native sidecar.
     let candidates: Vec<_> =
         spec.containers.iter().filter(|container| !MESH.contains(&container.name.as_str())).collect();
-    let (engine, class) = (engine.name_any(), agent.class.clone());
+    let engine = engine.name_any();
+    let class = agent.class.clone();
     let containers = candidates.iter().map(|container| container.name.clone()).collect();
     match (&agent.app.container, candidates.as_slice()) {
         (None, &[only]) => Ok(only),

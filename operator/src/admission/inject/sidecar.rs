@@ -44,7 +44,8 @@ impl Sidecar {
     /// Settings for `image` with the default pull policy and resources.
     #[must_use]
     pub fn new(image: impl Into<String>) -> Self {
-        let (pull_policy, resources) = ("IfNotPresent".to_owned(), default_resources());
+        let pull_policy = "IfNotPresent".to_owned();
+        let resources = default_resources();
         Self { image: image.into(), pull_policy, resources, volume: None, user: Some(USER), env: Vec::new() }
     }
 
@@ -87,7 +88,8 @@ impl Sidecar {
 /// sidecar does not, the growing log would get the pod evicted.
 pub fn reserve_disk(resources: &mut ResourceRequirements, state: u64) {
     let configured = |all: &Option<BTreeMap<String, Quantity>>| bytes(all.as_ref()?.get(DISK)?);
-    let (limit, request) = (configured(&resources.limits), configured(&resources.requests));
+    let limit = configured(&resources.limits);
+    let request = configured(&resources.requests);
     let entry = |all: &mut Option<BTreeMap<String, Quantity>>, bytes: u64| {
         let value = || Quantity(format!("{}Mi", bytes.div_ceil(MIB)));
         all.get_or_insert_default().entry(DISK.to_owned()).or_insert_with(value);

@@ -88,7 +88,8 @@ pub(super) fn find(
         mounts.iter().map(|mount| mount.sub_path.as_deref().unwrap_or_default()).collect();
     let sub_path =
         paths.first().filter(|path| paths.len() == 1 && !path.is_empty()).map(|path| (*path).to_owned());
-    let (own, shared) = (application.security_context.as_ref(), spec.security_context.as_ref());
+    let own = application.security_context.as_ref();
+    let shared = spec.security_context.as_ref();
     let user = own.and_then(|own| own.run_as_user).or(shared.and_then(|shared| shared.run_as_user));
     let user = user
         .ok_or_else(|| Refusal::SnapshotUserUnknown { container: container.clone(), volume: name.clone() })?;

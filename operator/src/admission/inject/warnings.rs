@@ -10,7 +10,8 @@ use crate::model::mesh;
 
 /// Warns if the application's probes show that its port expects TLS.
 pub(crate) fn tls(pod: &Pod, injection: &Injection) -> Option<String> {
-    let (application, port) = (application(pod, injection)?, injection.pinned.port);
+    let application = application(pod, injection)?;
+    let port = injection.pinned.port;
     let is_application_port = |target: &IntOrString| match target {
         IntOrString::Int(number) => *number == port,
         IntOrString::String(name) => (application.ports.iter().flatten())

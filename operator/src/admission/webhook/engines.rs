@@ -148,7 +148,8 @@ mod tests {
         let (polled, mut first_polls) = tokio::sync::mpsc::unbounded_channel();
         let lookups: Vec<_> = (0..5)
             .map(|_| {
-                let (cached, polled) = (cached.clone(), polled.clone());
+                let cached = cached.clone();
+                let polled = polled.clone();
                 tokio::spawn(async move {
                     let mut lookup = cached.of_namespace("shop", "policy");
                     assert!(futures::poll!(&mut lookup).is_pending());

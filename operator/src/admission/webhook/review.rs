@@ -111,7 +111,8 @@ impl Reviewer {
     /// that sends little blocks nobody, and one that sends much and stalls times out before later requests
     /// do.
     async fn read(&self, body: Body) -> Result<(Vec<u8>, Option<SemaphorePermit<'_>>), Error> {
-        let (mut read, mut permit) = (Vec::new(), None::<SemaphorePermit<'_>>);
+        let mut read = Vec::new();
+        let mut permit = None::<SemaphorePermit<'_>>;
         let mut chunks = body.into_data_stream();
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk.map_err(|_| Error::TooLarge)?;

@@ -69,8 +69,8 @@ impl QueryLimiter {
             return brokers;
         }
         clusters.retain(|_, brokers| brokers.strong_count() > 0);
-        let (probes, reachability) =
-            (Arc::new(Semaphore::new(MAX_PROBING_PER_CLUSTER)), Mutex::new(Reachability::Untested));
+        let probes = Arc::new(Semaphore::new(MAX_PROBING_PER_CLUSTER));
+        let reachability = Mutex::new(Reachability::Untested);
         let brokers = Arc::new(Brokers { probes, reachability });
         clusters.insert(servers, Arc::downgrade(&brokers));
         brokers

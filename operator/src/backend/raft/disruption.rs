@@ -127,7 +127,8 @@ mod tests {
     fn blocked_drains_are_reported_only_for_one_or_two_desired_pods() {
         let warning =
             |allowance, wanted| drains_blocked(allowance, wanted, "decree-policy").map(|alert| alert.message);
-        let (none, one) = (allowance_for(3, 2, false), allowance_for(3, 3, false));
+        let none = allowance_for(3, 2, false);
+        let one = allowance_for(3, 3, false);
         let message = warning(none, Some(2)).unwrap();
         assert!(
             message.contains("decree-policy blocks node drains: with 2 pods")

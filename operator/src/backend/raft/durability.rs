@@ -129,11 +129,13 @@ mod tests {
 
     #[test]
     fn the_default_is_published_only_with_ephemeral_disks_and_exactly_once_publishing() {
-        let (empty, persistent) = (pod(None), pod(Some("state-a-0")));
+        let empty = pod(None);
+        let persistent = pod(Some("state-a-0"));
         let decided = |durability, publish, kafka, pods: &[QueriedPod]| {
             resolve(&spec(durability, publish), kafka, pods).ok()
         };
-        let (quorum, published) = (Some(Durability::Quorum), Some(Durability::Published));
+        let quorum = Some(Durability::Quorum);
+        let published = Some(Durability::Published);
         assert_eq!(decided(None, true, true, std::slice::from_ref(&empty)), published);
         assert_eq!(decided(None, true, true, &[empty.clone(), persistent]), quorum);
         assert_eq!(decided(None, false, true, std::slice::from_ref(&empty)), quorum);
@@ -181,7 +183,9 @@ mod tests {
 
     #[test]
     fn a_changed_durability_or_missing_kafka_cluster_raises_a_warning() {
-        let (incarnation, base, first) = (Incarnation("i".into()), Position(0), MemberId(1));
+        let incarnation = Incarnation("i".into());
+        let base = Position(0);
+        let first = MemberId(1);
         let genesis = Genesis { incarnation, base, first, durability: Durability::Quorum, ancestors: vec![] };
         let reasons = |wanted, kafka| -> Vec<_> {
             alerts(&spec(wanted, true), kafka, Some(&genesis)).iter().map(|alert| alert.reason).collect()

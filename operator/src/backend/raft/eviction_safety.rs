@@ -31,7 +31,8 @@ pub fn can_spare(
     for voters in membership.voters.iter().filter(|voters| voters.contains(&without)) {
         let others =
             voters.iter().filter(|id| **id != without && is_staying(id) && available.contains(*id)).count();
-        let (all, needed) = (voters.len(), quorum(voters.len()));
+        let all = voters.len();
+        let needed = quorum(voters.len());
         if others < needed {
             let advice = if all < 3 { "; run at least three agents to allow evictions" } else { "" };
             return Err(format!(
@@ -169,7 +170,8 @@ mod tests {
         let allowed = |leader: &Member, pods: &[&str]| {
             [false, true].map(|is_durable| can_restart(leader, pods, is_durable, TIMEOUT))
         };
-        let (mut two, both) = (leader(&[1, 2], &[]), ["opa-1", "opa-2"]);
+        let mut two = leader(&[1, 2], &[]);
+        let both = ["opa-1", "opa-2"];
         assert_eq!(allowed(&two, &both), [true, true]);
         assert_eq!(allowed(&leader(&[1], &[]), &["opa-1"]), [false, true]);
         assert_eq!(allowed(&leader(&[1, 2, 3], &[]), &both), [false, true], "a voter has no pod");

@@ -12,7 +12,8 @@ const MAX_SILENCE_MS: u64 = 2000;
 /// the leader or no voter qualifies.
 #[must_use]
 pub fn transfer_target(member: &Member) -> Option<MemberId> {
-    let (membership, progress) = (member.membership.as_ref()?, member.leads.as_ref()?);
+    let membership = member.membership.as_ref()?;
+    let progress = member.leads.as_ref()?;
     if member.role != Role::Leader {
         return None;
     }

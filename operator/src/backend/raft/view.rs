@@ -107,7 +107,8 @@ impl<'a> View<'a> {
         let leaders = facts.responses(genesis).filter(|(_, response)| response.role == Role::Leader);
         // A partitioned member may still believe that it is the leader of an earlier term.
         let (pod, leader) = leaders.max_by_key(|(_, response)| response.term)?;
-        let (progress, membership) = (leader.leads.as_ref()?, leader.membership.as_ref()?);
+        let progress = leader.leads.as_ref()?;
+        let membership = leader.membership.as_ref()?;
         let fresh = within(progress.quorum_seen_ms, facts.election_timeout * DEPOSED_AFTER_TIMEOUTS);
         let members = membership.members.iter();
         // Older sidecars cannot be released with their vote. They exit only after being demoted.

@@ -91,7 +91,8 @@ impl AclChecker {
         unhealthy: bool,
         now: Instant,
     ) -> Option<Duration> {
-        let (mut engines, hash) = (self.engines.lock(), fingerprint(check));
+        let mut engines = self.engines.lock();
+        let hash = fingerprint(check);
         let state = engines.get_mut(name);
         let due = state.as_ref().is_none_or(|state| state.is_due(hash, unhealthy, now));
         if due && self.queue.try_send((name.clone(), check.clone())).is_ok() {
@@ -127,7 +128,8 @@ impl AclChecker {
         stop: CancellationToken,
     ) {
         let results = ReceiverStream::new(queue).map(|(name, check)| {
-            let (clusters, attempts) = (clusters.clone(), self.attempts(&name));
+            let clusters = clusters.clone();
+            let attempts = self.attempts(&name);
             async move {
                 (name, fingerprint(&check), check_with_retries(&check, attempts, clusters.as_ref()).await)
             }
@@ -294,7 +296,8 @@ mod tests {
 
     #[test]
     fn new_credentials_are_checked_at_once_and_the_old_result_stays_meanwhile() {
-        let ((checker, mut queued), now) = (AclChecker::new(), Instant::now());
+        let (checker, mut queued) = AclChecker::new();
+        let now = Instant::now();
         let denied = || Err(Error::Unauthenticated("wrong, after 312 ms".into()));
         assert_eq!(checker.schedule(&name(), &check("x"), false, now), None);
         assert!(checker.record_result(&name(), fingerprint(&check("x")), denied(), now));
@@ -340,8 +343,9 @@ mod tests {
         let (changed, mut triggers) = mpsc::channel(8);
         let stop = CancellationToken::new();
         let running = tokio::spawn({
-            let (checker, clusters, stop) =
-                (checker.clone(), Arc::new(SingleCluster(topics.clone())), stop.clone());
+            let checker = checker.clone();
+            let clusters = Arc::new(SingleCluster(topics.clone()));
+            let stop = stop.clone();
             async move { checker.run(queued, clusters, changed, stop).await }
         });
         checker.schedule(&name(), &check("x"), false, Instant::now());

@@ -567,7 +567,8 @@ mod tests {
 
     #[test]
     fn failed_queries_back_off_and_a_success_resets_the_backoff() {
-        let (cache, now) = (EngineCache::default(), Instant::now());
+        let cache = EngineCache::default();
+        let now = Instant::now();
         let delays: Vec<u64> = (0..6)
             .map(|_| {
                 cache.record_topics(&name(), None, unreachable(), now);
@@ -583,7 +584,8 @@ mod tests {
 
     #[test]
     fn an_engine_with_a_problem_and_no_query_is_requeued_after_a_delay() {
-        let (cache, now) = (EngineCache::default(), Instant::now());
+        let cache = EngineCache::default();
+        let now = Instant::now();
         cache.observe_generation(&name(), &("uid".into(), 1));
         cache.schedule_recheck(&name(), now);
         assert_eq!(cache.requeue_delay(&name(), false, now), PROBLEM_INTERVAL);
@@ -594,7 +596,8 @@ mod tests {
 
     #[test]
     fn the_first_timeout_after_a_success_keeps_the_cached_response() {
-        let (cache, now) = (EngineCache::default(), Instant::now());
+        let cache = EngineCache::default();
+        let now = Instant::now();
         let success = Ok(observed());
         cache.record_topics(&name(), None, success.clone(), now);
         cache.record_topics(&name(), None, unreachable(), now);
@@ -606,7 +609,8 @@ mod tests {
 
     #[test]
     fn topics_with_the_same_configuration_share_it() {
-        let (cache, now) = (EngineCache::default(), Instant::now());
+        let cache = EngineCache::default();
+        let now = Instant::now();
         let engine = |name: &str| EngineName { namespace: "a".into(), name: name.into() };
         let record_response = |name: &str, value: &str| {
             let config = Arc::new(Config::from([("retention.ms".into(), value.into())]));
@@ -632,7 +636,8 @@ mod tests {
 
     #[test]
     fn a_newly_created_topic_is_not_reported_as_missing() {
-        let (cache, now) = (EngineCache::default(), Instant::now());
+        let cache = EngineCache::default();
+        let now = Instant::now();
         cache.record_topics(&name(), None, Ok(observed()), now);
         cache.invalidate_topics(&name());
         cache.record_topics(&name(), None, unreachable(), now);
@@ -645,7 +650,8 @@ mod tests {
 
     #[test]
     fn an_unread_settings_entry_blocks_the_next_append() {
-        let (cache, now) = (EngineCache::default(), Instant::now());
+        let cache = EngineCache::default();
+        let now = Instant::now();
         cache.observe_generation(&name(), &("uid".into(), 1));
         assert!(!cache.has_unread_settings(&name(), now));
         cache.record_append_acknowledged(&name(), now);
@@ -661,7 +667,8 @@ mod tests {
 
     #[test]
     fn reading_back_the_first_settings_entry_allows_the_next_one() {
-        let (cache, now) = (EngineCache::default(), Instant::now());
+        let cache = EngineCache::default();
+        let now = Instant::now();
         let observe = |scan| {
             let topic = Topic { id: "id".into(), partitions: 1, replication: 3, config: Arc::default() };
             cache.record_topics(
@@ -731,7 +738,8 @@ mod tests {
 
     #[test]
     fn a_cached_response_expires_when_it_is_due_or_the_generation_changes() {
-        let (cache, now) = (EngineCache::default(), Instant::now());
+        let cache = EngineCache::default();
+        let now = Instant::now();
         assert!(cache.observe_generation(&name(), &("uid".into(), 1)));
         cache.record_topics(&name(), None, unreachable(), now);
         assert!(!cache.observe_generation(&name(), &("uid".into(), 1)));

@@ -137,7 +137,8 @@ mod tests {
 
     #[test]
     fn progress_writes_are_rate_limited_and_older_versions_are_stale() {
-        let (cache, now) = (GroupCache::default(), Instant::now());
+        let cache = GroupCache::default();
+        let now = Instant::now();
         let name = GroupName { namespace: "a".into(), name: "b".into() };
         assert!(cache.is_progress_due(&name, now) && cache.is_current(&name, "7"));
         cache.record_progress_write(&name, now);
@@ -153,7 +154,8 @@ mod tests {
 
     #[test]
     fn a_decisions_lookup_is_cached_for_one_group_uid_and_one_topic() {
-        let (cache, now) = (GroupCache::default(), Instant::now());
+        let cache = GroupCache::default();
+        let now = Instant::now();
         let name = GroupName { namespace: "a".into(), name: "b".into() };
         let cached = |uid: &str, topic: &str, now| {
             let DecisionsTopic { found, due, .. } = cache.decisions(&name, (uid, topic.to_owned()), now);
@@ -177,9 +179,11 @@ mod tests {
 
     #[test]
     fn a_survey_is_cached_for_one_epoch_until_the_group_has_a_leader() {
-        let (cache, now) = (GroupCache::default(), Instant::now());
+        let cache = GroupCache::default();
+        let now = Instant::now();
         let name = GroupName { namespace: "a".into(), name: "b".into() };
-        let (one, two) = (Incarnation("one".into()), Incarnation("two".into()));
+        let one = Incarnation("one".into());
+        let two = Incarnation("two".into());
         let cached = |epoch: &Incarnation, now| {
             let Survey { surveyed, unread } = cache.survey(&name, epoch, now);
             (surveyed.is_some(), unread)

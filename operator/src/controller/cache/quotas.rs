@@ -115,7 +115,8 @@ impl QuotaScheduler {
         if targets.is_empty() {
             return;
         }
-        let (name, permits) = (name.clone(), self.permits.clone());
+        let name = name.clone();
+        let permits = self.permits.clone();
         tokio::spawn(async move {
             // Otherwise the running synchronization could set a quota after its removal.
             if let Some(in_flight) = in_flight {
@@ -143,7 +144,8 @@ impl QuotaScheduler {
         targets: Targets,
     ) -> oneshot::Receiver<Outcome> {
         let (sender, receiver) = oneshot::channel();
-        let (permits, finished) = (self.permits.clone(), self.finished.clone());
+        let permits = self.permits.clone();
+        let finished = self.finished.clone();
         tokio::spawn(async move {
             let _permit = permits.acquire().await;
             if sender.is_closed() {
@@ -225,7 +227,8 @@ mod tests {
 
     #[test]
     fn an_unchanged_request_is_repeated_only_periodically() {
-        let (mut state, now) = (started(Target::Set(1)), Instant::now());
+        let mut state = started(Target::Set(1));
+        let now = Instant::now();
         state.finish(Outcome { pods: Some(vec!["p".into()]), result: Ok(()) }, now);
         state.collect(&["p".into()], now);
         assert!(!state.is_due(&connection(), &targets(Target::Set(1)), now));
@@ -236,7 +239,8 @@ mod tests {
 
     #[test]
     fn nothing_starts_until_the_previous_result_is_in_the_status() {
-        let (now, (sender, receiver)) = (Instant::now(), oneshot::channel());
+        let now = Instant::now();
+        let (sender, receiver) = oneshot::channel();
         let mut state = State { in_flight: Some(receiver), ..started(Target::Record) };
         let is_due = |state: &State| state.is_due(&connection(), &targets(Target::Set(1)), now);
         state.collect(&[], now);
@@ -252,9 +256,12 @@ mod tests {
 
     #[test]
     fn a_missing_acl_is_reported_at_once_and_retried_with_backoff() {
-        let (mut state, now) = (started(Target::Record), Instant::now());
+        let mut state = started(Target::Record);
+        let now = Instant::now();
         let reports = [1, 2, 3, 4, 5, 6].map(|attempt: u32| {
-            let (attempt, brokers, needs) = (attempt.to_string(), String::new(), String::new());
+            let attempt = attempt.to_string();
+            let brokers = String::new();
+            let needs = String::new();
             state.finish(failed(Error::Unauthorized { attempt, brokers, needs }), now);
             state.report(now)
         });
@@ -270,7 +277,8 @@ mod tests {
 
     #[test]
     fn other_errors_are_reported_only_if_they_persist() {
-        let (mut state, now) = (started(Target::Record), Instant::now());
+        let mut state = started(Target::Record);
+        let now = Instant::now();
         let reported = [(); 3].map(|()| {
             state.finish(failed(Error::Failed { attempt: String::new(), detail: String::new() }), now);
             state.report(now).alert.is_some()

@@ -115,7 +115,8 @@ mod tests {
     #[tokio::test]
     async fn the_secret_is_read_rarely_unless_a_pod_is_starting_or_it_was_written() {
         let (client, requests) = api_server(labels::FIELD_MANAGER).await;
-        let (cache, start) = (SidecarConfigCache::default(), Instant::now());
+        let cache = SidecarConfigCache::default();
+        let start = Instant::now();
         let name = EngineName { namespace: "shop".into(), name: "policy".into() };
         let count_requests = async |needed: bool, second: u64| {
             let secret = cache.get(&client, &name, needed, start + Duration::from_secs(second)).await;
@@ -138,7 +139,8 @@ mod tests {
     #[tokio::test]
     async fn a_foreign_secret_is_not_cached() {
         let (client, requests) = api_server("another").await;
-        let (cache, now) = (SidecarConfigCache::default(), Instant::now());
+        let cache = SidecarConfigCache::default();
+        let now = Instant::now();
         let name = EngineName { namespace: "shop".into(), name: "policy".into() };
         for count in 1..=2 {
             assert!(cache.get(&client, &name, false, now).await.unwrap().is_some());

@@ -100,7 +100,8 @@ async fn write_objects<'a>(engine: &Engine, round: Round<'a>, applied: &mut Appl
 /// sync does the same within a minute or two.
 async fn refresh_mounts(engine: &Engine, fetched: &Fetched, context: &Context) {
     let request = agents(&fetched.pods).map(|pod| async move {
-        let (name, uid) = (pod.name_any(), pod.uid().unwrap_or_default());
+        let name = pod.name_any();
+        let uid = pod.uid().unwrap_or_default();
         let request = context.evictor.refresh_volumes(&engine.name.namespace, &name, &uid, fetched.now).await;
         if let Err(error) = request {
             tracing::debug!(pod = name, %error, "failed to trigger an early configuration refresh");

@@ -94,7 +94,8 @@ fn pod_troubles(
     agent: Option<&AgentView>,
     waited: Option<&Duration>,
 ) -> Vec<Trouble> {
-    let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
+    let namespace = pod.namespace().unwrap_or_default();
+    let name = pod.name_any();
     let trouble = |reason: &str, message: String| vec![Trouble { reason: reason.into(), message }];
     if !crate::kubernetes::pods::is_injected(pod) {
         return trouble(
@@ -244,7 +245,8 @@ mod tests {
 
     #[test]
     fn advice_for_missing_heartbeats_fits_the_backend() {
-        let (mut engine, sidecar) = (engine(), json!([{"name": "decree"}]));
+        let mut engine = engine();
+        let sidecar = json!([{"name": "decree"}]);
         let kafka = warning(&engine, &sidecar);
         assert!(kafka.contains("spec.kafka.bootstrapServers") && !kafka.contains("7073"), "{kafka}");
         // A Raft engine can also have `spec.kafka`, for its proposals and decisions topics.

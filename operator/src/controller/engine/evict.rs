@@ -64,7 +64,8 @@ pub(super) async fn evict_pod(
     is_inactive: bool,
     context: &Context,
 ) -> Result<Option<MemberId>, Error> {
-    let (name, uid) = (pod.name_any(), pod.uid().unwrap_or_default());
+    let name = pod.name_any();
+    let uid = pod.uid().unwrap_or_default();
     let evict = async || context.evictor.evict(&engine.name.namespace, &name, &uid).await;
     let Some(group) = group else { return evict().await.map(|()| None) };
     if !pods::is_injected(pod) {
@@ -123,7 +124,8 @@ async fn member(
         context.calls.get::<Member>(&agent, path::MEMBER).await.ok()
     };
     let own = query(pod).await?;
-    let (id, leader) = (own.id, own.leader.filter(|leader| *leader != own.id));
+    let id = own.id;
+    let leader = own.leader.filter(|leader| *leader != own.id);
     let place = leader.and_then(|leader| own.membership.as_ref()?.members.get(&leader));
     let leader_pod = place.and_then(|place| pods.iter().find(|pod| pod.name_any() == place.pod));
     let leader = match leader_pod {
@@ -141,7 +143,8 @@ async fn transfer_leadership(
     member: &Member,
     context: &Context,
 ) -> Option<MemberId> {
-    let (agent, to) = (agent(pod, &engine.name.name)?, transfer_target(member)?);
+    let agent = agent(pod, &engine.name.name)?;
+    let to = transfer_target(member)?;
     match context.calls.post::<_, IgnoredAny>(&agent, path::HAND_OVER, &HandOver { to }).await {
         Ok(_) => Some(to),
         Err(error) => {

@@ -402,7 +402,8 @@ mod tests {
         let created = engine("Delete", true, Some(true), Some(0));
         let delete = Step::DeleteTopics { topic: "t".into(), id: "one".into() };
         assert_eq!(step(&created), delete);
-        let (now, condition) = (at(1_000), ("Deleting", true, "Deleting"));
+        let now = at(1_000);
+        let condition = ("Deleting", true, "Deleting");
         let status =
             with_condition(created.status.as_ref().unwrap(), condition, "timed out".into(), None, now);
         let deleting = DecisionEngine { status: Some(status), ..created.clone() };

@@ -259,7 +259,9 @@ mod tests {
         let mut state = fetched(Some(Ok(provisioned())));
         let log = Some(Incarnation("one".into()));
         let heartbeat = Heartbeat { incarnation: log, poisoned: Some(Position(7)), ..suspect::example("a") };
-        let (pod, class, liveness) = ("a".into(), "opa".into(), Liveness::Live);
+        let pod = "a".into();
+        let class = "opa".into();
+        let liveness = Liveness::Live;
         let agent = AgentView { pod, class, liveness, heartbeat: Some(heartbeat), lasting: vec![] };
         state.view.agents.insert("a".into(), agent);
         state.pods.push(Arc::new(pods::example("a", false)));

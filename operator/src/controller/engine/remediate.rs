@@ -296,7 +296,9 @@ async fn evict(
         if next.cause.bare {
             history.record_uninjected_eviction(&next.owner, existing);
         } else if !is_inactive {
-            let (pod, owner, class) = (next.pod.clone(), next.owned_by.clone(), next.class.clone());
+            let pod = next.pod.clone();
+            let owner = next.owned_by.clone();
+            let class = next.class.clone();
             history.await_replacement(&next.uid, AwaitedReplacement { pod, owner, class, there: existing });
         }
     });

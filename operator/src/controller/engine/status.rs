@@ -71,7 +71,8 @@ pub fn status(inputs: &StatusInputs<'_>) -> DecisionEngineStatus {
     let empty = DecisionEngineStatus::default();
     let previous = inputs.previous.unwrap_or(&empty);
     let mut agents = reported.agents;
-    let (mut head, mut lag) = (reported.head.or(previous.head), reported.lag);
+    let mut head = reported.head.or(previous.head);
+    let mut lag = reported.lag;
     // With no agents left, `head` and `slowest` keep their last values. A group uses them to detect that its
     // decisions topic is missing the end of the log.
     let slowest = previous.agents.as_ref().and_then(|agents| agents.slowest.clone());
@@ -275,7 +276,8 @@ mod tests {
 
     #[test]
     fn the_highest_passed_position_is_written_at_once_and_then_periodically() {
-        let (view, mut earlier) = (View::default(), status(&inputs(None, &View::default())));
+        let view = View::default();
+        let mut earlier = status(&inputs(None, &View::default()));
         for (at, progress_due, expected) in [(5, false, 5), (6, false, 5), (7, true, 7)] {
             let passed = PlaceStatus { log: "one".into(), position: at };
             earlier = status(&StatusInputs {
@@ -290,8 +292,10 @@ mod tests {
 
     #[test]
     fn dropping_a_condition_is_distinguished_from_adding_one() {
-        let (view, alert) = (View::default(), |reason| [Alert { reason, message: String::new() }]);
-        let (halted, pending) = (alert("AgentHalted"), alert("VersionPending"));
+        let view = View::default();
+        let alert = |reason| [Alert { reason, message: String::new() }];
+        let halted = alert("AgentHalted");
+        let pending = alert("VersionPending");
         let ready = status(&inputs(None, &view));
         let earlier = status(&StatusInputs { alerts: &halted, ..inputs(Some(&ready), &view) });
         assert!(

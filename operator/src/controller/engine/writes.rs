@@ -29,7 +29,8 @@ pub(super) async fn finalizer(
 ) -> Result<(), Error> {
     let Some(patch) = finalizers::patch(object, add) else { return Ok(()) };
     let engines = Api::<DecisionEngine>::namespaced(context.client.clone(), &name.namespace);
-    let (parameters, patch) = (PatchParams::default(), Patch::Json::<()>(patch));
+    let parameters = PatchParams::default();
+    let patch = Patch::Json::<()>(patch);
     if let Some(written) = api::unless_gone(engines.patch(&name.name, &parameters, &patch)).await? {
         context.engine_cache().record_write(name, api::version(&written));
     }

@@ -56,7 +56,9 @@ mod tests {
         let trouble = Trouble { reason: reason::PUBLISH_STALLED.into(), message: "now".into() };
         let warnings = |troubles: &[Trouble], lasting: &[Trouble], existing: &[Condition]| -> Vec<String> {
             let heartbeat = Some(Heartbeat { troubles: troubles.to_vec(), ..example("a") });
-            let (pod, class, lasting) = ("a".into(), "c".into(), lasting.to_vec());
+            let pod = "a".into();
+            let class = "c".into();
+            let lasting = lasting.to_vec();
             let agent = AgentView { pod, class, liveness: Liveness::Live, heartbeat, lasting };
             let view = View { agents: [("a".into(), agent)].into(), ..View::default() };
             reported_warnings(&view, existing).into_iter().map(|alert| alert.message).collect()

@@ -69,7 +69,8 @@ mod tests {
 
     #[test]
     fn the_oldest_engine_is_selected_and_an_existing_binding_is_kept() {
-        let (old, new) = (engine("b", "1", 1), engine("a", "2", 2));
+        let old = engine("b", "1", 1);
+        let new = engine("a", "2", 2);
         let all = [new.clone(), old.clone()];
         assert_eq!(group_of(&old), Some("g"));
         assert_eq!(select_engine(None, false, &[]), None);

@@ -201,7 +201,8 @@ mod tests {
 
     #[test]
     fn a_group_is_ready_when_referenced_and_has_a_quorum_when_it_has_a_leader() {
-        let (empty_status, engine) = (ConsensusGroupStatus::default(), EngineStatus::default());
+        let empty_status = ConsensusGroupStatus::default();
+        let engine = EngineStatus::default();
         let unreferenced = [Problem::transient("NotNamed", "no engine references it".into())];
         let alone = Facts { problems: &unreferenced, engine: None, ..facts(&empty_status, &engine) };
         assert_eq!(
@@ -233,7 +234,8 @@ mod tests {
 
     #[test]
     fn positions_are_updated_periodically_and_members_only_when_committed() {
-        let (empty_status, engine) = (ConsensusGroupStatus::default(), EngineStatus::default());
+        let empty_status = ConsensusGroupStatus::default();
+        let engine = EngineStatus::default();
         let status_at = |group_facts: &crate::backend::raft::facts::Facts,
                          previous: &ConsensusGroupStatus,
                          progress_due,
@@ -271,7 +273,8 @@ mod tests {
 
     #[test]
     fn a_removed_member_that_will_return_with_its_disk_stays_in_the_status() {
-        let (empty_status, engine) = (ConsensusGroupStatus::default(), EngineStatus::default());
+        let empty_status = ConsensusGroupStatus::default();
+        let engine = EngineStatus::default();
         let status_of = |group_facts: &crate::backend::raft::facts::Facts,
                          previous: &ConsensusGroupStatus| {
             let genesis = group_facts.genesis.as_ref().unwrap();

@@ -143,7 +143,8 @@ fn recorded_members(status: &ConsensusGroupStatus) -> Result<Vec<RecordedMember>
         let id = member.id.parse::<MemberId>().map_err(|error| {
             Problem::needs_action("MembersUnreadable", format!("status.members is invalid: {error}."))
         })?;
-        let (pod, claim) = (member.pod.clone(), member.claim.clone());
+        let pod = member.pod.clone();
+        let claim = member.claim.clone();
         Ok(RecordedMember { id, pod, votes: member.role == Role::Voter, claim })
     });
     members.collect()

@@ -213,7 +213,8 @@ fn settings(agent: &Agent, digest_generation: u64) -> ClassSettings {
 }
 
 fn receive(agent: &Agent, errors: &mut ValidationErrors) -> Option<Receive> {
-    let (spec, mut receive) = (agent.receive.as_ref()?, Receive::default());
+    let spec = agent.receive.as_ref()?;
+    let mut receive = Receive::default();
     errors.require(
         spec.types.iter().all(|kind| !kind.contains('*')),
         format!("spec.agents[{}].receive.types must have whole types, without wildcards", agent.class),

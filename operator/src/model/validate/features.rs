@@ -285,7 +285,8 @@ agents:
 - {name: llm, url: 'https://b', useProxy: true, sigv4: {service: bedrock, region: eu-west-1, secret: {name: aws}}}";
         let key = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "key")];
         let key = Data::from(key.map(|(name, value)| (name.into(), value.into())));
-        let (spec, secrets) = (spec(yaml), Secrets::from([("aws".into(), Some(key))]));
+        let spec = spec(yaml);
+        let secrets = Secrets::from([("aws".into(), Some(key))]);
         let mut found = credentials::resolve(&spec, &secrets);
         feature_files::resolve(&spec, &secrets, &mut found);
         let rendered = crate::model::extensions::render(&DecisionEngine::new("e", spec));

@@ -114,7 +114,8 @@ mod tests {
 
     #[test]
     fn combinations_that_cannot_work_are_rejected() {
-        let (on, volume) = ("snapshots: {}", "snapshot: {volume: {name: data}}");
+        let on = "snapshots: {}";
+        let volume = "snapshot: {volume: {name: data}}";
         for (errors, expected) in [
             (errors_of(KAFKA, on, APPLY), "s3 is required"),
             (errors_of(RAFT, "snapshots: {trimLog: true}", APPLY), "trimLog must not be set"),
@@ -149,7 +150,8 @@ mod tests {
         let errors = |rest: &str, source: &str, more: &str| {
             errors_of(RAFT, rest, &format!("{APPLY}, {source} rollout: {{strategy: Handover, {more}}}"))
         };
-        let (on, volume) = ("snapshots: {}", "snapshot: {volume: {name: data}},");
+        let on = "snapshots: {}";
+        let volume = "snapshot: {volume: {name: data}},";
         assert_eq!(errors(on, volume, "revision: v1.2, timeout: 1s"), "");
         assert_eq!(errors_of(RAFT, "", &format!("{APPLY}, rollout: {{}}")), "");
         for (errors, expected) in [

@@ -15,7 +15,8 @@ const DEFAULT_MAX_BACKLOG: u64 = 1_000_000;
 /// Validates the subscriptions, and adds each to the settings of the class whose events it selects.
 pub(super) fn add(spec: &DecisionEngineSpec, classes: &mut [Class], errors: &mut ValidationErrors) {
     for subscription in &spec.subscriptions {
-        let (Subscription { name, from, to, .. }, settings) = (subscription, settings(subscription));
+        let Subscription { name, from, to, .. } = subscription;
+        let settings = settings(subscription);
         let filters = settings.filter_errors().into_iter().map(|error| format!("from.{error}"));
         let path = to.path.as_deref().and_then(wire::path_error).map(|error| format!("to.{error}"));
         for error in filters.chain(path).chain(reference_errors(spec, subscription)) {

@@ -74,7 +74,9 @@ impl PeerCaManager {
         let mut secrets = watch_object(self.store.secrets(), self.store.name()).default_backoff().boxed();
         // A failure waits at least twice as long as the poll for a missing CA below.
         let failure_delays = || retry_delays().skip(1);
-        let (mut latest, mut pause, mut delays) = (None::<Secret>, CHECK_INTERVAL, failure_delays());
+        let mut latest = None::<Secret>;
+        let mut pause = CHECK_INTERVAL;
+        let mut delays = failure_delays();
         loop {
             tokio::select! {
                 biased;

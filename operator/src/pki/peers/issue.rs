@@ -91,8 +91,8 @@ mod tests {
         let (_, ca) = parse_x509_pem(authority.ca.as_bytes()).unwrap();
         let ca = ca.parse_x509().unwrap();
         certificate.verify_signature(Some(ca.public_key())).unwrap();
-        let (not_before, not_after) =
-            (certificate.validity().not_before.timestamp(), certificate.validity().not_after.timestamp());
+        let not_before = certificate.validity().not_before.timestamp();
+        let not_after = certificate.validity().not_after.timestamp();
         assert_eq!((1_800_000_000 - not_before, not_after - 1_800_000_000), (2 * 3600, 24 * 3600));
         assert_eq!((issued.authorities, issued.renew_after_seconds), (authority.ca, 8 * 3600));
     }

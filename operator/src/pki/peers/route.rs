@@ -105,8 +105,8 @@ impl Issuer {
     #[must_use]
     pub fn new(reviewer: Arc<dyn TokenReviewer>, authority: Authority, metrics: Metrics) -> Self {
         let semaphore = |permits| Arc::new(Semaphore::new(permits));
-        let (read_permits, review_permits) =
-            (semaphore(MAX_CONCURRENT_READS), semaphore(MAX_CONCURRENT_REVIEWS));
+        let read_permits = semaphore(MAX_CONCURRENT_READS);
+        let review_permits = semaphore(MAX_CONCURRENT_REVIEWS);
         Self { reviewer, authority, metrics, read_permits, review_permits, last_logged: Arc::default() }
     }
 

@@ -234,7 +234,8 @@ mod tests {
 
     #[test]
     fn agents_are_compared_at_equal_positions_only() {
-        let (a, b) = (history("i", &[(1, "x")]), history("i", &[(2, "y")]));
+        let a = history("i", &[(1, "x")]);
+        let b = history("i", &[(2, "y")]);
         assert_eq!(compare([("a", &a), ("b", &b)]), Agreement::Unknown);
         assert_eq!(compare([("a", &a)]), Agreement::Unknown, "a single agent cannot be compared");
         let b = history("i", &[(1, "x"), (2, "y")]);
@@ -254,7 +255,8 @@ mod tests {
 
     #[test]
     fn incarnations_are_not_compared_and_a_newer_digest_replaces_an_older_one() {
-        let (a, b) = (history("i", &[(1, "x")]), history("j", &[(1, "y")]));
+        let a = history("i", &[(1, "x")]);
+        let b = history("j", &[(1, "y")]);
         assert_eq!(compare([("a", &a), ("b", &b)]), Agreement::Unknown);
         let rebuilt = history("i", &[(1, "wrong"), (1, "x")]);
         assert_eq!(compare([("a", &a), ("b", &rebuilt)]), Agreement::Equal);

@@ -423,7 +423,8 @@ mod tests {
         heartbeats.monitor(&name(), settings, vec![expected("a"), expected("b")], Instant::now());
         let stop = CancellationToken::new();
         let running = tokio::spawn({
-            let (heartbeats, stop) = (heartbeats.clone(), stop.clone());
+            let heartbeats = heartbeats.clone();
+            let stop = stop.clone();
             async move { heartbeats.run(stop).await }
         });
         let producer = Producer::open(&connection, &ProducerSettings::default()).unwrap();

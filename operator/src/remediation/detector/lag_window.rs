@@ -88,7 +88,8 @@ mod tests {
 
     /// The result after one heartbeat per second, from second 0 to `seconds`.
     fn after(max_lag: u64, seconds: u64, heartbeat: impl Fn(u64) -> Heartbeat) -> Option<SustainedLag> {
-        let (start, mut window) = (Instant::now(), LagWindow::default());
+        let start = Instant::now();
+        let mut window = LagWindow::default();
         for second in 0..=seconds {
             window.observe(
                 &heartbeat(second),

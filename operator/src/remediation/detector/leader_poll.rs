@@ -17,7 +17,8 @@ pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Polls until `stop` is cancelled. An unresponsive leader does not delay the others.
 pub async fn run(heartbeats: Heartbeats, client: PeerClient, stop: CancellationToken) {
-    let (mut in_flight, mut polls) = (HashSet::<EngineName>::new(), JoinSet::new());
+    let mut in_flight = HashSet::<EngineName>::new();
+    let mut polls = JoinSet::new();
     let mut tick = tokio::time::interval(POLL_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {

@@ -317,7 +317,8 @@ impl Detector {
     fn detect_divergence(&mut self, uid: &str) {
         let Some(agent) = self.agents.get(uid) else { return };
         let Some((_, heartbeat)) = &agent.last else { return };
-        let (class, generation) = (&heartbeat.class, heartbeat.comparison.generation);
+        let class = &heartbeat.class;
+        let generation = heartbeat.comparison.generation;
         let of_class = || self.agents.iter().filter(|(_, other)| other.class() == class);
         if of_class().any(|(_, other)| other.digests.generation() > generation) {
             return;
@@ -465,7 +466,8 @@ impl View {
     #[must_use]
     pub fn summary(&self) -> Summary {
         let lagging = self.lagging.keys().cloned().collect();
-        let (agreement, outvoted) = (self.agreement.clone(), self.outvoted.clone());
+        let agreement = self.agreement.clone();
+        let outvoted = self.outvoted.clone();
         let mut summary = Summary { agreement, lagging, outvoted, ..Summary::default() };
         for (uid, agent) in &self.agents {
             if agent.liveness == Liveness::Suspect {
@@ -557,7 +559,9 @@ pub(crate) fn example_with_rollout(uid: &str, report: serde_json::Value) -> Hear
 #[cfg(test)]
 pub(crate) fn example_view(heartbeats: impl IntoIterator<Item = Heartbeat>) -> View {
     let agent = |heartbeat: Heartbeat| {
-        let (uid, pod, class) = (heartbeat.uid.clone(), heartbeat.pod.clone(), heartbeat.class.clone());
+        let uid = heartbeat.uid.clone();
+        let pod = heartbeat.pod.clone();
+        let class = heartbeat.class.clone();
         let persistent = heartbeat.troubles.clone();
         (
             uid,
@@ -581,7 +585,9 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     fn expected(uid: &str) -> ExpectedPod {
-        let (pod, class, image) = (format!("pod-{uid}"), "opa".into(), Some("one".into()));
+        let pod = format!("pod-{uid}");
+        let class = "opa".into();
+        let image = Some("one".into());
         ExpectedPod { uid: uid.into(), pod, class, image, runs: true }
     }
 
@@ -825,7 +831,8 @@ mod tests {
 
     #[test]
     fn only_active_agents_of_one_activation_are_compared() {
-        let (now, mut detector) = (Instant::now(), Detector::new(Duration::from_secs(1), 3));
+        let now = Instant::now();
+        let mut detector = Detector::new(Duration::from_secs(1), 3);
         let pod = |uid: &str| ExpectedPod {
             uid: uid.into(),
             pod: uid.into(),

@@ -15,7 +15,8 @@ struct Class(Detector, Instant);
 
 impl Class {
     fn new() -> Self {
-        let (mut detector, now) = (Detector::new(Duration::from_secs(1), 3), Instant::now());
+        let mut detector = Detector::new(Duration::from_secs(1), 3);
+        let now = Instant::now();
         let pod = |name: &str| ExpectedPod {
             uid: name.into(),
             pod: name.into(),

@@ -176,7 +176,8 @@ unsafe fn failed(event: *mut c::rd_kafka_event_t) -> Event {
         if partition.is_null() {
             return Event::Failed { topic: None, error };
         }
-        let (topic, offset) = (text((*partition).topic), (*partition).offset);
+        let topic = text((*partition).topic);
+        let offset = (*partition).offset;
         c::rd_kafka_topic_partition_destroy(partition);
         match code {
             Code::PartitionEOF => Event::End { topic, offset },
@@ -188,7 +189,9 @@ unsafe fn failed(event: *mut c::rd_kafka_event_t) -> Event {
 /// # Safety
 /// `event` is a live event of type LOG.
 unsafe fn logged(event: *mut c::rd_kafka_event_t) -> Event {
-    let (mut facility, mut message, mut level) = (std::ptr::null(), std::ptr::null(), 0);
+    let mut facility = std::ptr::null();
+    let mut message = std::ptr::null();
+    let mut level = 0;
     // SAFETY: the caller guarantees a valid event, which owns the returned strings.
     unsafe {
         if c::rd_kafka_event_log(event, &mut facility, &mut message, &mut level) != 0 {
@@ -239,7 +242,9 @@ unsafe fn headers(message: &c::rd_kafka_message_t) -> Vec<Header> {
         if Code::from(c::rd_kafka_message_headers(message, &mut list)) != Code::NoError {
             return headers;
         }
-        let (mut name, mut value, mut size) = (std::ptr::null(), std::ptr::null(), 0);
+        let mut name = std::ptr::null();
+        let mut value = std::ptr::null();
+        let mut size = 0;
         while headers.len() <= MAX_HEADERS
             && Code::from(c::rd_kafka_header_get_all(list, headers.len(), &mut name, &mut value, &mut size))
                 == Code::NoError
@@ -267,7 +272,8 @@ pub(crate) fn message_status(message: &BorrowedMessage<'_>) -> c::rd_kafka_msg_s
 /// Returns the cached low and high watermarks from the last fetch, or `None` before the first.
 pub(crate) fn watermarks(consumer: &BaseConsumer<Context>, topic: &str) -> Option<(i64, i64)> {
     let topic = CString::new(topic).ok()?;
-    let (mut low, mut high) = (-1, -1);
+    let mut low = -1;
+    let mut high = -1;
     // SAFETY: the consumer and the name outlive the call, which only reads cached values.
     let code = unsafe {
         c::rd_kafka_get_watermark_offsets(

@@ -20,7 +20,8 @@ pub(crate) fn set_token<C: ClientContext>(
 ) -> Result<(), String> {
     let c_string =
         |text: &str| CString::new(text).map_err(|_| "the credentials contain a NUL byte".to_owned());
-    let (token, principal) = (c_string(token)?, c_string(principal)?);
+    let token = c_string(token)?;
+    let principal = c_string(principal)?;
     let expires_ms = expires.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let extensions = strings(extensions).map_err(|error| error.detail)?;
     let mut pointers: Vec<_> =

@@ -216,7 +216,8 @@ fn begin_create<'a>(
         // `validate_only` is valid for this operation, and the buffer length is correct.
         unsafe {
             if mode == CreateMode::ValidateOnly {
-                let (options, mut error) = (options.cast_mut(), [0; 128]);
+                let options = options.cast_mut();
+                let mut error = [0; 128];
                 c::rd_kafka_AdminOptions_set_validate_only(options, 1, error.as_mut_ptr(), error.len());
             }
             for (key, value) in entries {

@@ -89,7 +89,9 @@ async fn check_version(channel: &mut Channel, key: ApiKey, version: i16) -> Resu
     let mut response = channel.call(&ApiVersionsRequest::default()).await?;
     Failure::check(response.i16()?, None)?;
     for _ in 0..response.length()? {
-        let (offered, min, max) = (response.i16()?, response.i16()?, response.i16()?);
+        let offered = response.i16()?;
+        let min = response.i16()?;
+        let max = response.i16()?;
         if offered == key as i16 && (min..=max).contains(&version) {
             return Ok(());
         }

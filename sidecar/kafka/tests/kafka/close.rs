@@ -19,7 +19,8 @@ fn readers_dropped_while_fetching_shut_down_without_deadlock() {
     runtime.block_on(async {
         let kafka = TestCluster::new();
         let topic = kafka.topic("closed").await;
-        let (producer, written) = (kafka.producer(), topic.clone());
+        let producer = kafka.producer();
+        let written = topic.clone();
         // Keep records in flight to the readers being closed.
         tokio::spawn(async move {
             for value in 0.. {

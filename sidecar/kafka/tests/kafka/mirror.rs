@@ -12,7 +12,8 @@ fn mirror(kafka: &TestCluster, topic: &str, id: &str) -> Mirror {
 #[ignore = "needs Kafka: cargo verify"]
 async fn a_new_mirror_fences_the_old_one_and_aborts_its_open_transaction() {
     let kafka = TestCluster::new();
-    let (topic, id) = (kafka.topic("mirror").await, unique("id"));
+    let topic = kafka.topic("mirror").await;
+    let id = unique("id");
     let older = mirror(&kafka, &topic, &id);
     older.take_over().await.expect("take over");
     let first = older.write(&[numbered(0), numbered(1)]).await.expect("write").expect("a record");

@@ -35,7 +35,9 @@ async fn read_until(
 #[ignore = "needs Kafka: cargo verify"]
 async fn topics_can_be_added_at_any_start_position_and_removed() {
     let kafka = TestCluster::new();
-    let (tail, ago, end) = (kafka.topic("tail").await, kafka.topic("ago").await, kafka.topic("end").await);
+    let tail = kafka.topic("tail").await;
+    let ago = kafka.topic("ago").await;
+    let end = kafka.topic("end").await;
     for topic in [&tail, &ago, &end] {
         kafka.fill(topic, 0..5).await;
     }
@@ -77,13 +79,15 @@ async fn topics_can_be_added_at_any_start_position_and_removed() {
 #[ignore = "needs Kafka: cargo verify"]
 async fn a_missing_topic_does_not_block_others_and_is_read_once_created() {
     let kafka = TestCluster::new();
-    let (existing, missing) = (kafka.topic("existing").await, unique("missing"));
+    let existing = kafka.topic("existing").await;
+    let missing = unique("missing");
     kafka.fill(&existing, 0..1).await;
     let reader = MultiReader::open(&kafka.connection, "listener", 64).expect("open");
     reader.add(&missing, Start::End).await.expect("a missing topic can be added");
     reader.add(&existing, Start::Tail(1)).await.expect("add");
     let deadline = tokio::time::Instant::now() + TIMEOUT;
-    let (mut failed, mut received) = (false, false);
+    let mut failed = false;
+    let mut received = false;
     while !(failed && received) {
         assert!(tokio::time::Instant::now() < deadline, "failed {failed}, received {received}");
         for item in reader.next(100, Duration::from_millis(200)).await.expect("read") {

@@ -112,7 +112,8 @@ fn producer_without_brokers(queue_records: u32) -> Producer {
 
 #[tokio::test]
 async fn sending_without_brokers_fails_in_time_as_not_delivered() {
-    let (producer, record) = (producer_without_brokers(100), numbered(0));
+    let producer = producer_without_brokers(100);
+    let record = numbered(0);
     let result = tokio::time::timeout(Duration::from_secs(60), producer.send("t", &record)).await;
     // If librdkafka overran the delivery limit, the producer's fallback timer would report `DeliveryUnknown`.
     assert!(matches!(result, Ok(Err(Error::NotDelivered { .. }))), "{result:?}");

@@ -33,7 +33,8 @@ async fn eventually<T: Debug + PartialEq>(expected: T, call: impl AsyncFn() -> T
 async fn set_change_and_remove(connection: Connection) {
     let quotas = ProducerQuotas::new(connection, TIMEOUT);
     let prefix = unique("quota");
-    let (a, b) = (format!("{prefix}.a"), format!("{prefix}.b"));
+    let a = format!("{prefix}.a");
+    let b = format!("{prefix}.b");
     for (rate_a, rate_b) in [(Some(1024), Some(5 << 30)), (Some(2048), None), (None, None)] {
         let changes = BTreeMap::from([(a.clone(), rate_a), (b.clone(), rate_b)]);
         eventually(Ok(()), async || quotas.alter(&changes).await).await;

@@ -139,7 +139,9 @@ mod tests {
     }
 
     fn part(id: MessageId, index: u64, count: u64) -> Delivery {
-        let (is_first, is_last, record) = (index == 0, index + 1 == count, Ok(Record::default()));
+        let is_first = index == 0;
+        let is_last = index + 1 == count;
+        let record = Ok(Record::default());
         Delivery::Message(Received { id, is_first, is_last, is_marker: false, publish_time: index, record })
     }
 

@@ -92,7 +92,8 @@ fn add_request<M: SerializeMap>(event: &mut M, request: &Request) -> Result<(), 
 }
 
 fn add_data<M: SerializeMap>(event: &mut M, command: &Command) -> Result<(), M::Error> {
-    let (payload, content_type) = (&command.payload[..], command.content_type.as_deref());
+    let payload = &command.payload[..];
+    let content_type = command.content_type.as_deref();
     if payload.is_empty() {
         return Ok(());
     }

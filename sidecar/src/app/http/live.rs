@@ -203,7 +203,8 @@ mod tests {
         writer: &BodyWriter,
         (position, id): (u64, &str),
     ) -> Option<LiveResponse> {
-        let (responses, limit) = (LiveResponses::default(), Duration::from_secs(1));
+        let responses = LiveResponses::default();
+        let limit = Duration::from_secs(1);
         let delivery = Delivery {
             command: &Command::default(),
             identity: &Identity { source: "s".into(), id: "a".into() },
@@ -247,7 +248,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn responses_stay_announced_side_by_side_until_they_end() {
-        let (responses, limit) = (LiveResponses::default(), Duration::from_secs(1));
+        let responses = LiveResponses::default();
+        let limit = Duration::from_secs(1);
         let announce = async |position| {
             let delivery = Delivery {
                 command: &Command::default(),

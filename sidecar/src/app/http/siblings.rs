@@ -30,7 +30,8 @@ pub(super) struct Siblings {
 
 impl Siblings {
     pub(super) fn add(&self) -> Arc<Slot> {
-        let (slot, mut slots) = (Arc::new(Mutex::new(None)), self.slots.lock());
+        let slot = Arc::new(Mutex::new(None));
+        let mut slots = self.slots.lock();
         slots.retain(|slot| slot.strong_count() > 0);
         slots.push(Arc::downgrade(&slot));
         slot

@@ -65,17 +65,20 @@ pub(super) async fn read<B>(
 where
     B: Body<Data = Bytes, Error: std::error::Error + 'static> + Unpin,
 {
-    let (limits, mut counter) = (arbiter.limits(), EventCounter::new(headers));
+    let limits = arbiter.limits();
+    let mut counter = EventCounter::new(headers);
     let mut decided = pin!(async {
         sleep(LOOKAHEAD_DELAY).await;
         arbiter.decision(position?).await
     });
     let last_wait = || arbiter.last_wait(position);
     let mut proposal: Option<BoxFuture<'_, ()>> = None;
-    let (mut decision, mut started, mut active) =
-        (None::<Option<StreamStop>>, Instant::now(), Instant::now());
+    let mut decision = None::<Option<StreamStop>>;
+    let mut started = Instant::now();
+    let mut active = Instant::now();
     let is_stopped = loop {
-        let (idle_at, total_at) = (active + limits.idle_timeout(), started + limits.timeout());
+        let idle_at = active + limits.idle_timeout();
+        let total_at = started + limits.timeout();
         let deadline = match decision {
             Some(Some(stop))
                 if counter.events > stop.events || counter.events == stop.events && !stop.idle =>

@@ -78,7 +78,8 @@ mod tests {
 
     #[test]
     fn a_check_is_due_once_per_probe_period() {
-        let (mut counter, start) = (FailureCounter::default(), Instant::now());
+        let mut counter = FailureCounter::default();
+        let start = Instant::now();
         assert!(counter.due(&liveness(), start));
         counter.start_check(start);
         assert!(!counter.due(&liveness(), start + Duration::from_secs(9)));

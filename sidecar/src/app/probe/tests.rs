@@ -11,7 +11,8 @@ use super::*;
 
 /// Serves one request and returns its head in lower case.
 async fn serve<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, response: &str) -> String {
-    let (mut request, mut buffer) = (Vec::new(), [0; 4096]);
+    let mut request = Vec::new();
+    let mut buffer = [0; 4096];
     while !request.ends_with(b"\r\n\r\n") {
         let size = stream.read(&mut buffer).await.unwrap();
         assert_ne!(size, 0, "the connection closed mid-request");
@@ -129,7 +130,8 @@ async fn checks_start_with_the_first_poll_and_fail_at_the_configured_threshold()
     let probe = Arc::new(Probe::new(Some(liveness), "127.0.0.1".into()));
     let stop = CancellationToken::new();
     let run = tokio::spawn({
-        let (probe, stop) = (Arc::clone(&probe), stop.clone());
+        let probe = Arc::clone(&probe);
+        let stop = stop.clone();
         async move { probe.run(stop).await }
     });
     tokio::time::sleep(Duration::from_secs(100)).await;

@@ -83,7 +83,8 @@ impl Archiver {
     }
 
     async fn archive(&self, leadership: &Leadership, may_seal: impl Fn() -> bool) {
-        let (mut uploaded, mut saved) = (Uploaded::default(), self.snapshots.saved());
+        let mut uploaded = Uploaded::default();
+        let mut saved = self.snapshots.saved();
         let mut backoff = BACKOFF.build();
         loop {
             let is_sealed = self.log.node.store.sealed().is_some();
@@ -118,7 +119,8 @@ impl Archiver {
 
     /// Sleeps for `delay`, or until the agent stops or its settings change.
     async fn pause(&self, delay: Duration) {
-        let (started, settings) = (Instant::now(), self.snapshots.settings());
+        let started = Instant::now();
+        let settings = self.snapshots.settings();
         while started.elapsed() < delay
             && !self.stopping.is_cancelled()
             && self.snapshots.settings() == settings
@@ -147,7 +149,8 @@ impl Archiver {
         may_seal: bool,
         uploaded: &mut Uploaded,
     ) -> Result<(), Error> {
-        let (log, closing) = (&self.log.node.store, self.is_closing());
+        let log = &self.log.node.store;
+        let closing = self.is_closing();
         let Some(s3) = self.snapshots.s3().transpose()? else {
             return if log.sealed().is_some() {
                 commit(leadership, codec::encode_unseal()).await
@@ -155,8 +158,10 @@ impl Archiver {
                 Ok(())
             };
         };
-        let (staging, supports_seals) = (self.snapshots.staging()?, self.supports_seals(&s3).await?);
-        let (genesis, retain_from) = (&self.genesis, self.retain_from());
+        let staging = self.snapshots.staging()?;
+        let supports_seals = self.supports_seals(&s3).await?;
+        let genesis = &self.genesis;
+        let retain_from = self.retain_from();
         let archive = Uploader { s3: &s3, log, staging, genesis, cluster: &self.cluster, retain_from };
         match (log.sealed(), closing) {
             (Some(seal), Some(false)) => {
@@ -211,7 +216,8 @@ impl Archiver {
         if !self.stopping.is_cancelled() {
             return Some(false);
         }
-        let (view, heartbeats) = (self.log.view(), self.heartbeats.all());
+        let view = self.log.view();
+        let heartbeats = self.heartbeats.all();
         let responding = view.members.iter().filter(|other| {
             other.id != view.id && other.seen.is_some_and(|elapsed| elapsed < RESPONSE_TIMEOUT)
         });

@@ -148,7 +148,8 @@ fn take_kind(bytes: &mut Bytes) -> Result<Kind, Error> {
         SEAL => Ok(Kind::Sealed(true)),
         UNSEAL => Ok(Kind::Sealed(false)),
         INGESTED => {
-            let (number, offset) = (take_u64(bytes)?, take_u64(bytes)?);
+            let number = take_u64(bytes)?;
+            let offset = take_u64(bytes)?;
             let origin = Ingested { number, topic: take_text(bytes)?, offset };
             Ok(Kind::Ingested(origin, xxh3_64(bytes)))
         }

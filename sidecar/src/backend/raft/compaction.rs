@@ -66,8 +66,10 @@ type Archived = Option<Result<Range<u64>, Error>>;
 impl Compaction {
     /// Runs until dropped.
     pub(crate) async fn run(&self, consumers: impl Fn() -> Consumers) {
-        let (mut saved, mut membership) = (self.snapshots.saved(), self.log.node.raft.server_metrics());
-        let (mut backoff, mut full_since) = (BACKOFF.build(), None);
+        let mut saved = self.snapshots.saved();
+        let mut membership = self.log.node.raft.server_metrics();
+        let mut backoff = BACKOFF.build();
+        let mut full_since = None;
         loop {
             self.snapshots.enabled().await;
             let settled = Box::pin(self.round(consumers())).await;
@@ -90,7 +92,8 @@ impl Compaction {
         if self.log.node.room.for_proposals().is_ok() {
             return None;
         }
-        let (settings, catalog) = (self.snapshots.settings()?, self.snapshots.catalog()?);
+        let settings = self.snapshots.settings()?;
+        let catalog = self.snapshots.catalog()?;
         let stored = || catalog.of(&settings.class);
         let next = stored().map(|manifest| manifest.id.position).max().unwrap_or_default().next();
         let since = since.unwrap_or(next.max(consumers.replica));
@@ -157,7 +160,8 @@ impl Compaction {
             let published = leader.map_or(view.mirrored.published, |(_, leader)| leader.published);
             bound = bound.min(self.log.node.position(published.unwrap_or(0)));
         }
-        let (node, first) = (&self.log.node, self.log.node.store.first());
+        let node = &self.log.node;
+        let first = self.log.node.store.first();
         let purged = self.log.trim(bound).await;
         self.record_log_start(&archived);
         if settings.retention.is_some() && urgent && node.store.first() > first.max(node.index(retained)) {
@@ -282,7 +286,8 @@ impl Compaction {
             let positions = self.snapshots.retained(settings, trusted.collect());
             retained.extend(positions.into_iter().map(|position| (class, position)));
         }
-        let (mut copies, mut complete) = (BTreeMap::<&str, u32>::new(), true);
+        let mut copies = BTreeMap::<&str, u32>::new();
+        let mut complete = true;
         for manifest in manifests {
             let copies = copies.entry(&manifest.id.class).or_default();
             if *copies >= settings.configured.keep
@@ -315,7 +320,8 @@ impl Compaction {
     async fn copy(&self, manifest: &Manifest, inventories: &Inventories) -> bool {
         for (peer, _) in inventories.values().filter(|(_, inventory)| inventory.snapshots.contains(manifest))
         {
-            let (pod, position) = (&peer.target.pod, manifest.id.position);
+            let pod = &peer.target.pod;
+            let position = manifest.id.position;
             match self.snapshots.import(manifest, peer).await {
                 Ok(()) => return true,
                 // The peer may have pruned it in the meantime.

@@ -146,7 +146,8 @@ impl Leadership {
         max_entries: u64,
         bytes: usize,
     ) -> Result<(Vec<CommittedEntry>, u64), Error> {
-        let (store, committed) = (&self.node.store, *self.committed().borrow());
+        let store = &self.node.store;
+        let committed = *self.committed().borrow();
         let end = committed.min(from.saturating_add(max_entries));
         if from >= end {
             return Ok((Vec::new(), from));
@@ -179,7 +180,8 @@ impl Leadership {
 
     /// Decodes an entry. Returns `None` if readers see it as a gap.
     fn entry(&self, entry: Entry) -> Result<Option<CommittedEntry>, codec::Error> {
-        let (index, term) = (entry.log_id.index(), entry.log_id.committed_leader_id().term);
+        let index = entry.log_id.index();
+        let term = entry.log_id.committed_leader_id().term;
         let EntryPayload::Normal(proposal) = entry.payload else { return Ok(None) };
         let (record, source) = match codec::decode(proposal.record)? {
             DecodedPayload::Published(_) | DecodedPayload::Sealed(_) => return Ok(None),
@@ -187,7 +189,8 @@ impl Leadership {
             DecodedPayload::Ingested(origin, record) => (record, Some((origin.topic, origin.offset))),
             DecodedPayload::Record(record) => (record, None),
         };
-        let (position, log_time) = (self.node.position(index), proposal.log_time);
+        let position = self.node.position(index);
+        let log_time = proposal.log_time;
         Ok(Some(CommittedEntry { position, log_time, term, record, proposal: source }))
     }
 }

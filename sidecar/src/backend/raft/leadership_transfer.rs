@@ -89,7 +89,8 @@ pub async fn on_disk_stall(node: &RaftNode, threshold: Duration) {
 /// The delay doubles after each attempt. Otherwise a group whose disks are all full would change leaders
 /// constantly.
 pub async fn on_disk_full(node: &RaftNode) {
-    let (mut delay, mut backoff) = (TRANSFER_TIMEOUT, BACKOFF.build());
+    let mut delay = TRANSFER_TIMEOUT;
+    let mut backoff = BACKOFF.build();
     loop {
         tokio::time::sleep(delay).await;
         if node.room.for_proposals().is_ok() {

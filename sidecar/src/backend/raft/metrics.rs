@@ -25,7 +25,9 @@ pub struct MemberMetrics {
 
 impl Default for MemberMetrics {
     fn default() -> Self {
-        let (elections, leaders, lost) = (Counter::default(), Counter::default(), Counter::default());
+        let elections = Counter::default();
+        let leaders = Counter::default();
+        let lost = Counter::default();
         Self { synced: Histogram::new(SYNC_BUCKETS), elections, leaders, lost }
     }
 }

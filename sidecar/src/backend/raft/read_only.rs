@@ -136,12 +136,14 @@ impl fmt::Debug for ReadOnlyReader {
 
 impl ReadOnlyReader {
     async fn batch(&mut self) -> Result<Batch, Error> {
-        let (mut entries, end) = (Vec::new(), self.end);
+        let mut entries = Vec::new();
+        let end = self.end;
         let missing = |index| Error::Invalid(format!("the Raft entry at index {index} is missing"));
         while self.decoded.next <= self.next && self.next < end {
             let chunk = self.chunks.next().await.filter(|chunk| !chunk.as_ref().is_ok_and(Vec::is_empty));
             for entry in chunk.ok_or_else(|| missing(self.decoded.next))?? {
-                let (index, topics) = (entry.log_id.index(), &mut self.decoded.topics);
+                let index = entry.log_id.index();
+                let topics = &mut self.decoded.topics;
                 if index != self.decoded.next {
                     return Err(missing(self.decoded.next));
                 }
@@ -224,7 +226,8 @@ mod tests {
         let genesis = Genesis { base: Position(100), ..Genesis::fixed(Incarnation("log".into())) };
         let log = ReadOnlyLog::new(genesis, vec![Checkpoint::default()], 7, Box::new(entries));
         for from in 100..107 {
-            let (mut reader, mut next) = (log.read(Position(from)).await.unwrap(), Position(from));
+            let mut reader = log.read(Position(from)).await.unwrap();
+            let mut next = Position(from);
             let mut read = Vec::new();
             while next < log.end() {
                 let batch = reader.next(Duration::ZERO).await.unwrap();

@@ -48,7 +48,8 @@ pub async fn scan(node: &RaftNode, from: Option<Position>) -> Result<Scanned, Er
     }
     let first = node.store.first();
     let mut next = from.map_or(first, |from| node.index(from)).max(first);
-    let (deadline, last) = (Instant::now() + MAX_DURATION, next.saturating_add(MAX_ENTRIES));
+    let deadline = Instant::now() + MAX_DURATION;
+    let last = next.saturating_add(MAX_ENTRIES);
     let mut bytes = 0;
     while next < end.min(last) && bytes < MAX_BYTES && Instant::now() < deadline {
         let read =
@@ -77,7 +78,8 @@ pub async fn scan(node: &RaftNode, from: Option<Position>) -> Result<Scanned, Er
         }
         tokio::task::yield_now().await;
     }
-    let (next, end) = (node.position(next), node.position(end));
+    let next = node.position(next);
+    let end = node.position(end);
     Ok(if next < end { Scanned::Unfinished { next, end } } else { Scanned::Nothing { next } })
 }
 

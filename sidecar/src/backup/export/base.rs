@@ -80,7 +80,8 @@ impl Base {
     ) -> Result<Option<Self>, Error> {
         let mut chosen = BTreeMap::new();
         for manifest in candidates {
-            let (class, position) = (&manifest.id.class, manifest.id.position);
+            let class = &manifest.id.class;
+            let position = manifest.id.position;
             let fits = |time| limits.into_iter().all(|limit| is_within(limit, position, time));
             // The manifest's time is from the agent's clock, which may be behind the log's. A handover's snapshot
             // is stored after the commands that wait for it are logged, so only its log time counts.

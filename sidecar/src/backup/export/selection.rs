@@ -121,7 +121,8 @@ impl Selection {
                 self.ready.extend(entries);
                 continue;
             };
-            let (position, log_time) = (entry.position, entry.log_time);
+            let position = entry.position;
+            let log_time = entry.log_time;
             let is_record = matches!(&entry.body, Body::Command(record) if record.is_subscription_record());
             if position < self.start {
                 match self.ready.pop_front().filter(|_| is_record) {

@@ -33,7 +33,8 @@ fn settings(classes: &[&str], is_read_only: bool) -> Settings {
         "digest": "Outcome", "maxAttempts": 8, "extensions": {"recorded": ["model"], "readOnly": is_read_only},
     });
     let classes: Value = classes.iter().map(|name| (*name, class.clone())).collect();
-    let (engine, dedup) = (json!({"namespace": "n", "name": "e"}), Dedup::default());
+    let engine = json!({"namespace": "n", "name": "e"});
+    let dedup = Dedup::default();
     let settings = json!({"engine": engine, "cluster": "c", "level": 10, "dedup": dedup, "classes": classes});
     serde_json::from_value(settings).unwrap()
 }
@@ -104,7 +105,8 @@ impl Engine {
             agents,
         };
         let request = Request { until: until.map(Point::Position), ..Request::default() };
-        let (mut selection, mut responses) = (Box::pin(Export::plan(source, request)).await?.selection, 0);
+        let mut selection = Box::pin(Export::plan(source, request)).await?.selection;
+        let mut responses = 0;
         while let Some(stored) = selection.next().await? {
             if let Some(Note { content: Content::Call(call) | Content::KeyedCall(call), .. }) =
                 Note::of_any_class(&stored.entry.body)
@@ -121,7 +123,8 @@ impl Engine {
 async fn an_export_waits_for_open_calls_later_attempts_and_queued_commands_of_every_class() {
     for (slow, fast) in [("a", "b"), ("b", "a")] {
         let engine = Engine::new(&["a", "b"]).await;
-        let (first, second) = (engine.command().await, engine.command().await);
+        let first = engine.command().await;
+        let second = engine.command().await;
         engine.record(fast, second).await;
         let work = async {
             engine.call(slow, first, 8).await;
@@ -140,7 +143,8 @@ async fn an_export_waits_for_open_calls_later_attempts_and_queued_commands_of_ev
 
 #[tokio::test(start_paused = true)]
 async fn a_recording_class_holds_back_its_own_commands_but_not_those_that_it_filters() {
-    let (engine, mut filtered) = (Engine::new(&["a"]).await, settings(&["a"], false));
+    let engine = Engine::new(&["a"]).await;
+    let mut filtered = settings(&["a"], false);
     filtered.level = Some(14);
     filtered.classes.get_mut("a").unwrap().extensions.receive = Some(Default::default());
     engine.configure(filtered).await;
@@ -155,7 +159,8 @@ async fn a_recording_class_holds_back_its_own_commands_but_not_those_that_it_fil
 async fn an_export_ends_before_a_call_that_stays_open_and_fails_if_the_engine_is_read_only() {
     for (slow, fast) in [("a", "b"), ("b", "a")] {
         let engine = Engine::new(&["a", "b"]).await;
-        let (first, second) = (engine.command().await, engine.command().await);
+        let first = engine.command().await;
+        let second = engine.command().await;
         engine.record(fast, engine.command().await).await;
         engine.call(slow, first, 1).await;
         engine.call(slow, second, 1).await;
@@ -220,10 +225,12 @@ async fn an_export_ends_before_a_command_whose_response_lies_beyond_the_new_engi
 
 #[tokio::test(start_paused = true)]
 async fn an_export_includes_a_command_that_finished_early_while_an_earlier_one_is_open() {
-    let (engine, mut keyed) = (Engine::new(&["a"]).await, settings(&["a"], false));
+    let engine = Engine::new(&["a"]).await;
+    let mut keyed = settings(&["a"], false);
     keyed.classes.get_mut("a").unwrap().extensions.concurrency = Some(Concurrency::new(8));
     engine.configure(keyed).await;
-    let (slow, quick) = (engine.command().await, engine.command().await);
+    let slow = engine.command().await;
+    let quick = engine.command().await;
     let call = async |command: Position, part: Value| {
         let call = json!({"position": command, "hash": "h", "occurrence": 0, "caller": "pod", "part": part});
         engine.note(json!({"class": "a", "keyedCall": call})).await;
@@ -251,7 +258,8 @@ async fn an_export_includes_a_command_that_finished_early_while_an_earlier_one_i
 
 #[tokio::test(start_paused = true)]
 async fn an_export_counts_an_event_once_and_waits_for_its_calls_even_in_a_read_only_log() {
-    let (engine, mut subscribed) = (Engine::new(&["a", "b"]).await, settings(&["a", "b"], true));
+    let engine = Engine::new(&["a", "b"]).await;
+    let mut subscribed = settings(&["a", "b"], true);
     subscribed.level = Some(decree_wire::PROTOCOL_LEVEL);
     subscribed.classes.get_mut("a").unwrap().extensions.subscriptions =
         serde_json::from_value(json!({"learn": {"class": "b"}, "pay": {}})).unwrap();

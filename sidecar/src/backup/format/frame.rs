@@ -118,7 +118,8 @@ impl<R: Read> FrameReader<R> {
     }
 
     pub(crate) fn next(&mut self) -> Result<Frame, Error> {
-        let (start, mut prefix) = (self.offset, [0; PREFIX_BYTES]);
+        let start = self.offset;
+        let mut prefix = [0; PREFIX_BYTES];
         let damaged =
             || Error::Invalid(format!("the export is damaged after byte {start}; use another copy"));
         self.fill(&mut prefix)?;

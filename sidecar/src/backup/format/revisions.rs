@@ -168,7 +168,8 @@ impl Timeline {
         let ends = self.activations.iter().skip(1).map(|next| Position(next.first.0.saturating_sub(1)));
         let ends = ends.chain([self.stop().unwrap_or(last)]);
         let ranges = self.activations.iter().zip(ends).filter_map(|(own, end)| {
-            let (first, last) = (own.first.max(self.start), end.min(last));
+            let first = own.first.max(self.start);
+            let last = end.min(last);
             own.revision.clone().filter(|_| first <= last).map(|revision| RevisionRange {
                 revision,
                 first,

@@ -231,7 +231,9 @@ struct EntryCheck<'a> {
 
 impl EntryCheck<'_> {
     fn check(&mut self, first: Position, from: impl Read, visit: &mut impl FnMut(Entry)) -> io::Result<()> {
-        let (mut records, mut record, mut first) = (decompress(from)?, Vec::new(), Some(first));
+        let mut records = decompress(from)?;
+        let mut record = Vec::new();
+        let mut first = Some(first);
         while copy_record(&mut records, &mut record)? {
             let entry = entry::decode(std::mem::take(&mut record).into()).map_err(io::Error::other)?.entry;
             let is_record = matches!(&entry.body, Body::Command(record) if record.is_subscription_record());

@@ -46,7 +46,9 @@ impl<W: Write> Writer<W> {
             let mut encoder = zstd::Encoder::new(&mut *self, COMPRESSION_LEVEL)?;
             // The file's checksums do not protect the copy that a sidecar unpacks.
             encoder.include_checksum(true)?;
-            let (mut records, mut size, mut pending) = (BufWriter::new(encoder), 0, Some(first));
+            let mut records = BufWriter::new(encoder);
+            let mut size = 0;
+            let mut pending = Some(first);
             while let Some(stored) = pending {
                 let ends_snapshot = snapshots.contains(&stored.entry.position);
                 let record = entry::encode(stored, ends_snapshot)?;

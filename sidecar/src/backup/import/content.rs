@@ -49,7 +49,8 @@ impl Cursor {
     /// The next entries, or none at the end. Blocks.
     pub(super) fn read(&mut self) -> Result<Vec<StoredEntry>, Error> {
         let ImportedContent { header, adapter, staging, sections, .. } = &*self.content;
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         if self.next == Position(0) && matches!(header.content, Content::Seed { .. }) {
             entries.push(adapter.seed_settings(header.created).0);
             self.next = Position(1);

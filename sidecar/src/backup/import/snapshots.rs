@@ -30,7 +30,9 @@ pub(super) async fn store(
     let backend = &shared.target.backend;
     let lineage =
         Lineage { incarnation: backend.incarnation().await?, ancestors: backend.ancestors().await? };
-    let (header, adapter, staged) = (header.clone(), adapter.clone(), staging.clone());
+    let header = header.clone();
+    let adapter = adapter.clone();
+    let staged = staging.clone();
     let (manifests, original) =
         blocking(move || Ok((adapt_all(&header, &adapter, &lineage, &staged)?, header))).await?;
     for manifest in &manifests {

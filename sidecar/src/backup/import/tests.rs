@@ -61,7 +61,8 @@ async fn export(entries: &[NewEntry]) -> Vec<u8> {
         accepted_replay: None,
         agents: Agents::Stopped,
     };
-    let (export, mut file) = (Box::pin(Export::plan(source, Default::default())).await.unwrap(), Vec::new());
+    let export = Box::pin(Export::plan(source, Default::default())).await.unwrap();
+    let mut file = Vec::new();
     blocking(move || export.write(&mut file).map(|()| file)).await.unwrap()
 }
 

@@ -48,7 +48,8 @@ impl Unpacked {
 
     /// Reads all entries to find the classes at the export's end.
     pub(super) async fn final_classes(&self) -> Result<Classes, Error> {
-        let (staging, sections) = (self.staging.clone(), self.sections.clone());
+        let staging = self.staging.clone();
+        let sections = self.sections.clone();
         let mut classes = Classes::at_start(&self.header);
         blocking(move || {
             for first in sections {

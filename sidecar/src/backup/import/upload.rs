@@ -40,7 +40,8 @@ pub(super) async fn run(
     let (_, first_position) = shared.own_log()?;
     shared.need();
     blocking(move || {
-        let (runtime, mut frames) = (Handle::current(), FrameReader::open(StreamReader::new(export))?);
+        let runtime = Handle::current();
+        let mut frames = FrameReader::open(StreamReader::new(export))?;
         let (header, first) = read_header(&mut frames)?;
         let writer = format!("/decree/import/{}/{}", shared.target.agent, random_id().simple());
         let mut upload = Upload { shared: &shared, id: frames.chain(), writer, sent: 0, is_started: false };
@@ -108,7 +109,8 @@ struct Upload<'a> {
 impl Upload<'_> {
     /// Waits until `is_ready` holds. Returns `None` if the log has all of this export by then.
     async fn wait(&mut self, is_ready: impl Fn(&Progress) -> bool) -> Result<Option<Progress>, Error> {
-        let (mut states, mut changed) = (self.shared.state.subscribe(), Instant::now());
+        let mut states = self.shared.state.subscribe();
+        let mut changed = Instant::now();
         loop {
             let state = states.borrow_and_update().clone();
             let progress = match state {
@@ -152,7 +154,9 @@ impl Upload<'_> {
     }
 
     async fn append(&mut self, frame: &Frame) -> Result<(), Error> {
-        let (id, index, own) = (self.id, self.sent, self.writer.clone());
+        let id = self.id;
+        let index = self.sent;
+        let own = self.writer.clone();
         self.sent += 1;
         let stored = |progress: &Progress| {
             progress.export.filter(|(other, _)| *other == id).map_or(0, |(_, frames)| frames)
@@ -176,7 +180,8 @@ impl Upload<'_> {
             payload: frame.bytes.clone(),
             ..Command::default()
         });
-        let ((log, _), started) = (self.shared.own_log()?, Instant::now());
+        let (log, _) = self.shared.own_log()?;
+        let started = Instant::now();
         loop {
             // A duplicate is harmless.
             match log.append(&record).await {

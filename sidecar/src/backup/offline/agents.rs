@@ -56,7 +56,8 @@ pub async fn export_from_agents(
     out: impl Write + Send + 'static,
 ) -> Result<(), Error> {
     let (_folder, area) = write::staging_in(scratch)?;
-    let (agents, staging) = (agents.to_vec(), area.clone());
+    let agents = agents.to_vec();
+    let staging = area.clone();
     let (source, log) = blocking(move || open(&agents, staging)).await?;
     write::export(source, (log, &area), request, out).await
 }
@@ -92,7 +93,8 @@ fn most_up_to_date(agents: &[AgentDirs]) -> Result<(&AgentDirs, ReadOnlyLog), Er
         let Some((last, log)) = opened else { continue };
         match &best {
             Some((_, other, known)) if known.genesis() != log.genesis() => {
-                let (one, other) = (other.state.display(), agent.state.display());
+                let one = other.state.display();
+                let other = agent.state.display();
                 return Err(Error::Refused(format!("{one} and {other} belong to different groups")));
             }
             Some((known, ..)) if *known >= last => {}

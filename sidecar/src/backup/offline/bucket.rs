@@ -68,7 +68,8 @@ pub async fn export_from_bucket_with(
             s3.url()
         )));
     };
-    let (log, store) = (Arc::new(archive.into_log()), Overlay::of(s3));
+    let log = Arc::new(archive.into_log());
+    let store = Overlay::of(s3);
     let Genesis { incarnation, ancestors, .. } = log.genesis().clone();
     let skips = newest_skips(&Catalog::load(&*store, Lineage { incarnation, ancestors }).await?);
     let source = Source {
@@ -85,7 +86,8 @@ pub async fn export_from_bucket_with(
 
 /// The commands that were skipped when each class took its newest snapshot.
 fn newest_skips(catalog: &Catalog) -> Skips {
-    let (mut classes, mut skips) = (BTreeSet::new(), Skips::default());
+    let mut classes = BTreeSet::new();
+    let mut skips = Skips::default();
     let newest = catalog.snapshots.iter().rev().filter(|manifest| classes.insert(manifest.id.class.clone()));
     for place in newest.flat_map(|manifest| &manifest.skips.skipped) {
         if !skips.skipped.contains(place) {

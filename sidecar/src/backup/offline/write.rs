@@ -33,7 +33,8 @@ pub(super) async fn export(
     out: impl Write + Send + 'static,
 ) -> Result<(), Error> {
     // Only an import makes the first epoch start above 0. A later epoch that started empty has lost that import.
-    let (genesis, first) = (log.genesis(), log.genesis().position(0));
+    let genesis = log.genesis();
+    let first = log.genesis().position(0);
     let is_imported =
         first > Position(0) && first == genesis.ancestors.first().map_or(genesis.base, |epoch| epoch.base);
     let export = match is_imported {

@@ -53,11 +53,12 @@ impl Engine {
     }
 
     pub(crate) fn with_empty_log(class: &'static str) -> Self {
-        let (name, level) = (json!({"namespace": "n", "name": class}), decree_wire::PROTOCOL_LEVEL);
+        let name = json!({"namespace": "n", "name": class});
+        let level = decree_wire::PROTOCOL_LEVEL;
         let settings =
             json!({"engine": name, "cluster": "c", "level": level, "dedup": Dedup::default(), "classes": {}});
-        let (settings, folder) =
-            (serde_json::from_value::<Settings>(settings).unwrap(), TempDir::new().unwrap());
+        let settings = serde_json::from_value::<Settings>(settings).unwrap();
+        let folder = TempDir::new().unwrap();
         let area = StagingArea::new(folder.path(), None);
         let snapshots = Snapshots::temporary(settings.engine.clone(), &folder.path().join("store"), &area);
         let log: Arc<dyn Log> = Arc::new(MemoryLog::new());
@@ -79,7 +80,8 @@ impl Engine {
 
     /// The values of the oldest snapshot.
     pub(super) async fn stored_values(&self) -> Values {
-        let (catalog, staging) = (self.snapshots.refresh().await.unwrap(), self.area.create().unwrap());
+        let catalog = self.snapshots.refresh().await.unwrap();
+        let staging = self.area.create().unwrap();
         let part = &catalog.snapshots[0].values;
         fetch_or_mark(&*self.snapshots.store().unwrap(), part, &staging).await.unwrap();
         Values::read(PartReader::open(&staging, part).unwrap()).unwrap()
@@ -106,7 +108,8 @@ impl Engine {
 
     /// Stores a snapshot of `v1`, by an agent that has read ahead to the log's end.
     pub(crate) async fn snapshot(&self, position: Position) -> String {
-        let (store, staging) = (self.snapshots.store().unwrap(), self.area.create().unwrap());
+        let store = self.snapshots.store().unwrap();
+        let staging = self.area.create().unwrap();
         let log = self.log.incarnation().await.unwrap();
         let id = SnapshotId { class: self.class.into(), log: log.clone(), position };
         let mut content = Values::initial(&self.read(position).await, self.settings.clone());
@@ -118,7 +121,8 @@ impl Engine {
         };
         let mut values = PartWriter::create(&staging, id.part_name("values")).unwrap();
         serde_json::to_writer(&mut values, &content).unwrap();
-        let (revisions, revision) = (self.revisions.clone(), "v1".into());
+        let revisions = self.revisions.clone();
+        let revision = "v1".into();
         let manifest = Manifest {
             time: BEFORE_STORED + 1,
             agent: "pod".into(),
@@ -155,7 +159,8 @@ impl Engine {
             agents: Agents::Stopped,
         };
         let request = Request { since, until, ..Request::default() };
-        let (export, mut file) = (Box::pin(Export::plan(source, request)).await?, Vec::new());
+        let export = Box::pin(Export::plan(source, request)).await?;
+        let mut file = Vec::new();
         blocking(move || export.write(&mut file).map(|()| file)).await
     }
 
@@ -169,7 +174,8 @@ impl Engine {
             snapshots: self.snapshots.clone(),
             events: Default::default(),
         });
-        let (first_position, accepted_replay) = (Some(verify(file)?.first_position), accepted.map(Position));
+        let first_position = Some(verify(file)?.first_position);
+        let accepted_replay = accepted.map(Position);
         import.configure(import::Settings { first_position, object: None, accepted_replay });
         self.log = import.log();
         let work = async {

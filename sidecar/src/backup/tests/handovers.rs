@@ -22,7 +22,9 @@ impl Engine {
 
     /// Continues [`Self::handing_over`] up to the activation at position 8. Also returns the name of the origin.
     async fn handed_over(stop: u64) -> (Self, String) {
-        let (mut engine, begin, position) = (Self::handing_over(1).await, Position(4), Position(stop));
+        let mut engine = Self::handing_over(1).await;
+        let begin = Position(4);
+        let position = Position(stop);
         engine.note(HandoverNote::Stopped { begin, position, vote: String::new() }).await;
         let name = engine.snapshot(position).await;
         engine.note(HandoverNote::Saved { begin }).await;

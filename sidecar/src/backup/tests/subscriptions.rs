@@ -38,7 +38,8 @@ async fn a_backlog_from_before_the_snapshot_survives_two_migrations_and_a_rename
     let record = old.read(Position(2)).await.entry;
     old.log.trim(Position(2)).await.unwrap();
     for class in ["a", "renamed"] {
-        let (file, mut positions) = (old.export(None, None).await.unwrap(), Vec::new());
+        let file = old.export(None, None).await.unwrap();
+        let mut positions = Vec::new();
         let summary = inspect(&file[..], |entry| positions.push(entry.position.0)).unwrap();
         assert!(positions.starts_with(&[2, 4]), "{positions:?}");
         assert_eq!(summary.commands, 0);
@@ -68,7 +69,8 @@ async fn a_restore_replays_the_commands_whose_events_lie_after_its_end() {
 
 #[tokio::test]
 async fn subscriptions_start_after_the_requests_of_a_seed() {
-    let (mut engine, mut file) = (subscribed("a").await, Vec::new());
+    let mut engine = subscribed("a").await;
+    let mut file = Vec::new();
     seed_from_requests(1, std::iter::once(Ok(Command::default())), &mut file).unwrap();
     engine.import(&file, None).await.unwrap();
     let first = verify(&file[..]).unwrap().first_position;

@@ -152,7 +152,8 @@ impl Ledger {
                 if settings.level() >= EVENT_CONTROLS_LEVEL {
                     active.controls.get_or_insert_with(|| Controls::new(position));
                 }
-                let (path, max_backlog) = (wanted.path.clone(), wanted.max_backlog);
+                let path = wanted.path.clone();
+                let max_backlog = wanted.max_backlog;
                 adopted.insert(name.clone(), ActiveSubscription { path, max_backlog, ..active });
             }
         }

@@ -137,7 +137,9 @@ impl Pending {
             return Vec::new();
         }
         let mut waiting = events.iter().take_while(|event| event.at < end).peekable();
-        let (mut records, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         for count in 1.. {
             batch.extend(waiting.next().inspect(|event| bytes += size(event)).cloned());
             let following = waiting.peek();

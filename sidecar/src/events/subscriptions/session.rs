@@ -116,8 +116,10 @@ impl Session<'_> {
 
     async fn cast_ballots(&self) {
         // The replica's position in the last ballot, and the round in which the work last changed.
-        let (mut voted, mut progress) = (Position(0), (None, 0));
-        let (mut cast, mut due) = (Instant::now(), Instant::now());
+        let mut voted = Position(0);
+        let mut progress = (None, 0);
+        let mut cast = Instant::now();
+        let mut due = Instant::now();
         loop {
             while !self.subscriptions.state().quorum.is_reading {
                 sleep(POLL_INTERVAL).await;
@@ -125,7 +127,9 @@ impl Session<'_> {
             let can_vote = self.host.facts().can_vote || self.subscriptions.state().pending.is_full();
             let is_urgent = move |state: &State| can_vote && state.pending.last_urgent() >= Some(voted);
             let _ = timeout(POLL_INTERVAL, self.subscriptions.wait(BALLOT_SPACING, is_urgent)).await;
-            let (work, mut note, mut spacing) = (self.work(), None, BALLOT_SPACING);
+            let work = self.work();
+            let mut note = None;
+            let mut spacing = BALLOT_SPACING;
             self.subscriptions.0.send_if_modified(|state| {
                 let has_work = work.is_some();
                 if work != progress.0 || !state.quorum.has_sender() {

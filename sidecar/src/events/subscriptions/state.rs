@@ -200,7 +200,8 @@ impl State {
     /// What decides the agent's next step, without the content of events.
     pub(crate) fn describe(&self) -> String {
         let Self { next, pending, quorum, append_problems, send_failures, .. } = self;
-        let (vote, own) = (pending.vote_at(pending.next), self.own().collect::<Vec<_>>());
+        let vote = pending.vote_at(pending.next);
+        let own = self.own().collect::<Vec<_>>();
         format!(
             "read up to {next}, {vote:?}, outcomes from {} to {:?}, {quorum:?}, {own:?}, {append_problems:?}, {send_failures:?}",
             pending.start, pending.last_command

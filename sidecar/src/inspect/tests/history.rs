@@ -27,7 +27,8 @@ pub(super) struct History {
 impl History {
     /// `classes` has the extensions of each class. The first is named `a`.
     pub(super) fn new(classes: &Value) -> Self {
-        let (mut engine, log) = (Engine::with_empty_log("a"), MemoryLog::new());
+        let mut engine = Engine::with_empty_log("a");
+        let log = MemoryLog::new();
         engine.log = Arc::new(log.clone());
         for (name, extensions) in classes.as_object().unwrap() {
             let class = json!({"digest": "Outcome", "maxAttempts": 1, "extensions": extensions});
@@ -62,8 +63,8 @@ impl History {
         let headers = vec![("set-cookie".into(), "id=hunter2".into())];
         let data =
             BASE64_STANDARD.encode(RecordedResponse { status: 200, headers, body: body.into() }.encode());
-        let (id, part) =
-            (CallId { hash: hash.into(), occurrence: 0 }, Some(ResponsePart { index: 0, count: 1, data }));
+        let id = CallId { hash: hash.into(), occurrence: 0 };
+        let part = Some(ResponsePart { index: 0, count: 1, data });
         self.note("a", Content::KeyedCall(CallNote { position, id, caller: "pod".into(), part }));
     }
 

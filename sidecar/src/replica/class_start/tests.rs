@@ -52,7 +52,8 @@ fn totals() -> Command {
 
 #[tokio::test(start_paused = true)]
 async fn a_class_starts_at_the_first_entry_that_has_it_whatever_the_base() {
-    let (log, late) = (MemoryLog::new(), role("c"));
+    let log = MemoryLog::new();
+    let late = role("c");
     configure(&log, &[]).await;
     log.append(&NewEntry::Command(totals())).await.unwrap();
     let first = configure(&log, &["b"]).await;

@@ -37,16 +37,18 @@ impl Applied {
         delivery: Option<ApplyResult>,
         is_retry: bool,
     ) -> Self {
-        let (position, class) = (entry.position(), &entry.settings.class);
-        let (mut response, mut is_redelivery) = (None, false);
+        let position = entry.position();
+        let class = &entry.settings.class;
+        let mut response = None;
+        let mut is_redelivery = false;
         if let (Some(ApplyResult::Applied(outcome)), Some(command)) = (&delivery, entry.command()) {
             let coverage = class.treatment(command).digest;
             if entry.is_idempotent() {
                 chain.skip_response(position, coverage);
                 is_redelivery = is_retry;
             } else {
-                let (ignored, ignores_order) =
-                    (class.ignored_fields(command), class.extensions.ignore_field_order);
+                let ignored = class.ignored_fields(command);
+                let ignores_order = class.extensions.ignore_field_order;
                 response = chain.add_outcome(position, outcome, coverage, ignored, ignores_order);
             }
         }

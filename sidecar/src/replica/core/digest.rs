@@ -155,7 +155,8 @@ mod tests {
     fn the_digest_of_an_aborted_response_covers_its_status_and_the_abort() {
         for coverage in [DigestOf::Outcome, DigestOf::Status] {
             let aborted = |status, body| {
-                let (mut chain, headers) = (Chain::default(), vec![("decree-aborted".into(), "true".into())]);
+                let mut chain = Chain::default();
+                let headers = vec![("decree-aborted".into(), "true".into())];
                 chain.add_outcome(
                     Position(0),
                     &Outcome { headers, ..outcome(status, body) },

@@ -107,7 +107,8 @@ impl CommandCheck {
     }
 
     fn compare_status(&mut self, stored: &StoredCommand, class: &ClassSettings, status: u16) {
-        let (StoredCommand { position, command, .. }, succeeded) = (stored, (200..300).contains(&status));
+        let StoredCommand { position, command, .. } = stored;
+        let succeeded = (200..300).contains(&status);
         let found = || Contradiction {
             position: *position,
             what: diagnosis::differed_in_restore(*position, command, status),
@@ -153,7 +154,8 @@ mod tests {
     /// Whether a restore reports `body` for a command that got [`APPROVED`] under the settings `then`.
     fn is_reported(then: &ClassSettings, now: &ClassSettings, body: &'static str) -> bool {
         let request = Request { method: "POST".into(), target: "/".into(), headers: vec![] };
-        let (command, position) = (Command { request: Some(request), ..Command::default() }, Position(7));
+        let command = Command { request: Some(request), ..Command::default() };
+        let position = Position(7);
         let [first, again] = [APPROVED, body].map(|body| Outcome { body: body.into(), ..outcome(200) });
         let fingerprint = Chain::default().add_outcome(
             position,

@@ -83,7 +83,8 @@ pub(super) fn commands(
     limits: Option<BatchLimits>,
     conditions: &Conditions<'_>,
 ) -> Vec<Arc<Decided>> {
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     if let Some(limits) = limits.filter(|_| !conditions.is_in_doubt) {
         for entry in queue.iter().take_while(|entry| conditions.may_share_run(log_time, entry)) {
             let Some(command) = entry.command() else { continue };

@@ -220,7 +220,8 @@ mod tests {
         found: Option<(Position, Fingerprint)>,
         replicates: bool,
     ) -> Action {
-        let (engine, incarnation) = (engine(), Incarnation("i".into()));
+        let engine = engine();
+        let incarnation = Incarnation("i".into());
         let settings = Settings { version, ..settings() };
         let context = Context {
             shared: &EngineSettings::default(),
@@ -308,7 +309,8 @@ mod tests {
 
     #[test]
     fn events_start_at_the_entry_that_turns_them_on() {
-        let (engine, incarnation) = (engine(), Incarnation("i".into()));
+        let engine = engine();
+        let incarnation = Incarnation("i".into());
         let since = |position| Some(EventSettings { since: Position(position) });
         let adopted = |before, written| {
             let settings = Settings { events: before, ..settings() };

@@ -229,7 +229,8 @@ fn results_and_digests_do_not_depend_on_batches_or_on_when_entries_arrive() {
     // IDs recur both within the window and beyond it.
     let entries = || (0..300).map(|n| if n % 7 == 0 { barrier(n) } else { command(n, n * n % 23) });
     let run = |batch: usize, ahead: usize| {
-        let (mut fixture, mut entries) = (Fixture { batch: Some(batch), ..Fixture::new([]) }, entries());
+        let mut fixture = Fixture { batch: Some(batch), ..Fixture::new([]) };
+        let mut entries = entries();
         while fixture.emitted.len() < 300 {
             let effects = fixture.step();
             entries.by_ref().take(ahead).for_each(|stored| fixture.append(stored));
@@ -262,7 +263,8 @@ fn extensions_entry(position: u64, extensions: serde_json::Value) -> StoredEntry
 fn commands_have_entropy_only_between_the_settings_entries_that_turn_it_on_and_off() {
     let entropies = |key: &str| {
         let on = serde_json::json!({"deterministic": {"generator": 1, "key": key.repeat(64)}});
-        let (on, off) = (extensions_entry(1, on), extensions_entry(4, serde_json::json!({})));
+        let on = extensions_entry(1, on);
+        let off = extensions_entry(4, serde_json::json!({}));
         let mut decider = decider(Dedup::default(), Position(0));
         let entropy = |stored| {
             let decided = decider.decide(decider.identify(stored), None);
@@ -342,7 +344,8 @@ fn invalid_attributes_are_delivered_until_a_settings_entry_omits_them() {
         settings.classes.get_mut("a").unwrap().extensions.omit_invalid_attributes = true;
     });
     let queue = Fixture::new([settings_entry(0, |_| {}), invalid(1), omit, invalid(3)]).core.queue;
-    let (before, after) = (queue[1].command().unwrap(), queue[3].command().unwrap());
+    let before = queue[1].command().unwrap();
+    let after = queue[3].command().unwrap();
     assert_eq!((before.time.as_deref(), before.extensions.len()), (Some("yesterday"), 2));
     assert_eq!(after.time, None);
     assert_eq!(after.extensions.keys().collect::<Vec<_>>(), ["region"]);

@@ -26,7 +26,8 @@ impl Dispatcher {
         let Some(instance) = self.connect(stop).await?.filter(|_| self.may_deliver(batch)) else {
             return Ok(Vec::new());
         };
-        let (position, batch_end) = (first.place.position, Some(last.place.position));
+        let position = first.place.position;
+        let batch_end = Some(last.place.position);
         let intent =
             DeliveryIntent { position, attempt: 1, instance, idempotent: policy.idempotent, batch_end };
         let sent = self.begin(&intent)?;

@@ -72,7 +72,8 @@ impl Dispatcher {
 
     /// Gives a command its lane. Call [`Self::write_overlap_intent`] before that delivers it.
     pub(crate) fn open_lane(&mut self, entry: &Decided) -> Option<Lane> {
-        let (command, mut lane) = (entry.command()?, self.take_lane()?);
+        let command = entry.command()?;
+        let mut lane = self.take_lane()?;
         (lane.is_idempotent, lane.rejections) =
             (RetryPolicy::of(command, &entry.settings.class).idempotent, 0);
         lane.dispatcher.lane = Some(entry.position());
@@ -151,9 +152,12 @@ impl Lane {
     async fn retry(&mut self, entry: &Decided, stop: &CancellationToken) -> Result<Ended, Halt> {
         let Self { dispatcher, rejections, .. } = self;
         let Some(delivery) = &entry.delivery() else { return Ok(Ended::Returned(None)) };
-        let (position, policy) = (entry.position(), RetryPolicy::of(delivery.command, &entry.settings.class));
+        let position = entry.position();
+        let policy = RetryPolicy::of(delivery.command, &entry.settings.class);
         let mut command = dispatcher.pending(delivery, policy, entry.recording());
-        let (mut backoff, mut upstream_failures, idempotent) = (Backoff::default(), 0, policy.idempotent);
+        let mut backoff = Backoff::default();
+        let mut upstream_failures = 0;
+        let idempotent = policy.idempotent;
         loop {
             dispatcher.check_handover(position)?;
             let Some(instance) = dispatcher.connect(stop).await? else {

@@ -63,9 +63,11 @@ impl Dispatcher {
         recording: Recording<'_>,
         stop: &CancellationToken,
     ) -> Result<Outcome, Halt> {
-        let (position, idempotent) = (delivery.place.position, policy.idempotent);
+        let position = delivery.place.position;
+        let idempotent = policy.idempotent;
         let mut command = self.pending(delivery, policy, recording);
-        let (mut backoff, mut upstream_failures) = (Backoff::default(), 0);
+        let mut backoff = Backoff::default();
+        let mut upstream_failures = 0;
         loop {
             if recording.stored.is_none() {
                 self.check_handover(position)?;
@@ -166,7 +168,8 @@ impl Dispatcher {
         let calls = command.calls.as_ref().map(check).transpose()?.unwrap_or_default();
         let is_credential_race = matches!(response, Ok(Outcome { status: 401, .. }))
             && self.is_credential_race(command, &intent.instance);
-        let (took, failed_call) = (calls.unexplained(took), calls.failure);
+        let took = calls.unexplained(took);
+        let failed_call = calls.failure;
         Ok(Attempt { response, took, failed_call, is_rejected_batch, is_credential_race })
     }
 
@@ -241,7 +244,8 @@ impl Dispatcher {
         sent: Instant,
         counted: bool,
     ) {
-        let (position, why) = (delivery.place.position, describe_result(response));
+        let position = delivery.place.position;
+        let why = describe_result(response);
         let overdue_after = self.app.overdue_after();
         let trouble = if since.elapsed() < overdue_after {
             diagnosis::not_processed(position, &why)

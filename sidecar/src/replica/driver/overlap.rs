@@ -183,7 +183,8 @@ impl Driver<'_> {
                 self.core.returned(entry);
                 continue;
             };
-            let (stop, span) = (self.running.stop.clone(), entry.command().map_or_else(Span::none, log_span));
+            let stop = self.running.stop.clone();
+            let span = entry.command().map_or_else(Span::none, log_span);
             let turn = self.hold_reordered(&entry);
             self.running.deliveries.push(Box::pin(async move {
                 if let Some(turn) = &turn {

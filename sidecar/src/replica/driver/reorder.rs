@@ -59,7 +59,8 @@ impl Reorderer {
 
     /// `age` is `None` in a replay. An old live command is not held, so that a replica under load catches up.
     pub(super) fn hold(&mut self, command: CommandOutcome, age: Option<Duration>) -> Option<Turn> {
-        let (now, turn) = (Instant::now(), Turn::default());
+        let now = Instant::now();
+        let turn = Turn::default();
         let delay = age.map_or(Some(GATHER_TIME), |age| MAX_AGE.checked_sub(age))?;
         self.gather_until = if self.gathering.is_empty() {
             now + delay

@@ -25,7 +25,8 @@ fn failed(position: u64, recorded: u16, replayed: u16) -> Finding {
 
 #[tokio::test(start_paused = true)]
 async fn one_agent_appends_one_small_record_a_second_and_none_while_idle() {
-    let (mut agents, mut records) = ([History::default(), History::default()], Vec::new());
+    let mut agents = [History::default(), History::default()];
+    let mut records = Vec::new();
     for position in 1..=2000 {
         tokio::time::advance(Duration::from_millis(10)).await;
         for agent in agents.iter_mut().filter(|_| position <= 1000) {
@@ -58,8 +59,8 @@ async fn only_a_success_that_now_fails_is_a_finding() {
 async fn the_status_that_the_client_saw_takes_precedence() {
     for (written, acknowledged) in [(404, 200), (200, 404)] {
         let record = append(&mut instance(&[written], 7, true)).await;
-        let (mut responder, mut bystander) =
-            (instance(&[acknowledged], 8, true), instance(&[acknowledged], 8, true));
+        let mut responder = instance(&[acknowledged], 8, true);
+        let mut bystander = instance(&[acknowledged], 8, true);
         responder.acknowledge(Position(1));
         assert!(responder.awaits_record());
         responder.observe(&record, Some("a"), 0);
@@ -80,7 +81,8 @@ async fn the_status_that_the_client_saw_takes_precedence() {
 #[tokio::test(start_paused = true)]
 async fn a_writer_in_a_minority_is_outvoted_and_does_not_discredit_a_correct_replay() {
     for (digests, is_outvoted) in [([8, 8], true), ([8, 9], false)] {
-        let (mut writer, mut replay) = (instance(&[200], 7, true), instance(&[200], 8, false));
+        let mut writer = instance(&[200], 7, true);
+        let mut replay = instance(&[200], 8, false);
         let record = append(&mut writer).await;
         replay.observe(&record, Some("a"), 0);
         assert_eq!(replay.mismatch(), Some(Position(1)));

@@ -61,7 +61,8 @@ fn widen_window(folder: &Path) -> std::io::Result<()> {
 }
 
 fn adopt_migrated_window(folder: &Path) -> std::io::Result<()> {
-    let (migrated, current) = (folder.join(MIGRATED_WINDOW), folder.join(window::NAME));
+    let migrated = folder.join(MIGRATED_WINDOW);
+    let current = folder.join(window::NAME);
     if migrated.try_exists()? {
         delete_if_present(&current)?;
         fs::rename(migrated, current)?;
@@ -74,14 +75,16 @@ fn delete_if_present(directory: &Path) -> std::io::Result<()> {
 }
 
 fn write_version(folder: &Path) -> Result<(), Error> {
-    let (temporary, path) = (folder.join("version.new"), folder.join(VERSION_FILE));
+    let temporary = folder.join("version.new");
+    let path = folder.join(VERSION_FILE);
     fs::write(&temporary, FORMAT).and_then(|()| fs::rename(&temporary, path)).map_err(Error::during("open"))
 }
 
 fn copy_from_fjall(folder: &Path) -> Result<(), Error> {
     let database = Database::builder(folder).cache_size(1 << 20).worker_threads(1).open();
     let database = database.map_err(Error::during("open"))?;
-    let (store, window) = (Store::create(folder)?, Window::create(folder)?);
+    let store = Store::create(folder)?;
+    let window = Window::create(folder)?;
     let mut batch = Batch::default();
     for_each_row(&database, "state", |name, value| {
         batch.insert(&*String::from_utf8_lossy(&name), &value);

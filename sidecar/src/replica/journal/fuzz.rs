@@ -62,7 +62,8 @@ pub fn snapshot_values(bytes: &[u8]) -> Option<(impl Debug + PartialEq + use<>, 
 /// Imports the uncompressed parts of a snapshot into a new journal, and returns the window records that the journal
 /// then exports. Returns `None` if any step fails.
 pub fn import_journal_rows(values: &[u8], window: &[u8], outcomes: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let (values, parts) = (Values::read(values).ok()?, TempParts::new());
+    let values = Values::read(values).ok()?;
+    let parts = TempParts::new();
     let (journal, _) =
         Journal::open_directory(parts.folder.path(), "boot", "pod", None).expect("create the journal");
     // The second import finds the rows of the first, as in a rebuild.
@@ -70,7 +71,8 @@ pub fn import_journal_rows(values: &[u8], window: &[u8], outcomes: &[u8]) -> Opt
         let window = std::iter::once(Ok(parts.with_content("window", window)));
         journal.import(&values, window, parts.with_content("outcomes", outcomes)).ok()?;
     }
-    let (journal, mut records) = (journal.freeze(), Vec::new());
+    let journal = journal.freeze();
+    let mut records = Vec::new();
     let mut collect = |position, record: &[u8]| {
         journal.delivered(position)?;
         records.push(record.to_vec());

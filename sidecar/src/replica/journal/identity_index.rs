@@ -34,7 +34,8 @@ fn split(&IdentityKey([a, b, c, d, e, f, g, h, i, j, ..]): &IdentityKey) -> (u64
 
 impl IdentityIndex {
     pub(super) fn insert(&mut self, key: &IdentityKey, Position(position): Position) {
-        let ((hash, tag), slot) = (split(key), (position % PART_POSITIONS as u64) as usize);
+        let (hash, tag) = split(key);
+        let slot = (position % PART_POSITIONS as u64) as usize;
         let Part { filter, tags } = self.0.entry(position - slot as u64).or_insert_with(|| Part {
             filter: BloomFilter::with_num_bits(FILTER_BITS).expected_items(PART_POSITIONS),
             tags: Vec::with_capacity(PART_POSITIONS),
@@ -50,7 +51,8 @@ impl IdentityIndex {
 
     /// Every position of the identity and a few others, in order.
     pub(super) fn candidates(&self, key: &IdentityKey) -> Vec<Position> {
-        let ((hash, tag), mut found) = (split(key), Vec::new());
+        let (hash, tag) = split(key);
+        let mut found = Vec::new();
         for (first, part) in self.0.iter().filter(|(_, part)| part.filter.contains_hash(hash)) {
             for (chunk, tags) in
                 part.tags.chunks(SCAN_CHUNK).enumerate().filter(|(_, tags)| tags.contains(&tag))
@@ -82,7 +84,8 @@ mod tests {
 
     #[test]
     fn the_index_has_no_false_negatives_and_few_false_positives() {
-        let (mut index, window) = (IdentityIndex::default(), 3 * PART_POSITIONS as u64);
+        let mut index = IdentityIndex::default();
+        let window = 3 * PART_POSITIONS as u64;
         let end = 2 * window;
         for n in 0..end {
             index.insert(&key(n), Position(n));

@@ -68,8 +68,10 @@ impl Journal {
         let io = |error: std::io::Error| Error { attempt: "open", detail: error.to_string() };
         fs::create_dir_all(folder).map_err(io)?;
         let lock = owner::claim(folder, pod).map_err(io)?;
-        let (own, new) = (format!("{JOURNAL_PREFIX}{boot}"), format!("{JOURNAL_PREFIX}{boot}.new"));
-        let (path, new) = (folder.join(own), folder.join(new));
+        let own = format!("{JOURNAL_PREFIX}{boot}");
+        let new = format!("{JOURNAL_PREFIX}{boot}.new");
+        let path = folder.join(own);
+        let new = folder.join(new);
         if new.exists() {
             fs::remove_dir_all(&new).map_err(io)?;
         }

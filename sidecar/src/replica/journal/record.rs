@@ -47,10 +47,13 @@ impl Journal {
         update: &Update<'_>,
         checkpoint: &mut Checkpoint,
     ) -> Result<usize, Error> {
-        let (mut batch, mut count) = (Batch::default(), 0);
+        let mut batch = Batch::default();
+        let mut count = 0;
         for applied in entries {
-            let (entry, result) = (&applied.entry, applied.result.as_ref().map(ApplyResult::encode));
-            let (bounds, mut kept) = (entry.settings.log.dedup, checkpoint.kept);
+            let entry = &applied.entry;
+            let result = applied.result.as_ref().map(ApplyResult::encode);
+            let bounds = entry.settings.log.dedup;
+            let mut kept = checkpoint.kept;
             kept.count += u64::from(result.is_some());
             kept.bytes += result.as_ref().map_or(0, |result| result.len() as u64);
             let expires_results = exceeds(kept, bounds, slack(bounds.outcomes));

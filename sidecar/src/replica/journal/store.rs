@@ -123,7 +123,8 @@ impl Rows {
     /// would repeat deliveries.
     fn load(path: &Path) -> io::Result<Self> {
         let mut rows = Self::empty(File::options().read(true).write(true).open(path)?);
-        let (size, mut changes) = (rows.file.metadata()?.len(), Vec::new());
+        let size = rows.file.metadata()?.len();
+        let mut changes = Vec::new();
         let mut reader = BufReader::new(Arc::clone(&rows.file));
         while let Some(available) = size.checked_sub(rows.end + FRAME_HEADER_BYTES as u64) {
             let mut header = [0; FRAME_HEADER_BYTES];
@@ -171,7 +172,8 @@ impl Rows {
         &self,
         range: RangeInclusive<Position>,
     ) -> impl Iterator<Item = (Position, Location)> {
-        let (first, last) = (Key::from(*range.start()), Key::from(*range.end()));
+        let first = Key::from(*range.start());
+        let last = Key::from(*range.end());
         let rows = self.index.range(first..).take_while(move |(key, _)| **key <= last);
         rows.map(|(key, location)| (Position(key.0 as u64), *location))
     }
@@ -191,7 +193,8 @@ impl Rows {
         let end = self.end + (FRAME_HEADER_BYTES + changes.len()) as u64;
         let size = |location: Location| CHANGE_HEADER_BYTES + u64::from(location.length);
         while !changes.is_empty() {
-            let (key, length) = (Key(changes.try_get_u128()?), changes.try_get_u32()?);
+            let key = Key(changes.try_get_u128()?);
+            let length = changes.try_get_u32()?;
             let offset = end - changes.len() as u64;
             let value = changes.split_off(..length as usize).ok_or_else(|| self.corrupt_frame())?;
             let new = value.first().map(|&first_byte| Location { offset, length, first_byte });
@@ -212,7 +215,9 @@ impl Rows {
     /// Writes the live rows to a new file.
     fn copy_to(&self, path: &Path) -> io::Result<Self> {
         let file = File::options().create(true).truncate(true).read(true).write(true).open(path)?;
-        let (mut copy, mut batch, mut value) = (Self::empty(file), Batch::default(), Vec::new());
+        let mut copy = Self::empty(file);
+        let mut batch = Batch::default();
+        let mut value = Vec::new();
         for (key, location) in &self.index {
             value.resize(location.length as usize, 0);
             self.file.read_exact_at(&mut value, location.offset)?;

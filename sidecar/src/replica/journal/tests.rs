@@ -92,7 +92,8 @@ fn grouping_entries_saves_writes_and_changes_nothing_that_is_stored() {
     let [(single_writes, single), (grouped_writes, grouped)] = [1, 100].map(|group| {
         let folder = tempfile::tempdir().unwrap();
         let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
-        let (mut checkpoint, mut writes) = (new_checkpoint(), 0);
+        let mut checkpoint = new_checkpoint();
+        let mut writes = 0;
         for mut rest in entries.chunks(group) {
             while !rest.is_empty() {
                 rest = &rest[journal.record(rest, &Update::default(), &mut checkpoint).unwrap()..];
@@ -113,8 +114,8 @@ fn a_batch_stays_in_doubt_until_its_last_entry_is_recorded() {
     // The sixth result is beyond the limit, so it needs a write of its own.
     let entries: Vec<_> =
         (0..6).map(|n| applied(n, ApplyResult::Applied(outcome(200)), BOUNDS, Position(0))).collect();
-    let (batch, mut checkpoint) =
-        (DeliveryIntent { batch_end: Some(Position(5)), ..intent(0, 1) }, new_checkpoint());
+    let batch = DeliveryIntent { batch_end: Some(Position(5)), ..intent(0, 1) };
+    let mut checkpoint = new_checkpoint();
     open().0.begin_delivery(&batch).unwrap();
     assert_eq!(open().0.record(&entries, &Update::default(), &mut checkpoint).unwrap(), 5);
     assert_eq!(open().1.intent, Some(batch));
@@ -150,7 +151,8 @@ fn the_record_of_a_skip_never_expires() {
 fn a_smaller_window_applies_at_once() {
     let folder = tempfile::tempdir().unwrap();
     let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
-    let (mut checkpoint, wide) = (new_checkpoint(), Dedup { window: 1000, ..BOUNDS });
+    let mut checkpoint = new_checkpoint();
+    let wide = Dedup { window: 1000, ..BOUNDS };
     (0..200).for_each(|n| record_void(&journal, &mut checkpoint, n, wide));
     record_void(&journal, &mut checkpoint, 200, BOUNDS);
     assert_eq!((checkpoint.floor, checkpoint.swept), (Position(190), Position(190)));
@@ -241,7 +243,8 @@ fn a_journal_from_another_boot_is_discarded() {
 fn a_segment_is_deleted_once_neither_the_window_nor_the_next_snapshot_needs_it() {
     let folder = tempfile::tempdir().unwrap();
     let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
-    let (mut checkpoint, old) = (new_checkpoint(), 2 * SEGMENT_POSITIONS - 1);
+    let mut checkpoint = new_checkpoint();
+    let old = 2 * SEGMENT_POSITIONS - 1;
     let files = || std::fs::read_dir(folder.path().join("journal-boot/window")).unwrap().count();
     record_void(&journal, &mut checkpoint, old, BOUNDS);
     record_void(&journal, &mut checkpoint, old + 10, BOUNDS);
@@ -277,8 +280,9 @@ fn a_journal_of_format_1_is_migrated_and_then_refused_by_older_sidecars() {
     let path = folder.path().join("journal-boot");
     let result = ApplyResult::Applied(outcome(201));
     let last = Some(applied(5, result.clone(), BOUNDS, Position(0)).entry.last());
-    let (checkpoint, key, hash) =
-        (Checkpoint { last, ..new_checkpoint() }, 5_u64.to_be_bytes(), identity_key(5).0);
+    let checkpoint = Checkpoint { last, ..new_checkpoint() };
+    let key = 5_u64.to_be_bytes();
+    let hash = identity_key(5).0;
     let database = Database::builder(&path).open().unwrap();
     for (keyspace, key, value) in [
         ("state", &b"bookmark"[..], checkpoint.encode().unwrap()),
@@ -313,7 +317,8 @@ fn a_journal_of_format_1_is_migrated_and_then_refused_by_older_sidecars() {
 fn a_journal_of_format_2_keeps_its_window_wherever_the_migration_was_interrupted() {
     let slot = |n, flags_and_kind: [u8; 2]| [&[9; 32][..], &identity_key(n).0, &flags_and_kind].concat();
     let narrow = [slot(0, [5, 2]), vec![0; 66], slot(2, [0, 1]), vec![7; 30]].concat();
-    let (wide, partial) = (window::widen_slots(&narrow), vec![1; 100]);
+    let wide = window::widen_slots(&narrow);
+    let partial = vec![1; 100];
     for (version, old, new) in [
         (2, Some(&narrow), None),
         (2, Some(&narrow), Some(&partial)),
@@ -351,7 +356,8 @@ async fn a_lookup_on_a_slow_disk_does_not_block_other_tasks() {
     let skips = tokio::sync::watch::channel(Default::default()).1;
     let (state, _) = ReplicaState::new(journal, instance, skips);
     state.status.waiters.advance(Watermarks { next: Position(2), ..Watermarks::default() }, Vec::new());
-    let (slow, is_slow) = (Arc::clone(&state), Arc::new(std::sync::Barrier::new(2)));
+    let slow = Arc::clone(&state);
+    let is_slow = Arc::new(std::sync::Barrier::new(2));
     let locked = Arc::clone(&is_slow);
     let (release, released) = std::sync::mpsc::channel();
     let writes = std::thread::spawn(move || {
@@ -411,7 +417,8 @@ fn early(n: u64) -> EarlyResult {
 
 #[test]
 fn early_results_and_their_open_intent_survive_a_restart_until_the_checkpoint_passes_them() {
-    let (folder, mut checkpoint) = (tempfile::tempdir().unwrap(), new_checkpoint());
+    let folder = tempfile::tempdir().unwrap();
+    let mut checkpoint = new_checkpoint();
     let open = || Journal::open(folder.path(), "boot", "pod").unwrap();
     let (journal, _) = open();
     let intent = DeliveryIntent { batch_end: Some(Position(3)), ..intent(0, 1) };
@@ -436,7 +443,8 @@ fn early_results_and_their_open_intent_survive_a_restart_until_the_checkpoint_pa
 
 #[test]
 fn an_early_result_outlasts_expiry_and_a_rebuild_removes_only_its_marker() {
-    let (folder, mut checkpoint) = (tempfile::tempdir().unwrap(), new_checkpoint());
+    let folder = tempfile::tempdir().unwrap();
+    let mut checkpoint = new_checkpoint();
     let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
     journal.record_early([early(30)].into_iter()).unwrap();
     (0..20).for_each(|n| record_void(&journal, &mut checkpoint, n, BOUNDS));

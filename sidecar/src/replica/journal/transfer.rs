@@ -169,7 +169,8 @@ impl Journal {
         mut segment: PartReader,
         range: RangeInclusive<Position>,
     ) -> Result<(), SnapshotError> {
-        let (mut rows, mut previous) = (Vec::new(), None);
+        let mut rows = Vec::new();
+        let mut previous = None;
         while let Some(record) = segment.record()? {
             let (position, row) = split_position(&record)?;
             if previous.replace(position) >= Some(position) {

@@ -149,7 +149,8 @@ impl Segments {
         range: RangeInclusive<Position>,
         mut visit: impl FnMut(WindowRow) -> Result<(), E>,
     ) -> Result<(), E> {
-        let ((from, last), mut slots) = (range.into_inner(), Vec::new());
+        let (from, last) = range.into_inner();
+        let mut slots = Vec::new();
         for (&first, file) in self.0.range(segment_of(from)..).take_while(|(first, _)| **first <= last.0) {
             let stored = file.metadata().map_err(Error::during("read"))?.len() / SLOT_BYTES as u64;
             let end = stored.min((last.0 - first).saturating_add(1));
@@ -184,7 +185,8 @@ impl Window {
     }
 
     pub(super) fn open(journal: &Path) -> Result<Self, Error> {
-        let (folder, mut segments) = (journal.join(NAME), BTreeMap::new());
+        let folder = journal.join(NAME);
+        let mut segments = BTreeMap::new();
         for entry in fs::read_dir(&folder).map_err(Error::during("open"))? {
             let name = entry.map_err(Error::during("open"))?.file_name();
             if let Some(first) = name.to_str().and_then(|name| name.parse().ok()) {
@@ -202,7 +204,8 @@ impl Window {
     pub(super) fn write(&self, rows: &[WindowRow]) -> Result<(), Error> {
         let Segments(segments) = &mut *self.segments.write();
         for chunk in rows.chunk_by(|a, b| a.position.0 / CHUNK_SLOTS == b.position.0 / CHUNK_SLOTS) {
-            let (start, mut slots) = (chunk[0].position, Vec::with_capacity(chunk.len() * SLOT_BYTES));
+            let start = chunk[0].position;
+            let mut slots = Vec::with_capacity(chunk.len() * SLOT_BYTES);
             for row in chunk {
                 slots.resize((row.position.0 - start.0) as usize * SLOT_BYTES, 0);
                 row.write_slot(&mut slots);
@@ -259,7 +262,8 @@ mod tests {
     #[test]
     fn a_snapshots_row_keeps_its_response_unless_the_version_is_unknown() {
         let record = |format| [&[9; 65][..], &[format, 0, 200, 1, 2]].concat();
-        let (row, mut encoded) = (WindowRow::decode(Position(0), &record(1)).unwrap(), Vec::new());
+        let row = WindowRow::decode(Position(0), &record(1)).unwrap();
+        let mut encoded = Vec::new();
         row.encode(&mut encoded);
         assert_eq!((row.response, encoded), (Some(ResponseFingerprint::new(200, [1, 2])), record(1)));
         assert_eq!(WindowRow::decode(Position(0), &record(2)), Some(WindowRow { response: None, ..row }));

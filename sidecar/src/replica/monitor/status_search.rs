@@ -146,8 +146,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_status_in_the_log_prevents_an_automatic_skip_of_that_command_and_an_event_any_skip() {
-        let (log, command) = (MemoryLog::new(), NewEntry::Command(Command::default()));
-        let (slow, quick) = (log.append(&command).await.unwrap(), log.append(&command).await.unwrap());
+        let log = MemoryLog::new();
+        let command = NewEntry::Command(Command::default());
+        let slow = log.append(&command).await.unwrap();
+        let quick = log.append(&command).await.unwrap();
         let mut search = search_for(quick);
         assert_eq!(prevented(&mut search, &log).await, Some([false, false]));
         record_status(&log, "b", quick).await;

@@ -22,7 +22,8 @@ impl Observer for Events {
         let entry = &applied.entry;
         let level = entry.settings_after().log.level();
         self.invalid_attributes().observe(level, entry.command());
-        let (before, after) = (entry.settings.log.events, entry.settings_after().log.events);
+        let before = entry.settings.log.events;
+        let after = entry.settings_after().log.events;
         if before.or(after).is_some() {
             self.outbox().record(entry.position(), after, applied_command(applied, level));
         }
@@ -84,7 +85,8 @@ fn advance_subscriptions(subscriptions: &Subscriptions, applied: &Applied) {
 }
 
 fn add_command(state: &mut State, applied: &Applied) {
-    let (entry, settings) = (&applied.entry, &applied.entry.settings);
+    let entry = &applied.entry;
+    let settings = &applied.entry.settings;
     state.add_command(entry.position());
     let Some((Delivery { command, .. }, outcome)) = applied.exchange() else { return };
     let may_select = |(name, subscription): &(&String, &Subscription)| {

@@ -30,7 +30,8 @@ impl Observer for LogStatePublisher {
     }
 
     fn reset(&mut self, reset: Reset<'_>) {
-        let (mut facts, current) = (self.0.lock(), reset.current());
+        let mut facts = self.0.lock();
+        let current = reset.current();
         let start = current.map(|current| Sample::new(current.checkpoint.next(), current.log_state()));
         *facts.index.lock() = start.map(LogIndex::starting_at).unwrap_or_default();
         facts.totals = current.map(|current| Arc::clone(&current.totals)).unwrap_or_default();

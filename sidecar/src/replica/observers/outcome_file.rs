@@ -43,7 +43,8 @@ impl Observer for OutcomeFile {
 
     fn applied(&mut self, applied: &Applied, _is_live: bool) -> Result<(), Error> {
         let Some((backtest, budget)) = &self.backtest else { return Ok(()) };
-        let (entry, position) = (&applied.entry, applied.entry.position());
+        let entry = &applied.entry;
+        let position = applied.entry.position();
         let failed = |error: io::Error| Error {
             attempt: "write",
             detail: format!("{}: {error}", backtest.file.display()),

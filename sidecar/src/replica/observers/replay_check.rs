@@ -66,7 +66,8 @@ impl Observer for ReplayCheck {
     }
 
     fn applied(&mut self, applied: &Applied, is_live: bool) -> Result<(), Error> {
-        let (entry, position) = (&applied.entry, applied.entry.position());
+        let entry = &applied.entry;
+        let position = applied.entry.position();
         entry.new_settings.iter().for_each(|settings| self.settings = Some(Arc::clone(settings)));
         if let Some(note) = &applied.note {
             self.track_absence(position, &note.content);

@@ -94,7 +94,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn overlapping_deliveries_count_their_time_once_and_idle_time_not_at_all() {
-        let (mut rounds, second) = (SnapshotRounds::default(), Duration::from_secs(1));
+        let mut rounds = SnapshotRounds::default();
+        let second = Duration::from_secs(1);
         for positions in [[1, 2], [3, 4]].map(|own| own.map(Position)) {
             for position in positions {
                 rounds.delivering();

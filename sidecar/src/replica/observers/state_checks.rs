@@ -76,8 +76,8 @@ impl StateChecks {
 
     /// Follows the log's settings, so that all agents and snapshots hash the state at one position alike.
     fn adopt(&mut self, settings: &ActiveSettings) {
-        let (field_order, pointers) =
-            (settings.class.extensions.ignore_field_order, &settings.class.extensions.state_ignore);
+        let field_order = settings.class.extensions.ignore_field_order;
+        let pointers = &settings.class.extensions.state_ignore;
         if (self.ignored.field_order, &self.ignored.pointers) != (field_order, pointers) {
             self.ignored = Ignored { field_order, pointers: pointers.clone() };
             self.expected = None;

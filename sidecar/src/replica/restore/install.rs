@@ -77,7 +77,8 @@ impl Installation<'_> {
     }
 
     pub(super) fn read_values(&self) -> Result<Arc<Values>, Interrupted> {
-        let (manifest, own) = (&self.snapshot.manifest, self.context.config.version);
+        let manifest = &self.snapshot.manifest;
+        let own = self.context.config.version;
         let values = Values::read(self.open(&manifest.values)?)?;
         match values.settings.version.filter(|version| *version > own) {
             Some(version) => {
@@ -89,10 +90,13 @@ impl Installation<'_> {
 
     /// Moves the replica to the snapshot's position. After an error, an application that received any of it is rebuilt.
     pub(super) async fn load(&mut self, values: &Arc<Values>) -> Result<(), Interrupted> {
-        let (manifest, started) = (&self.snapshot.manifest, Instant::now());
+        let manifest = &self.snapshot.manifest;
+        let started = Instant::now();
         let import = {
-            let (state, values, staging, manifest) =
-                (self.context.state.clone(), values.clone(), self.staging.clone(), manifest.clone());
+            let state = self.context.state.clone();
+            let values = values.clone();
+            let staging = self.staging.clone();
+            let manifest = manifest.clone();
             blocking(move || {
                 let window = manifest.window.iter().map(|segment| PartReader::open(&staging, &segment.part));
                 state.journal.import(&values, window, PartReader::open(&staging, &manifest.outcomes)?)
@@ -140,7 +144,8 @@ impl Installation<'_> {
     async fn load_application(&mut self, values: &Values) -> Result<CommandCheck, Interrupted> {
         match &self.snapshot.manifest.state {
             AppState::Volume { part } => {
-                let (volume, files) = (self.context.volume.clone(), self.open(part)?);
+                let volume = self.context.volume.clone();
+                let files = self.open(part)?;
                 blocking(move || Ok(volume.ok_or_else(|| Error::failed("no volume"))?.reset(Some(files))?))
                     .await?;
             }
@@ -181,7 +186,8 @@ impl Installation<'_> {
 
     async fn replay(&mut self, segments: &[Segment], values: &Values) -> Result<CommandCheck, Interrupted> {
         let settings = ActiveSettings::new(values.settings.clone(), &self.context.config.class);
-        let (mut check, mut remaining) = (CommandCheck::default(), Remaining::up_to(values.last.position));
+        let mut check = CommandCheck::default();
+        let mut remaining = Remaining::up_to(values.last.position);
         for segment in segments {
             let mut reader = self.open(&segment.part)?;
             let Context { state, dispatcher, observers, .. } = &mut *self.context;

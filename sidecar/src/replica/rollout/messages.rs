@@ -14,7 +14,8 @@ fn trouble(reason: &str, message: String) -> Trouble {
 
 /// Why the agent applies no commands, unless it is active.
 pub(super) fn inactive(view: &View) -> Option<Trouble> {
-    let (own, active) = (&view.own.revision, view.revisions.active.revision.as_deref().unwrap_or_default());
+    let own = &view.own.revision;
+    let active = view.revisions.active.revision.as_deref().unwrap_or_default();
     let failure = view.revisions.failure.as_ref().filter(|last| last.revision == *own);
     Some(match (view.role(), failure) {
         (Role::Active, _) => return None,
@@ -62,7 +63,8 @@ pub(super) fn replay_differs(
     EngineName { namespace, name }: &EngineName,
     accept: Position,
 ) -> Trouble {
-    let (own, active) = (&view.own.revision, view.revisions.active.revision.as_deref().unwrap_or_default());
+    let own = &view.own.revision;
+    let active = view.revisions.active.revision.as_deref().unwrap_or_default();
     let message = format!(
         "No pod of revision {active} is left, and revision {own} may decide its last commands differently: {what}. Bring \
          revision {active} back, and roll out again while it runs. To accept the difference, run: kubectl -n {namespace} \

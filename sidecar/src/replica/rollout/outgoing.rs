@@ -35,7 +35,8 @@ pub(super) async fn stop(context: &mut Context, handover: &Handover, begin: Posi
 }
 
 async fn vote_and_save(mut round: Round<'_>, handover: &Handover, begin: Position) {
-    let (position, agent) = (round.last.position, handover.view().own.agent.clone());
+    let position = round.last.position;
+    let agent = handover.view().own.agent.clone();
     let (vote, _) = round.vote().await;
     handover.announce(begin, HandoverNote::Stopped { begin, position, vote: vote.0.clone() }).await;
     let elected = Phase::Saving(agent, position);

@@ -43,7 +43,8 @@ fn connect(
         group,
         refusals: blocked.clone(),
     })?;
-    let (name, blocked) = (kafka.heartbeats.clone(), blocked.clone());
+    let name = kafka.heartbeats.clone();
+    let blocked = blocked.clone();
     let topic = match isolate_heartbeats {
         true => TopicPublisher::isolated(connection, name, blocked)?,
         false => TopicPublisher::new(log.producer(), name, blocked),
@@ -70,7 +71,8 @@ pub(super) async fn open(
     let (log, topic, connected) = connect_with_retry(agent, &stop).await?;
     let log = Arc::new(SwitchableLog::new(Arc::new(log)));
     publisher.send_replace(Some(Arc::new(topic)));
-    let (agent, switch) = (agent.clone(), log.clone());
+    let agent = agent.clone();
+    let switch = log.clone();
     let keep = Box::pin(async move {
         reconnect_on_change(&agent, connected, &switch, &publisher, stop).await;
         Ok(())

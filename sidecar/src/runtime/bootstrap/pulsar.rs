@@ -20,7 +20,8 @@ pub(super) async fn open(
     publisher: watch::Sender<Option<Arc<dyn Publish>>>,
     stop: CancellationToken,
 ) -> Option<OpenBackend> {
-    let (mut config_updates, blocked) = (agent.config_updates(), agent.blocked_operations().clone());
+    let mut config_updates = agent.config_updates();
+    let blocked = agent.blocked_operations().clone();
     let connect = move |(connection, pulsar): (Connection, Pulsar)| {
         let heartbeats = HeartbeatPublisher::new(connection.clone(), pulsar.heartbeats, blocked.clone());
         publisher.send_replace(Some(Arc::new(heartbeats)));

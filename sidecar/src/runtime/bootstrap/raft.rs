@@ -81,7 +81,8 @@ pub(super) async fn open(
     let refusals = Refusals::new(agent.metrics().clone());
     let peers = PeerClient::new(identities.clone(), refusals.clone());
 
-    let (adapter, heartbeats) = (Arc::new(MemberAdapter(member.clone())), HeartbeatStore::default());
+    let adapter = Arc::new(MemberAdapter(member.clone()));
+    let heartbeats = HeartbeatStore::default();
     let peer_routes =
         router(adapter).merge(inbox::router(heartbeats.clone())).merge(discovery::router(member.clone()));
     let snapshots = &agent.features().snapshots;
@@ -94,7 +95,8 @@ pub(super) async fn open(
     let stopped = CancellationToken::new();
     let serving = server::serve(listener, routes, identities, refusals, stopped.clone());
     let renewing = Certificates::new(agent.clone(), locations, identity).run(stopped.clone());
-    let (restore_agent, restore_member) = (agent.clone(), member.clone());
+    let restore_agent = agent.clone();
+    let restore_member = member.clone();
     let restoring: BoxFuture<'static, ()> =
         Box::pin(async move { serve_requests(&restore_agent, &restore_member).await });
     let mut background: BoxFuture<'static, ()> = Box::pin(async {
@@ -133,7 +135,8 @@ pub(super) async fn open(
     let compacting: BoxFuture<'static, ()> =
         Box::pin(compaction::run(agent.clone(), log.clone(), (peers.clone(), heartbeats), stop.clone()));
     let context = (agent.clone(), member.clone());
-    let (mirror_log, member_stopped) = (log.clone(), stopped.clone());
+    let mirror_log = log.clone();
+    let member_stopped = stopped.clone();
     let formation = group.fixed.map(|fixed| GroupFormation {
         pod: agent.pod().name.clone(),
         fixed,

@@ -22,7 +22,8 @@ use crate::backup::{self, Error, Summary, pipe, reexport};
 use crate::server::problem::Problem;
 
 pub(super) async fn export(State(state): State<ApiState>, request: Request) -> Result<Response, Problem> {
-    let (engine, slot) = (state.agent.require_engine()?, state.stream()?);
+    let engine = state.agent.require_engine()?;
+    let slot = state.stream()?;
     let body = state.budget.read(request.into_body()).await?;
     let request = match body.bytes.is_empty() {
         true => backup::Request::default(),
@@ -57,7 +58,8 @@ pub(super) async fn export(State(state): State<ApiState>, request: Request) -> R
 
 /// On the Raft backend with S3, the export reads what the local log no longer has from the archive.
 async fn plan(agent: &Agent, source: Source, request: backup::Request) -> Result<Export, Error> {
-    let (snapshots, local) = (&agent.features().snapshots, agent.member().and_then(|member| member.log()));
+    let snapshots = &agent.features().snapshots;
+    let local = agent.member().and_then(|member| member.log());
     let first = agent.features().extensions().import.first_position.filter(|first| *first > Position(0));
     let is_importing = first.is_some() && agent.progress().and_then(|progress| progress.position) <= first;
     let (Some(local), Some(s3), false) = (local, snapshots.s3(), is_importing) else {
@@ -76,7 +78,8 @@ pub(super) async fn import(
     State(state): State<ApiState>,
     request: Request,
 ) -> Result<Json<Summary>, Problem> {
-    let (_, _slot) = (state.agent.require_engine()?, state.stream()?);
+    let _ = state.agent.require_engine()?;
+    let _slot = state.stream()?;
     let import = state.agent.features().import.get().ok_or_else(|| {
         Error::Refused(
             "this engine has its own history; import into a new engine that has spec.import".into(),

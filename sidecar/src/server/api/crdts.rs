@@ -102,7 +102,8 @@ async fn execute(
     if !crdt::is_valid_name(&name) {
         return Err(Problem::bad_request(format!("a name must be 1 to {MAX_NAME} letters, digits or ._:-")));
     }
-    let (id, is_update) = (ObjectId { kind, name: name.clone() }, update.is_some());
+    let id = ObjectId { kind, name: name.clone() };
+    let is_update = update.is_some();
     let features = state.agent.features();
     let write = is_update.then(|| features.write_gate.enter()).transpose();
     let _write = write.map_err(|trouble| Problem::from_trouble(&trouble))?;

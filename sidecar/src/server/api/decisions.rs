@@ -142,7 +142,8 @@ async fn open(
             StartPosition::Earliest => log.earliest().await?,
             StartPosition::Now => log.head().await?,
             StartPosition::At(position) => {
-                let (earliest, end) = (log.earliest().await?, log.head().await?);
+                let earliest = log.earliest().await?;
+                let end = log.head().await?;
                 if position < earliest {
                     // The gap may hold only entries that readers never see. The reader fails if it was
                     // trimmed.

@@ -19,7 +19,8 @@ pub(super) async fn commands(
     query: Result<Query<inspect::Query>, QueryRejection>,
 ) -> Result<Response, Problem> {
     let Query(query) = query.map_err(|error| Problem::bad_request(error.body_text()))?;
-    let (agent, _slot) = (live(&state.agent)?, state.inspection()?);
+    let agent = live(&state.agent)?;
+    let _slot = state.inspection()?;
     let page = agent.scan(&state.throttle, move |scan| inspect::list(scan, &query)).await?;
     state.budget.reserve_response(Json(page).into_response()).await
 }
@@ -29,7 +30,8 @@ pub(super) async fn story(
     lookup: Result<Query<Lookup>, QueryRejection>,
 ) -> Result<Response, Problem> {
     let Query(lookup) = lookup.map_err(|error| Problem::bad_request(error.body_text()))?;
-    let (agent, _slot) = (live(&state.agent)?, state.inspection()?);
+    let agent = live(&state.agent)?;
+    let _slot = state.inspection()?;
     let story = agent.scan(&state.throttle, move |scan| inspect::explain(scan, &lookup)).await?;
     state.budget.reserve_response(Json(story).into_response()).await
 }
@@ -39,13 +41,15 @@ pub(super) async fn response(
     position: Result<Path<u64>, PathRejection>,
 ) -> Result<Response, Problem> {
     let Path(position) = position.map_err(|error| Problem::bad_request(error.body_text()))?;
-    let (agent, _slot) = (live(&state.agent)?, state.inspection()?);
+    let agent = live(&state.agent)?;
+    let _slot = state.inspection()?;
     let response = agent.response(Position(position)).await?;
     state.budget.reserve_response(Json(response).into_response()).await
 }
 
 fn live(agent: &Agent) -> Result<LiveAgent, Problem> {
-    let (engine, document) = (agent.require_engine()?, agent.document());
+    let engine = agent.require_engine()?;
+    let document = agent.document();
     let classes = document.iter().flat_map(|document| &document.classes);
     let replicating = classes.filter(|class| matches!(class.mode, Mode::Replicate { .. }));
     Ok(LiveAgent {

@@ -14,7 +14,8 @@ pub(super) async fn request(
     State(state): State<ApiState>,
     headers: HeaderMap,
 ) -> Result<(StatusCode, Json<Value>), Problem> {
-    let (engine, snapshots) = (state.agent.require_engine()?, &state.agent.features().snapshots);
+    let engine = state.agent.require_engine()?;
+    let snapshots = &state.agent.features().snapshots;
     if snapshots.settings().is_none() {
         return Err(Problem::not_found("snapshots are off; set spec.snapshots in the engine"));
     }

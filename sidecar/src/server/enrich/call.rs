@@ -64,7 +64,8 @@ impl Caller<'_> {
     /// Returns the response's body, which is one JSON value without surrounding whitespace.
     pub(super) async fn call(&self, name: &str, target: &str) -> Result<BufferedRequest, Error> {
         let features = self.agent.features();
-        let (parent, state) = (self.command.traceparent.as_deref(), self.command.tracestate.as_deref());
+        let parent = self.command.traceparent.as_deref();
+        let state = self.command.tracestate.as_deref();
         let mut span = features.tracing.start("enrich", SpanKind::Client, parent, state);
         span.iter_mut().for_each(|span| span.set("decree.upstream", || name.to_owned()));
         let own = span.as_ref().map(|span| span.traceparent());

@@ -122,7 +122,8 @@ impl<'de, 'a> Visitor<'de> for Members<'a> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Self::Value, A::Error> {
         let folded: Vec<_> = self.0.iter().map(|name| (fold(name), *name)).collect();
-        let (mut found, mut ambiguous) = (Vec::new(), None);
+        let mut found = Vec::new();
+        let mut ambiguous = None;
         while let Some((sent, value)) = members.next_entry::<String, &RawValue>()? {
             let like = fold(&sent);
             match folded.iter().find(|(folded, _)| *folded == like) {

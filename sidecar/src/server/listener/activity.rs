@@ -107,7 +107,8 @@ impl Drop for BusyGuard {
 
 impl Activity {
     pub(super) fn new(now: Instant) -> Self {
-        let (phase, streams) = (Phase::Idle, BTreeMap::new());
+        let phase = Phase::Idle;
+        let streams = BTreeMap::new();
         Self(Mutex::new(State { phase, since: now, stalled: None, requests: 0, streams, is_http2: false }))
     }
 
@@ -217,7 +218,8 @@ mod tests {
         activity.switch_to_http2();
         activity.record_read();
         assert!(!timed_out(&activity, 9), "a ping is not the start of a request");
-        let (first, second) = (Activity::busy(&activity), Activity::busy(&activity));
+        let first = Activity::busy(&activity);
+        let second = Activity::busy(&activity);
         drop(first);
         assert!(activity.idle_since().is_none() && !timed_out(&activity, 1000));
         second.waits_for_client(true);

@@ -59,10 +59,12 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) async fn serve<I: AsyncRead + AsyncWrite + Unpin + Send + 'static>(self, io: I) {
-        let (activity, closing) = (Arc::clone(&self.activity), self.closing.clone());
+        let activity = Arc::clone(&self.activity);
+        let closing = self.closing.clone();
         let sniffed = closing.run_until_cancelled(preface::sniff(Observed::new(io, Arc::clone(&activity))));
         let Some(Ok((is_http2, io))) = sniffed.await else { return };
-        let (io, connection) = (TokioIo::new(io), Arc::new(self));
+        let io = TokioIo::new(io);
+        let connection = Arc::new(self);
         let service = service_fn(move |request| Arc::clone(&connection).handle(request));
         let result = if is_http2 {
             activity.switch_to_http2();

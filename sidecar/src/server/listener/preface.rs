@@ -18,7 +18,8 @@ pub(super) struct Sniffed<S> {
 
 /// Reads until the protocol is known. Returns whether it is HTTP/2.
 pub(super) async fn sniff<S: AsyncRead + Unpin>(mut stream: S) -> io::Result<(bool, Sniffed<S>)> {
-    let (mut start, mut length) = ([0; PREFACE.len()], 0);
+    let mut start = [0; PREFACE.len()];
+    let mut length = 0;
     while length < start.len() && PREFACE.starts_with(&start[..length]) {
         match stream.read(&mut start[length..]).await? {
             0 => break,

@@ -106,7 +106,8 @@ fn subrequest(parts: &Parts) -> Parts {
         name.starts_with("if-") || ["content-length", "content-encoding", "expect", "range"].contains(&name)
     });
     let target = parts.uri.path_and_query().map_or("/", http::uri::PathAndQuery::as_str).as_bytes();
-    let (method, host) = (parts.method.as_str().as_bytes(), parts.headers.get(header::HOST));
+    let method = parts.method.as_str().as_bytes();
+    let host = parts.headers.get(header::HOST);
     let host = host.map_or(&[][..], HeaderValue::as_bytes);
     let url = [original_scheme(&check.headers).as_bytes(), b"://", host, target].concat();
     for (name, value) in [

@@ -59,7 +59,8 @@ impl Forwarder {
             ))
         })?;
         let is_grpc = is_grpc(&parts);
-        let (port, pool) = (to.port, self.pools.get(to));
+        let port = to.port;
+        let pool = self.pools.get(to);
         let mut request = request(&pool.authority, parts, body)?;
         let client = if is_grpc { &pool.http2 } else { &pool.http1 };
         if !is_grpc && !request.headers().contains_key(header::UPGRADE) && self.should_yield() {

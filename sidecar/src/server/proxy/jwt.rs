@@ -36,7 +36,8 @@ impl Verifier {
             *self.cache.lock() = None;
             return Ok(None);
         };
-        let (token, cache) = (Token::parse(headers)?, self.cache_for(jwt));
+        let token = Token::parse(headers)?;
+        let cache = self.cache_for(jwt);
         let verified = match cache.current().map(|keys| token.verify(&keys, &jwt.settings)) {
             None | Some(Err(Refusal::UnknownKey)) => {
                 let keys = cache.refresh().await.map_err(Refusal::NoKeys)?;

@@ -104,7 +104,8 @@ impl Proxy {
         let mut response = self.propose(engine, &parts, (command, buffered), enricher, limit).await?;
         let status = response.status();
         if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) && !dropped.is_empty() {
-            let (traffic, request) = (&self.agent.features().traffic, (&parts.method, parts.uri.path()));
+            let traffic = &self.agent.features().traffic;
+            let request = (&parts.method, parts.uri.path());
             traffic.denied_without_credentials(request, status, &dropped, &extensions);
             if let Ok(names) = HeaderValue::try_from(dropped.join(", ")) {
                 response.headers_mut().insert(DROPPED_HEADERS, names);

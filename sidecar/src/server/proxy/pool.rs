@@ -124,7 +124,8 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let (connecting, to) = (self.tcp.call(uri), Arc::clone(&self.to));
+        let connecting = self.tcp.call(uri);
+        let to = Arc::clone(&self.to);
         Box::pin(async move {
             let stream = connecting.await?;
             // The instance was listening before the connect. If it still is, it has accepted this connection.

@@ -124,7 +124,8 @@ impl Relay {
         let pending = self.agent.features().rollout.relayed_writes.token();
         let client_id = capture::capture(&parts, body.bytes.clone(), &HeaderMap::new())?.id;
         let committed = accepted.position.or_else(|| parts.extensions.get::<Relayed>()?.committed);
-        let (is_generated, in_doubt) = (client_id.is_none(), accepted.id.is_some() || committed.is_some());
+        let is_generated = client_id.is_none();
+        let in_doubt = accepted.id.is_some() || committed.is_some();
         let id = client_id.or(accepted.id).unwrap_or_else(proposal::generate_id);
         capture::strip_hop_by_hop(&mut parts.headers);
         if is_generated && let Some(id) = encode_id(&id) {

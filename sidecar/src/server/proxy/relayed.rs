@@ -61,7 +61,8 @@ pub(super) async fn admit(agent: &Agent, header: HeaderValue, request: &mut Requ
                 format!("only sidecars send the {HEADER} header; remove it"),
             )
         })?;
-    let (engine, deadline) = (agent.require_engine()?, Instant::now() + CATCH_UP_TIMEOUT);
+    let engine = agent.require_engine()?;
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     loop {
         let seen =
             agent.features().rollout.with_view(|view| (view.revisions.active.number, view.role(), view.next));

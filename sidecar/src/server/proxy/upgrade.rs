@@ -84,7 +84,8 @@ impl Tunnel {
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return;
         }
-        let (Self { client, slot }, application) = (self, hyper::upgrade::on(response));
+        let Self { client, slot } = self;
+        let application = hyper::upgrade::on(response);
         let copy = async {
             let (client, application) =
                 tokio::try_join!(client, application).map_err(std::io::Error::other)?;

@@ -134,7 +134,8 @@ async fn a_round_is_lost_if_its_base_is_pruned_whether_or_not_the_build_notices(
 
 #[tokio::test]
 async fn a_failed_build_is_a_lost_round_only_after_a_later_snapshot_or_a_trim() {
-    let (agent, failure) = (Agent::with_snapshots(&[20]).await, Err(Error::failed("unreadable")));
+    let agent = Agent::with_snapshots(&[20]).await;
+    let failure = Err(Error::failed("unreadable"));
     assert_eq!(agent.publish(failing(30), 0).await, failure);
     assert_eq!(agent.publish(failing(10), 0).await, Ok(Published::Lost));
 
@@ -147,12 +148,14 @@ async fn a_failed_build_is_a_lost_round_only_after_a_later_snapshot_or_a_trim() 
 
 #[tokio::test]
 async fn unsent_events_bound_every_trim_and_do_not_hide_the_oldest_snapshot() {
-    let (agent, unsent_from) = (Agent::with_snapshots(&[]).await, Some(Position(4)));
+    let agent = Agent::with_snapshots(&[]).await;
+    let unsent_from = Some(Position(4));
     for last in [10, 20] {
         let events = LoggedEvents { unsent_from, appended_by: None };
         agent.publish(Replica { last, events, ..Replica::default() }, 0).await.unwrap();
     }
-    let (snapshots, classes) = (&agent.snapshots, ["a".to_owned()]);
+    let snapshots = &agent.snapshots;
+    let classes = ["a".to_owned()];
     let catalog = snapshots.catalog().unwrap();
     assert!(catalog.snapshots[0].encode().unwrap().starts_with(br#"{"format":2,"#));
     assert_eq!([1, 2].map(|copies| trim_bound(&classes, catalog.snapshots.iter(), copies)), [unsent_from; 2]);

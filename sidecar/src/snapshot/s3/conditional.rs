@@ -31,7 +31,8 @@ impl S3Store {
 
     /// Returns `false` if the server refuses the condition.
     async fn put(&self, name: &str, content: Bytes, mode: PutMode) -> Result<bool, Error> {
-        let (key, is_conditional) = (self.key(name), mode != PutMode::Overwrite);
+        let key = self.key(name);
+        let is_conditional = mode != PutMode::Overwrite;
         let put = async {
             match self.bucket.put_opts(&key, content.into(), mode.into()).await {
                 Err(error) if is_conditional && is_refusal(&error) => Ok(false),

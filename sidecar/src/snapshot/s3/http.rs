@@ -32,7 +32,8 @@ pub(super) struct Connector {
 
 impl HttpConnector for Connector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        let (host, tls) = (self.host.clone(), self.tls.clone());
+        let host = self.host.clone();
+        let tls = self.tls.clone();
         Ok(HttpClient::new(Service { host, tls, client: OnceCell::new() }))
     }
 }

@@ -38,11 +38,13 @@ pub(super) fn extract(from: impl Read, root: &Path) -> io::Result<()> {
 /// Checks that an archive from elsewhere holds only what [`write`] could have put in it, and nothing outside the volume.
 pub(crate) fn check(from: impl Read) -> io::Result<()> {
     let invalid = |why: String| io::Error::new(ErrorKind::InvalidData, why);
-    let (budget, mut folder) = (Cell::new(MAX_HEADER_BYTES), PathBuf::new());
+    let budget = Cell::new(MAX_HEADER_BYTES);
+    let mut folder = PathBuf::new();
     let mut archive = Archive::new(Budgeted(from, &budget));
     for entry in archive.entries()? {
         let mut entry = entry?;
-        let (path, kind) = (entry.path()?.into_owned(), entry.header().entry_type());
+        let path = entry.path()?.into_owned();
+        let kind = entry.header().entry_type();
         let is_plain = path.components().all(|component| matches!(component, Component::Normal(_)));
         // Every entry follows its directory, so none can be reached through a link.
         let parent = path.parent().filter(|parent| is_plain && folder.starts_with(parent));
@@ -168,7 +170,8 @@ mod tests {
         assert!(archive.len() < 1 << 20 && !archive.windows(7).any(|bytes| bytes == b"private"));
         extract(&archive[..], to.path()).unwrap();
 
-        let (restored, mut data) = (File::open(to.path().join("a/sparse")).unwrap(), [0; 4]);
+        let restored = File::open(to.path().join("a/sparse")).unwrap();
+        let mut data = [0; 4];
         restored.read_exact_at(&mut data, 1 << 30).unwrap();
         let metadata = restored.metadata().unwrap();
         assert_eq!((&data, metadata.len(), metadata.mode() & 0o777), (b"data", 2 << 30, 0o640));
@@ -204,7 +207,8 @@ mod tests {
     #[test]
     fn an_archive_cannot_write_through_a_link() {
         let [to, outside] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let (mut builder, mut header) = (Builder::new(Vec::new()), Header::new_gnu());
+        let mut builder = Builder::new(Vec::new());
+        let mut header = Header::new_gnu();
         header.set_size(0);
         header.set_mode(0o644);
         let mut link = header.clone();

@@ -113,7 +113,8 @@ struct RuntimeClient {
 impl HttpClient for RuntimeClient {
     async fn send_bytes(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         request.headers_mut().extend(self.headers.clone());
-        let (client, timeout) = (self.client.clone(), self.timeout);
+        let client = self.client.clone();
+        let timeout = self.timeout;
         let exchange = async move {
             let response = client.request(request.map(Body::from)).await;
             let (parts, body) = response.map_err(|error| https::describe(&error))?.into_parts();

@@ -42,7 +42,8 @@ fn add_class(member: &Member) {
 
 /// Applies `before`, runs `prepare`, adds the class `b`, and applies `after`. No agent of `b` runs yet.
 fn with_added_class(adjust: impl Fn(&mut Document), prepare: impl FnOnce(&Member)) -> Members {
-    let (mut members, mut second) = (members(adjust), None);
+    let mut members = members(adjust);
+    let mut second = None;
     let first = &mut members.all[0];
     first.reconfigure_group(|group| second = group.fixed.as_mut().unwrap().members.pop());
     first.start();

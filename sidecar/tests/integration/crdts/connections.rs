@@ -25,8 +25,8 @@ fn a_server_that_enforces_hash_slots_gets_the_same_keys() {
 #[test]
 fn an_acl_user_connects_over_mutual_tls_and_a_corrected_password_needs_no_restart() {
     let authority = Authority::new("redis");
-    let ((server, server_key), (client, client_key)) =
-        (authority.sign_host("localhost"), authority.sign_host("agent"));
+    let (server, server_key) = authority.sign_host("localhost");
+    let (client, client_key) = authority.sign_host("agent");
     let redis = Redis::with(
         "port 0\ntls-port {port}\ntls-cert-file own.crt\ntls-key-file own.key\ntls-ca-cert-file ca.crt\n\
          user default off\nuser decree on >p@ss/word ~gcounter ~decree:* +eval +hget +hset +hgetall +sadd +smembers \

@@ -95,7 +95,8 @@ fn killing_redis_and_a_sidecar_loses_no_acknowledged_increment_and_doubles_none(
         redis.restart();
     });
     until_connected(&group);
-    let (total, acknowledged) = (value(&group.all[2]).unwrap(), counts.acknowledged.into_inner());
+    let total = value(&group.all[2]).unwrap();
+    let acknowledged = counts.acknowledged.into_inner();
     println!("{acknowledged} acknowledged, {total} counted");
     assert!((acknowledged..=INCREMENTS).contains(&total), "{total} of {acknowledged} acknowledged");
     assert!(acknowledged > INCREMENTS - 1_000 && counts.deferred.into_inner() > 1_000);

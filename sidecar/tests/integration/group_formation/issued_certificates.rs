@@ -31,10 +31,12 @@ fn a_certificate_survives_a_restart_without_the_issuer_and_is_renewed_when_the_c
     let mut members = Members::unformed(1);
     let member = &mut members.all[0];
     let folder = tempfile::tempdir().unwrap();
-    let (token, cache_dir) = (folder.path().join("token"), folder.path().display().to_string());
+    let token = folder.path().join("token");
+    let cache_dir = folder.path().display().to_string();
     std::fs::write(&token, TOKEN).unwrap();
     member.environment = vec![("DECREE_TOKEN", token.display().to_string()), ("DECREE_IDENTITY", cache_dir)];
-    let (authority, serving) = (Arc::new(Authority::new("peers")), Authority::new("serving"));
+    let authority = Arc::new(Authority::new("peers"));
+    let serving = Authority::new("serving");
     let server = IssuerServer::start(&authority, &serving);
     member.put("issuer-ca.crt", &serving.certificate);
     let use_issuer = |server: &IssuerServer, authority: &Authority| {

@@ -33,7 +33,8 @@ impl Formation {
         }
         for n in voters..voters + learners {
             assert_eq!(group.join(n, &genesis).0, 200);
-            let (id, place) = (group.id(n), group.place(n));
+            let id = group.id(n);
+            let place = group.place(n);
             group.change(&all, path::LEARNER, |expected| Learner {
                 seen: expected,
                 id,
@@ -84,7 +85,8 @@ fn members_that_all_moved_reconnect_once_the_operator_sends_their_addresses() {
     group.leader(&[0, 1, 2]);
     // Make the new addresses permanent by committing them to the log.
     for n in 0..3 {
-        let (id, place) = (group.id(n), group.place(n));
+        let id = group.id(n);
+        let place = group.place(n);
         group.change(&[0, 1, 2], path::LEARNER, |expected| Learner {
             seen: expected,
             id,

@@ -41,7 +41,8 @@ fn start(server: &S3Server) -> Formation {
 fn commands_that_were_purged_locally_are_exported_from_the_archive() {
     let server = S3Server::start(Conditions::Enforced);
     let mut group = start(&server);
-    let (only, mut ids) = (&mut group.members.all[0], Vec::new());
+    let only = &mut group.members.all[0];
+    let mut ids = Vec::new();
     // The archive's start follows each purge with the next upload, so this moves it at least twice.
     for _ in 0..3 {
         let first = only.status()["group"]["first"].as_u64();
@@ -80,7 +81,8 @@ fn commands_that_were_purged_locally_are_exported_from_the_archive() {
 async fn child_export() {
     let Ok(task) = std::env::var(TASK) else { return };
     let (s3, last, folder): (S3, Position, PathBuf) = serde_json::from_str(&task).unwrap();
-    let (engine, request) = (member::settings().engine, history(Some(Point::Position(last))));
+    let engine = member::settings().engine;
+    let request = history(Some(Point::Position(last)));
     let other = EngineName { name: "other".into(), ..engine.clone() };
     let refused = backup::export_from_bucket(&s3, &other, request.clone(), &folder, std::io::sink()).await;
     assert!(

@@ -22,7 +22,8 @@ async fn concurrent_calls_share_one_connection_and_carry_the_callers_identity() 
     let caller = Caller::new(authority.agent("a-1"));
     let target = proxy.target("a-0");
     let calls = (0..200).map(|n| {
-        let (peers, target) = (caller.peers.clone(), target.clone());
+        let peers = caller.peers.clone();
+        let target = target.clone();
         tokio::spawn(async move {
             let response =
                 peers.call(&target, "/echo", Bytes::from(n.to_string()), CALL_TIMEOUT).await.unwrap();
@@ -56,9 +57,11 @@ async fn errors_distinguish_unsent_requests_from_possibly_received_ones() {
     let authority = Authority::new("ca");
     let caller = Caller::new(authority.agent("a-1"));
     let listener = Listener::open(authority.agent("a-0")).await;
-    let (address, target) = (listener.address, listener.target("a-0"));
+    let address = listener.address;
+    let target = listener.target("a-0");
     let call = |path: &'static str, limit| {
-        let (peers, target) = (caller.peers.clone(), target.clone());
+        let peers = caller.peers.clone();
+        let target = target.clone();
         async move { peers.call(&target, path, Bytes::new(), limit).await }
     };
     caller.wait_until_reachable(&target).await;

@@ -10,7 +10,8 @@ use crate::support::issuer::{TOKEN, serve_issuer};
 
 #[tokio::test]
 async fn a_certificate_is_issued_only_with_a_valid_token_and_a_trusted_issuer() {
-    let (peers, serving) = (Arc::new(Authority::new("peers")), Authority::new("serving"));
+    let peers = Arc::new(Authority::new("peers"));
+    let serving = Authority::new("serving");
     let address = serve_issuer(peers, &serving, peer("a-1")).await;
     let folder = tempfile::tempdir().unwrap();
     let token = folder.path().join("token");

@@ -53,7 +53,8 @@ impl Listener {
         let socket = crate::support::ports::listen_async(address.port());
         let address = socket.local_addr().unwrap();
         let (identity, identities) = watch::channel(Some(identity));
-        let (metrics, stop) = (Metrics::default(), CancellationToken::new());
+        let metrics = Metrics::default();
+        let stop = CancellationToken::new();
         let refusals = Refusals::new(metrics.clone());
         let slow_call = Arc::new(SlowCall::default());
         let task = tokio::spawn(serve(socket, router(slow_call.clone()), identities, refusals, stop.clone()));

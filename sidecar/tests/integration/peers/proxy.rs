@@ -27,7 +27,8 @@ impl Proxy {
                 let (from, _) = listener.accept().await.unwrap();
                 count.fetch_add(1, Ordering::SeqCst);
                 let to = TcpStream::connect(to).await.unwrap();
-                let ((from_read, from_write), (to_read, to_write)) = (from.into_split(), to.into_split());
+                let (from_read, from_write) = from.into_split();
+                let (to_read, to_write) = to.into_split();
                 tokio::spawn(forward(from_read, to_write, state.clone()));
                 tokio::spawn(forward(to_read, from_write, state.clone()));
             }

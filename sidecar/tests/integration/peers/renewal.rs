@@ -18,13 +18,15 @@ fn trusting_both(signer: &Authority, other: &Authority, pod: &str) -> Material {
 
 #[tokio::test]
 async fn rotating_the_ca_with_an_overlap_fails_no_call() {
-    let (old, new) = (Authority::new("old"), Authority::new("new"));
+    let old = Authority::new("old");
+    let new = Authority::new("new");
     let listener = Listener::open(old.agent("a-0")).await;
     let proxy = Proxy::start(listener.address).await;
     let caller = Caller::new(old.agent("a-1"));
     let target = proxy.target("a-0");
     let call = |path: &'static str| {
-        let (peers, target) = (caller.peers.clone(), target.clone());
+        let peers = caller.peers.clone();
+        let target = target.clone();
         tokio::spawn(async move { peers.call(&target, path, Bytes::new(), CALL_TIMEOUT).await })
     };
     caller.wait_until_reachable(&target).await;
@@ -55,7 +57,8 @@ async fn rotating_the_ca_with_an_overlap_fails_no_call() {
 
 #[tokio::test]
 async fn the_old_connection_is_used_while_the_new_certificate_is_rejected() {
-    let (known, unknown) = (Authority::new("known"), Authority::new("unknown"));
+    let known = Authority::new("known");
+    let unknown = Authority::new("unknown");
     let listener = Listener::open(known.agent("a-0")).await;
     let caller = Caller::new(known.agent("a-1"));
     let target = listener.target("a-0");
@@ -73,7 +76,8 @@ async fn the_old_connection_is_used_while_the_new_certificate_is_rejected() {
 #[tokio::test]
 async fn mismatched_certificate_material_is_rejected_with_an_explanation() {
     let authority = Authority::new("ca");
-    let (own, other) = (peer("a-0"), peer("a-1"));
+    let own = peer("a-0");
+    let other = peer("a-1");
     let good = authority.sign(&own, When::Now);
     let read = |material: &Material, pod: &str| {
         Identity::read(material, scope(&own), pod).map(drop).map_err(|error| error.to_string())

@@ -12,8 +12,11 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 #[tokio::test]
 async fn a_cached_certificate_is_reused_only_by_the_same_pod_and_while_valid() {
-    let (folder, authority, now) = (tempfile::tempdir().unwrap(), Authority::new("ca"), SystemTime::now());
-    let (own, folder) = (peer("a-1"), folder.path());
+    let folder = tempfile::tempdir().unwrap();
+    let authority = Authority::new("ca");
+    let now = SystemTime::now();
+    let own = peer("a-1");
+    let folder = folder.path();
     assert!(load(folder, &own, now).await.unwrap().is_none(), "nothing was issued yet");
     let issued = |when| CachedCertificate::new(authority.sign(&own, when), 8 * HOUR, now);
 
@@ -38,7 +41,8 @@ async fn a_cached_certificate_is_reused_only_by_the_same_pod_and_while_valid() {
 
 #[tokio::test]
 async fn caching_does_nothing_if_the_directory_is_missing() {
-    let (authority, now) = (Authority::new("ca"), SystemTime::now());
+    let authority = Authority::new("ca");
+    let now = SystemTime::now();
     let folder = tempfile::tempdir().unwrap().path().join("none");
     store(&folder, &CachedCertificate::new(authority.sign(&peer("a-1"), When::Now), HOUR, now))
         .await

@@ -79,7 +79,8 @@ fn all_agents_treat_malformed_records_alike_and_lose_no_later_entry() {
     second.until_ready();
     let replica = |pod: &Pod| request(pod.health(), "GET", "/status", &[], "").json()["replica"].clone();
     until("both agents are at the same position", || {
-        let (first, second) = (replica(&first), replica(&second));
+        let first = replica(&first);
+        let second = replica(&second);
         first["position"] == second["position"] && first["lag"] == 0 && second["lag"] == 0
     });
     let [mut one, mut other] = [replica(&first), replica(&second)];
@@ -104,7 +105,8 @@ fn all_agents_treat_malformed_records_alike_and_lose_no_later_entry() {
     assert!(!received.iter().any(|body| body.len() > 16 << 20));
     assert_eq!(received.last().map(String::as_str), Some("last"));
     for pod in [&first, &second] {
-        let (resident, peak) = (pod.resident_kib(), pod.peak_kib());
+        let resident = pod.resident_kib();
+        let peak = pod.peak_kib();
         println!("resident: {resident} KiB, at most {peak} KiB, counts {}", one["counts"]);
         assert!(resident < RESIDENT_KIB, "{resident} KiB");
     }

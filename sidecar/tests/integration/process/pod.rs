@@ -64,8 +64,8 @@ impl Pod {
         for folder in ["document", "state", "run"] {
             std::fs::create_dir(pod.folder.path().join(folder)).unwrap();
         }
-        let (kafka, mode) =
-            (kafka(&pod.brokers, &pod.topic, &pod.topic_id), Mode::Apply { path: "/".into() });
+        let kafka = kafka(&pod.brokers, &pod.topic, &pod.topic_id);
+        let mode = Mode::Apply { path: "/".into() };
         let document = Document { heartbeat_ms: 200, ..document(kafka, mode, application) };
         pod.put_document(&serde_json::to_string(&document).unwrap());
         pod

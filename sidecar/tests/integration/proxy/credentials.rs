@@ -40,7 +40,8 @@ fn a_denial_names_the_dropped_credentials_until_they_are_stored() {
 #[test]
 fn stored_credentials_and_the_cookies_that_they_earn_are_shown_to_nobody_else() {
     let proxied = Proxied::start(Router::new().fallback(renew_session), &json!({"storeHeaders": ["Cookie"]}));
-    let (member, key) = (proxied.member(), ("idempotency-key", "renewal"));
+    let member = proxied.member();
+    let key = ("idempotency-key", "renewal");
     for (headers, cookie) in [
         (&[key, ALICE][..], Some("session=secret-renewed")),
         (&[key, ALICE], Some("session=secret-renewed")),

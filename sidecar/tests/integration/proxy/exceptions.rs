@@ -10,7 +10,8 @@ fn an_exempt_request_is_forwarded_and_any_other_is_ordered_with_its_body_unchang
     let except = json!([{"json": "/method", "in": ["list"]}, {"header": "Rpc-Method", "in": ["list"]}]);
     let settings = json!({"rules": [{"methods": ["POST"], "pathPrefix": "/w", "except": except}]});
     let proxied = Proxied::start(Router::new().fallback(async |body: String| body), &settings);
-    let (json, header) = (("content-type", "application/json"), ("rpc-method", "list"));
+    let json = ("content-type", "application/json");
+    let header = ("rpc-method", "list");
     for (headers, body, is_ordered) in [
         (&[json][..], r#"{ "method":"list" }"#, false),
         (&[json, ("decree-read", "barrier")], r#"{"method": "list"}"#, false),

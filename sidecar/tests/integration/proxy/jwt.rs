@@ -29,14 +29,16 @@ struct Key {
 
 impl Key {
     fn new(id: &'static str) -> Self {
-        let (algorithm, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+        let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
+        let random = SystemRandom::new();
         let pkcs8 = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
         Self { id, pair: EcdsaKeyPair::from_pkcs8(algorithm, pkcs8.as_ref(), &random).unwrap() }
     }
 
     fn jwks(&self) -> Value {
         let (x, y) = self.pair.public_key().as_ref()[1..].split_at(32);
-        let (x, y) = (BASE64.encode(x), BASE64.encode(y));
+        let x = BASE64.encode(x);
+        let y = BASE64.encode(y);
         let key = json!({"use": "sig", "kty": "EC", "kid": self.id, "crv": "P-256", "alg": "ES256", "x": x, "y": y});
         json!({"keys": [{"kty": "unknown"}, key]})
     }
@@ -95,7 +97,8 @@ fn assert_write(proxied: &Proxied, token: &str, status: u16, text: &str) {
 
 #[test]
 fn only_a_valid_service_account_token_writes_and_no_client_can_set_the_subject() {
-    let (key, issuer) = (Key::new("a"), "the cluster's issuer");
+    let key = Key::new("a");
+    let issuer = "the cluster's issuer";
     let protected = |body: Value| {
         get(move |headers: HeaderMap| async move {
             let is_pod = headers.get("authorization").is_some_and(|value| value == "Bearer of-the-pod");
@@ -163,7 +166,8 @@ fn only_a_valid_service_account_token_writes_and_no_client_can_set_the_subject()
 
 #[test]
 fn keys_follow_a_rotation_and_outlast_an_outage_but_not_a_change_of_issuer() {
-    let (old, new) = (Key::new("old"), Key::new("new"));
+    let old = Key::new("old");
+    let new = Key::new("new");
     let published = Arc::new(Mutex::new(None::<Value>));
     let shared = Arc::clone(&published);
     let keys =

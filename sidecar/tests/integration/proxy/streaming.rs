@@ -38,7 +38,8 @@ impl Turn {
         let request = "POST /w/chat HTTP/1.1\r\nhost: test\r\nconnection: close\r\nidempotency-key: turn\r\n";
         write!(client, "{request}{headers}\r\n").unwrap();
         chunks.unbounded_send(Ok("first\n".into())).unwrap();
-        let (mut client, mut head) = (BufReader::new(client), String::new());
+        let mut client = BufReader::new(client);
+        let mut head = String::new();
         while !head.ends_with("first\n") {
             assert_ne!(client.read_line(&mut head).unwrap(), 0, "{head}");
         }

@@ -49,11 +49,13 @@ async fn fill(group: &Group) {
 
 /// The total file sizes of a store's tables and of its write-ahead journal.
 fn disk_usage(folder: &Path) -> (u64, u64) {
-    let (mut tables, mut journal) = (0, 0);
+    let mut tables = 0;
+    let mut journal = 0;
     let mut folders = vec![folder.to_owned()];
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).unwrap().map(Result::unwrap) {
-            let (path, metadata) = (entry.path(), entry.metadata().unwrap());
+            let path = entry.path();
+            let metadata = entry.metadata().unwrap();
             if metadata.is_dir() {
                 folders.push(path);
             } else if path.extension().is_some_and(|extension| extension == "jnl") {

@@ -34,7 +34,8 @@ async fn child_on_a_small_disk() {
             ..command::Command::default()
         })
     };
-    let (mut refused, mut warning) = (None, None);
+    let mut refused = None;
+    let mut warning = None;
     for n in 0..1000 {
         match log.append(&large(n)).await {
             Ok(position) => acknowledged.push(position),

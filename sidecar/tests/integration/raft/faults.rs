@@ -32,9 +32,11 @@ impl Client {
     fn start(name: usize, log: Arc<dyn Log>) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let acknowledged = Arc::new(AtomicUsize::new(0));
-        let (stopped, count) = (stop.clone(), acknowledged.clone());
+        let stopped = stop.clone();
+        let count = acknowledged.clone();
         let task = tokio::spawn(async move {
-            let (mut positions, mut unknown) = (BTreeMap::new(), 0);
+            let mut positions = BTreeMap::new();
+            let mut unknown = 0;
             for n in 0_u64.. {
                 if stopped.load(Ordering::SeqCst) {
                     break;
@@ -71,7 +73,8 @@ async fn wait_for_acks(clients: &[Client], count: usize) {
 /// position.
 async fn assert_consistent(group: &Group, clients: Vec<Client>) {
     wait_for_acks(&clients, ACKNOWLEDGED).await;
-    let (mut positions, mut unknown) = (BTreeMap::new(), 0);
+    let mut positions = BTreeMap::new();
+    let mut unknown = 0;
     for client in clients {
         let (client_positions, lost) = client.stop().await;
         positions.extend(client_positions);
@@ -253,7 +256,8 @@ async fn a_partitioned_leader_rejects_proposals_once_its_backlog_is_full() {
     let leader = group.leader().await;
     group.cut_off(leader);
     let member = group.at(leader);
-    let (incarnation, id) = (member.incarnation().await.unwrap().0, member.id());
+    let incarnation = member.incarnation().await.unwrap().0;
+    let id = member.id();
     let record = Record { value: Some(Bytes::from(vec![0; 1 << 20])), headers: Vec::new() };
     let propose = || {
         let request = RpcRequest::Propose(vec![codec::encode_record(&record)]);

@@ -26,7 +26,8 @@ async fn assert_waits_for_fsync<T: Send + 'static>(
     folder: &Path,
     operation: impl Future<Output = T> + Send + 'static,
 ) -> T {
-    let (hold, held) = (folder.join("hold"), folder.join("held"));
+    let hold = folder.join("hold");
+    let held = folder.join("held");
     fs::write(&hold, "").unwrap();
     let operation = tokio::spawn(operation);
     eventually("fsync is called", async || {

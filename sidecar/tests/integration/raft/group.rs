@@ -190,8 +190,10 @@ impl Group {
     /// Opens or reopens a member.
     async fn open(&self, n: usize) -> RunningMember {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let (folder, genesis) = (self.folder(n), self.genesis.clone());
-        let (transport, timeout) = (self.network.transport(&address(n)), self.timeout);
+        let folder = self.folder(n);
+        let genesis = self.genesis.clone();
+        let transport = self.network.transport(&address(n));
+        let timeout = self.timeout;
         let opened = runtime.spawn(async move { open(&folder, &genesis, transport, timeout).await });
         let (log, disk) = opened.await.unwrap();
         self.network.connect(&address(n), Some(log.clone()));

@@ -36,7 +36,8 @@ async fn child_victim() {
     let log = open(folder.join("0")).await;
     let pid = std::process::id();
     let clients = (0..8).map(|client| {
-        let (log, file) = (log.clone(), folder.join("acknowledged"));
+        let log = log.clone();
+        let file = folder.join("acknowledged");
         tokio::spawn(async move {
             let mut file = OpenOptions::new().append(true).create(true).open(file).unwrap();
             for n in 0_u64.. {

@@ -134,7 +134,8 @@ async fn the_head_on_every_member_is_past_all_acknowledged_entries() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_rpc_for_another_group_or_member_is_rejected() {
-    let (one, other) = (Group::of(1).await, Group::of(1).await);
+    let one = Group::of(1).await;
+    let other = Group::of(1).await;
     let member = one.at(0);
     let incarnation = other.at(0).incarnation().await.unwrap().0;
     let envelope = RpcEnvelope { incarnation, from: 7, to: member.id(), question: RpcRequest::Head };
@@ -155,7 +156,8 @@ async fn a_member_without_a_leader_fails_appends_and_bounds_its_queue() {
         let log = log.clone();
         tokio::spawn(async move { log.append(&command(n)).await })
     });
-    let (mut full, mut unreachable) = (0, 0);
+    let mut full = 0;
+    let mut unreachable = 0;
     for append in appends.collect::<Vec<_>>() {
         match tokio::time::timeout(WAIT_TIMEOUT, append).await.expect("in time").unwrap() {
             Err(Error::Full) => full += 1,
@@ -175,7 +177,8 @@ async fn a_disk_cannot_be_opened_for_another_incarnation() {
     let open = async |genesis: &Genesis| {
         open_member(folder.path(), genesis, Network::default().transport("x")).await
     };
-    let (one, other) = (genesis(0), genesis(0));
+    let one = genesis(0);
+    let other = genesis(0);
     let log = open(&one).await.unwrap();
     let id = log.id();
     log.close().await;

@@ -206,7 +206,8 @@ async fn published_durability_commits_and_publishes_every_proposal_once_despite_
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_acknowledged_or_read_before_it_is_published() {
     let topics = InMemory::default();
-    let (topic, endpoints) = (topics.decisions.clone(), topics.endpoints());
+    let topic = topics.decisions.clone();
+    let endpoints = topics.endpoints();
     let mut group =
         Group::with_durability(3, Durability::Published, |group, n| start_mirror(group, n, &endpoints)).await;
     let ids = async |group: &Group, n: usize| -> Vec<String> {

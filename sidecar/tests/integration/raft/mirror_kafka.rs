@@ -52,7 +52,8 @@ impl OnKafka {
         let connection = Connection::plain(servers.split(','), "decree-mirror-test");
         let settings = ProducerSettings { delivery_limit: KAFKA_TIMEOUT, ..ProducerSettings::default() };
         let run = format!("mirror-{}", Uuid::new_v4());
-        let (producer, guarantee) = (Producer::open(&connection, &settings).unwrap(), guarantee(run.clone()));
+        let producer = Producer::open(&connection, &settings).unwrap();
+        let guarantee = guarantee(run.clone());
         let this = Self { connection, producer, run, guarantee };
         let admin = Admin::open(&this.connection, KAFKA_TIMEOUT).unwrap();
         let propagation = PropagationWaiter::open(&this.connection, KAFKA_TIMEOUT).unwrap();
@@ -113,7 +114,8 @@ impl OnKafka {
     /// Reads all committed records of a topic.
     async fn all(&self, topic: String) -> Vec<decree_kafka::Record> {
         let mut reader = Reader::open(&self.connection, ReaderSettings::new(topic, 0, &self.run)).unwrap();
-        let (mut all, deadline) = (Vec::new(), Instant::now() + KAFKA_TIMEOUT);
+        let mut all = Vec::new();
+        let deadline = Instant::now() + KAFKA_TIMEOUT;
         loop {
             assert!(Instant::now() < deadline, "the topic could not be read to its end");
             match reader.next(1000, 1 << 20, Duration::from_secs(1)).await {
@@ -229,7 +231,8 @@ fn settings() -> Settings {
 
 /// Looks up the engine's log on the decisions topic, retrying while the brokers are unavailable.
 async fn found(topics: &OnKafka) -> Found {
-    let (topic, deadline) = (topics.topic(topics.decisions()), Instant::now() + KAFKA_TIMEOUT);
+    let topic = topics.topic(topics.decisions());
+    let deadline = Instant::now() + KAFKA_TIMEOUT;
     loop {
         match find(&topic, &settings().engine, "c").await {
             Err(Error::Away(_)) if Instant::now() < deadline => {}
@@ -261,7 +264,8 @@ async fn on_kafka_a_new_epoch_fences_the_writer_of_the_previous_one() {
 #[ignore = "needs Kafka: cargo verify"]
 async fn on_kafka_a_recreated_topic_is_published_from_the_start() {
     let topics = OnKafka::new(Guarantee::ExactlyOnce).await;
-    let (name, decisions) = (topics.decisions(), topics.decisions_of(&topics.genesis()));
+    let name = topics.decisions();
+    let decisions = topics.decisions_of(&topics.genesis());
     let mut writer = decisions.take_over().await.unwrap();
     writer.write(&[entry(0), entry(1)]).await.unwrap();
     let admin = Admin::open(&topics.connection, KAFKA_TIMEOUT).unwrap();
@@ -290,7 +294,8 @@ async fn on_kafka_a_recreated_topic_is_published_from_the_start() {
 async fn on_kafka_a_new_epoch_is_restored_from_the_topic_and_the_old_one_is_fenced() {
     const PROPOSALS: u64 = 50;
     let topics = OnKafka::new(Guarantee::ExactlyOnce).await;
-    let (endpoints, old) = (topics.endpoints(), topics.genesis());
+    let endpoints = topics.endpoints();
+    let old = topics.genesis();
     assert_eq!(found(&topics).await, Found::Nothing);
     let group =
         Group::with_durability(3, Durability::Published, |group, n| start_mirror(group, n, &endpoints)).await;
@@ -311,7 +316,8 @@ async fn on_kafka_a_new_epoch_is_restored_from_the_topic_and_the_old_one_is_fenc
 
     let surveyed = topics.survey(&old).await;
     let before = published().await;
-    let (last, is_complete) = (surveyed.last.unwrap(), surveyed.whole);
+    let last = surveyed.last.unwrap();
+    let is_complete = surveyed.whole;
     assert_eq!((Position(last.index), is_complete), (before.last().unwrap().0.0, true));
     assert!(last.index >= acknowledged.0);
     eventually("the old epoch's leader rejects proposals", async || {
@@ -328,23 +334,24 @@ async fn on_kafka_a_new_epoch_is_restored_from_the_topic_and_the_old_one_is_fenc
     assert_eq!(rebuilt.durability, Durability::Published);
     let log = topics.survey(&rebuilt).await.last.unwrap();
     assert_eq!(rebuilt.position(log.index), highest);
-    let (folder, id) = (tempfile::tempdir().unwrap(), MemberId(77));
+    let folder = tempfile::tempdir().unwrap();
+    let id = MemberId(77);
     let next = rebuilt.child(Incarnation("next".into()), id, Some((&old.incarnation, log.index)), highest);
-    let (topic, genesis) = (topics.decisions_of(&next), next.clone().into());
+    let topic = topics.decisions_of(&next);
+    let genesis = next.clone().into();
     for _ in 0..2 {
         // Leftovers from an interrupted restore do not block the next one.
         let staging = (folder.path().join("log"), id.0);
         restore(&topic, staging, &genesis, member(0), |_, _| {}).await.unwrap();
     }
     let log = open_member(folder.path(), &genesis, Network::default().transport("x")).await.unwrap();
-    let (source, decisions) = (endpoints.0.clone(), Arc::new(topic));
+    let source = endpoints.0.clone();
+    let decisions = Arc::new(topic);
     let mirroring = tokio::spawn({
         let log = log.clone();
         async move {
-            let (ingesting, blocked) = (
-                ingest::run(log.clone(), source, BlockedOperations::default()),
-                BlockedOperations::default(),
-            );
+            let ingesting = ingest::run(log.clone(), source, BlockedOperations::default());
+            let blocked = BlockedOperations::default();
             tokio::join!(ingesting, publish::run(log, decisions, blocked));
         }
     });

@@ -71,7 +71,8 @@ impl Network {
             EntryPayload::Normal(proposal) => proposal.record.len(),
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
         });
-        let (count, bytes) = (entries.len() as u64, bytes.sum());
+        let count = entries.len() as u64;
+        let bytes = bytes.sum();
         let mut state = self.0.lock();
         let sent = state.sent.entry(to.to_owned()).or_default();
         *sent = Sent { entries: sent.entries + count, largest: sent.largest.max(bytes) };

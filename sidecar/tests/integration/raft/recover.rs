@@ -335,11 +335,13 @@ async fn after_a_recovery_only_a_replica_ahead_of_the_recovered_log_is_rebuilt()
     let fixture = |epoch: &str| {
         (folder.path().join(epoch), Arc::new(ScriptedApp::default()), Arc::new(ScriptedDetector::new(1)))
     };
-    let (short, long) = (fixture("short"), fixture("long"));
+    let short = fixture("short");
+    let long = fixture("long");
     let start = |(folder, app, detector): &(std::path::PathBuf, Arc<ScriptedApp>, Arc<ScriptedDetector>),
                  log: &RaftLog,
                  epoch: &str| { Agent::start(folder, log, epoch, (app, detector)) };
-    let (first, second) = (start(&short, &log, "one"), start(&long, &log, "one"));
+    let first = start(&short, &log, "one");
+    let second = start(&long, &log, "one");
     let mut at = Position(0);
     for n in 0..10 {
         at = append(&log, n).await;
@@ -407,9 +409,11 @@ async fn after_a_recovery_only_a_replica_ahead_of_the_recovered_log_is_rebuilt()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_is_rebuilt_when_the_new_epoch_inherits_no_entries() {
     let folder = tempfile::tempdir().unwrap();
-    let (old, new) = (folder.path().join("old"), folder.path().join("new"));
+    let old = folder.path().join("old");
+    let new = folder.path().join("new");
     let (disk, log, genesis) = new_log(&old).await;
-    let (app, detector) = (Arc::new(ScriptedApp::default()), Arc::new(ScriptedDetector::new(1)));
+    let app = Arc::new(ScriptedApp::default());
+    let detector = Arc::new(ScriptedDetector::new(1));
     let agent = Agent::start(folder.path(), &log, "one", (&app, &detector));
     let at = append(&log, "a").await;
     agent.at(at).await;

@@ -31,7 +31,8 @@ impl Wake for Slow {
 
 /// Delays each write by [`WRITE`] until `stop` is set.
 fn slow(store: &Store, stop: &Arc<AtomicBool>) -> thread::JoinHandle<()> {
-    let (mut readable, stop) = (store.readable(), stop.clone());
+    let mut readable = store.readable();
+    let stop = stop.clone();
     thread::spawn(move || {
         let waker = Waker::from(Arc::new(Slow));
         while !stop.load(Ordering::SeqCst) {

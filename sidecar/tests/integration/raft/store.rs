@@ -156,7 +156,8 @@ async fn a_large_range_is_read_in_bounded_chunks() {
         append(&mut store, (0..100).map(|n| entry(1, round * 100 + n, 10_000))).await;
     }
     for mut store in [store.clone(), store] {
-        let (mut next, mut chunks) = (0, 0);
+        let mut next = 0;
+        let mut chunks = 0;
         while next < 2000 {
             let chunk = store.limited_get_log_entries(next, 2000).await.unwrap();
             assert!(chunk.len() < 200 && chunk[0].log_id.index() == next, "{} from {next}", chunk.len());
@@ -173,12 +174,14 @@ async fn entries_are_streamed_and_recorded_as_applied_incrementally() {
     let folder = tempfile::tempdir().unwrap();
     let mut store = open(folder.path()).unwrap();
     append(&mut store, (0..5_000).map(|index| entry(1, index, 1_000))).await;
-    let (mut reader, observer) = (store.clone(), store.clone());
+    let mut reader = store.clone();
+    let observer = store.clone();
     let applied = move || observer.applied().0.map_or(0, |last| last.index() + 1);
     // Entries appended meanwhile are also read, which shows that the stream does not load everything up
     // front.
     let stream = reader.entries_stream(0..10_000).await.enumerate().then(|(n, read)| {
-        let (mut store, applied) = (store.clone(), applied());
+        let mut store = store.clone();
+        let applied = applied();
         async move {
             assert!(applied + 1_024 >= n as u64, "{applied} are applied, {n} were read");
             if n == 100 {

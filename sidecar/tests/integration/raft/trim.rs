@@ -107,7 +107,8 @@ async fn a_new_member_learns_the_ingest_progress_and_settings_of_the_purged_entr
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_acknowledged_or_read_between_a_seal_and_an_unseal() {
-    let (seal, unseal) = (Bytes::from_static(&[4]), Bytes::from_static(&[5]));
+    let seal = Bytes::from_static(&[4]);
+    let unseal = Bytes::from_static(&[5]);
     let mut group = Group::of(1).await;
     let first = append(group.at(0), "first").await;
     let record = |id: &str| encode_record(&command(id).record().unwrap());

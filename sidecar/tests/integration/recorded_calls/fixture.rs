@@ -104,7 +104,8 @@ impl App {
                 request(api, "POST", &format!("/v1/upstreams/llm{path}"), &headers, body)
             };
             let response = tokio::task::spawn_blocking(call).await.unwrap();
-            let (status, body) = (response.status, response.header("location").unwrap_or(&response.body));
+            let status = response.status;
+            let body = response.header("location").unwrap_or(&response.body);
             let answer = format!("{status} {body:.100} {:x}", Sha256::digest(body));
             let on_failure = on_failure.as_deref().filter(|_| status != 200);
             if on_failure == Some("reject") {
@@ -143,7 +144,8 @@ impl Class {
     }
 
     pub(super) fn with_max_attempts(agents: usize, max_attempts: u32) -> Self {
-        let (runtime, model) = (Runtime::new().unwrap(), Arc::<Model>::default());
+        let runtime = Runtime::new().unwrap();
+        let model = Arc::<Model>::default();
         let address = runtime.block_on(web::serve(Router::new().fallback(respond).with_state(model.clone())));
         let breaker = json!({"timeoutMs": 600_000});
         let upstream =
@@ -212,7 +214,8 @@ impl Class {
     /// Sends a command through member `n` until it has an outcome.
     pub(super) fn ask(&mut self, n: usize, path: &str) -> TestResponse {
         self.commands += 1;
-        let (id, mut last) = (self.commands.to_string(), None);
+        let id = self.commands.to_string();
+        let mut last = None;
         until("the command has an outcome", || {
             let response =
                 request(self.members.all[n].api(), "POST", "/v1/commands", &[("ce-id", &id)], path);

@@ -120,7 +120,8 @@ impl App for Counter {
             else {
                 return Err(DeliveryError::NotConnected("the instance has exited".into()));
             };
-            let (roll, fault_percent) = (state.rng.below(100), state.fault_percent);
+            let roll = state.rng.below(100);
+            let fault_percent = state.fault_percent;
             let fault = if roll < fault_percent { state.rng.below(6) } else { 9 };
             (instance, fault)
         };

@@ -25,7 +25,8 @@ async fn log(rng: &mut Rng) -> (MemoryLog, Vec<u64>) {
     let class = ClassSettings { max_attempts: 1_000, ..ClassSettings::default() };
     let settings = Settings { classes: [("opa".into(), class)].into(), ..settings() };
     log.append(&NewEntry::Control(Control::Settings(settings))).await.unwrap();
-    let (mut counted, mut ids) = (vec![], 0);
+    let mut counted = vec![];
+    let mut ids = 0;
     while counted.len() < COMMANDS as usize {
         let entry = match rng.below(10) {
             0 => NewEntry::Control(Control::Barrier(Barrier { agent: "a".into() })),

@@ -379,7 +379,8 @@ async fn a_rebuild_reports_its_progress_and_remaining_time() {
 
 #[tokio::test(start_paused = true)]
 async fn an_undecodable_delivery_intent_leaves_the_delivery_in_doubt() {
-    let (world, state) = (World::new().await, tempfile::tempdir().unwrap());
+    let world = World::new().await;
+    let state = tempfile::tempdir().unwrap();
     let agent = world.start_as(false, state.path());
     agent.at(world.command("a", "x").await).await;
     agent.stop().await;

@@ -218,7 +218,8 @@ async fn a_401_is_retried_while_the_application_may_not_have_the_credentials_yet
     let world = World::new().await;
     world.app.enable_credentials();
     world.app.then((0..1000).map(|_| ScriptedResponse::Answer(401, "")));
-    let (agent, started) = (world.start(), Instant::now());
+    let agent = world.start();
+    let started = Instant::now();
     let resolution = agent.handle.resolved(world.command("a", "1").await).await.unwrap();
     assert!(
         matches!(&resolution, Resolution::Applied { outcome } if outcome.status == 401),
@@ -229,12 +230,14 @@ async fn a_401_is_retried_while_the_application_may_not_have_the_credentials_yet
 
 #[tokio::test(start_paused = true)]
 async fn a_401_from_a_new_instance_is_also_retried_for_a_command_with_a_key() {
-    let (world, mut settings) = (World::empty(), Settings { level: Some(CONCURRENCY_LEVEL), ..settings() });
+    let world = World::empty();
+    let mut settings = Settings { level: Some(CONCURRENCY_LEVEL), ..settings() };
     settings.classes.get_mut("opa").unwrap().extensions.concurrency = Some(Concurrency::new(8));
     world.control(Control::Settings(settings)).await;
     world.app.enable_credentials();
     world.app.then((0..3).map(|_| ScriptedResponse::Answer(401, "")));
-    let (agent, mut keyed) = (world.start(), command("a", "1"));
+    let agent = world.start();
+    let mut keyed = command("a", "1");
     keyed.extensions.insert(PARTITION_KEY.into(), "k".into());
     let position = world.log.append(&NewEntry::Command(keyed)).await.unwrap();
     let resolution = agent.handle.resolved(position).await.unwrap();

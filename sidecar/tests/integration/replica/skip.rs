@@ -113,7 +113,8 @@ async fn a_skipped_command_is_not_delivered_and_its_proposer_gets_an_error() {
     for position in [poison, repeat] {
         assert_eq!(agent.handle.resolved(position).await.unwrap(), Resolution::Skipped { of: poison });
     }
-    let (log, cancel_waits) = (Arc::new(world.log.clone()), CancellationToken::new());
+    let log = Arc::new(world.log.clone());
+    let cancel_waits = CancellationToken::new();
     let proposer = Proposer::new(
         engine(),
         SUPPORTED_VERSION,
@@ -160,7 +161,8 @@ async fn an_applied_command_is_reported_even_after_its_outcome_is_evicted() {
     let dedup = Dedup { outcomes: 1, ..settings().dedup };
     world.control(Control::Settings(Settings { dedup, ..settings() })).await;
     let folder = tempfile::tempdir().unwrap();
-    let (applying, voiding) = (world.start(), world.start_as(true, folder.path()));
+    let applying = world.start();
+    let voiding = world.start_as(true, folder.path());
     let first = world.command("a", "1").await;
     world.command("b", "2").await;
     let last = world.command("c", "3").await;

@@ -102,7 +102,8 @@ async fn ranges_count_from_their_level_on_and_a_stale_record_brings_back_no_memb
 
 #[tokio::test(start_paused = true)]
 async fn a_replicate_class_receives_totals_only_through_deliver() {
-    let (world, state) = (World::new().await, tempfile::tempdir().unwrap());
+    let world = World::new().await;
+    let state = tempfile::tempdir().unwrap();
     let agent = world.start_as(true, state.path());
     enable(&world, None).await;
     record(&world, "p", 5).await;

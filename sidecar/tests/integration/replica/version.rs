@@ -27,7 +27,8 @@ async fn a_proposals_version_is_capped_at_the_logs_version() {
     let world = World::new().await;
     let agent = world.start();
     let log: Arc<dyn Log> = Arc::new(world.log.clone());
-    let (replica, cancel_waits) = (agent.handle.clone(), CancellationToken::new());
+    let replica = agent.handle.clone();
+    let cancel_waits = CancellationToken::new();
     let proposer =
         Proposer::new(engine(), SUPPORTED_VERSION, log.clone(), replica, Metrics::default(), cancel_waits);
     let proposed = async || {

@@ -141,7 +141,8 @@ fn a_snapshot_is_checked_with_the_ignored_fields_of_its_own_position() {
     let hash = |stores: &Stores| stores.members.all[0].status()["replica"]["stateCheck"]["hash"].take();
     take_snapshot(&stores);
     for pointers in [vec!["/*".to_owned()], vec![]] {
-        let (before, newest) = (hash(&stores), stores.kept(0).pop());
+        let before = hash(&stores);
+        let newest = stores.kept(0).pop();
         stores.members.all[0].kill();
         stores.members.all[0].reconfigure_group(|group| {
             let fixed = group.fixed.as_mut().unwrap();

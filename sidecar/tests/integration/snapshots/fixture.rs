@@ -35,8 +35,8 @@ pub(super) fn enable(document: &mut Document, every_commands: u64, source: &Valu
 impl Stores {
     /// Prepares the members, without starting them or their applications.
     pub(super) fn new(count: usize, configure: impl Fn(&mut Document)) -> Self {
-        let (members, ports) =
-            (Members::fixed(count, Durability::Quorum, configure), (0..count).map(|_| free_port()));
+        let members = Members::fixed(count, Durability::Quorum, configure);
+        let ports = (0..count).map(|_| free_port());
         let ports: Vec<u16> = ports.collect();
         for (member, port) in members.all.iter().zip(&ports) {
             member.reconfigure(|document| {

@@ -126,7 +126,8 @@ fn retired_agents_forward_reads_and_writes_so_that_no_request_fails() {
     let mut stores = prepare(|_| {}).with_standby();
     stores.write(3);
     assert_eq!((stores.is_ready(NEW), read(stores.proxy(NEW), "local").status), (false, 503));
-    let (first, second) = (stores.proxy(0), stores.proxy(1));
+    let first = stores.proxy(0);
+    let second = stores.proxy(1);
     let writers = [
         spawn(move || append_steadily(first, "a", false)),
         spawn(move || append_steadily(second, "b", true)),
@@ -190,7 +191,8 @@ fn a_write_that_waited_is_enriched_once_and_its_response_is_streamed() {
     stores.members.all.iter().for_each(|member| member.extend("proxies", json!({"a": {"rules": rules}})));
     let stores = stores.with_standby();
     stores.pause();
-    let (proxy, headers) = (stores.proxy(0), [("ce-id", "payment"), ("content-type", "application/json")]);
+    let proxy = stores.proxy(0);
+    let headers = [("ce-id", "payment"), ("content-type", "application/json")];
     let payment = spawn(move || request(proxy, "POST", "/data/payment", &headers, "{}"));
     stores.until_committed(0, "payment");
     let mut stream = TcpStream::connect(proxy).unwrap();

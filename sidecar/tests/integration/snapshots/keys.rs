@@ -38,7 +38,8 @@ impl Stores {
 
     /// Commits a command through member 0, and checks that it does not finish. Returns its position.
     pub(super) fn send_blocked(&self, method: &str, (id, key): (&str, &str), body: &str) -> u64 {
-        let (proxy, path) = (self.members.all[0].proxy(), format!("/data/{key}"));
+        let proxy = self.members.all[0].proxy();
+        let path = format!("/data/{key}");
         until("the command is committed", || {
             let response = request(proxy, method, &path, &[("ce-id", id), GIVE_UP], body);
             assert!(matches!(response.status, 503 | 504), "{response:?}");
@@ -156,7 +157,8 @@ fn a_barrier_read_with_a_key_waits_for_no_other_key_and_no_other_reader() {
     let stores = holding(1);
     stores.send_blocked("POST", ("a", "a"), "slow");
     stores.append_once(0, "b");
-    let (proxy, api) = (stores.members.all[0].proxy(), stores.members.all[0].api());
+    let proxy = stores.members.all[0].proxy();
+    let api = stores.members.all[0].api();
     let whole = spawn(move || request(proxy, "GET", "/state", &[BARRIER], ""));
     assert_eq!(request(proxy, "GET", "/data/a", &[BARRIER, GIVE_UP], "").status, 504);
     assert_eq!(request(api, "POST", "/v1/barrier", &[GIVE_UP], "").status, 504);
@@ -171,7 +173,8 @@ fn a_barrier_read_with_a_key_waits_for_no_other_key_and_no_other_reader() {
 fn no_command_overtakes_another_during_a_barrier_read_without_a_key() {
     let stores = holding(1);
     stores.append_once(0, "first");
-    let (proxy, app) = (stores.members.all[0].proxy(), &stores.app(0).state);
+    let proxy = stores.members.all[0].proxy();
+    let app = &stores.app(0).state;
     app.holds_reads.store(true, SeqCst);
     let read = spawn(move || request(proxy, "GET", "/state", &[BARRIER], ""));
     until("the application has the read", || app.reads.load(SeqCst) == 1);
@@ -188,9 +191,11 @@ fn a_snapshot_among_overlapping_commands_restores_each_of_them_once() {
         enable(document, 40, &endpoints());
         enable_keys(document);
     };
-    let (mut stores, is_saved) = (Stores::new(3, configure).running(), AtomicBool::new(false));
+    let mut stores = Stores::new(3, configure).running();
+    let is_saved = AtomicBool::new(false);
     let write = |writer: usize| {
-        let (key, mut value) = (format!("k{writer}"), String::new());
+        let key = format!("k{writer}");
+        let mut value = String::new();
         while value.is_empty() || !is_saved.load(SeqCst) && value.len() < 10_000 {
             let part = format!("{},", value.len());
             value.push_str(&part);

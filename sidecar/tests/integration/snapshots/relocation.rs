@@ -8,7 +8,8 @@ use crate::support::s3::{Conditions, S3Server};
 
 #[test]
 fn the_previous_bucket_is_used_until_the_new_one_has_the_snapshots() {
-    let (old, new) = (S3Server::start(Conditions::Enforced), S3Server::start(Conditions::Enforced));
+    let old = S3Server::start(Conditions::Enforced);
+    let new = S3Server::start(Conditions::Enforced);
     let stores = Stores::new(1, |document| enable(document, 40, &compacted()));
     old.configure(&stores.members.all[0]);
     let mut stores = stores.running();

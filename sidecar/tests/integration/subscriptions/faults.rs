@@ -78,7 +78,8 @@ fn ten_thousand_commands_on_pulsar_lose_no_event() {
         log.append(&NewEntry::Control(Control::Settings(settings(None)))).await.unwrap();
         Some(log.incarnation().await.unwrap().0)
     });
-    let (service_url, token) = (connection.service_url, connection.token.unwrap());
+    let service_url = connection.service_url;
+    let token = connection.token.unwrap();
     let pulsar = Pulsar { service_url, topic, topic_id, heartbeats, ca: None, token: Some("token".into()) };
     let mut engine = Engine::new(3, None, |document| {
         (document.level, document.group, document.pulsar) = (6, None, Some(pulsar.clone()));

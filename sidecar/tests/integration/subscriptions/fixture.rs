@@ -99,13 +99,12 @@ impl Engine {
 
     /// Commits `count` more commands while `fault` runs.
     pub(super) fn write_during(&mut self, count: usize, fault: impl FnOnce(&mut Self)) {
-        let (apis, numbers) = (
-            self.members.all.iter().map(Member::api).collect::<Vec<_>>(),
-            self.written..self.written + count,
-        );
+        let apis = self.members.all.iter().map(Member::api).collect::<Vec<_>>();
+        let numbers = self.written..self.written + count;
         self.written += count;
         let writers: [_; WRITERS] = std::array::from_fn(|writer| {
-            let (apis, numbers) = (apis.clone(), numbers.clone().skip(writer).step_by(WRITERS));
+            let apis = apis.clone();
+            let numbers = numbers.clone().skip(writer).step_by(WRITERS);
             std::thread::spawn(move || numbers.for_each(|number| commit(&apis, number)))
         });
         fault(self);
@@ -156,7 +155,9 @@ impl Engine {
         let commands = self.members.all[0].application.received();
         assert_eq!(commands.len(), self.written);
         assert_eq!(self.learned(), commands, "the events of class b");
-        let (state, mut by_key, mut posted) = (self.endpoint.state.lock(), HashMap::new(), Vec::new());
+        let state = self.endpoint.state.lock();
+        let mut by_key = HashMap::new();
+        let mut posted = Vec::new();
         for attempt in &state.attempts {
             let command = attempt.body.strip_suffix(EVENT_SUFFIX).unwrap();
             assert_eq!(attempt.header("ce-id"), format!("id-{command}"));
@@ -172,7 +173,8 @@ impl Engine {
 
 /// Tries one agent after another with the same ID.
 fn commit(apis: &[SocketAddr], number: usize) {
-    let (id, deadline) = (format!("id-{number}"), Instant::now() + TIMEOUT);
+    let id = format!("id-{number}");
+    let deadline = Instant::now() + TIMEOUT;
     let headers = [("ce-id", id.as_str()), ("prefer", "respond-async")];
     let commits = |api: &SocketAddr| {
         let response = request(*api, "POST", "/v1/commands", &headers, &number.to_string());

@@ -44,7 +44,8 @@ pub(crate) fn from_running(member: &Member, request: &Request) -> (u16, Bytes) {
 
 pub(crate) fn from_stopped(members: &[Member], request: Request) -> Result<Bytes, backup::Error> {
     let dirs = |member: &Member| AgentDirs::new(member.state().with_file_name("document"), member.state());
-    let (agents, scratch): (Vec<_>, _) = (members.iter().map(dirs).collect(), tempfile::tempdir().unwrap());
+    let agents: Vec<_> = members.iter().map(dirs).collect();
+    let scratch = tempfile::tempdir().unwrap();
     let path = scratch.path().join("export");
     let export = backup::export_from_agents(&agents, request, scratch.path(), File::create(&path).unwrap());
     Runtime::new().unwrap().block_on(export)?;

@@ -46,7 +46,8 @@ impl Broker {
 
     pub(crate) fn with_ledger_size(entries: u64) -> Self {
         let jars = PathBuf::from(std::env::var("DECREE_PULSAR").expect("DECREE_PULSAR names Pulsar's jars"));
-        let (folder, ports) = (tempfile::tempdir().unwrap(), std::array::from_fn(|_| free_port()));
+        let folder = tempfile::tempdir().unwrap();
+        let ports = std::array::from_fn(|_| free_port());
         // Without `allowEphemeralPorts`, the bookie ignores its port and picks one that may be taken at the restart.
         let settings = format!(
             "{}\nbindAddress=127.0.0.1\nadvertisedAddress=127.0.0.1\nlisteningInterface=lo\n\

@@ -20,7 +20,8 @@ impl Redis {
 
     /// Starts a server with this configuration, in which `{port}` is replaced, and these files in its directory.
     pub(crate) fn with(configuration: &str, files: &[(&str, &str)]) -> Self {
-        let (port, folder) = (free_port(), tempfile::tempdir().unwrap());
+        let port = free_port();
+        let folder = tempfile::tempdir().unwrap();
         let expanded = configuration.replace("{port}", &port.to_string());
         let text = format!("bind 127.0.0.1\n{expanded}\n");
         for (name, content) in files.iter().copied().chain([("redis.conf", text.as_str())]) {

@@ -52,7 +52,8 @@ impl S3Server {
     }
 
     pub(crate) fn bucket(&self) -> S3 {
-        let (endpoint, access_key) = (Some(format!("http://{}", self.address)), Some("s3.json".into()));
+        let endpoint = Some(format!("http://{}", self.address));
+        let access_key = Some("s3.json".into());
         S3 { endpoint, bucket: "bucket".into(), access_key, ..S3::default() }
     }
 
@@ -93,7 +94,8 @@ async fn handle(
         (Method::GET, Some(prefix), _) => {
             let objects = bucket.objects.iter().filter(|(key, _)| key.starts_with(prefix));
             let item = |(key, (content, _)): (&String, &(Bytes, usize))| {
-                let (time, size) = ("<LastModified>2020-01-01T00:00:00Z</LastModified>", content.len());
+                let time = "<LastModified>2020-01-01T00:00:00Z</LastModified>";
+                let size = content.len();
                 format!("<Contents><Key>{key}</Key>{time}<Size>{size}</Size></Contents>")
             };
             format!("<ListBucketResult>{}</ListBucketResult>", objects.map(item).collect::<String>())

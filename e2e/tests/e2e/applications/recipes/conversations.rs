@@ -81,8 +81,10 @@ impl Conversations<'_> {
     /// Continues every conversation, runs `meanwhile` once all of them wait for the model, and checks the replicas.
     /// Returns the number of model calls.
     fn round(&mut self, meanwhile: impl FnOnce() -> Result<()>) -> Result<u64> {
-        let (recipes, round) = (self.recipes, self.answers.len());
-        let (model, before) = (recipes.model_url()?, recipes.model_calls()?);
+        let recipes = self.recipes;
+        let round = self.answers.len();
+        let model = recipes.model_url()?;
+        let before = recipes.model_calls()?;
         let client = &Client::with_timeout(&self.session.url, TIMEOUT);
         send(&model, "PUT", "/pause", &[], "true")?;
         let answers = std::thread::scope(|scope| -> Result<Vec<String>> {

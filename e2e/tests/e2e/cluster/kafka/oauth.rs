@@ -17,7 +17,8 @@ fn connection(endpoint: &TokenEndpoint, secret: &str, scope: &str) -> Result<Con
     let extensions = [("logicalCluster".to_owned(), "one".to_owned())].into();
     let oauth =
         OAuth { token_url: endpoint.url(), scope: Some(scope.into()), extensions, ..OAuth::default() };
-    let (username, password) = (CLIENT_ID.into(), secret.into());
+    let username = CLIENT_ID.into();
+    let password = secret.into();
     let sasl = Sasl { mechanism: Mechanism::OAuthBearer, username, password, oauth: Some(oauth) };
     let servers = TestCluster::brokers_of_test()?.kafka_listeners(SASL);
     Ok(Connection::plain(servers.split(','), "oauth-test").secured(None, Some(sasl)))

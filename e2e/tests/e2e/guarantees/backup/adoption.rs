@@ -21,7 +21,8 @@ const POLICY: &str = "package authz\n\nadmins := count([name | data.users[name] 
 #[ignore = "needs a cluster: cargo verify"]
 fn the_data_of_a_running_opa_is_adopted_and_survives_a_rebuild() -> Result<()> {
     TestCluster::of_test()?.in_namespace("adopt", |namespace| {
-        let (cli, cluster) = (Cli::new(namespace)?, namespace.cluster());
+        let cli = Cli::new(namespace)?;
+        let cluster = namespace.cluster();
         let mut engine = manifests::grouped(manifests::opa_engine(cluster, ENGINE));
         engine["spec"]["import"] = json!({});
         namespace.apply_on(engine, Backend::Raft)?;

@@ -32,7 +32,8 @@ type Acknowledged = Vec<(String, u64)>;
 #[ignore = "needs a cluster: cargo verify"]
 fn moving_from_raft_to_kafka_under_load_applies_and_emits_each_command_once() -> Result<()> {
     TestCluster::of_test()?.in_namespace("cutover", |namespace| {
-        let (cli, service) = (Cli::new(namespace)?, start(namespace)?);
+        let cli = Cli::new(namespace)?;
+        let service = start(namespace)?;
         let clients = under_load(&service, |count| cut_over(namespace, &cli, count))?;
         let summary = cli.inspect("policy.decree")?;
         ensure!(summary["readOnly"] == true && summary["snapshots"][0].is_object(), "{summary}");
@@ -120,7 +121,8 @@ fn under_load(
     service: &Client,
     work: impl FnOnce(&[AtomicUsize]) -> Result<()>,
 ) -> Result<Vec<Acknowledged>> {
-    let (stop, counts) = (AtomicBool::new(false), [const { AtomicUsize::new(0) }; CLIENTS]);
+    let stop = AtomicBool::new(false);
+    let counts = [const { AtomicUsize::new(0) }; CLIENTS];
     let write = |client: usize| -> Result<Acknowledged> {
         let mut acknowledged = Acknowledged::new();
         while !stop.load(Ordering::SeqCst) {

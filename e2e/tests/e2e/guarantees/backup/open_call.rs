@@ -46,8 +46,10 @@ require('node:http').createServer(async (request, response) => {
 #[ignore = "needs a cluster: cargo verify"]
 fn a_migration_during_a_recorded_call_keeps_the_answer_that_the_client_got() -> Result<()> {
     TestCluster::of_test()?.in_namespace("open-call", |namespace| {
-        let (cli, model) = (Cli::new(namespace)?, start(namespace)?);
-        let (service, request) = (namespace.service_client(OLD)?, Request::post_token("/", "question"));
+        let cli = Cli::new(namespace)?;
+        let model = start(namespace)?;
+        let service = namespace.service_client(OLD)?;
+        let request = Request::post_token("/", "question");
         let answers = std::thread::scope(|scope| {
             let client = scope.spawn(|| service.send_acknowledged(&request, TIMEOUT * 2));
             namespace.wait("the call", TIMEOUT, || Ok((model.get_json("/calls")? == 1).then_some(())))?;

@@ -27,7 +27,8 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 #[ignore = "needs a cluster: cargo verify"]
 fn a_bad_delete_is_undone_after_the_local_log_was_trimmed_past_it() -> Result<()> {
     TestCluster::of_test()?.in_namespace("restore", |namespace| {
-        let (cli, original) = (Cli::new(namespace)?, start(namespace)?);
+        let cli = Cli::new(namespace)?;
+        let original = start(namespace)?;
         write(&original, &request("PUT", "orders", "list", "[]"))?;
         let positions = (0..ORDERS).map(|number| write(&original, &order(number)));
         let positions = positions.collect::<Result<Vec<_>>>()?;
@@ -47,7 +48,8 @@ fn a_bad_delete_is_undone_after_the_local_log_was_trimmed_past_it() -> Result<()
             cli.inspect(file)
         };
         let summary = export("Export up to that point", "before.decree")?;
-        let (last, expected) = (summary["last"].as_u64(), positions[ORDERS - 1]..deleted);
+        let last = summary["last"].as_u64();
+        let expected = positions[ORDERS - 1]..deleted;
         ensure!(last.is_some_and(|last| expected.contains(&last)), "not in {expected:?}: {summary}");
         let restored = restore(namespace, &cli)?;
         ensure_orders(namespace, ORDERS)?;
@@ -87,7 +89,8 @@ fn start(namespace: &Namespace) -> Result<Client> {
 
 /// Writes until no member has the entry at `position`. Returns the position of the last write.
 fn write_until_trimmed(namespace: &Namespace, service: &Client, position: u64) -> Result<u64> {
-    let (agents, mut written) = (namespace.wait_agents(ORIGINAL, AGENTS, TIMEOUT)?, 0);
+    let agents = namespace.wait_agents(ORIGINAL, AGENTS, TIMEOUT)?;
+    let mut written = 0;
     namespace.wait(&format!("every member to purge position {position}"), TIMEOUT, || {
         let mut newest = position;
         for _ in 0..SNAPSHOT_EVERY / 4 {
@@ -109,7 +112,8 @@ fn back_up(cli: &Cli<'_>, newest: u64) -> Result<()> {
     cli.script(guides::commands(GUIDE, "Back up on a schedule")?)?;
     let scheduled = cli.script("ls backups/policy-*.decree")?;
     for file in ["policy.decree", scheduled.trim()] {
-        let (summary, mode) = (cli.inspect(file)?, cli.file(file).metadata()?.permissions().mode());
+        let summary = cli.inspect(file)?;
+        let mode = cli.file(file).metadata()?.permissions().mode();
         ensure!(summary["last"].as_u64() >= Some(newest), "{file} ends before {newest}: {summary}");
         ensure!(mode & 0o777 == 0o600, "{file} has the mode {mode:o}");
     }

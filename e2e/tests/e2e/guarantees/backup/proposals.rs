@@ -14,7 +14,8 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 #[ignore = "needs a cluster: cargo verify"]
 fn an_importing_group_refuses_the_old_proposals_topic_and_accepts_a_new_one() -> Result<()> {
     TestCluster::of_test()?.in_namespace("import-ingest", |namespace| {
-        let (cli, cluster) = (Cli::new(namespace)?, namespace.cluster());
+        let cli = Cli::new(namespace)?;
+        let cluster = namespace.cluster();
         let [old, new] = ["old", "new"].map(|name| format!("{}.{name}", namespace.name()));
         let ingest = |engine: &str, topic: &str| {
             let mut group = manifests::group(engine, 1);

@@ -14,7 +14,8 @@ const GUIDE: &str = include_str!("../../../../../docs/how-to/raft.md");
 #[ignore = "needs a cluster: cargo verify"]
 fn a_group_moves_to_persistent_volumes_under_load_and_then_survives_losing_all_pods() -> Result<()> {
     TestCluster::of_test()?.in_namespace("to-volumes", |namespace| {
-        let (cli, service) = (Cli::new(namespace)?, start(namespace)?);
+        let cli = Cli::new(namespace)?;
+        let service = start(namespace)?;
         let follow = |heading: &str| cli.script(&guides::commands(GUIDE, heading)?.replace("policy", ENGINE));
         let genesis = || {
             namespace.get_json("consensusgroup", ENGINE).map(|mut group| group["status"]["genesis"].take())

@@ -48,7 +48,9 @@ pub(crate) struct Posted {
 impl<'a> Load<'a> {
     pub(crate) fn new(application: Application, service: &'a Client, seed: u64, total: usize) -> Self {
         let zero = || AtomicUsize::new(0);
-        let (next_number, released, acknowledged) = (zero(), zero(), zero());
+        let next_number = zero();
+        let released = zero();
+        let acknowledged = zero();
         Self {
             application,
             service,

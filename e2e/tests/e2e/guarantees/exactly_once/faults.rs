@@ -107,7 +107,8 @@ impl Injector<'_> {
         load: &Load<'_>,
         posts: Range<usize>,
     ) -> Result<Vec<Fault>> {
-        let (kinds, mut faults) = (fault_counts.shuffled(&mut self.rng), Vec::new());
+        let kinds = fault_counts.shuffled(&mut self.rng);
+        let mut faults = Vec::new();
         let share = posts.len() / (kinds.len() + 1);
         for (number, kind) in kinds.into_iter().enumerate() {
             load.release(posts.start + share * (number + 1));

@@ -63,7 +63,9 @@ pub(crate) struct Watch<'a> {
 impl<'a> Watch<'a> {
     pub(crate) fn new(namespace: &'a Namespace, engine: &'a str) -> Self {
         let stop = AtomicBool::new(false);
-        let (samples, gone, diverged) = (Mutex::default(), Mutex::default(), Mutex::default());
+        let samples = Mutex::default();
+        let gone = Mutex::default();
+        let diverged = Mutex::default();
         Self { namespace, engine, stop, samples, gone, diverged }
     }
 
@@ -138,7 +140,8 @@ impl<'a> Watch<'a> {
         let mut in_doubt = Vec::new();
         for (pod, history) in samples.iter() {
             let deleted = faults.iter().any(|fault| fault.deleted_pod() && fault.pod == *pod);
-            let (mut before, mut rebuilds) = (0, 0);
+            let mut before = 0;
+            let mut rebuilds = 0;
             for (number, (at, now)) in history.iter().enumerate() {
                 let (resolution, until) = resolved(&history[number..], rebuilds, gone.get(pod), deleted);
                 let took = until.map_or(Duration::ZERO, |until| until.saturating_duration_since(*at));

@@ -300,7 +300,8 @@ impl Release<'_> {
 
     /// Fails unless every pod holds exactly the decisions that the clients received.
     fn ensure_state(&self) -> Result<()> {
-        let (agents, acknowledged) = (self.wait_rolled_out()?, self.clients.decisions());
+        let agents = self.wait_rolled_out()?;
+        let acknowledged = self.clients.decisions();
         for agent in &agents {
             let held: Vec<Value> = serde_json::from_value(self.state_of(agent, &agents)?)?;
             let equal = held.iter().zip(&acknowledged).take_while(|(one, other)| one == other).count();

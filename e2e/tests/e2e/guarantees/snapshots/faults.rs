@@ -25,7 +25,8 @@ fn survives(namespace: &Namespace, backend: Backend) -> Result<()> {
     let kept = engine.write_snapshots(3)?;
     engine.wait_trimmed()?;
 
-    let (directory, newest) = (format!("{ENGINE}/counter"), format!("{:020}-", kept[kept.len() - 1]));
+    let directory = format!("{ENGINE}/counter");
+    let newest = format!("{:020}-", kept[kept.len() - 1]);
     let state = bucket
         .list(&directory)?
         .into_iter()

@@ -85,8 +85,8 @@ fn command_of(client: usize) -> Request {
 
 /// Retries one command until `stop`, and returns the number of responses by status.
 fn retry_until_stopped(stop: &AtomicBool, agent: &Agent, client: usize) -> Result<BTreeMap<u16, usize>> {
-    let (service, command) =
-        (Client::with_timeout(agent.replicated_base(), RESPONSE_TIMEOUT), command_of(client));
+    let service = Client::with_timeout(agent.replicated_base(), RESPONSE_TIMEOUT);
+    let command = command_of(client);
     let mut statuses = BTreeMap::new();
     while !stop.load(Ordering::SeqCst) {
         let reply = service.send(&command)?;

@@ -29,7 +29,8 @@ impl<'a> Commands<'a> {
 
     /// Proposes until stopped, and returns the command numbers. All were acknowledged.
     pub(crate) fn propose(&self) -> Result<Vec<u64>> {
-        let (mut numbers, mut pods) = (Vec::new(), Vec::new());
+        let mut numbers = Vec::new();
+        let mut pods = Vec::new();
         for number in OVER_HTTP.. {
             if self.stop.load(Ordering::SeqCst) {
                 break;

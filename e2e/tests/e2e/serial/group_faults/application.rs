@@ -72,7 +72,8 @@ impl Application {
     }
 
     fn apply_manifests(self, namespace: &Namespace) -> Result<()> {
-        let (cluster, name) = (namespace.cluster(), self.name());
+        let cluster = namespace.cluster();
+        let name = self.name();
         let (engine, pods) = match self {
             Self::Opa | Self::KeyedOpa => {
                 (manifests::opa_engine(cluster, name), manifests::opa(name, AGENTS))
@@ -133,7 +134,8 @@ impl Application {
                 Request { method: "PATCH", path, id: Some(id.to_owned()), headers, body: patch }
             }
             ClientOperation::Append { token } => {
-                let (path, body) = ("/increment".to_owned(), token.clone());
+                let path = "/increment".to_owned();
+                let body = token.clone();
                 Request { method: "POST", path, id: Some(id.to_owned()), body, ..Request::default() }
             }
             ClientOperation::Count => get("/count".to_owned()),

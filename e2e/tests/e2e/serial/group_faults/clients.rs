@@ -123,7 +123,8 @@ impl<'a> Load<'a> {
         let started = self.now();
         let retry_timeout = if is_read { Duration::ZERO } else { RETRY_TIMEOUT };
         let outcome = self.service.send_with_retries(&request, retry_timeout);
-        let (ended, mut result) = (self.now(), outcome.result());
+        let ended = self.now();
+        let mut result = outcome.result();
         let read = outcome.last.as_ref().map(|reply| self.application.number(reply));
         let number = match read {
             Ok(Ok(number)) if result == ClientResult::Acknowledged => number,

@@ -156,7 +156,8 @@ impl<'a> Injector<'a> {
         let start = Instant::now();
         self.targets.iter().try_for_each(|target| wait_responses(*target))?;
         while should_continue(self.faults()) {
-            let (kind, target) = (self.kind(), self.choose(self.targets).context("find an application")?);
+            let kind = self.kind();
+            let target = self.choose(self.targets).context("find an application")?;
             if kind.destroys_disk() {
                 target.wait_recovered(self.namespace).with_context(|| format!("before: {kind}"))?;
                 wait_responses(target)?;
@@ -233,7 +234,8 @@ impl<'a> Injector<'a> {
         } else {
             self.pod(target)?
         };
-        let (node, time) = (node_of(&pod)?, self.time());
+        let node = node_of(&pod)?;
+        let time = self.time();
         let peers = if self.rng.below(2) == 0 { Peers::OtherNodes } else { Peers::All };
         let dropped = match kind {
             Kind::NodeEgressDropped => Some(Direction::Outgoing),
@@ -278,7 +280,8 @@ impl<'a> Injector<'a> {
     }
 
     fn restart_broker(&mut self, kind: Kind) -> Result<String> {
-        let (cluster, time) = (self.namespace.cluster(), self.time());
+        let cluster = self.namespace.cluster();
+        let time = self.time();
         let broker = 1 + usize::try_from(self.rng.below(BROKERS as u64))?;
         match kind {
             Kind::BrokerKilled => cluster.kill_broker(broker)?,

@@ -85,7 +85,8 @@ fn agreed_state(application: Application, agents: &[Agent]) -> Result<(Vec<Strin
     let (tokens, values) = all.pop().context("find an agent")?;
     for (agent, (other, other_values)) in agents.iter().zip(&all) {
         let differs = other.iter().zip(&tokens).position(|(one, other)| one != other);
-        let (length, expected_length) = (other.len(), tokens.len());
+        let length = other.len();
+        let expected_length = tokens.len();
         ensure!(
             differs.is_none() && length == expected_length,
             "{} has {length} of {expected_length} tokens; the first difference is at {differs:?}",
@@ -115,10 +116,11 @@ fn register_calls(
     mut values: BTreeMap<String, u64>,
     now: Duration,
 ) -> Vec<(String, Call<Register>)> {
-    let (mut calls, mut keys) = (Vec::new(), BTreeSet::new());
+    let mut calls = Vec::new();
+    let mut keys = BTreeSet::new();
     for observation in observations {
-        let (is_acknowledged, started) =
-            (observation.result == ClientResult::Acknowledged, observation.started);
+        let is_acknowledged = observation.result == ClientResult::Acknowledged;
+        let started = observation.started;
         let (key, operation) = match observation.operation {
             ClientOperation::Put { key, value } => (key, Register::Put(value)),
             ClientOperation::Get { key } if is_acknowledged => (key, Register::Get(observation.number)),

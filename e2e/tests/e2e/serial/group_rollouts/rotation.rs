@@ -31,7 +31,8 @@ impl NextCa {
 
     /// Backdates the announcement and waits until the operator activates this CA.
     pub(super) fn activate(&self, cluster: &TestCluster) -> Result<()> {
-        let (started, next) = (Instant::now(), self.write(cluster, SystemTime::now() - BACKDATE)?);
+        let started = Instant::now();
+        let next = self.write(cluster, SystemTime::now() - BACKDATE)?;
         wait::until("the next CA to become active", TIMEOUT, || {
             let active = authority(cluster, "peers")?;
             ensure!(active == next, "a different CA is active: {active}");
@@ -51,7 +52,8 @@ impl NextCa {
         params.not_before = announced.into();
         let signed = params.self_signed(&self.0)?.pem();
         let entries = json!({"next-ca.crt": signed, "next-ca.key": self.0.serialize_pem()});
-        let (secret, patch) = (format!("{RELEASE}-peers"), json!({"stringData": entries}).to_string());
+        let secret = format!("{RELEASE}-peers");
+        let patch = json!({"stringData": entries}).to_string();
         cluster.kubectl(&[
             "--namespace",
             NAMESPACE,

@@ -101,7 +101,8 @@ fn check_membership(observations: &mut Observations, group: &Value, voter_limit:
         usize::from(observations.last_leader != leader && observations.last_leader != 0);
     observations.last_leader = leader;
     let members = group["members"].as_array().context("find the members")?;
-    let (mut voters, mut up_to_date) = (0, 0);
+    let mut voters = 0;
+    let mut up_to_date = 0;
     for member in members {
         let id = member["id"].as_u64().context("find an id")?;
         let pod = member["pod"].as_str().context("find a pod")?;

@@ -48,7 +48,8 @@ fn objects() -> [(String, Value); 3] {
             "type": "LogEphemeral", "status": "True", "reason": "LogEphemeral", "message": "",
             "lastTransitionTime": "2026-01-01T00:00:00Z",
         });
-        let (version, status) = ("decree.dev/v1alpha1", json!({"conditions": [condition]}));
+        let version = "decree.dev/v1alpha1";
+        let status = json!({"conditions": [condition]});
         (
             path,
             json!({"apiVersion": version, "kind": kind, "metadata": metadata, "spec": spec, "status": status}),

@@ -24,7 +24,8 @@ pub(super) struct Query<'a> {
 }
 
 pub(super) fn parse(expression: &str) -> Result<Query<'_>> {
-    let (mut query, mut rest) = (Query::default(), expression);
+    let mut query = Query::default();
+    let mut rest = expression;
     while let Some(start) = rest.find(|c: char| c.is_ascii_alphabetic() || c == '[') {
         rest = &rest[start..];
         if enclosed(&mut rest, '[', ']').is_some() {

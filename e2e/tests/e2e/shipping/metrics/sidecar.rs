@@ -86,8 +86,10 @@ fn configuration(application: SocketAddr, redis: SocketAddr, peers: SocketAddr) 
 }
 
 fn write_certificates(directory: &Path) -> Result<()> {
-    let (ca_key, key) = (KeyPair::generate()?, KeyPair::generate()?);
-    let (mut ca, mut leaf) = (CertificateParams::default(), CertificateParams::default());
+    let ca_key = KeyPair::generate()?;
+    let key = KeyPair::generate()?;
+    let mut ca = CertificateParams::default();
+    let mut leaf = CertificateParams::default();
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     leaf.subject_alt_names = vec![SanType::URI("decree://test/shop/policy/agent/1".try_into()?)];
     fs::write(directory.join("ca.crt"), ca.self_signed(&ca_key)?.pem())?;

@@ -67,7 +67,8 @@ pub(super) async fn check(
     engine: &DecisionEngine,
     failed_creates: Vec<Finding>,
 ) -> Result<Vec<Finding>> {
-    let (group, agents) = (cluster.group(engine).await?, agents::list(cluster, engine).await?);
+    let group = cluster.group(engine).await?;
+    let agents = agents::list(cluster, engine).await?;
     let subject = Subject { namespace: engine.namespace().unwrap_or_default(), name: engine.name_any() };
     let mut findings = missing_secrets(cluster, engine, &subject).await?;
     findings.extend(subject.diagnose(engine, group.as_ref(), &agents, !failed_creates.is_empty()));
@@ -96,7 +97,8 @@ async fn missing_secrets(
     engine: &DecisionEngine,
     subject: &Subject,
 ) -> Result<Vec<Finding>> {
-    let (api, mut missing) = (cluster.api::<Secret>(&subject.namespace), Vec::new());
+    let api = cluster.api::<Secret>(&subject.namespace);
+    let mut missing = Vec::new();
     for name in credentials::names(&engine.spec).union(&feature_files::secret_names(&engine.spec)) {
         match cluster.call(api.get_metadata_opt(name)).await {
             // The operator's conditions cover this too.
@@ -198,7 +200,8 @@ impl Subject {
             .filter(|(_, status)| status.halted().is_some())
             .collect();
         let (first, status) = halted.first()?;
-        let (trouble, Self { namespace, name }) = (status.halted()?.trouble.as_ref()?, self);
+        let trouble = status.halted()?.trouble.as_ref()?;
+        let Self { namespace, name } = self;
         let names: Vec<_> = halted.iter().map(|(name, _)| *name).collect();
         let message = format!(
             "These agents have stopped applying the log: {}. {first}: {}",

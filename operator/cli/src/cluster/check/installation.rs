@@ -22,8 +22,8 @@ const OPERATOR_DOWN: &str =
 /// Fails only if the cluster is unreachable.
 pub(super) async fn check(cluster: &Cluster) -> Result<Vec<Finding>> {
     let version = cluster.call(cluster.client.apiserver_version()).await?;
-    let (minor, name) =
-        (version.minor.trim_end_matches('+').parse().unwrap_or(u32::MAX), version.git_version);
+    let minor = version.minor.trim_end_matches('+').parse().unwrap_or(u32::MAX);
+    let name = version.git_version;
     let version = if minor >= MIN_MINOR_VERSION {
         Finding::ok(format!("Kubernetes {name} is supported."))
     } else {
@@ -69,7 +69,8 @@ async fn operator(cluster: &Cluster) -> Result<Finding> {
     let Some(deployment) = deployments.first() else {
         return Ok(Finding::failure("OperatorMissing", "No Deployment runs the operator.", INSTALL));
     };
-    let (namespace, name) = (deployment.namespace().unwrap_or_default(), deployment.name_any());
+    let namespace = deployment.namespace().unwrap_or_default();
+    let name = deployment.name_any();
     let wanted = deployment.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1).unsigned_abs() as usize;
     if wanted == 0 {
         let message = format!("Deployment {namespace}/{name} is scaled to zero. {OPERATOR_DOWN}");

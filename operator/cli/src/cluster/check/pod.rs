@@ -25,7 +25,8 @@ pub(super) fn crash(pod: &Pod) -> Option<(String, String)> {
         ""
     };
     let why = error.as_deref().or(exit.reason.as_deref()).unwrap_or("Error");
-    let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
+    let namespace = pod.namespace().unwrap_or_default();
+    let name = pod.name_any();
     Some((
         format!("container {container} exited with code {}: {}", exit.exit_code, excerpt(why, ERROR_LENGTH)),
         format!("{advice}Read the log with `kubectl -n {namespace} logs {name} -c {container}`."),

@@ -78,7 +78,8 @@ impl Workloads {
     fn add_failure(&mut self, event: &Event, controller: &DynamicObject) {
         let template = &controller.data["spec"]["template"];
         let Some(engine) = template["metadata"]["labels"][labels::ENGINE].as_str() else { return };
-        let (kind, uid) = (event.involved_object.kind.as_deref().unwrap_or_default(), controller.uid());
+        let kind = event.involved_object.kind.as_deref().unwrap_or_default();
+        let uid = controller.uid();
         let has_succeeded_since = self.pods.iter().any(|pod| {
             pod.owner_references().iter().any(|owner| Some(&owner.uid) == uid.as_ref())
                 && pod.metadata.creation_timestamp > event.last_timestamp
@@ -151,7 +152,8 @@ async fn controller_of(cluster: &Cluster, event: &Event) -> Result<Option<Dynami
 }
 
 fn lacks_pods(kind: &str, controller: &DynamicObject) -> bool {
-    let (spec, status) = (&controller.data["spec"], &controller.data["status"]);
+    let spec = &controller.data["spec"];
+    let status = &controller.data["status"];
     let count = |field: &str| status[field].as_u64().unwrap_or(0);
     match kind {
         "DaemonSet" => count("updatedNumberScheduled") < count("desiredNumberScheduled"),

@@ -212,8 +212,8 @@ mod tests {
 
     #[test]
     fn the_hook_is_advised_for_generated_values_and_a_duration_is_ignored() {
-        let (id, took) =
-            (field("/created_ms", ["1790000000001", "1790000000002"]), field("/rows/3/tookMs", ["1", "2"]));
+        let id = field("/created_ms", ["1790000000001", "1790000000002"]);
+        let took = field("/rows/3/tookMs", ["1", "2"]);
         assert_eq!(
             flags(Source::Read, std::slice::from_ref(&id), Hook::Off(Runtime::Node)),
             "--deterministic node --reset"

@@ -83,7 +83,8 @@ pub(super) async fn compare_range(
     let connections = agents.iter().map(|_| None).collect();
     let mut comparison = Comparison { agents, connections, statuses, launch, next: None, reports };
     let source = agents.first().context("no agent runs")?;
-    let (mut entries, mut count) = (source.connect().await?.entries(None).await?, 0);
+    let mut entries = source.connect().await?.entries(None).await?;
+    let mut count = 0;
     while let Ok(entry) = timeout(END_OF_LOG_TIMEOUT, entries.next()).await {
         let entry = entry?;
         if let Some(command) = launch.command(&entry).filter(|_| positions.contains(&entry.position)) {
@@ -136,7 +137,8 @@ impl Comparison<'_> {
         if is_proven && (is_behind || digest != DigestOf::Outcome) {
             return Ok(());
         }
-        let (mut names, mut responses) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut responses = Vec::new();
         for (index, _) in digests {
             if let Some(response) = self.response(index, entry).await? {
                 names.push(self.agents[index].name.as_str());

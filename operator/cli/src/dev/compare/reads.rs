@@ -41,7 +41,8 @@ pub(in crate::dev) struct Queue {
 }
 
 pub(in crate::dev) fn queue() -> (Handle, Queue) {
-    let ((sender, receiver), gate) = (mpsc::channel(QUEUE_CAPACITY), Arc::default());
+    let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
+    let gate = Arc::default();
     (Handle { reads: sender, gate: Arc::clone(&gate) }, Queue { reads: receiver, gate })
 }
 
@@ -71,7 +72,8 @@ pub(super) async fn run(
     while let Some(first) = reads.recv().await {
         let (_closed, closed_at, mut next) = (gate.lock().await, Instant::now(), Some(first));
         while let Some(read) = next.filter(|_| Instant::now() >= resume_at) {
-            let (ready, started) = (sample::ready(agents, &statuses.borrow()), Instant::now());
+            let ready = sample::ready(agents, &statuses.borrow());
+            let started = Instant::now();
             if let Err(error) = compare(&read, &ready, &ignored, reports).await {
                 reports.note(format!("some reads are not compared: {error:#}"));
                 if started.elapsed() > MAX_HOLD {
@@ -89,7 +91,8 @@ async fn compare(
     ignored: &[String],
     reports: &Reports,
 ) -> anyhow::Result<()> {
-    let (method, uri) = (request.method(), request.uri());
+    let method = request.method();
+    let uri = request.uri();
     let body = std::str::from_utf8(request.body()).unwrap_or("(binary)");
     let title = excerpt(format!("the read {method} {uri} {body}").trim_end(), TITLE_LENGTH);
     let subject = Subject::new(Source::Read, (method.as_str(), uri.path()), &title);

@@ -35,7 +35,8 @@ pub(in crate::dev) async fn check(class: &Class<'_>, start_timeout: Duration) ->
         agents.iter().all(|agent| *agent.revision.borrow() == revision),
         "the last handover did not complete, so a fresh copy would run other code than the live ones"
     );
-    let (name, reports) = (&fresh.name, Reports::new(agents, &launch.settings, launch.hook).await);
+    let name = &fresh.name;
+    let reports = Reports::new(agents, &launch.settings, launch.hook).await;
     announce(&format!("replaying the history into a fresh {name} (Ctrl-C to cancel)"));
     let settled = replace(class, fresh, start_timeout + STALL_TIMEOUT).await?;
     let own = settled.last().context("no agent runs")?;
@@ -75,10 +76,13 @@ pub(in crate::dev) async fn check(class: &Class<'_>, start_timeout: Duration) ->
 
 /// Replaces `fresh`, which is the last agent. Returns the statuses once they can be compared.
 async fn replace(class: &Class<'_>, fresh: &Agent, patience: Duration) -> Result<Vec<Status>> {
-    let (mut statuses, old_pid) = (class.statuses.subscribe(), fresh.sidecar_pid.get());
+    let mut statuses = class.statuses.subscribe();
+    let old_pid = fresh.sidecar_pid.get();
     let end = statuses.borrow().iter().flatten().filter_map(Status::furthest).max();
     fresh.replace.notify_one();
-    let (mut deadline, mut reached, mut is_replaced) = (Instant::now() + patience, None, false);
+    let mut deadline = Instant::now() + patience;
+    let mut reached = None;
+    let mut is_replaced = false;
     while let Ok(Ok(())) = timeout_at(deadline, statuses.changed()).await {
         let current = statuses.borrow_and_update().clone();
         if !is_replaced {

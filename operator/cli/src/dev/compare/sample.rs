@@ -82,7 +82,8 @@ impl Sampler<'_> {
         responses: &[Response],
         differences: &mut Vec<Difference>,
     ) -> Result<Vec<Place>> {
-        let (started, mut volatile) = (Instant::now(), Vec::new());
+        let started = Instant::now();
+        let mut volatile = Vec::new();
         for _ in 0..REPEATS {
             if differences.is_empty() || started.elapsed() > REPEAT_TIMEOUT {
                 break;

@@ -28,7 +28,8 @@ pub(super) async fn run(
     mut statuses: watch::Receiver<Statuses>,
     reports: &Reports,
 ) {
-    let (pointers, mut outdated) = (&class.extensions.state_ignore, None);
+    let pointers = &class.extensions.state_ignore;
+    let mut outdated = None;
     let (names, StateHash { position, path, .. }, sample) = loop {
         let difference =
             |all: &Statuses| first_difference(agents, all).filter(|(_, hash)| Some(hash.position) > outdated);
@@ -54,8 +55,8 @@ pub(super) async fn run(
     };
     match sample {
         Ok(Ok(Sample { mut finding, .. })) if !finding.differences.is_empty() => {
-            let (first, ignored) =
-                (finding.differences[0].place.clone(), class.extensions.digest_ignore.concat());
+            let first = finding.differences[0].place.clone();
+            let ignored = class.extensions.digest_ignore.concat();
             finding.responses = finding.responses.into_iter().map(|own| own.without(&ignored)).collect();
             let remaining = between(&finding.responses);
             finding.differences.retain(|found| remaining.iter().any(|other| other.place == found.place));

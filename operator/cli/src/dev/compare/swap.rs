@@ -93,7 +93,8 @@ fn read(file: &Path) -> impl Iterator<Item = CommandOutcome> {
 
 /// The number of commands in an order file that a later one overtook.
 pub(crate) fn count_overtaken(file: &Path) -> u64 {
-    let (mut furthest, mut count) = (0, 0);
+    let mut furthest = 0;
+    let mut count = 0;
     for command in read(file) {
         count += u64::from(command.position.0 < furthest);
         furthest = command.position.0.max(furthest);

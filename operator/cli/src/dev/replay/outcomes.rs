@@ -99,7 +99,8 @@ fn next_command(export: &Export, previous: Option<Position>) -> Result<CommandOu
         }
         _ => {}
     })?;
-    let (position, request) = (export.summary.last, "(after the last command)".into());
+    let position = export.summary.last;
+    let request = "(after the last command)".into();
     Ok(found.unwrap_or(CommandOutcome { position, request, ..CommandOutcome::default() }))
 }
 

@@ -33,7 +33,9 @@ pub(super) async fn show(subjects: &[Subject], export: &Export, verbose: bool) -
         return std::future::pending().await;
     }
     let snapshot = subjects.first().and_then(|subject| export.snapshot(&subject.launch.class));
-    let (first, last, line) = (snapshot.map_or(0, |own| own.position.0), export.summary.last.0, Line);
+    let first = snapshot.map_or(0, |own| own.position.0);
+    let last = export.summary.last.0;
+    let line = Line;
     loop {
         if let Some(position) = subjects.iter().map(|subject| subject.position.get()).min().flatten() {
             let position = position.min(last);

@@ -45,7 +45,8 @@ pub(super) async fn compare(
     let ignored = subjects[0].launch.settings.extensions.digest_ignore.concat();
     for query in requests::read(file)? {
         let query = query?;
-        let (request, description) = (request(&query)?, CommandOutcome::new(Position(0), &query));
+        let request = request(&query)?;
+        let description = CommandOutcome::new(Position(0), &query);
         report.queries += 1;
         let origin = (Origin::Query(report.queries), &description);
         let mut responses = [Response::default(), Response::default()];

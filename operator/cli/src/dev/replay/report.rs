@@ -319,8 +319,8 @@ impl Report {
         let commands = counted(self.compared_commands(), ["command", "commands"]);
         let queries =
             (self.queries > 0).then(|| format!(" and {}", counted(self.queries, ["query", "queries"])));
-        let (queries, differences) =
-            (queries.unwrap_or_default(), counted(self.differences, ["difference", "differences"]));
+        let queries = queries.unwrap_or_default();
+        let differences = counted(self.differences, ["difference", "differences"]);
         format!(
             "{text}Compared {commands}{queries} with {against}: {differences}.\n{}",
             self.caveats().join("\n")

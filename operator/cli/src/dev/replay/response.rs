@@ -79,7 +79,9 @@ pub(crate) async fn run(file: &Path, position: Position, flags: &ReplayOptions) 
     let export = Export::open(file, drop)?;
     let mut local = options.for_local_run(&export.summary);
     let mut spec = LocalSpec::of(&local, Some(&export), |spec| isolate(spec, &options))?;
-    let (stop, signaled, mut ports) = (CancellationToken::new(), signaled()?, Ports::default());
+    let stop = CancellationToken::new();
+    let signaled = signaled()?;
+    let mut ports = Ports::default();
     let subject = Subject::prepare(
         ("program", Program(options.command.clone()), false),
         (&mut local, &mut spec),

@@ -130,7 +130,9 @@ impl Subject {
     /// returns what it did, such as "exited with status 1".
     pub(super) async fn replay(&self, export: &Export, command_timeout: Duration) -> Result<Option<String>> {
         export.upload(self.agent.api, &self.agent.config_dir()).await?;
-        let (mut advanced, mut problem_since, mut has_delivered) = (Instant::now(), None, false);
+        let mut advanced = Instant::now();
+        let mut problem_since = None;
+        let mut has_delivered = false;
         let mut order_bytes = None;
         loop {
             sleep(POLL_INTERVAL).await;

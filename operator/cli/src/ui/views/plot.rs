@@ -38,7 +38,8 @@ pub(super) fn render(history: &History, unit: &str, value: fn(&Sample) -> Option
 }
 
 fn area(run: &[Option<(f64, f64)>]) -> Option<Markup> {
-    let (first, last) = ((*run.first()?)?, (*run.last()?)?);
+    let first = (*run.first()?)?;
+    let last = (*run.last()?)?;
     // The repeated point makes a single sample visible.
     let points: Vec<_> = run.iter().flatten().chain([&last]).map(|(x, y)| format!("{x:.1},{y:.1}")).collect();
     let line = points.join(" ");

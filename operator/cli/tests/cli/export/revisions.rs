@@ -16,7 +16,8 @@ const SNAPSHOTS: &str = "    snapshot: {http: {save: /state, load: /restore}}\n 
 
 /// Starts `decree dev`, with the limit in the file `code`.
 fn start(directory: &Path, state: &str, flags: &[&str], code: &str) -> Session {
-    let (mut command, state) = (Command::new(DECREE), directory.join(state));
+    let mut command = Command::new(DECREE);
+    let state = directory.join(state);
     command.current_dir(directory).args(["dev", "--listen=0", "--agents=1", "--state-dir"]).arg(&state);
     command.args(flags).args(["--", "python3", LIMITS, code]);
     Session::of_command(&mut command, &state, true).unwrap().ready().unwrap()
@@ -29,7 +30,8 @@ fn decisions(session: &Session) -> Value {
 #[test]
 fn a_restore_keeps_each_revisions_decisions_and_a_backtest_crosses_them() {
     let directory = tempfile::tempdir().unwrap();
-    let (directory, engine) = (directory.path(), format!("{ENGINE}{SNAPSHOTS}"));
+    let directory = directory.path();
+    let engine = format!("{ENGINE}{SNAPSHOTS}");
     for (name, content) in [("engine.yaml", engine.as_str()), ("old", "100"), ("code", "100")] {
         fs::write(directory.join(name), content).unwrap();
     }

@@ -229,7 +229,8 @@ impl Topics for KafkaTopics {
     async fn scan(&self, name: &str, id: &str, from: Option<u64>) -> Result<Scan, Error> {
         let marks = self.request(self.admin.watermarks(name)).await?;
         let offset = |offset: i64| u64::try_from(offset).unwrap_or(0);
-        let (low, high) = (offset(marks.low), offset(marks.high));
+        let low = offset(marks.low);
+        let high = offset(marks.high);
         let from = from.unwrap_or(low).max(low);
         // Watermarks carry no topic ID, so verify it before reporting that there is nothing to read.
         if from >= high {

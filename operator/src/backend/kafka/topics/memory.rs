@@ -55,7 +55,8 @@ impl MemoryTopics {
 
     /// Denies or allows `right` on a topic.
     pub fn set_forbidden(&self, name: &str, right: Right, forbidden: bool) {
-        let (mut state, right) = (self.state.lock(), (name.to_owned(), right));
+        let mut state = self.state.lock();
+        let right = (name.to_owned(), right);
         _ = if forbidden { state.forbidden.insert(right) } else { state.forbidden.remove(&right) };
     }
 
@@ -105,7 +106,8 @@ impl Topics for MemoryTopics {
         if state.topics.contains_key(name) {
             return Err(Error::Exists(name.to_owned()));
         }
-        let (replication, config) = (topic.replication, state.supported(topic.config.clone())?);
+        let replication = topic.replication;
+        let config = state.supported(topic.config.clone())?;
         state.created += 1;
         let id = format!("id-{}", state.created);
         let topic = Topic { id, partitions: 1, replication, config: config.into() };

@@ -159,7 +159,8 @@ fn start_first_member(facts: &Facts, first: &Pod, response: &Member, genesis: &G
     let Some(place) = first.place.clone() else {
         return waiting("Waiting for the first member to get an address.");
     };
-    let (pod, genesis) = (first.name.clone(), genesis.clone());
+    let pod = first.name.clone();
+    let genesis = genesis.clone();
     let step = match response.genesis.as_ref().is_some_and(|known| *known != genesis) {
         true => Step::Recover { pod, genesis, place },
         false => Step::Initialize { pod, genesis, place },

@@ -84,7 +84,8 @@ fn admit(view: &View<'_>, genesis: &Genesis) -> Option<LeaderRequest> {
         view.facts.pods.iter().filter(|pod| can_join(pod)).filter(has_genesis).collect();
     pods.sort_by_key(name);
     pods.into_iter().find_map(|pod| {
-        let (id, place) = (pod.answer.as_ref()?.id, pod.place.clone()?);
+        let id = pod.answer.as_ref()?.id;
+        let place = pod.place.clone()?;
         let settled = view.place(id).is_some_and(|known| *known == place);
         (!settled).then_some(LeaderRequest::Learner { seen, id, place })
     })

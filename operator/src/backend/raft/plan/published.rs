@@ -240,7 +240,9 @@ pub(super) fn restore(
         (_, true) => (None, restoring),
         (None, false) => (None, "Waiting for the first member to get an address."),
         (Some(place), false) => {
-            let (pod, genesis, place) = (first.name.clone(), genesis.clone(), place.clone());
+            let pod = first.name.clone();
+            let genesis = genesis.clone();
+            let place = place.clone();
             (Some(Step::Restore { pod, genesis, place }), starting)
         }
     };

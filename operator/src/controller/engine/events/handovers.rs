@@ -20,13 +20,15 @@ pub(crate) fn changes(object: &DecisionEngine, rollouts: &[RolloutStatus], view:
 }
 
 fn since(object: &DecisionEngine, old: &RolloutStatus, report: &RolloutReport) -> Vec<PendingEvent> {
-    let (class, Activation { number, revision, first, pause_ms, .. }) = (&old.class, &report.active);
+    let class = &old.class;
+    let Activation { number, revision, first, pause_ms, .. } = &report.active;
     let started = |number: u32, revision: &str| {
         let message = format!("Handover {number} of class {class} to revision {revision} started.");
         Normal.about(object, "HandoverStarted", message)
     };
     // A handover can start and end between two heartbeats.
-    let (mut events, mut is_announced) = (Vec::new(), old.step.is_some());
+    let mut events = Vec::new();
+    let mut is_announced = old.step.is_some();
     if let Some(revision) = revision.as_deref().filter(|_| i64::from(*number) > old.activation) {
         events.extend((!is_announced).then(|| started(*number, revision)));
         let message = format!(

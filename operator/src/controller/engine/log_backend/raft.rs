@@ -46,7 +46,8 @@ impl LogBackend for RaftLog<'_> {
         context: &Context,
     ) -> Result<(), ReadError> {
         let Some(reference) = &fetched.object.spec.consensus_group else { return Ok(()) };
-        let (cache, now) = (context.engine_cache(), Instant::now());
+        let cache = context.engine_cache();
+        let now = Instant::now();
         let group = bound_group::group_view(name, &reference.name, &fetched.pods, context);
         if !is_new {
             fetched.topics = observe::topics(name, fetched, Some(&wanted(name, &group)), context).await;
@@ -89,7 +90,8 @@ impl LogBackend for RaftLog<'_> {
         round: Round<'_>,
         applied: &mut Applied,
     ) -> Result<(), Error> {
-        let (mut brokers, mut leader) = (Ok(()), Ok(()));
+        let mut brokers = Ok(());
+        let mut leader = Ok(());
         for action in actions {
             let is_for_brokers = matches!(action, Action::CreateTopic(..) | Action::SetConfig(..));
             if !is_for_brokers && leader.is_ok() {
@@ -184,7 +186,8 @@ async fn execute_on_leader(
     round: Round<'_>,
     applied: &mut Applied,
 ) -> Result<(), client::Error> {
-    let (Round { name, plan, context, .. }, cache) = (round, round.context.engine_cache());
+    let Round { name, plan, context, .. } = round;
+    let cache = round.context.engine_cache();
     let Some(leader) = &plan.leader else { return Ok(()) }; // no log actions were planned
     let scan = async |from: Option<u64>| {
         let request = member::Scan { from: from.map(Position) };

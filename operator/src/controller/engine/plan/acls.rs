@@ -16,7 +16,8 @@ pub fn acl_check(engine: &Engine, group: &GroupTopics, fetched: &Fetched) -> Opt
     let mut needs = Vec::new();
     match &engine.order {
         Backend::Kafka(kafka) => {
-            let (log, heartbeats) = (topics.log.as_ref(), topics.heartbeats.as_ref());
+            let log = topics.log.as_ref();
+            let heartbeats = topics.heartbeats.as_ref();
             needs.extend(log.map(|_| (kafka.topic.clone(), vec![Right::Read, Right::Write])));
             needs.extend(heartbeats.map(|_| (kafka.heartbeats.clone(), vec![Right::Write])));
         }

@@ -14,7 +14,8 @@ const FIELD: &str = "spec.events.topic";
 pub(crate) fn steps(engine: &Engine, group: &GroupTopics, fetched: &Fetched) -> Steps {
     let mut steps = Steps::default();
     let Some((kafka, events)) = engine.kafka().zip(engine.features.events.as_ref()) else { return steps };
-    let (Events { topic }, cursors) = (events, events.cursors_topic());
+    let Events { topic } = events;
+    let cursors = events.cursors_topic();
     let log_topics = [kafka.topic.as_str(), &kafka.heartbeats];
     let log_topics = log_topics.into_iter().filter(|_| matches!(engine.order, Backend::Kafka(_)));
     if let Some(taken) = log_topics.chain(group.names()).find(|name| name == topic || *name == cursors) {
@@ -25,7 +26,8 @@ pub(crate) fn steps(engine: &Engine, group: &GroupTopics, fetched: &Fetched) -> 
         return steps;
     }
     if let Some(topics) = steps.observed(kafka, fetched) {
-        let (enforced, cursors_config) = (topic_config::enforced_events(kafka), topic_config::cursors(kafka));
+        let enforced = topic_config::enforced_events(kafka);
+        let cursors_config = topic_config::cursors(kafka);
         steps.topic(kafka, (topic, FIELD), (topic_config::events(kafka), &enforced), topics);
         steps.topic(kafka, (&cursors, FIELD), (cursors_config.clone(), &cursors_config), topics);
     }

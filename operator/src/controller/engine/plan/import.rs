@@ -143,7 +143,8 @@ mod tests {
             let verdict = Verdict::Ours { topic, settings: Some((0, Box::new(first.clone()))) };
             check_topic(verdict.clone(), &recreated(first), (adopt, "adopt")) == verdict
         };
-        let (plain, new) = (|| engine().settings_at("cluster", Some(10)), TopicStatus::default);
+        let plain = || engine().settings_at("cluster", Some(10));
+        let new = TopicStatus::default;
         assert!(is_accepted(plain(), new(), false));
         assert!(!is_accepted(plain(), TopicStatus { trimmed: Some(5), ..new() }, false));
         assert!(is_accepted(

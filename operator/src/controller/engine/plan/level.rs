@@ -223,7 +223,8 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
         ),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
-    let (mut level, mut messages) = (known, Vec::new());
+    let mut level = known;
+    let mut messages = Vec::new();
     for (enabled, needed, blocked) in features {
         if !enabled || level.unwrap_or(BASE_LEVEL) >= needed {
             continue;
@@ -271,10 +272,13 @@ mod tests {
     fn agents(levels: &[u32]) -> Fetched {
         let mut all = fetched(None);
         for (number, level) in levels.iter().enumerate() {
-            let (pod, uid) = (format!("opa-{number}"), format!("uid-opa-{number}"));
+            let pod = format!("opa-{number}");
+            let uid = format!("uid-opa-{number}");
             all.pods.push(Arc::new(pods::example(&pod, true)));
             let heartbeat = Some(Heartbeat { level: *level, ..suspect::example(&uid) });
-            let (class, liveness, lasting) = ("opa".into(), Liveness::Live, vec![]);
+            let class = "opa".into();
+            let liveness = Liveness::Live;
+            let lasting = vec![];
             all.view.agents.insert(uid, AgentView { pod, class, liveness, heartbeat, lasting });
         }
         all
@@ -381,9 +385,11 @@ mod tests {
             };
             Fetched { pods: variables.iter().map(pod).collect(), ..fetched(None) }
         };
-        let (all, some) = (with_pods(&[DETERMINISTIC; 2]), with_pods(&[DETERMINISTIC, "OTHER"]));
+        let all = with_pods(&[DETERMINISTIC; 2]);
+        let some = with_pods(&[DETERMINISTIC, "OTHER"]);
         let is_on = |settings: &Settings| settings.classes["opa"].extensions.deterministic.is_some();
-        let (on, off) = (first_settings(&engine, &all), first_settings(&engine, &some));
+        let on = first_settings(&engine, &all);
+        let off = first_settings(&engine, &some);
         assert!(is_on(&on) && !is_on(&off) && is_on(&first_settings(&engine, &with_pods(&[]))));
         assert!(!is_on(&await_hooks(*on.clone(), &some, Some(&off))));
         assert!(is_on(&await_hooks(*on.clone(), &all, Some(&off))));

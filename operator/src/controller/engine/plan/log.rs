@@ -148,7 +148,8 @@ pub(crate) fn classify_topic(
             Ok(trimmed) => trimmed,
             Err(problem) => return Verdict::Refused(problem),
         };
-        let (name, id) = (name.clone(), topic.id.clone());
+        let name = name.clone();
+        let id = topic.id.clone();
         let new_status = || TopicStatus { name, id, created, ..TopicStatus::default() };
         let origin = first.map(|first| &first.cluster).or(recorded.and_then(|topic| topic.cluster.as_ref()));
         let other = origin.filter(|origin| *origin != cluster).cloned();
@@ -329,7 +330,8 @@ mod tests {
     }
 
     fn recorded() -> TopicStatus {
-        let (name, id) = ("decree.shop.policy".into(), "one".into());
+        let name = "decree.shop.policy".into();
+        let id = "one".into();
         TopicStatus { name, id, created: true, ..TopicStatus::default() }
     }
 
@@ -467,7 +469,8 @@ mod tests {
 
     #[test]
     fn an_existing_topic_is_adopted_only_if_the_spec_allows_it() {
-        let (engine, mut kafka) = (example().name, example_kafka());
+        let engine = example().name;
+        let mut kafka = example_kafka();
         let found = (topic("one", 1), Scan::None { next: 7 });
         let evidence = Evidence { remembered: None, found: Some(&found), ..PLAIN };
         assert_eq!(reason(classify(&engine, &kafka, "cluster", &evidence)), "TopicConflict");
@@ -484,7 +487,8 @@ mod tests {
 
     #[test]
     fn the_log_of_a_lost_cluster_is_adopted_on_request_and_stays_adopted() {
-        let (engine, mut kafka) = (example().name, example_kafka());
+        let engine = example().name;
+        let mut kafka = example_kafka();
         let found = (topic("one", 1), scan_of(example().settings("lost")));
         let evidence = Evidence { remembered: None, found: Some(&found), ..PLAIN };
         let Verdict::Refused(refused) = classify(&engine, &kafka, "cluster", &evidence) else {
@@ -504,7 +508,8 @@ mod tests {
             panic!("{adopted:?}")
         };
         assert_eq!((adopted_topic.cluster.as_deref(), adopted_topic.created), (Some("lost"), false));
-        let (created, base) = (TopicStatus { id: "made".into(), ..recorded() }, evidence);
+        let created = TopicStatus { id: "made".into(), ..recorded() };
+        let base = evidence;
         let evidence = Evidence { remembered: Some(&created), ..base };
         assert_eq!(
             classify(&engine, &kafka, "cluster", &evidence),

@@ -107,7 +107,8 @@ impl Steps {
 
     fn enforce(&mut self, kafka: &Kafka, (name, field): (&str, &str), enforced: &NewTopic, topic: &Topic) {
         if topic.partitions != 1 {
-            let (partitions, reason) = (topic.partitions, "TopicConflict");
+            let partitions = topic.partitions;
+            let reason = "TopicConflict";
             let message = format!(
                 "Topic {name} has {partitions} partitions, but a total order requires exactly one. Delete it, or \
                  name a different topic in {field}."

@@ -84,7 +84,8 @@ fn await_commands(fetched: &Fetched, effective_at: u64) -> Alert {
         )));
     }
     let halted = agents().filter(|agent| agent.halted().is_some() && !is_class_finished(&agent.class));
-    let (halted, mut alert) = (pods::format_names(halted.map(|agent| agent.class.as_str())), in_effect());
+    let halted = pods::format_names(halted.map(|agent| agent.class.as_str()));
+    let mut alert = in_effect();
     if !halted.is_empty() {
         alert.message +=
             &format!(" These classes are halted, and have not finished their commands: {halted}.");
@@ -214,7 +215,8 @@ mod tests {
         assert_eq!(appended(&plan(&engine(), &waiting)), Some(writable(read_only())), "only the level rises");
 
         let stopped = || observed(writable(read_only()), &[("a", true), ("b", true)]);
-        let (mut silent, mut terminating) = (stopped(), stopped());
+        let mut silent = stopped();
+        let mut terminating = stopped();
         silent.view.agents.get_mut("uid-b").unwrap().liveness = Liveness::Suspect;
         terminating.view.agents.remove("uid-b");
         Arc::make_mut(&mut terminating.pods[1]).metadata.deletion_timestamp =

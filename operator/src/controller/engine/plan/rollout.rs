@@ -166,7 +166,9 @@ mod tests {
 
     #[test]
     fn each_change_of_the_wanted_revision_is_urgent_and_has_a_higher_generation() {
-        let (mut state, forward, undone) = (rolling_out(), deployment(2, [1, 2]), deployment(3, [3, 2]));
+        let mut state = rolling_out();
+        let forward = deployment(2, [1, 2]);
+        let undone = deployment(3, [3, 2]);
         assert_eq!(reconcile(&mut state, &forward), ("v2".into(), 1000, true));
         state.pods.pop();
         assert_eq!(reconcile(&mut state, &forward), ("v2".into(), 1000, false));
@@ -181,7 +183,8 @@ mod tests {
 
     #[test]
     fn several_workloads_need_a_pinned_revision() {
-        let (mut state, workloads) = (rolling_out(), deployment(2, [1, 2]));
+        let mut state = rolling_out();
+        let workloads = deployment(2, [1, 2]);
         state.pods.push(Arc::new(stateful_pod(0, "v3", false)));
         assert_eq!(warnings(&state, &workloads), ["RevisionUnknown"]);
         state.object.spec.agents[0].rollout.as_mut().unwrap().revision = Some("v3".into());

@@ -180,7 +180,8 @@ mod tests {
 
     #[test]
     fn the_secret_has_the_headers_of_an_upstream() {
-        let (mut fetched, file) = (fetched(Some(Ok(provisioned()))), "upstream-llm-headers.json");
+        let mut fetched = fetched(Some(Ok(provisioned())));
+        let file = "upstream-llm-headers.json";
         let upstream = json!({"name": "llm", "url": "http://llm", "headers": {"secret": {"name": "key"}}});
         fetched.object.spec.upstreams = vec![serde_json::from_value(upstream).unwrap()];
         fetched.credentials.files.insert(file.into(), b"{}".into());
@@ -220,7 +221,8 @@ mod tests {
                 assert!(!action_names(&plan).contains(&"secret"));
                 return None;
             };
-            let (token, files) = (&api.data.as_ref().unwrap()["token"], config.data.as_ref().unwrap());
+            let token = &api.data.as_ref().unwrap()["token"];
+            let files = config.data.as_ref().unwrap();
             assert_eq!((api.name_any().as_str(), token), ("decree-policy.api", &files[TOKEN_FILE]));
             assert_eq!(Document::read(&files[FILE].0).unwrap().level, 15, "older sidecars must reject it");
             fetched.secret = Some(config.as_ref().clone());
@@ -243,7 +245,8 @@ mod tests {
     #[test]
     fn the_secret_has_the_object_to_import_and_its_credentials() {
         let mut fetched = fetched(None);
-        let (secret, tls) = (json!({"name": "s3"}), json!({"caSecret": {"name": "s3"}}));
+        let secret = json!({"name": "s3"});
+        let tls = json!({"caSecret": {"name": "s3"}});
         let import =
             json!({"firstPosition": 700, "s3": {"bucket": "b", "key": "a/k", "secret": secret, "tls": tls}});
         fetched.object.spec.import = Some(serde_json::from_value(import).unwrap());
@@ -281,7 +284,8 @@ mod tests {
 
     #[test]
     fn the_sidecars_get_the_lag_limit() {
-        let (mut engine, mut fetched) = (example(), fetched(None));
+        let mut engine = example();
+        let mut fetched = fetched(None);
         engine.max_lag = Some(std::time::Duration::from_secs(5));
         let plan = super::super::plan(&engine, &fetched);
         let Some(Action::ApplySecret(secret)) = plan.actions.first() else { panic!("{plan:?}") };

@@ -208,7 +208,8 @@ mod tests {
 
     #[test]
     fn the_effective_settings_are_scanned_once_and_then_recorded() {
-        let (first, wanted) = (settings(8), settings(8));
+        let first = settings(8);
+        let wanted = settings(8);
         assert_eq!(step(&wanted, (4, &first), None, None), Step::Read(5));
         assert_eq!(step(&wanted, (4, &first), None, Some(&scan(None, 7, false))), Step::Read(7));
         let status = recorded(step(&wanted, (4, &first), None, Some(&scan(None, 9, true))));
@@ -218,7 +219,8 @@ mod tests {
 
     #[test]
     fn a_changed_spec_is_appended_once() {
-        let (first, wanted) = (settings(8), settings(3));
+        let first = settings(8);
+        let wanted = settings(3);
         let before = recorded(step(&first, (0, &first), None, Some(&scan(None, 1, true))));
         assert_eq!(step(&wanted, (0, &first), Some(&before), None), Step::Read(0));
         assert_eq!(step(&wanted, (0, &first), Some(&before), Some(&scan(None, 9, true))), Step::Append);

@@ -486,7 +486,8 @@ mod tests {
             let log = Some(self.log.clone());
             let halted = Heartbeat { state: State::Halted, poisoned: Some(POISON), ..suspect::example(&uid) };
             let heartbeat = Heartbeat { incarnation: log, ..halted };
-            let (class, liveness) = (heartbeat.class.clone(), Liveness::Live);
+            let class = heartbeat.class.clone();
+            let liveness = Liveness::Live;
             let agent =
                 AgentView { pod: name.into(), class, liveness, heartbeat: Some(heartbeat), lasting: vec![] };
             self.fetched.view.agents.insert(uid, agent);
@@ -619,7 +620,8 @@ mod tests {
             fixture.engine.order = Backend::Group("group".into());
             fixture.engine.classes.push(Class { name: "other".into(), ..fixture.engine.classes[0].clone() });
             let report = |position, oldest: Option<u64>| {
-                let (position, trim_before) = (Position(position), oldest.map(Position));
+                let position = Position(position);
+                let trim_before = oldest.map(Position);
                 Some(decree_wire::snapshot::SnapshotReport { position, bytes: 1, time: 0, trim_before })
             };
             (fixture.heartbeat("a").class, fixture.heartbeat("a").snapshot) =
@@ -806,7 +808,8 @@ mod tests {
     fn a_command_that_any_agent_has_passed_is_skipped_only_manually() {
         let mut fixture = Fixture::new(&["a", "b"]);
         fixture.engine.classes[0].skips = true;
-        let (log, at) = (Some(fixture.log.clone()), |position| Some(Position(position)));
+        let log = Some(fixture.log.clone());
+        let at = |position| Some(Position(position));
         for name in ["a", "b"] {
             let heartbeat = fixture.heartbeat(name);
             (heartbeat.incarnation, heartbeat.head, heartbeat.position) = (log.clone(), at(20), at(6));
@@ -917,7 +920,8 @@ mod tests {
     #[test]
     fn a_command_in_the_origin_of_any_class_is_never_held() {
         for (origin, expected) in [(6, "SkipPending"), (7, "SkipRefused")] {
-            let (mut reported, mut recorded) = (Fixture::new(&["a"]), Fixture::new(&["a"]));
+            let mut reported = Fixture::new(&["a"]);
+            let mut recorded = Fixture::new(&["a"]);
             reported.report("a", &format!("active: {{origin: {origin}}}"));
             let status = format!("rollouts: [{{class: other, log: one, origin: {origin}}}]");
             recorded.fetched.object.status = serde_yaml::from_str(&status).unwrap();

@@ -67,7 +67,8 @@ pub(super) fn locations<'a>(engine: &'a Engine, fetched: &Fetched, alerts: &mut 
 
 /// Whether every live agent reports that it needs no other location than `current`.
 fn has_moved(current: &Snapshots, fetched: &Fetched) -> bool {
-    let (report, mut live) = (current.moved_report(), live(fetched).peekable());
+    let report = current.moved_report();
+    let mut live = live(fetched).peekable();
     live.peek().is_some() && live.all(|heartbeat| heartbeat.troubles.contains(&report))
 }
 
@@ -199,7 +200,9 @@ mod tests {
         for (reported, expected) in [("typo", vec!["new", "typo", "old"]), ("new", vec!["new"])] {
             let troubles = vec![snapshots(reported).moved_report()];
             let heartbeat = Some(Heartbeat { troubles, ..suspect::example("uid") });
-            let (pod, class, liveness) = ("a".into(), "opa".into(), Liveness::Live);
+            let pod = "a".into();
+            let class = "opa".into();
+            let liveness = Liveness::Live;
             fetched
                 .view
                 .agents

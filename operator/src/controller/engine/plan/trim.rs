@@ -236,7 +236,8 @@ mod tests {
 
     #[test]
     fn records_are_deleted_only_behind_the_settings_and_the_recorded_position() {
-        let (idle, recently) = (TrimAttempts::default(), Some(Duration::from_secs(1)));
+        let idle = TrimAttempts::default();
+        let recently = Some(Duration::from_secs(1));
         let at = |start, recorded, settings| Offsets { start, recorded, settings, bound: Some(50) };
         assert_eq!(step(at(0, 0, 10), &idle), Some(Step::RenewSettings));
         assert_eq!(step(at(0, 0, 60), &idle), Some(Step::Record(50)));
@@ -255,14 +256,17 @@ mod tests {
     /// Plans and executes rounds against an in-memory topic. The operator loses its cache before the round
     /// `restart`. Returns the positions of the settings entries that remain, and the topic's start.
     async fn trim_with_restart(restart: usize) -> (Vec<u64>, u64) {
-        let (engine, kafka, now) = (trimming(), MemoryTopics::default(), std::time::Instant::now());
+        let engine = trimming();
+        let kafka = MemoryTopics::default();
+        let now = std::time::Instant::now();
         let id = kafka.create("log", &NewTopic { replication: 3, config: [].into() }).await.unwrap().id;
         kafka
             .append_settings("log", &Settings { level: Some(4), ..engine.settings("cluster") })
             .await
             .unwrap();
         (0..100).for_each(|_| kafka.append_command("log"));
-        let (cache, mut status) = (EngineCache::default(), None);
+        let cache = EngineCache::default();
+        let mut status = None;
         for round in 0..16 {
             if round == restart {
                 cache.forget(&engine.name);
@@ -345,7 +349,8 @@ mod tests {
 
     /// An agent at `position` whose oldest kept snapshot needs the log from `trim_before`.
     fn agent_at(uid: &str, position: u64, trim_before: u64) -> Heartbeat {
-        let (position, trim_before) = (Position(position), Some(Position(trim_before)));
+        let position = Position(position);
+        let trim_before = Some(Position(trim_before));
         let snapshot = Some(SnapshotReport { position: Position(1090), bytes: 1, time: 0, trim_before });
         Heartbeat { position: Some(position), snapshot, ..agent(uid, None) }
     }

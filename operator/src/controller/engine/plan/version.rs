@@ -138,7 +138,9 @@ mod tests {
             let pod = pods::example(&name, true);
             let uid = pod.metadata.uid.clone().unwrap();
             let heartbeat = Some(Heartbeat { version: *version, ..suspect::example(&uid) });
-            let (class, liveness, lasting) = ("opa".into(), Liveness::Live, vec![]);
+            let class = "opa".into();
+            let liveness = Liveness::Live;
+            let lasting = vec![];
             all.view.agents.insert(uid, AgentView { pod: name, class, liveness, heartbeat, lasting });
             all.pods.push(Arc::new(pod));
         }
@@ -157,8 +159,8 @@ mod tests {
 
     #[test]
     fn the_version_increases_once_enough_agents_of_each_class_support_it() {
-        let (insufficient, enough): ([&[u32]; 3], [&[u32]; 3]) =
-            ([&[1], &[1, 1, 2], &[1, 1, 2, 2]], [&[2], &[1, 2], &[1, 2, 3]]);
+        let insufficient: [&[u32]; 3] = [&[1], &[1, 1, 2], &[1, 1, 2, 2]];
+        let enough: [&[u32]; 3] = [&[2], &[1, 2], &[1, 2, 3]];
         for insufficient in insufficient {
             assert_eq!(
                 after(Some(2), Some(1), insufficient),

@@ -307,7 +307,8 @@ mod tests {
             lag_ms: Some(lag_ms),
             ..suspect::example(uid)
         };
-        let (pod, class) = (heartbeat.pod.clone(), heartbeat.class.clone());
+        let pod = heartbeat.pod.clone();
+        let class = heartbeat.class.clone();
         (uid.into(), AgentView { pod, class, liveness, heartbeat: Some(heartbeat), lasting: vec![] })
     }
 
@@ -375,7 +376,8 @@ mod tests {
         behind.heartbeat.as_mut().unwrap().troubles = vec![trouble];
         let other = agent("b", Liveness::Live, 9, 0);
         let view = View { agents: [(uid, behind), other].into(), ..View::default() };
-        let (pods, poisoned) = ([pod("a", false), pod("b", true)], BTreeMap::new());
+        let pods = [pod("a", false), pod("b", true)];
+        let poisoned = BTreeMap::new();
         for on_kafka in [true, false] {
             let summary = agents(&pods, &view, &poisoned, on_kafka);
             let [alert] = &summary.alerts[..] else { panic!("one alert, not {:?}", summary.alerts) };

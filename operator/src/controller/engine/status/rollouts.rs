@@ -17,7 +17,8 @@ pub(super) fn reported(previous: &[RolloutStatus], view: &View, log: Option<&str
         let Some(RolloutReport { changed, active, step, incoming, .. }) = view.rollout(class, log) else {
             continue;
         };
-        let (status, position) = (entry(&mut all, class), Some(number(changed.0)));
+        let status = entry(&mut all, class);
+        let position = Some(number(changed.0));
         if status.log.as_deref() == Some(log) && position < status.observed_position {
             continue;
         }
@@ -67,7 +68,8 @@ mod tests {
         let old = example_with_rollout("a", json!({"changed": 8, "step": "Loading", "incoming": "v2"}));
         let active = json!({"number": 1, "revision": "v2", "first": 6, "origin": 5});
         let new = example_with_rollout("b", json!({"changed": 9, "active": active}));
-        let (behind, both) = (example_view([old.clone()]), example_view([old, new]));
+        let behind = example_view([old.clone()]);
+        let both = example_view([old, new]);
         let loading = reported(&[], &behind, Some("one"));
         assert_eq!(loading[0].step.as_deref(), Some("Loading"));
 

@@ -29,7 +29,8 @@ pub(crate) fn update(
     let reports: Vec<_> = active.flat_map(|(_, heartbeat)| &heartbeat.subscriptions).collect();
     let findings = findings(object, &reports, now.as_millisecond());
     let reason = findings.first().map_or(ACTIVE, |worst| worst.reason);
-    let (previous, generation) = (object.status.clone().unwrap_or_default(), object.metadata.generation);
+    let previous = object.status.clone().unwrap_or_default();
+    let generation = object.metadata.generation;
     let current =
         previous.conditions.iter().find(|c| c.type_ == CONDITION && c.observed_generation == generation);
     let is_due = progress_due || current.is_some_and(|current| current.reason != reason);

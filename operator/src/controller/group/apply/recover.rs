@@ -104,7 +104,8 @@ fn unreadable_warning(name: &GroupName, error: &Error, genesis: &Genesis) -> Ale
 
 /// The Event message for a newly recorded genesis. `is_successor` is true if it replaces an earlier genesis.
 pub(super) fn genesis_message(new: &Genesis, lost: Option<Lost>, is_successor: bool) -> String {
-    let (incarnation, first) = (&new.incarnation, new.first);
+    let incarnation = &new.incarnation;
+    let first = new.first;
     match (new.parent().filter(|_| is_successor), lost) {
         (None, _) => format!("Created incarnation {incarnation} with first member {first}."),
         (Some(parent), Some(_)) => format!(

@@ -46,7 +46,8 @@ async fn read_chunks(
         sleep(Duration::from_secs(10)).await;
         Ok::<_, std::io::Error>(chunk)
     });
-    let (body, started) = (axum::body::Body::from_stream(chunks), Instant::now());
+    let body = axum::body::Body::from_stream(chunks);
+    let started = Instant::now();
     let result = read((&event_stream(), body), |_| {}, arbiter, Some(Position(1))).await;
     (result, started.elapsed().as_secs())
 }
@@ -67,7 +68,8 @@ async fn a_stream_is_not_idle_while_its_command_waits_for_a_recorded_call() {
 
 #[tokio::test(start_paused = true)]
 async fn a_busy_stream_stops_at_the_total_limit_and_after_the_same_event_in_a_replay() {
-    let (arbiter, ticker) = (Arbiter::default(), || std::iter::repeat("data: 1\n\ndata: 2\n\n"));
+    let arbiter = Arbiter::default();
+    let ticker = || std::iter::repeat("data: 1\n\ndata: 2\n\n");
     let (live, seconds) = read_chunks(&arbiter, ticker()).await;
     assert_eq!(
         (&live, seconds),

@@ -126,7 +126,8 @@ impl Head {
 
     /// Describes the archive to the operator of `cluster`. `None` if it has no entry.
     pub(super) fn describe(self, cluster: &str) -> Option<snapshot::Archived> {
-        let (last, other_cluster) = (self.last()?, self.cluster != cluster);
+        let last = self.last()?;
+        let other_cluster = self.cluster != cluster;
         Some(snapshot::Archived {
             genesis: self.genesis,
             last,

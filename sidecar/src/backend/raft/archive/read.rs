@@ -109,7 +109,8 @@ impl Cursor {
                 Err(error) => return Err(log_error(error)),
             };
             // The leader deletes the segments that it has merged. A head that lost entries is of no use.
-            let (known, newer) = (&self.archive.head, Head::read(&self.archive.s3).await.map_err(log_error)?);
+            let known = &self.archive.head;
+            let newer = Head::read(&self.archive.s3).await.map_err(log_error)?;
             let is_usable = |newer: &Head| {
                 newer.agrees_with(&known.genesis, known.next().saturating_sub(1))
                     && newer.all_segments().all(|segment| segment.part != part)
@@ -119,7 +120,8 @@ impl Cursor {
     }
 
     fn segment(&self) -> Result<LogSegment, log::Error> {
-        let (head, next) = (&self.archive.head, self.next);
+        let head = &self.archive.head;
+        let next = self.next;
         let found = head.all_segments().find(|segment| (segment.first..=segment.last.index).contains(&next));
         found.cloned().ok_or_else(|| {
             let [asked, earliest] =
@@ -131,7 +133,8 @@ impl Cursor {
 
 /// Reads the next entries from index `from` on.
 fn read_chunk(segment: &mut PartReader, from: u64) -> Result<Vec<Entry>, Error> {
-    let (mut chunk, mut bytes) = (Vec::new(), 0);
+    let mut chunk = Vec::new();
+    let mut bytes = 0;
     while bytes < CHUNK_BYTES
         && let Some(record) = segment.record()?
     {

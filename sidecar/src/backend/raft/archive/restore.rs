@@ -100,7 +100,8 @@ pub(super) fn append(
     end: u64,
 ) -> Result<OfflineStore, Error> {
     let wanted = store.last().map_or(0, |last| last.index() + 1)..=end;
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     while let Some(record) = segment.record()? {
         let entry = decode_record(&record)?;
         batch.extend(wanted.contains(&entry.log_id.index()).then_some(entry));

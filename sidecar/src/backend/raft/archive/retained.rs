@@ -59,7 +59,8 @@ impl Retained {
     /// The segments to concatenate, if that is due. It keeps the head and the bucket's listing small.
     pub(super) fn mergeable(&self) -> Option<Range<usize>> {
         let large = self.segments.iter().rposition(|segment| segment.part.bytes >= MERGE_BYTES / 2);
-        let (first, mut bytes) = (large.map_or(0, |large| large + 1), 0);
+        let first = large.map_or(0, |large| large + 1);
+        let mut bytes = 0;
         for (index, segment) in self.segments.iter().enumerate().skip(first) {
             bytes += segment.part.bytes;
             if bytes >= MERGE_BYTES || index + 1 - first == MERGE_COUNT {

@@ -90,7 +90,8 @@ impl Uploader<'_> {
     pub(super) async fn merge_retained(&self) -> Result<(), Error> {
         let (mut head, version) = self.claim().await?;
         let (Some(range), Some(newest)) = (head.retained.mergeable(), head.last()) else { return Ok(()) };
-        let (staging, mut parts) = (self.staging.create()?, Vec::new());
+        let staging = self.staging.create()?;
+        let mut parts = Vec::new();
         for index in range.clone() {
             let LogSegment { part, last, .. } = head.retained.segments[index].clone();
             match store::fetch(self.s3, &part, &staging).await {
@@ -104,7 +105,8 @@ impl Uploader<'_> {
             }
         }
         // It is named after the head's last entry, so that no deposed leader deletes it.
-        let (name, staged) = (self.segment_name(newest), staging.clone());
+        let name = self.segment_name(newest);
+        let staged = staging.clone();
         let part = blocking(move || Ok(part::concatenate(&staged, &parts, name)?)).await?;
         self.s3.upload(&part.name, &staging.path(&part.name)).await?;
         let segments = &mut head.retained.segments;
@@ -200,7 +202,9 @@ impl Uploader<'_> {
         let staging = self.staging.create()?;
         let created = staging.clone();
         let mut out = blocking(move || Ok(PartWriter::create(&created, "segment".into())?)).await?;
-        let (mut next, mut bytes, mut last) = (range.start, 0, None);
+        let mut next = range.start;
+        let mut bytes = 0;
+        let mut last = None;
         while next < range.end && bytes < SEGMENT_BYTES {
             let entries = self.log.read(next..range.end, READ_BYTES).await.map_err(Error::failed)?;
             if entries.first().is_none_or(|first| first.log_id.index() != next) {

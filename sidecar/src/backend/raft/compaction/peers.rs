@@ -114,7 +114,8 @@ impl Peer {
 #[async_trait]
 impl Files for Peer {
     async fn download(&self, part: &Part, to: &Path) -> Result<(), Error> {
-        let (mut file, mut offset) = (File::create(to).await?, 0);
+        let mut file = File::create(to).await?;
+        let mut offset = 0;
         while offset < part.bytes {
             let request = serde_json::to_vec(&ChunkRequest { name: part.name.clone(), offset })
                 .map_err(Error::failed)?;

@@ -91,7 +91,8 @@ impl GroupFormation {
         });
         let mut statuses: BTreeMap<_, _> = join_all(requests).await.into_iter().flatten().collect();
         statuses.insert(self.pod.clone(), own);
-        let (members, committed) = (view.members.into_iter(), view.committed);
+        let members = view.members.into_iter();
+        let committed = view.committed;
         Facts {
             has_state: own.has_state,
             is_leader,
@@ -145,7 +146,8 @@ async fn ensure_settings(
     log: &RaftLog,
     Fixed { settings, update_settings, .. }: &Fixed,
 ) -> Result<(), log::Error> {
-    let (mut from, mut is_current) = (None, false);
+    let mut from = None;
+    let mut is_current = false;
     loop {
         from = match log.scan(from).await? {
             Scanned::Settings { position, settings: found }

@@ -86,7 +86,8 @@ pub(super) struct Link {
 impl Link {
     pub(super) fn new(target: Target, identities: Identities, refusals: Refusals) -> Self {
         let (sender, state) = watch::channel(State::Idle);
-        let (wanted, calls) = (Arc::new(Notify::new()), Arc::new(Semaphore::new(MAX_CALLS)));
+        let wanted = Arc::new(Notify::new());
+        let calls = Arc::new(Semaphore::new(MAX_CALLS));
         let link_task = LinkTask {
             target,
             identities,

@@ -111,7 +111,8 @@ impl Refusals {
     pub fn record(&self, remote: SocketAddr, refusal: &Refusal) {
         self.counters.get_or_create(&[("reason", refusal.reason.label())]).inc();
         let Some(suppressed) = self.should_log((remote.ip(), refusal.reason), Instant::now()) else { return };
-        let (reason, claimed) = (refusal.reason.label(), refusal.claimed.as_deref().unwrap_or_default());
+        let reason = refusal.reason.label();
+        let claimed = refusal.claimed.as_deref().unwrap_or_default();
         tracing::warn!(%remote, reason, claimed, unsaid = suppressed, why = refusal.message, "rejected a peer");
     }
 

@@ -142,7 +142,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_find_result_is_returned_once_and_only_for_its_topic() {
-        let (requests, nothing) = (RestoreRequests::default(), Ok(Found::Nothing));
+        let requests = RestoreRequests::default();
+        let nothing = Ok(Found::Nothing);
         assert_eq!(requests.find("a".into(), WAIT).await, None);
         assert_eq!(*requests.subscribe().borrow(), Some(RestoreRequest::Find("a".into())));
         requests.finish_find("a".into(), nothing.clone());
@@ -154,7 +155,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_survey_is_requested_again_until_it_has_a_complete_result() {
-        let (requests, complete) = (RestoreRequests::default(), Surveyed { last: None, whole: true });
+        let requests = RestoreRequests::default();
+        let complete = Surveyed { last: None, whole: true };
         let pending = requests.subscribe();
         assert_eq!(requests.survey(genesis("a"), WAIT).await, None);
         assert_eq!(*pending.borrow(), Some(RestoreRequest::Survey(genesis("a"))));

@@ -34,7 +34,8 @@ impl Disk {
     /// Fails if the directory is unusable or its contents are corrupt.
     pub async fn open(folder: PathBuf, metrics: MemberMetrics) -> Result<Self, Error> {
         let unusable = |error: &dyn std::fmt::Display| Error::Invalid(error.to_string());
-        let (path, synced) = (folder.clone(), metrics.synced.clone());
+        let path = folder.clone();
+        let synced = metrics.synced.clone();
         let opened = tokio::task::spawn_blocking(move || {
             let frozen = recovery::run_pending(&path, new_id)?;
             Ok::<_, log_store::Error>((Store::open(&path, synced, new_id)?, frozen))
@@ -82,7 +83,8 @@ impl Disk {
         if *own == genesis {
             return Ok(());
         }
-        let (found, requested) = (&own.incarnation, &genesis.incarnation);
+        let found = &own.incarnation;
+        let requested = &genesis.incarnation;
         Err(Error::Replaced(format!(
             "this disk belongs to incarnation {found}, but the group is {requested}"
         )))
@@ -138,7 +140,8 @@ impl Disk {
         if own == genesis {
             return Ok(false);
         }
-        let (current, next) = (&own.incarnation, &genesis.incarnation);
+        let current = &own.incarnation;
+        let next = &genesis.incarnation;
         if genesis.ancestors.iter().all(|ancestor| ancestor.incarnation != *current) {
             let why =
                 format!("this disk belongs to incarnation {current}, which is not an ancestor of {next}");
@@ -255,7 +258,8 @@ mod tests {
     /// Returns a frozen disk of the second incarnation, which forked after index 50 of the first. Its log
     /// ends at `last`.
     async fn frozen_disk(folder: &Path, last: Option<u64>) -> (Disk, wire::Genesis) {
-        let (first, durability) = (wire::MemberId(1), Durability::Quorum);
+        let first = wire::MemberId(1);
+        let durability = Durability::Quorum;
         let one = wire::Genesis {
             incarnation: name("one"),
             base: Position(0),

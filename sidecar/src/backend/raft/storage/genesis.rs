@@ -27,7 +27,8 @@ impl Genesis {
     /// Creates the genesis of a group with static membership.
     #[must_use]
     pub fn fixed(incarnation: Incarnation) -> Self {
-        let (durability, ancestors) = (Durability::default(), Vec::new());
+        let durability = Durability::default();
+        let ancestors = Vec::new();
         Self { incarnation, base: Position(0), first: None, durability, ancestors }
     }
 

@@ -84,7 +84,8 @@ impl Store {
     /// Fails if the directory is unusable or its contents are corrupt.
     pub fn open(folder: &Path, synced: Histogram, new_id: impl FnOnce() -> MemberId) -> Result<Self, Error> {
         let io = Error::io("open");
-        let (path, fresh) = (folder.join("log"), folder.join("log.new"));
+        let path = folder.join("log");
+        let fresh = folder.join("log.new");
         create_dir(folder).map_err(&io)?;
         schema::clear(&fresh).map_err(&io)?;
         if !path.exists() {
@@ -293,7 +294,8 @@ impl Store {
         if *newest.log_id() <= Some(at) {
             return Ok(Some(newest));
         }
-        let (first, mut end) = (self.first(), at.index() + 1);
+        let first = self.first();
+        let mut end = at.index() + 1;
         while end > first {
             let from = end.saturating_sub(SEARCH_ENTRIES).max(first);
             let found = self.read(from..end, usize::MAX).await?.into_iter().rev().find_map(membership);

@@ -108,8 +108,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let (mut batch, mut track_records) =
-            (AppliedBatch::default(), self.store.requires_publishing() || self.store.sealed().is_some());
+        let mut batch = AppliedBatch::default();
+        let mut track_records = self.store.requires_publishing() || self.store.sealed().is_some();
         while let Some((entry, responder)) = entries.try_next().await? {
             batch.push(entry, &mut track_records);
             batch.responders.extend(responder);

@@ -36,7 +36,8 @@ impl DiskMonitor {
     /// # Errors
     /// Fails if the file system cannot be queried.
     pub fn open(folder: &Path, limit: Option<VolumeLimit>) -> io::Result<Self> {
-        let (free, size) = (Arc::default(), Arc::default());
+        let free = Arc::default();
+        let size = Arc::default();
         let monitor = Self { folder: folder.to_owned(), limit: limit.map(Arc::new), free, size };
         monitor.store(monitor.query()?);
         Ok(monitor)
@@ -129,8 +130,10 @@ impl DiskMonitor {
                 ("disk", "Set spec.snapshots to compact the log, enlarge the volume or free up space")
             }
         };
-        let (folder, step) = (self.folder.display(), (size / STEPS).clamp(MIN_STEP, MAX_STEP));
-        let (free, size) = ((free - free % step) >> 20, size >> 20);
+        let folder = self.folder.display();
+        let step = (size / STEPS).clamp(MIN_STEP, MAX_STEP);
+        let free = (free - free % step) >> 20;
+        let size = size >> 20;
         format!("The {what} at {folder} has {free} MiB left of {size} MiB. {why}. {remedy}.")
     }
 }

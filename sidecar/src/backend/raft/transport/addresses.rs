@@ -114,7 +114,8 @@ mod tests {
     #[test]
     fn an_override_applies_until_the_configured_address_changes() {
         let configured = Arc::new(Mutex::new(at("old:1")));
-        let (addresses, shared) = (AddressBook::default(), configured.clone());
+        let addresses = AddressBook::default();
+        let shared = configured.clone();
         assert_eq!(addresses.resolve(1, &at("old:1")), at("old:1"));
         addresses.set_lookup(move |id| (id == 1).then(|| shared.lock().clone()));
         addresses.set_overrides([(1, at("new:1")), (2, at("new:2"))].into());

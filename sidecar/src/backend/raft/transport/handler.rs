@@ -33,7 +33,8 @@ impl RpcHandler {
     /// Fails if the RPC is for another incarnation or member, or if this member cannot serve it.
     pub async fn handle(&self, envelope: RpcEnvelope) -> Result<RpcResponse, Error> {
         let RpcEnvelope { incarnation, from, to, question: request } = envelope;
-        let (own, id) = (&self.node.genesis.incarnation, self.node.id());
+        let own = &self.node.genesis.incarnation;
+        let id = self.node.id();
         if incarnation != own.0 {
             return Err(Error::Refused(format!(
                 "this member belongs to incarnation {own}, but the request is for {incarnation}"

@@ -96,7 +96,8 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
     where
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
-        let (client, limit) = (&*self, option.hard_ttl());
+        let client = &*self;
+        let limit = option.hard_ttl();
         let responses = piggyback::responses(requests, move |request| client.append(request, limit));
         Box::pin(async { Ok(responses.boxed()) })
     }

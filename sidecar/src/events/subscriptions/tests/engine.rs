@@ -134,8 +134,8 @@ struct Replica {
 
 impl Replica {
     async fn run(mut self, log: &MemoryLog) {
-        let (incarnation, mut reader) =
-            (log.incarnation().await.unwrap(), log.read(Position(0)).await.unwrap());
+        let incarnation = log.incarnation().await.unwrap();
+        let mut reader = log.read(Position(0)).await.unwrap();
         self.subscriptions.change(|state| state.set_log(CLASS, &incarnation));
         loop {
             for stored in reader.next(Duration::from_secs(60)).await.unwrap().entries {
@@ -148,7 +148,8 @@ impl Replica {
     }
 
     fn apply(&mut self, entry: Entry) {
-        let (position, change) = (entry.position, self.ledger.observe(&entry));
+        let position = entry.position;
+        let change = self.ledger.observe(&entry);
         let delivery = change.and_then(|change| change.delivery).filter(|(class, _)| class == CLASS);
         let command = match entry.body {
             Body::Command(command) if !command.is_subscription_record() => Some(command),
@@ -241,7 +242,9 @@ impl Engine {
     }
 
     fn spawn(&mut self, application: Application, checkpoint: Position) {
-        let (log, host, name) = (self.log.clone(), self.endpoint.clone(), ambient::random_id().to_string());
+        let log = self.log.clone();
+        let host = self.endpoint.clone();
+        let name = ambient::random_id().to_string();
         let subscriptions = Arc::new(Subscriptions::default());
         let shared = subscriptions.clone();
         let task = tokio::spawn(async move {

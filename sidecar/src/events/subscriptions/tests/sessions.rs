@@ -78,7 +78,8 @@ fn senders_that_were_elected_apart_settle_on_one() {
     let mut agents = ["a", "b"].map(|name| (name, Quorum::new(name, 0)));
     for second in 0..20 {
         for index in [0, 1] {
-            let (name, ballot) = (agents[index].0, agents[index].1.ballot(None, true));
+            let name = agents[index].0;
+            let ballot = agents[index].1.ballot(None, true);
             for (_, quorum) in agents.iter_mut().filter(|(own, _)| *own == name || second > 5) {
                 quorum.observe(name.into(), ballot, second * 1000);
             }
@@ -91,7 +92,8 @@ fn senders_that_were_elected_apart_settle_on_one() {
 
 #[tokio::test(start_paused = true)]
 async fn retry_after_is_honored_and_the_wait_is_reported_with_few_ballots() {
-    let (engine, delay) = (Engine::with_endpoint(&[1]).await, Duration::from_secs(300));
+    let engine = Engine::with_endpoint(&[1]).await;
+    let delay = Duration::from_secs(300);
     engine.respond(&[429], Some(delay));
     let cause = engine.propose().await;
     wait(100).await;
@@ -166,7 +168,8 @@ async fn the_events_for_one_class_keep_their_order_across_subscriptions() {
     wait(60).await;
     engine.assert_idle().await;
 
-    let (mut ledger, mut causes) = (Ledger::default(), Vec::new());
+    let mut ledger = Ledger::default();
+    let mut causes = Vec::new();
     let mut reader = engine.log.read(Position(0)).await.unwrap();
     while let entries @ [_, ..] = &reader.next(Duration::from_secs(1)).await.unwrap().entries[..] {
         let commands = entries.iter().filter_map(|stored| ledger.observe(&stored.entry)?.delivery);

@@ -100,7 +100,8 @@ impl Overlap {
         while self.running < limit
             && let Some(next) = self.ready.first_entry()
         {
-            let (position, entry) = (*next.key(), next.get());
+            let position = *next.key();
+            let entry = next.get();
             let is_too_far =
                 self.bytes >= 2 * MAX_BYTES || conditions.overlap_until.is_some_and(|last| position > last);
             if position < from

@@ -260,7 +260,8 @@ fn the_commands_that_were_in_flight_at_a_crash_are_delivered_singly() {
 
 /// A second pass over `commands("abb")`, after the first finished only position 2.
 fn second_pass(change: impl FnOnce(&mut EarlyResult)) -> Fixture {
-    let (mut first, mut second) = (Fixture::new(8, commands("abb")), Fixture::new(8, commands("abb")));
+    let mut first = Fixture::new(8, commands("abb"));
+    let mut second = Fixture::new(8, commands("abb"));
     first.step();
     first.finish(2).step();
     change(&mut first.early[0]);
@@ -350,7 +351,8 @@ fn results_and_digests_equal_those_of_a_serial_delivery_for_any_order_of_respons
     for seed in 0..200 {
         let mut random = generator(seed);
         let log: Vec<_> = (1..100).map(|position| random_entry(position, &mut random)).collect();
-        let (mut serial, mut fixture) = (Fixture::new(4, log.clone()), Fixture::new(4, []));
+        let mut serial = Fixture::new(4, log.clone());
+        let mut fixture = Fixture::new(4, []);
         serial.skips.skipped.push(skip(random(100)));
         (serial.overlap_from, fixture.skips) = (None, serial.skips.clone());
         while !serial.step().is_empty() {}

@@ -67,7 +67,8 @@ fn expire(cron: &str, path: &str) -> Value {
 
 fn trigger(previous: i64, due: i64) -> Body {
     let payload = json!({"schedule": "expire", "previous": previous, "due": due}).to_string().into();
-    let (id, kind) = (Some("same".into()), Some(TYPE_SCHEDULE.into()));
+    let id = Some("same".into());
+    let kind = Some(TYPE_SCHEDULE.into());
     Body::Command(Command { id, kind, payload, ..Command::default() })
 }
 
@@ -112,7 +113,8 @@ fn a_trigger_ahead_of_log_time_does_not_block_the_schedule() {
 #[test]
 fn a_clients_command_with_the_same_id_neither_blocks_the_schedule_nor_is_forgotten() {
     let mut replica = Replica::scheduled();
-    let (id, source) = ("expire@1970-01-01T00:00:01.000Z", "/decree/shop/policy/schedules");
+    let id = "expire@1970-01-01T00:00:01.000Z";
+    let source = "/decree/shop/policy/schedules";
     let taken =
         Body::Command(Command { id: Some(id.into()), source: Some(source.into()), ..Command::default() });
     assert!(replica.decide(600, taken.clone()).is_delivered());

@@ -53,7 +53,8 @@ impl Certificates {
         locations: &Locations,
         identity: watch::Sender<Option<Arc<Identity>>>,
     ) -> Self {
-        let (token, folder) = (locations.token.clone(), locations.identity.clone());
+        let token = locations.token.clone();
+        let folder = locations.identity.clone();
         let due = Instant::now();
         Self {
             agent,
@@ -107,7 +108,9 @@ impl Certificates {
     /// Reuses the cached certificate if it is still valid, because the operator may be unavailable.
     async fn resume(&mut self) {
         let Some(config) = self.agent.document() else { return };
-        let (pod, engine, now) = (self.agent.pod(), &config.engine, SystemTime::now());
+        let pod = self.agent.pod();
+        let engine = &config.engine;
+        let now = SystemTime::now();
         let own = Peer {
             cluster: config.cluster.clone(),
             namespace: engine.namespace.clone(),
@@ -234,8 +237,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn renewal_follows_the_wall_clock_after_a_suspend() {
-        let (configs, nowhere) = (watch::Sender::default(), PathBuf::from("/nowhere"));
-        let (agent, stop) = (agent(&configs), CancellationToken::new());
+        let configs = watch::Sender::default();
+        let nowhere = PathBuf::from("/nowhere");
+        let agent = agent(&configs);
+        let stop = CancellationToken::new();
         let [authorities, certificate, key] = [const { String::new() }; 3];
         let material = Material { authorities, certificate, key };
         // Renewal was due after eight hours, and the machine was suspended for nine.

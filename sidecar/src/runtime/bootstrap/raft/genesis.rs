@@ -17,7 +17,8 @@ use crate::runtime::bootstrap::backend::Error;
 /// # Errors
 /// With static membership, if this agent is not listed or its disk belongs to another group.
 pub(super) async fn wait_for_group(agent: &Agent, member: &LocalMember) -> Result<Option<Group>, Error> {
-    let (mut configs, mut assigned) = (agent.config_updates(), member.assigned());
+    let mut configs = agent.config_updates();
+    let mut assigned = member.assigned();
     loop {
         let config = configs.borrow_and_update().current.clone();
         let _ = assigned.borrow_and_update();

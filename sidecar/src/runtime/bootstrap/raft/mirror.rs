@@ -149,7 +149,8 @@ mod tests {
         let disk = Disk::open(folder.path().to_owned(), MemberMetrics::default()).await.unwrap();
         let genesis = Genesis::fixed(Incarnation("i".into()));
         disk.adopt(genesis.clone()).await.unwrap();
-        let (election_timeout, heartbeat_interval) = (Duration::from_secs(1), Duration::from_millis(50));
+        let election_timeout = Duration::from_secs(1);
+        let heartbeat_interval = Duration::from_millis(50);
         let (_, identities) = watch::channel(None);
         let peers = PeerClient::new(identities, rejection::Refusals::new(Metrics::default()));
         let settings = Settings { election_timeout, heartbeat_interval };

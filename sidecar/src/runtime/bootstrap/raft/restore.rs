@@ -101,7 +101,8 @@ async fn restore(
     genesis: &Genesis,
     founder: &Member,
 ) -> Result<(), String> {
-    let (disk, snapshots) = (member.disk(), &agent.features().snapshots);
+    let disk = member.disk();
+    let snapshots = &agent.features().snapshots;
     let archived = Box::pin(archive::restore::restore(
         snapshots,
         (disk.staging_dir(), disk.id()),

@@ -40,7 +40,9 @@ pub(super) async fn call(
         Problem::bad_request(format!("cannot read the request's body of at most {MAX_VALUE} bytes: {error}"))
     })?;
     let name = truncate(&destination.name);
-    let (upstream, method, target) = (&destination.name, parts.method.as_str(), &destination.target);
+    let upstream = &destination.name;
+    let method = parts.method.as_str();
+    let target = &destination.target;
     let content_type = parts.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let of_parts =
         content_type.and_then(|media| RequestHash::of_parts(upstream, method, target, media, &body));

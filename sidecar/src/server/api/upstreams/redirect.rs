@@ -23,7 +23,8 @@ pub(super) async fn follow(
     command: &CommandCalls,
     mut request: Request<Bytes>,
 ) -> Result<Response, Error> {
-    let (mut name, mut uri) = (destination.name.clone(), destination.url()?);
+    let mut name = destination.name.clone();
+    let mut uri = destination.url()?;
     let mut url = Url::parse(&uri.to_string()).map_err(|_| Error::BadRequest("the URL is invalid"))?;
     let mut upstreams = destination.agent.features().upstreams.base_urls();
     for _ in 0..=MAX_REDIRECTS {

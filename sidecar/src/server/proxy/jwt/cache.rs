@@ -63,7 +63,8 @@ impl KeyCache {
 
     /// Returns the result of a fetch that starts after this call. Takes at most two fetches and one cooldown.
     pub(super) async fn refresh(&self) -> Result<Arc<KeySet>, String> {
-        let (now, mut updates) = (Instant::now(), self.state.clone());
+        let now = Instant::now();
+        let mut updates = self.state.clone();
         self.wanted.notify_one();
         let state = updates.wait_for(|state| state.attempted >= Some(now)).await;
         let state = state.map_err(|_| "the sidecar is shutting down".to_owned())?;

@@ -75,10 +75,12 @@ async fn fetch_from_api_server() -> Result<KeySet, String> {
     let variable = |name: &str| {
         std::env::var(name).map_err(|_| format!("{name} is not set; outside Kubernetes, set jwt.issuer"))
     };
-    let (host, port) = (variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?);
+    let host = variable("KUBERNETES_SERVICE_HOST")?;
+    let port = variable("KUBERNETES_SERVICE_PORT")?;
     let host = if host.contains(':') { format!("[{host}]") } else { host };
     // Read for each fetch, because the kubelet rotates both.
-    let (ca, token) = (read_credential("ca.crt").await?, read_credential("token").await?);
+    let ca = read_credential("ca.crt").await?;
+    let token = read_credential("token").await?;
     let client = Client { tls: Tls { ca: Some(ca), client: None }, token: Some(token) };
     let found: Discovery = client.get(&format!("https://{host}:{port}{DISCOVERY_PATH}")).await?;
     // `jwks_uri` is for clients outside the cluster. It may be unreachable, and must not receive the token.
@@ -109,7 +111,8 @@ impl Client {
         }
         let request = request.body(Body::empty())?;
         let build = if self.token.is_some() { https::client } else { https::proxied_client };
-        let (uri, tls) = (request.uri().clone(), self.tls.clone());
+        let uri = request.uri().clone();
+        let tls = self.tls.clone();
         // This may read the system's CA bundle.
         let client =
             tokio::task::spawn_blocking(move || build(&uri, &tls)).await?.map_err(anyhow::Error::msg)?;

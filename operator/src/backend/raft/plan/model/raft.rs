@@ -19,7 +19,8 @@ impl World {
         if !self.agent(to).is_some_and(|(_, agent)| self.participates(agent)) {
             return;
         }
-        let (head, membership) = (self.head, self.membership.clone());
+        let head = self.head;
+        let membership = self.membership.clone();
         if let Some(agent) = self.pods.values_mut().find(|agent| agent.id == to) {
             (agent.last, agent.membership) = (Some(head), membership);
         }
@@ -77,7 +78,8 @@ impl World {
 
     /// Elects a candidate whose log is at least as up to date as a quorum's. Returns whether there was one.
     pub(super) fn try_elect(&mut self, choice: u8) -> bool {
-        let (voter_sets, at) = (self.voter_sets(), self.membership.as_ref().unwrap().at.index);
+        let voter_sets = self.voter_sets();
+        let at = self.membership.as_ref().unwrap().at.index;
         let grants_vote = |voter: MemberId, id: MemberId| {
             self.is_reachable(voter) && self.last_index(voter) <= self.last_index(id)
         };
@@ -163,7 +165,8 @@ impl World {
             return false;
         };
         let current = self.membership.clone().unwrap();
-        let (mut voter_sets, mut members) = (current.voters.clone(), current.members.clone());
+        let mut voter_sets = current.voters.clone();
+        let mut members = current.members.clone();
         let last: BTreeSet<MemberId> = voter_sets.last().unwrap().iter().copied().collect();
         let mut after = last.clone();
         let seen = match request {

@@ -97,7 +97,8 @@ impl StatefulSet {
     }
 
     fn create_pods(&mut self) -> bool {
-        let (before, size) = (self.world.pods.len(), self.world.replicas.unwrap());
+        let before = self.world.pods.len();
+        let size = self.world.replicas.unwrap();
         for number in 0..size {
             if self.ordered && self.world.pods.values().any(|agent| agent.terminating || !agent.open) {
                 break;

@@ -210,7 +210,10 @@ impl World {
             None => format!("pod-{}", self.last_id),
         };
         if let Some(disk) = self.disks.remove(&name) {
-            let (zone, terminating, open, released) = (zone % 3, false, false, false);
+            let zone = zone % 3;
+            let terminating = false;
+            let open = false;
+            let released = false;
             self.pods.insert(
                 name,
                 Agent { zone, terminating, open, released, unresponsive: false, partitioned: false, ..disk },

@@ -8,7 +8,8 @@ fn terminating(voters: &[u64], learners: &[u64], ids: &[u64]) -> Facts {
     let mut facts = group(voters, learners);
     facts.wanted = facts.pods.iter().map(|pod| pod.name.clone()).collect();
     for pod in &mut facts.pods {
-        let (id, claim) = (pod.answer.as_ref().unwrap().id, format!("state-{}", pod.name));
+        let id = pod.answer.as_ref().unwrap().id;
+        let claim = format!("state-{}", pod.name);
         (pod.open, pod.ending, pod.claim) = (true, ids.contains(&id.0), Some(claim.clone()));
         facts.remembered.push(RecordedMember {
             id,

@@ -38,7 +38,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_create_request_is_kept_after_a_lost_response_but_not_after_a_refusal() {
-        let (topics, cache) = (MemoryTopics::default(), EngineCache::default());
+        let topics = MemoryTopics::default();
+        let cache = EngineCache::default();
         let engine = EngineName { namespace: "a".into(), name: "b".into() };
         cache.observe_generation(&engine, &("uid".into(), 1));
         let request = || CreateRequest::new(&Connection::plain(["a:1"], "test"), None);

@@ -30,7 +30,8 @@ pub(crate) async fn topics(
 ) -> Option<TopicsResult> {
     match fetched.credentials.operator.as_ref()? {
         Ok(connection) => {
-            let (cache, clusters) = (context.engine_cache(), context.clusters.as_ref());
+            let cache = context.engine_cache();
+            let clusters = context.clusters.as_ref();
             query_topics(name, (&fetched.object, group), connection, cache, clusters).await
         }
         Err(problem) => Some(Err(query::no_credentials(problem))),
@@ -58,7 +59,8 @@ async fn query_topics(
             let mut topics = match group {
                 None => inspect_log_topics(name, object, cache, cluster.as_ref()).await?,
                 Some(_) => {
-                    let (brokers, mirrored) = (cluster.brokers().await?, BTreeMap::new());
+                    let brokers = cluster.brokers().await?;
+                    let mirrored = BTreeMap::new();
                     ObservedTopics { brokers, start: 0, log: None, heartbeats: None, mirrored }
                 }
             };

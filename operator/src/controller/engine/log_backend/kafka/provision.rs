@@ -20,7 +20,8 @@ pub(crate) async fn execute(
     round: Round<'_>,
     applied: &mut Applied,
 ) -> Result<(), Error> {
-    let (Round { name: engine, plan, context, .. }, cache) = (round, round.context.engine_cache());
+    let Round { name: engine, plan, context, .. } = round;
+    let cache = round.context.engine_cache();
     let Some(connection) = &plan.connection else { return Ok(()) }; // no Kafka actions were planned
     if matches!(action, Action::AppendSettings(_)) && cache.has_unread_settings(engine, Instant::now()) {
         // The previous entry is not readable yet. Scan for it again soon instead of appending another.
@@ -41,7 +42,8 @@ pub(crate) async fn execute(
                 create_log::create_log_topic((engine, kafka), wanted, request, cluster.as_ref(), cache)
                     .await?;
             applied.told.push(("TopicCreated", format!("Created topic {log} with ID {}.", created.id)));
-            let (name, id) = (log.clone(), created.id);
+            let name = log.clone();
+            let id = created.id;
             let status = TopicStatus { name, id, created: true, ..TopicStatus::default() };
             applied.made = Some(status).filter(|status| status.id != NO_TOPIC_ID);
         }

@@ -42,7 +42,8 @@ pub(super) async fn restore(
     if !restored.is_empty() {
         cluster.set_config(name, &restored).await?;
     }
-    let (mut unsupported, mut events) = (Vec::new(), Vec::new());
+    let mut unsupported = Vec::new();
+    let mut events = Vec::new();
     for (key, value) in preferred.into_iter().filter(|(key, _)| !cache.is_unsupported(engine, name, key)) {
         match try_setting(cluster, name, &key, &value).await? {
             None => drop(restored.insert(key, value)),
@@ -92,7 +93,9 @@ mod tests {
     #[tokio::test]
     async fn an_unsupported_preferred_setting_is_reported_once_and_the_others_are_set() {
         for is_refused in [true, false] {
-            let (topics, cache, kafka) = (MemoryTopics::default(), EngineCache::default(), example_kafka());
+            let topics = MemoryTopics::default();
+            let cache = EngineCache::default();
+            let kafka = example_kafka();
             let engine = EngineName { namespace: "a".into(), name: "b".into() };
             cache.observe_generation(&engine, &("uid".into(), 1));
             topics.set_unsupported(UNCLEAN, is_refused);

@@ -141,8 +141,8 @@ mod tests {
         let due = |retains_everything, exist: bool| {
             let topic = described("id".into(), retains_everything);
             let other = exist.then(|| topic.clone());
-            let (log, mirrored) =
-                (Some((topic, Scan::None { next: 0 })), [("index".into(), other.clone())].into());
+            let log = Some((topic, Scan::None { next: 0 }));
+            let mirrored = [("index".into(), other.clone())].into();
             to_provision(&pulsar, &ObservedTopics { brokers: 1, start: 0, log, heartbeats: other, mirrored })
         };
         assert_eq!(due(true, true), []);

@@ -20,7 +20,8 @@ pub(super) async fn execute(
     cache: &EngineCache,
     applied: &mut Applied,
 ) -> Result<(), Error> {
-    let (cluster, log) = (Cluster::new(connection, &pulsar.admin_url).await?, &pulsar.topic);
+    let cluster = Cluster::new(connection, &pulsar.admin_url).await?;
+    let log = &pulsar.topic;
     match action {
         Action::ProvisionPulsarTopic(name, retention) => {
             cluster.provision(name, *retention).await?;

@@ -101,7 +101,8 @@ impl KafkaDecisions {
 
     /// Reads from `from` at least up to `to`. Returns a summary of the records and the next offset.
     async fn find(&self, from: i64, to: i64) -> Result<(Tail, i64), Error> {
-        let (mut range_reader, mut tail) = (RangeReader::open(&self.topic, from, to)?, Tail::default());
+        let mut range_reader = RangeReader::open(&self.topic, from, to)?;
+        let mut tail = Tail::default();
         while let Some(records) = range_reader.next().await? {
             records.iter().for_each(|record| tail.observe(&self.genesis, record));
         }

@@ -25,8 +25,8 @@ pub async fn find(topic: &Topic, engine: &EngineName, cluster: &str) -> Result<F
     let admin = Admin::open(&topic.connection, REQUEST_TIMEOUT).map_err(from_kafka_error)?;
     topic.verified_id(&admin).await?;
     let watermarks = admin.watermarks(&topic.name).await.map_err(from_kafka_error)?;
-    let (mut range_reader, mut history) =
-        (RangeReader::open(topic, watermarks.low, watermarks.high)?, EpochHistory::default());
+    let mut range_reader = RangeReader::open(topic, watermarks.low, watermarks.high)?;
+    let mut history = EpochHistory::default();
     while let Some(records) = range_reader.next().await? {
         for record in &records {
             if let Err(why) = history.observe(record) {
@@ -156,7 +156,8 @@ impl EpochHistory {
     /// so each incarnation continues where the previous one ends.
     fn genesis(&self) -> Option<Genesis> {
         // Index 0 is the group's bootstrap entry.
-        let (mut base, mut next) = (0, 1);
+        let mut base = 0;
+        let mut next = 1;
         let epochs = self.epochs.iter().map(|epoch| {
             if let Some((first, last)) = epoch.entries {
                 base = first.0.saturating_sub(next);
@@ -219,7 +220,8 @@ mod tests {
 
     impl Written {
         fn settings(mut self, writer: &Genesis, at: u64) -> Self {
-            let (engine, classes) = (name(), [].into());
+            let engine = name();
+            let classes = [].into();
             let settings = Settings {
                 engine,
                 cluster: "c".into(),
@@ -330,7 +332,8 @@ mod tests {
 
     #[test]
     fn foreign_logs_and_records_are_not_taken_for_this_engines_log() {
-        let (one, other) = (first(), Genesis { incarnation: Incarnation("other".into()), ..first() });
+        let one = first();
+        let other = Genesis { incarnation: Incarnation("other".into()), ..first() };
         let written = || Written::default().settings(&one, 2).entries(&one, 3..50).0;
         let is_other =
             |found: &Found, part: &str| matches!(found, Found::Other { why } if why.contains(part));

@@ -104,7 +104,8 @@ impl ProposalSource for KafkaProposalSource {
         let from = self.resume_offset(topics, &id, watermarks).await?;
         let settings = ReaderSettings::new(name, from, &connection.client_id).with_topic_id(&id);
         let reader = Reader::open(connection, settings).map_err(from_kafka_error)?;
-        let (lost, measured) = (self.lost.clone(), self.measured.clone());
+        let lost = self.lost.clone();
+        let measured = self.measured.clone();
         let not_before_ms = self.not_before_ms.filter(|_| topics.next(&id).is_none());
         Ok(Box::new(KafkaProposals { reader, id, lost, measured, not_before_ms }))
     }
@@ -241,7 +242,8 @@ mod tests {
 
     #[test]
     fn deleted_proposals_are_counted_once_across_reopens() {
-        let (connection, lost) = (decree_kafka::Connection::plain(["b:1"], "test"), Counter::default());
+        let connection = decree_kafka::Connection::plain(["b:1"], "test");
+        let lost = Counter::default();
         let source = KafkaProposalSource::new(Topic { connection, name: "t".into(), id: None }, lost.clone());
         for (next, low, count) in [(5, 3, 0), (5, 9, 4), (5, 9, 4), (5, 12, 7), (20, 12, 7), (20, 21, 8)] {
             source.count_deleted(next, low);

@@ -32,7 +32,8 @@ impl RangeReader {
     /// Returns the next records, or `None` at the end. Fails on the inactivity timeout, after which it can be
     /// called again.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<Record>>, Error> {
-        let (mut at, mut deadline) = (self.position(), Instant::now() + IDLE_TIMEOUT);
+        let mut at = self.position();
+        let mut deadline = Instant::now() + IDLE_TIMEOUT;
         while self.position() < self.end {
             match self.reader.next(RECORDS, BYTES, Duration::from_secs(1)).await {
                 Ok(fetched) if !fetched.records.is_empty() => return Ok(Some(fetched.records)),

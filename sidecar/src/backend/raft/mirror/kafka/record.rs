@@ -179,8 +179,8 @@ pub(super) fn entry(genesis: &Genesis, found: Record) -> Result<Option<Committed
 /// that deduplicates by position therefore drops the marker and nothing else.
 pub(super) fn end(incarnation: &Incarnation, genesis: &Genesis, last: EntryLocation, now: i64) -> NewRecord {
     let value = json!({"ended": incarnation}).to_string();
-    let (event_type, id) =
-        (format!("{TYPE_CONTROL_PREFIX}ended"), format!("ended-{incarnation}-{}", last.position));
+    let event_type = format!("{TYPE_CONTROL_PREFIX}ended");
+    let id = format!("ended-{incarnation}-{}", last.position);
     let headers = record::json_event(&event_type, &source(&genesis.incarnation), &id);
     let EntryLocation { position, term } = last;
     let record = record::Record { value: Some(value.into()), headers };
@@ -292,7 +292,8 @@ pub(super) mod tests {
 
     #[test]
     fn an_end_marker_is_recognized_and_cannot_be_forged_by_a_client() {
-        let (one, other) = (Incarnation("i".into()), Incarnation("j".into()));
+        let one = Incarnation("i".into());
+        let other = Incarnation("j".into());
         let last = EntryLocation { position: Position(7), term: 3 };
         let end = read(end(&one, &Genesis::fixed(one.clone()), last, 2000));
         assert!(ends(&one, &end) && !ends(&other, &end) && location(&genesis(), &end).is_none());

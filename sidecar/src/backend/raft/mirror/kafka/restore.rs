@@ -63,7 +63,10 @@ pub(crate) async fn restore_from(
     let mut store = blocking(move || OfflineStore::create(&folder, id)).await?;
     store.omit_before(genesis.index(start));
     let mut reader = topic.entries().await?;
-    let (mut ingested, mut at, mut time, mut failures) = (0, None, 0, 0);
+    let mut ingested = 0;
+    let mut at = None;
+    let mut time = 0;
+    let mut failures = 0;
     while at < Some(last) {
         report_progress(at, last);
         let Some(entries) = retry_if_unavailable(reader.next().await, &mut failures)? else {
@@ -179,7 +182,8 @@ mod tests {
     /// Restores a topic with gaps. Returns all indexes, and those of the published markers.
     fn log(durability: Durability) -> (Vec<u64>, Vec<u64>) {
         let genesis = Genesis { durability, ..Genesis::fixed(Incarnation("i".into())) };
-        let (mut log, mut ingested) = (Vec::new(), 0);
+        let mut log = Vec::new();
+        let mut ingested = 0;
         for positions in [[2, 3, 5], [6, 9, 10], [12, 13, 14]] {
             let last = log.last().map(|entry: &Entry| entry.log_id);
             let entries = positions.into_iter().map(|position| entry(position, None)).collect();

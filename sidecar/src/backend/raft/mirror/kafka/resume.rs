@@ -116,7 +116,8 @@ mod tests {
 
     /// Returns the summary that incarnation `genesis` builds from entries that `writer` wrote at these positions.
     fn tail_of(writer: &group::Genesis, positions: &[u64], genesis: &group::Genesis) -> Tail {
-        let (writer, genesis) = (Genesis::from(writer.clone()), Genesis::from(genesis.clone()));
+        let writer = Genesis::from(writer.clone());
+        let genesis = Genesis::from(genesis.clone());
         let mut tail = Tail::default();
         for position in positions {
             tail.observe(&genesis, &read(record::record(&writer, &entry(*position, None))));
@@ -129,7 +130,8 @@ mod tests {
         let one = first("one");
         let two = next(&one, "two", Some(90));
         for (genesis, has_written) in [(&one, true), (&two, false)] {
-            let (tail, genesis) = (tail_of(&one, &[88, 89, 90], genesis), Genesis::from(genesis.clone()));
+            let tail = tail_of(&one, &[88, 89, 90], genesis);
+            let genesis = Genesis::from(genesis.clone());
             assert_eq!((tail.last.unwrap().position, tail.has_written), (Position(90), has_written));
             assert!(tail.is_enough(&genesis) && tail.write_error(&genesis).is_none(), "{tail:?}");
         }
@@ -141,7 +143,8 @@ mod tests {
     fn an_epoch_that_inherits_nothing_needs_no_resume_point_but_rejects_higher_positions() {
         let one = first("one");
         let empty = next(&one, "two", None);
-        let (tail, ahead) = (tail_of(&one, &[95, 96], &empty), tail_of(&one, &[1 << 41], &empty));
+        let tail = tail_of(&one, &[95, 96], &empty);
+        let ahead = tail_of(&one, &[1 << 41], &empty);
         let genesis = Genesis::from(empty);
         assert!(
             tail.is_enough(&genesis) && tail.last.is_none() && tail.write_error(&genesis).is_none(),
@@ -152,7 +155,8 @@ mod tests {
 
     #[test]
     fn writing_is_refused_on_a_foreign_topic_and_after_the_epoch_has_ended() {
-        let (one, other) = (first("one"), first("other"));
+        let one = first("one");
+        let other = first("other");
         let tail = tail_of(&other, &[3], &one);
         let own = Genesis::from(one.clone());
         assert!(tail.is_enough(&own) && tail.write_error(&own).unwrap().contains(" spec.publish.topic"));

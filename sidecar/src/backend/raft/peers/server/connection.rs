@@ -62,7 +62,8 @@ pub(super) async fn run(authenticated: Authenticated, mut shared: SharedState) {
     let tasks = Tasks::default();
     let _owner = AbortGuard(tasks.clone());
     let (peers, operator) = shared.memory.clone();
-    let (router, authenticated_caller) = (shared.router.clone(), caller.clone());
+    let router = shared.router.clone();
+    let authenticated_caller = caller.clone();
     let (memory, max_bytes) = match &caller {
         Caller::Peer(_) => (peers, MAX_BODY_BYTES),
         Caller::Operator(_) => (operator, OPERATOR_BYTES),

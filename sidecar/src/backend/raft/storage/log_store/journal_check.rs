@@ -88,7 +88,8 @@ struct Damage {
 /// Returns the byte range of the last valid batch, and any damage after it.
 fn inspect(journal: &Path) -> Result<(Range<u64>, Option<Damage>)> {
     let mut input = BufReader::new(File::open(journal)?);
-    let (mut last, mut at) = (0..0, 0);
+    let mut last = 0..0;
+    let mut at = 0;
     while let Some(length) = batch(&mut input) {
         last = at..at + length;
         at = last.end;
@@ -107,7 +108,9 @@ fn inspect(journal: &Path) -> Result<(Range<u64>, Option<Damage>)> {
 
 /// Returns the number of bytes up to the last nonzero one. Journal files are preallocated with zeros.
 fn written(input: &mut impl Read) -> Result<u64> {
-    let (mut read, mut written, mut chunk) = (0, 0, ZEROS);
+    let mut read = 0;
+    let mut written = 0;
+    let mut chunk = ZEROS;
     loop {
         let count = input.read(&mut chunk)?;
         if count == 0 {
@@ -139,15 +142,20 @@ fn rewrite(journal: &Path, last: Range<u64>) -> Result<()> {
 
 /// Reads one batch and returns its length, or `None` if it is incomplete or invalid.
 fn batch(input: &mut impl Read) -> Option<u64> {
-    let ([tag], count, _) = (take::<1>(input)?, u32::from_le_bytes(take(input)?), take::<8>(input)?);
+    let [tag] = take::<1>(input)?;
+    let count = u32::from_le_bytes(take(input)?);
+    let _ = take::<8>(input)?;
     if tag != START {
         return None;
     }
-    let (mut hash, mut length) = (Xxh3::new(), 13);
+    let mut hash = Xxh3::new();
+    let mut length = 13;
     for _ in 0..count {
         length += item(input, &mut hash)?;
     }
-    let ([tag], checksum, magic) = (take::<1>(input)?, u64::from_le_bytes(take(input)?), take::<4>(input)?);
+    let [tag] = take::<1>(input)?;
+    let checksum = u64::from_le_bytes(take(input)?);
+    let magic = take::<4>(input)?;
     (tag == END && magic == MAGIC && checksum == hash.digest()).then_some(length + 13)
 }
 

@@ -161,7 +161,8 @@ impl OfflineStore {
     /// # Errors
     /// Fails if the entries are out of order or cannot be written.
     pub fn append(&mut self, entries: impl IntoIterator<Item = Entry>) -> Result<(), Error> {
-        let (mut entries, mut omitted) = (entries.into_iter().peekable(), None);
+        let mut entries = entries.into_iter().peekable();
+        let mut omitted = None;
         while let Some(entry) = entries.next_if(|entry| entry.log_id.index() < self.first) {
             self.prefix.absorb(&entry);
             omitted = Some(entry.log_id);
@@ -170,9 +171,11 @@ impl OfflineStore {
             self.start_after(last, self.prefix.clone())?;
         }
         let mut batch = self.rows.batch(PersistMode::SyncData);
-        let (mut last, mut topics) = (self.last, self.topics.clone());
+        let mut last = self.last;
+        let mut topics = self.topics.clone();
         for entry in entries {
-            let (at, next) = (entry.log_id, last.map_or(0, |last| last.index() + 1));
+            let at = entry.log_id;
+            let next = last.map_or(0, |last| last.index() + 1);
             if last.is_some_and(|last| at <= last) || at.index() < next {
                 let detail = format!("entry {at} does not follow {last:?}");
                 return Err(Error { attempt: "write", detail });

@@ -133,7 +133,8 @@ impl State {
 
     /// Truncates the log after `last`. Returns the index after the previous last entry.
     pub(super) fn truncate(&mut self, last: Option<LogId>) -> u64 {
-        let (from, to) = (last.map_or(0, |last| last.index() + 1), self.next());
+        let from = last.map_or(0, |last| last.index() + 1);
+        let to = self.next();
         if to > from {
             self.tail.truncate(from);
             while let Some((_, size)) = self.waiting.pop_back_if(|(index, _)| *index >= from) {
@@ -187,8 +188,8 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn new(rows: Rows, state: State, genesis: Option<Genesis>) -> Self {
-        let (committed, readable) =
-            (watch::Sender::new(state.committed_end()), watch::Sender::new(state.readable()));
+        let committed = watch::Sender::new(state.committed_end());
+        let readable = watch::Sender::new(state.readable());
         let genesis = genesis.map(OnceLock::from).unwrap_or_default();
         Self {
             rows,
@@ -236,7 +237,8 @@ impl Shared {
         loop {
             let (from, to, truncations, rest) = {
                 let state = self.state();
-                let (from, to) = (range.start.max(state.first()), range.end.min(state.next()));
+                let from = range.start.max(state.first());
+                let to = range.end.min(state.next());
                 if from >= to {
                     return Ok(Vec::new());
                 }
