@@ -150,7 +150,11 @@ impl Calls {
 
     /// Whether the commands in delivery require a call to `upstream` to have a mark.
     pub(crate) fn requires_mark(&self, upstream: &str) -> bool {
-        self.in_delivery.lock().values().next().is_some_and(|own| own.requires_mark && own.records(upstream))
+        self.in_delivery
+            .lock()
+            .values()
+            .next()
+            .is_some_and(|command| command.requires_mark && command.records(upstream))
     }
 
     /// When the command at `position` last waited for a call. `None` means the only command in delivery.

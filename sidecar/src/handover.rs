@@ -66,8 +66,8 @@ pub(crate) struct Handover {
 }
 
 impl Handover {
-    pub(crate) fn new(own: Participant, log: Arc<dyn Log>, snapshots: Snapshots) -> Arc<Self> {
-        Arc::new(Self { log, snapshots, view: watch::Sender::new(View::new(own)) })
+    pub(crate) fn new(participant: Participant, log: Arc<dyn Log>, snapshots: Snapshots) -> Arc<Self> {
+        Arc::new(Self { log, snapshots, view: watch::Sender::new(View::new(participant)) })
     }
 
     /// Applies the class's configuration. Call it before the replica runs.
@@ -201,8 +201,9 @@ impl Handover {
         // The second attempt is for a handover that got in the way and was aborted.
         for _ in 0..2 {
             self.wait(|view| view.revisions.open.is_none() || view.role() != Role::Active).await;
-            let Some(report) =
-                self.report().filter(|own| own.role == Role::Active && own.active.revision.is_some())
+            let Some(report) = self
+                .report()
+                .filter(|report| report.role == Role::Active && report.active.revision.is_some())
             else {
                 break;
             };

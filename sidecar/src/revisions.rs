@@ -123,7 +123,9 @@ impl Revisions {
             HandoverNote::Claim { revision } if self.active.revision.is_none() => {
                 (self.active.revision, self.active.first) = (Some(revision), entry.position);
             }
-            HandoverNote::Present(own) if own.activation == self.active.number && !own.is_leaving => {
+            HandoverNote::Present(presence)
+                if presence.activation == self.active.number && !presence.is_leaving =>
+            {
                 self.final_snapshot.take()?;
             }
             HandoverNote::Begin { after, request } if after == self.changed && self.open.is_none() => {
@@ -215,8 +217,8 @@ impl OpenHandover {
         }
         let is_complete = self.votes.len() >= self.request.voters;
         let leading = || self.votes.iter().filter(|stopped| stopped.position == furthest);
-        let has_majority = |own: &&StoppedAgent| {
-            leading().filter(|other| other.vote == own.vote).count() * 2 > self.request.voters
+        let has_majority = |agent: &&StoppedAgent| {
+            leading().filter(|other| other.vote == agent.vote).count() * 2 > self.request.voters
         };
         match leading().rfind(has_majority) {
             Some(elected) if is_complete || furthest == self.begin => {

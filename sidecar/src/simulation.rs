@@ -168,9 +168,9 @@ impl Sidecar {
             Replica::resume(replica_config, log.clone(), application.clone(), application.clone(), journal)?;
         let endpoints = Arc::new(application::Endpoints(application));
         let calls = Calls::new(log.clone(), (pod.clone(), class.clone()));
-        let own =
+        let participant =
             Participant { agent: pod.clone(), class: class.clone(), revision, ..Participant::default() };
-        let handover = Handover::new(own, log.clone(), snapshots.clone());
+        let handover = Handover::new(participant, log.clone(), snapshots.clone());
         let replica = replica
             .with_calls(calls.clone())
             .with_batches(config.batch)
@@ -275,7 +275,7 @@ impl Sidecar {
     #[must_use]
     pub fn describe_subscriptions(&self) -> String {
         let facts = self.replica.subscription_facts();
-        let role = self.handover.report().map(|own| own.role);
+        let role = self.handover.report().map(|report| report.role);
         let state = self.replica.with_progress(|progress| progress.state);
         format!("{state:?}, {role:?}, {facts:?}, {}", self.events.subscriptions().state().describe())
     }
@@ -385,7 +385,7 @@ impl Sidecar {
     #[must_use]
     pub fn unemitted(&self, limit: usize) -> Option<(Vec<(Position, Outcome)>, Position)> {
         let is_wrong = self.replica.has_wrong_outcomes() || self.snapshots.is_outvoted();
-        let is_active = self.handover.report().is_none_or(|own| own.role == Role::Active);
+        let is_active = self.handover.report().is_none_or(|report| report.role == Role::Active);
         let (commands, cursor) = self.events.outbox().unemitted(limit).filter(|_| is_active && !is_wrong)?;
         Some((commands.iter().map(|command| (command.position, command.outcome.clone())).collect(), cursor))
     }

@@ -52,8 +52,9 @@ impl<'a> Candidate<'a> {
             }
             let renewed = claim.map(|claim| claim.renewed);
             let delay = if renewed.is_some() { SILENCE } else { Duration::ZERO };
-            let changed =
-                |own: &CommandRecords| (own.claim(id).map(|claim| claim.renewed) != renewed).then_some(());
+            let changed = |records: &CommandRecords| {
+                (records.claim(id).map(|claim| claim.renewed) != renewed).then_some(())
+            };
             tokio::select! {
                 biased;
                 () = pinned.wait_for(changed) => {}

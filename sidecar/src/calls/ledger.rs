@@ -39,7 +39,7 @@ impl Ledger {
     /// Keeps a command's records until [`Self::unpin`]. This moves `next` back if they are missing.
     pub(super) fn pin(&mut self, command: Position) -> Arc<Notify> {
         if !self.commands.contains_key(&command) && command.next() < self.next {
-            self.commands.retain(|own, _| *own < command || self.pins.contains_key(own));
+            self.commands.retain(|position, _| *position < command || self.pins.contains_key(position));
             self.next = command.next();
         }
         self.commands.entry(command).or_default();
@@ -70,7 +70,10 @@ impl Ledger {
 
     /// The first unread entry that can concern a pinned command.
     pub(super) fn first_needed(&self) -> Position {
-        let oldest = self.pins.keys().find(|own| self.records(**own).is_some_and(|own| !own.is_trimmed));
+        let oldest = self
+            .pins
+            .keys()
+            .find(|position| self.records(**position).is_some_and(|records| !records.is_trimmed));
         oldest.map_or(self.next, |oldest| self.next.max(oldest.next()))
     }
 
@@ -115,7 +118,8 @@ impl Ledger {
             }
             (_, Some(Content::KeyedCall(note))) => self.add_call(note, entry),
             (_, Some(Content::Aborted { position, status, attempt })) => {
-                self.concerned(position..=position, at).for_each(|(_, own)| own.add_abort(status, &attempt));
+                self.concerned(position..=position, at)
+                    .for_each(|(_, records)| records.add_abort(status, &attempt));
             }
             (_, Some(Content::StreamStop { position, stop })) => {
                 for (_, records) in self.concerned(position..=position, at) {

@@ -269,9 +269,9 @@ async fn overlapping_commands_call_once_each_and_replay_in_any_order() {
     let positions = append_commands(&fixture, 16).await;
     let agents = [(); 3].map(|()| keyed_agent(&fixture, &positions));
     // The last command finishes first.
-    let calls = agents.iter().flatten().map(|own| fixture.call(own, "q", 20 - own.command.position.0));
+    let calls = agents.iter().flatten().map(|calls| fixture.call(calls, "q", 20 - calls.command.position.0));
     let responses = futures::future::try_join_all(calls).await.unwrap();
-    assert!(responses.chunks(16).all(|own| own == &responses[..16]), "{responses:?}");
+    assert!(responses.chunks(16).all(|chunk| chunk == &responses[..16]), "{responses:?}");
     let head = fixture.log.head().await;
 
     let replay = Arc::clone(&fixture.agent(None).calls);
@@ -287,7 +287,8 @@ async fn overlapping_commands_need_marks_and_have_their_own_waits() {
     let fixture = Fixture::new().await;
     let agent = keyed_agent(&fixture, &append_commands(&fixture, 2).await);
     let calls = &agent[0].calls;
-    let owner = |mark: Option<&str>| calls.command("llm", mark.map(str::as_bytes)).map(|own| own.position.0);
+    let owner =
+        |mark: Option<&str>| calls.command("llm", mark.map(str::as_bytes)).map(|calls| calls.position.0);
     let both = async {
         assert_eq!([None, Some("none"), Some("1"), Some("2")].map(owner), [None, None, Some(1), Some(2)]);
         fixture.call(&agent[1], "q", 1).await.unwrap();

@@ -85,8 +85,8 @@ impl View {
     /// The fields in `merged` that the view has reclaimed. It must have merged all of them.
     pub(super) fn reclaimed(&self, merged: &Shards) -> Shards {
         let sets = merged.sets().filter_map(|(id, set)| {
-            let own = self.shards.0.get(id)?;
-            let gone = set.0.iter().filter(|(field, _)| !own.0.contains_key(*field));
+            let in_view = self.shards.0.get(id)?;
+            let gone = set.0.iter().filter(|(field, _)| !in_view.0.contains_key(*field));
             Some((id.clone(), Fields(gone.map(|(field, value)| (field.clone(), *value)).collect())))
         });
         Shards(sets.filter(|(_, gone)| !gone.0.is_empty()).collect())

@@ -41,13 +41,13 @@ impl CloudEvent {
     }
 
     pub(crate) fn attributes(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.headers
-            .iter()
-            .filter_map(|own| own.name.strip_prefix(RECORD_PREFIX).zip(str::from_utf8(&own.value).ok()))
+        self.headers.iter().filter_map(|header| {
+            header.name.strip_prefix(RECORD_PREFIX).zip(str::from_utf8(&header.value).ok())
+        })
     }
 
     pub(crate) fn attribute(&self, name: &str) -> Option<&str> {
-        self.attributes().find(|(own, _)| *own == name).map(|(_, value)| value)
+        self.attributes().find(|(attribute, _)| *attribute == name).map(|(_, value)| value)
     }
 
     /// A header that is not an attribute, if HTTP can carry its value.
@@ -62,7 +62,9 @@ impl CloudEvent {
         let encoding = self.attribute(ENCODING).map(|value| ("content-encoding".to_owned(), value));
         let others = self.headers.iter().filter(|header| !header.name.starts_with(RECORD_PREFIX));
         (attributes.chain(encoding).map(|(name, value)| (name, encode_attribute(value).into_owned()))).chain(
-            others.filter_map(|own| Some((own.name.clone(), self.plain_header(&own.name)?.to_owned()))),
+            others.filter_map(|header| {
+                Some((header.name.clone(), self.plain_header(&header.name)?.to_owned()))
+            }),
         )
     }
 }

@@ -265,12 +265,14 @@ impl Emitter<'_> {
             if records.len() >= MAX_RECORDS || bytes >= MAX_BYTES {
                 return Some((records, applied.position, false));
             }
-            let own = self.destination.origin.records(applied);
-            if own.iter().any(has_invalid_attribute) {
+            let cloud_events = self.destination.origin.records(applied);
+            if cloud_events.iter().any(has_invalid_attribute) {
                 self.events.invalid_attributes().record_event();
             }
-            bytes += own.iter().map(CloudEvent::size).sum::<usize>();
-            records.extend(own.into_iter().map(|event| kafka_record(&self.destination.origin.class, event)));
+            bytes += cloud_events.iter().map(CloudEvent::size).sum::<usize>();
+            records.extend(
+                cloud_events.into_iter().map(|event| kafka_record(&self.destination.origin.class, event)),
+            );
         }
         Some((records, cursor, outcomes.len() < MAX_RECORDS))
     }

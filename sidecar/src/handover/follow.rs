@@ -80,7 +80,7 @@ impl Handover {
         self.change(|view| {
             for manifest in snapshots.iter().map(|snapshot| &snapshot.manifest) {
                 let stored = view.stored_in(manifest);
-                if stored.is_none_or(|own| *lineage.epoch_of(own.revisions.changed) == own.log) {
+                if stored.is_none_or(|stored| *lineage.epoch_of(stored.revisions.changed) == stored.log) {
                     view.adopt(stored, manifest.id.position.next());
                 }
             }

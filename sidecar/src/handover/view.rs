@@ -135,7 +135,8 @@ impl View {
 
     /// The generation under which this agent's revision is wanted, if it is.
     pub(crate) fn wanted(&self) -> Option<u64> {
-        let rollout = self.rollout.as_ref().filter(|own| own.wanted.as_ref() == Some(&self.own.revision))?;
+        let rollout =
+            self.rollout.as_ref().filter(|rollout| rollout.wanted.as_ref() == Some(&self.own.revision))?;
         Some(rollout.generation)
             .filter(|generation| *generation > self.revisions.generation && !self.is_leaving())
     }
@@ -173,7 +174,7 @@ impl View {
 
     pub(crate) fn may_restore(&self, manifest: &Manifest) -> bool {
         let position = Some(manifest.id.position);
-        let began = self.stored_in(manifest).and_then(|own| own.began);
+        let began = self.stored_in(manifest).and_then(|stored| stored.began);
         position == self.origin() || position > self.origin() && began == self.revisions.began
     }
 
@@ -197,7 +198,8 @@ impl View {
     pub(crate) fn adopt(&mut self, stored: Option<&StoredRevisions>, next: Position) {
         let next = stored.map_or(next, |stored| next.max(stored.revisions.changed.next()));
         if next > self.next {
-            (self.next, self.revisions) = (next, stored.map(|own| own.revisions.clone()).unwrap_or_default());
+            (self.next, self.revisions) =
+                (next, stored.map(|stored| stored.revisions.clone()).unwrap_or_default());
             self.track_open();
         }
     }

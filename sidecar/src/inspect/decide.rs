@@ -75,8 +75,10 @@ impl<'a> Deciders<'a> {
         let facts = self.scan.facts;
         let position = stored.entry.position;
         let command = match &stored.entry.body {
-            Body::Command(own) if !(own.is_trigger() || own.is_subscription_record() || own.is_import()) => {
-                Some(own)
+            Body::Command(command)
+                if !(command.is_trigger() || command.is_subscription_record() || command.is_import()) =>
+            {
+                Some(command)
             }
             _ => None,
         };
@@ -96,10 +98,10 @@ impl<'a> Deciders<'a> {
                 _ if is_in_window => CommandResult::Ordered,
                 _ => CommandResult::Unknown,
             };
-            let own =
+            let own_class =
                 facts.class.clone().map(|class| (Verdict { class, result, is_first: is_in_window }, None));
             let time = stored.entry.log_time;
-            let classes = own.into_iter().collect();
+            let classes = own_class.into_iter().collect();
             return Ok(Decision { entry: stored.entry, time, identity, classes });
         };
         let state = shared.state();
@@ -109,19 +111,19 @@ impl<'a> Deciders<'a> {
             self.classes = names.map(|name| (name.clone(), facts.decider(name, state))).collect();
         }
         let window_is_whole = (facts.class.as_ref().and_then(|class| state.settings.log.classes.get(class)))
-            .is_none_or(|own| own.extensions.receive.is_none() && !own.extensions.starts_now);
+            .is_none_or(|class| class.extensions.receive.is_none() && !class.extensions.starts_now);
         let mut classes = Vec::new();
         for (class, decider) in &mut self.classes {
             let owns_window = facts.class.as_deref() == Some(class.as_str());
             let earlier = found.filter(|earlier| {
                 !is_in_window
-                    && (owns_window || command.is_some_and(|own| has_received(decider, own, earlier)))
+                    && (owns_window || command.is_some_and(|command| has_received(decider, command, earlier)))
             });
             let decided = match earlier {
                 Some(_) => decider.decide(decider.identify(stored.clone()), earlier),
                 None => decider.decide_without_deduplication(stored.clone()),
             };
-            let is_first = command.is_none_or(|own| own.id.is_none())
+            let is_first = command.is_none_or(|command| command.id.is_none())
                 || is_in_window && (owns_window || window_is_whole);
             classes.push((
                 Verdict { class: class.clone(), result: result(&decided, is_skipped), is_first },

@@ -62,7 +62,7 @@ pub(super) fn separate(command: &Command) -> Option<(Command, Added<'_>)> {
             if matches(rest) {
                 return Some((
                     original,
-                    members.into_iter().map(|own| (own.pointer.clone(), own.value)).collect(),
+                    members.into_iter().map(|member| (member.pointer.clone(), member.value)).collect(),
                 ));
             }
         }
@@ -105,7 +105,7 @@ impl<'a> Search<'a> {
                 let inner = self.candidates(value, &pointer(), depth - 1);
                 let pairs = inner
                     .iter()
-                    .flat_map(|inner| kept.iter().map(move |own| [&own[..], &inner[..]].concat()));
+                    .flat_map(|inner| kept.iter().map(move |outer| [&outer[..], &inner[..]].concat()));
                 kept = smallest(pairs.take(MAX_MEMBERS * MAX_CANDIDATES).collect());
             }
         }

@@ -74,7 +74,9 @@ impl EventTracker {
         }
         let ledger = &self.ledger;
         let cause = self.cause;
-        self.open.retain(|name| active(ledger, name, cause).is_some_and(|own| own.cursor.cause <= cause));
+        self.open.retain(|name| {
+            active(ledger, name, cause).is_some_and(|subscription| subscription.cursor.cause <= cause)
+        });
         for (number, event) in &mut self.events {
             let active = active(ledger, &event.subscription, cause);
             if let Some(delivery) = active.and_then(|active| undelivered(active, *number)) {
@@ -91,10 +93,10 @@ impl EventTracker {
 
     /// Adds the command's events from a record that the ledger has just accepted.
     fn add(&mut self, subscription: &str, append: Append, entry: &Entry) {
-        let Some(own) = self.ledger.get(subscription) else { return };
-        let delivery = match (own.class.clone(), own.last_refusal) {
+        let Some(active) = self.ledger.get(subscription) else { return };
+        let delivery = match (active.class.clone(), active.last_refusal) {
             (None, _) => Delivery::Pending,
-            (_, Some(refusal)) if own.last_command != Some(entry.position) => {
+            (_, Some(refusal)) if active.last_command != Some(entry.position) => {
                 Delivery::Refused { status: refusal.status }
             }
             (Some(class), _) => Delivery::Command { class },
@@ -110,7 +112,7 @@ impl EventTracker {
                 .map(|name| event.content.attribute(name).unwrap_or_default().to_owned());
             let shown = Event {
                 subscription: subscription.to_owned(),
-                class: own.source.clone(),
+                class: active.source.clone(),
                 id,
                 kind,
                 position: entry.position,
@@ -144,7 +146,7 @@ impl EventTracker {
 
 /// The subscription, unless it was removed or created again after the command at `cause`.
 fn active<'a>(ledger: &'a Ledger, name: &str, cause: Position) -> Option<&'a ActiveSubscription> {
-    ledger.get(name).filter(|own| own.since < cause)
+    ledger.get(name).filter(|active| active.since < cause)
 }
 
 /// The state of an event that waits or is listed as refused.

@@ -39,7 +39,7 @@ pub(crate) fn explain(scan: &Scan<'_>, lookup: &Lookup) -> Result<Story, Error> 
         true => trimmed::explain(scan, &mut story)?,
         false => explain_entry(scan, &mut story)?,
     }
-    if story.classes.iter().any(|own| !own.calls.is_empty()) {
+    if story.classes.iter().any(|class| !class.calls.is_empty()) {
         story.notes.push("Only a hash of each call's request is recorded.".into());
     }
     Ok(story)
@@ -60,7 +60,7 @@ fn locate(scan: &Scan<'_>, id: &str, source: Option<&str>) -> Result<Position, E
     if let Some(position) = scan.source.find_other(id).filter(|_| source.is_none()) {
         return Ok(position);
     }
-    let has_source = |own: &str| source.is_none_or(|source| source == own);
+    let has_source = |candidate: &str| source.is_none_or(|source| source == candidate);
     let page = list(
         scan,
         &Query { id: Some(identity.id), limit: source.is_none().then_some(1), ..Query::default() },
@@ -68,7 +68,7 @@ fn locate(scan: &Scan<'_>, id: &str, source: Option<&str>) -> Result<Position, E
     if let Some(row) = page.commands.iter().find(|row| has_source(&row.source)) {
         return Ok(row.position);
     }
-    trimmed::locate(scan, |own| own.id == id && has_source(&own.source)).ok_or_else(|| {
+    trimmed::locate(scan, |identity| identity.id == id && has_source(&identity.source)).ok_or_else(|| {
         Error::NotFound(format!(
             "no command with the ID {:?} is in the deduplication window, or in the log from position {} on; for an \
              older one, give its position or list the commands by time",
@@ -201,16 +201,17 @@ impl Effects {
             let RowOutcome { class, result, status } =
                 self.outcomes.resolve(scan, verdict, position, next < head)?;
             let transcript = self.transcripts.remove(&class);
-            let lacks_calls = transcript.as_ref().is_some_and(|own| !own.is_finished());
+            let lacks_calls = transcript.as_ref().is_some_and(|transcript| !transcript.is_finished());
             if next < head && decided.is_some() && (result == CommandResult::Unknown || lacks_calls) {
                 story.note_incomplete(format!(
                     "The search for the records of class {class} stopped at position {next}."
                 ));
             }
-            let calls = transcript.map(|own| own.calls).unwrap_or_default().into_iter().map(|call| {
-                let (finished, encoded) = call.response.unzip();
-                Call { started: Some(call.started), finished, ..shown::call(call.id, encoded.as_deref()) }
-            });
+            let calls =
+                transcript.map(|transcript| transcript.calls).unwrap_or_default().into_iter().map(|call| {
+                    let (finished, encoded) = call.response.unzip();
+                    Call { started: Some(call.started), finished, ..shown::call(call.id, encoded.as_deref()) }
+                });
             let revision = status.and_then(|_| scan.source.revision(&class, position));
             let hands_over =
                 decided.as_ref().is_some_and(|decided| decided.settings.class.extensions.handover);
@@ -219,7 +220,7 @@ impl Effects {
                     .notes
                     .push(format!("The source does not say which revision of class {class} applied it."));
             }
-            let own = ClassStory {
+            let class_story = ClassStory {
                 revision,
                 aborted: self.outcomes.statuses.is_aborted(&class, position),
                 disputed_at: status.and(self.outcomes.dispute(&class, position)),
@@ -229,7 +230,7 @@ impl Effects {
                 status,
                 ..treatment(decided.as_ref())
             };
-            story.classes.push(own);
+            story.classes.push(class_story);
         }
         let next = follow_backlog(scan, &mut self.events, next)?;
         self.events.finish(story, (next < head).then_some(next));
@@ -258,8 +259,8 @@ fn follow_backlog(scan: &Scan<'_>, events: &mut EventTracker, next: Position) ->
     if events.is_complete() || next >= head {
         return Ok(next);
     }
-    let sample = scan.facts.index.lock().last_where(|own| {
-        (next..=head).contains(&own.next) && events.is_unchanged_in(&own.state.subscriptions)
+    let sample = scan.facts.index.lock().last_where(|sample| {
+        (next..=head).contains(&sample.next) && events.is_unchanged_in(&sample.state.subscriptions)
     });
     let from = sample.as_ref().map_or(next, |sample| sample.next);
     let may_read = scan.step();

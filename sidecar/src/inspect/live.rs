@@ -92,7 +92,7 @@ impl LiveAgent {
     /// This agent's response to the command at `position`, if it still has it.
     pub(crate) async fn response(self, position: Position) -> Result<Option<Response>, Error> {
         let task = spawn_blocking(move || {
-            self.journal.outcome(position).map(|own| own.as_ref().map(Response::of_outcome))
+            self.journal.outcome(position).map(|outcome| outcome.as_ref().map(Response::of_outcome))
         });
         timeout(TIMEOUT, task)
             .await
@@ -209,11 +209,14 @@ impl Source for LiveSource {
         {
             return active.revision.clone();
         }
-        let bases =
-            self.facts.snapshots.iter().filter(|own| own.id.class == class && own.id.position.next() >= from);
+        let bases = self
+            .facts
+            .snapshots
+            .iter()
+            .filter(|manifest| manifest.id.class == class && manifest.id.position.next() >= from);
         let base = match from {
             Position(0) => &[][..],
-            _ => std::slice::from_ref(bases.min_by_key(|own| own.id.position)?),
+            _ => std::slice::from_ref(bases.min_by_key(|manifest| manifest.id.position)?),
         };
         let gaps = self.facts.origin.gaps.clone();
         let mut tracker = RevisionTracker::new(base, gaps);

@@ -70,8 +70,8 @@ impl Outcomes {
         // A record's runs also span the duplicates between its commands, so a status alone proves no delivery.
         let mut status = self.statuses.get(&class, position);
         if (status.is_none() || !is_first) && scan.facts.class.as_ref() == Some(&class) {
-            let own = scan.source.status(position)?;
-            (status, is_first) = (status.or(own), is_first || own.is_some());
+            let own_status = scan.source.status(position)?;
+            (status, is_first) = (status.or(own_status), is_first || own_status.is_some());
         }
         let result = match status {
             Some(_) if is_first => CommandResult::Applied,

@@ -123,7 +123,7 @@ impl Query {
     pub(super) fn selects_request(&self, row: &Row) -> bool {
         self.since.is_none_or(|since| row.time >= since)
             && self.until.is_none_or(|until| row.time <= until)
-            && self.path.iter().all(|path| row.target.as_ref().is_some_and(|own| own.starts_with(path)))
+            && self.path.iter().all(|path| row.target.as_ref().is_some_and(|target| target.starts_with(path)))
             && self.kind.iter().all(|kind| *kind == row.kind)
             && self.id.iter().all(|id| *id == row.id)
     }

@@ -134,8 +134,8 @@ impl<'a> Scan<'a> {
             .facts
             .snapshots
             .iter()
-            .filter(|own| own.id.position < position && Some(own.id.position) >= indexed);
-        if let Some(manifest) = snapshots.max_by_key(|own| own.id.position).filter(|_| !is_near) {
+            .filter(|manifest| manifest.id.position < position && Some(manifest.id.position) >= indexed);
+        if let Some(manifest) = snapshots.max_by_key(|manifest| manifest.id.position).filter(|_| !is_near) {
             match self.values(&manifest.values) {
                 Ok(values) => nearest = Some(self.cache(manifest.id.position.next(), values.log_state(""))),
                 Err(error) if nearest.is_none() => return Err(error),
@@ -163,13 +163,13 @@ impl<'a> Scan<'a> {
 
     /// The first state within `positions` that needs no earlier entry.
     pub(super) fn first_state_in(&self, positions: &Range<Position>) -> Result<Option<Sample>, Error> {
-        let stored = self.facts.snapshots.iter().map(|own| own.id.position.next());
+        let stored = self.facts.snapshots.iter().map(|manifest| manifest.id.position.next());
         let first = self
             .facts
             .index
             .lock()
             .samples()
-            .map(|own| own.next)
+            .map(|sample| sample.next)
             .chain(stored)
             .filter(|next| positions.contains(next))
             .min();

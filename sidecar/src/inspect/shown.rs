@@ -63,8 +63,9 @@ impl Response {
     /// Hides credentials, decompresses and cuts the body, and reassembles a model's stream. Names are in lower case.
     #[must_use]
     pub fn new(status: u16, headers: &[(String, Bytes)], body: &[u8]) -> Self {
-        let values =
-            |name: &'static str| headers.iter().filter(move |(own, _)| own == name).map(|(_, value)| value);
+        let values = |name: &'static str| {
+            headers.iter().filter(move |(header, _)| header == name).map(|(_, value)| value)
+        };
         let encodings: HeaderMap = values("content-encoding")
             .take(MAX_ITEMS)
             .filter_map(|value| Some((CONTENT_ENCODING, HeaderValue::from_bytes(value).ok()?)))
@@ -136,7 +137,7 @@ pub(super) fn add_request(story: &mut Story, identity: &Identity, command: &Comm
     };
     let headers = request.into_iter().flat_map(|request| &request.headers);
     let attributes = (command.extensions.iter().map(|(name, value)| (name.as_str(), value)))
-        .filter(|(own, _)| ![name::ENTROPY, name::ENRICHED, name::PROPOSER].contains(own))
+        .filter(|(attribute, _)| ![name::ENTROPY, name::ENRICHED, name::PROPOSER].contains(attribute))
         .chain(command.time.iter().map(|time| (name::TIME, time)));
     story.trace_id =
         command.traceparent.as_deref().and_then(|parent| parent.split('-').nth(1)).map(str::to_owned);
@@ -159,7 +160,7 @@ pub(super) fn add_request(story: &mut Story, identity: &Identity, command: &Comm
 pub(super) fn call(CallId { hash, occurrence }: CallId, encoded: Option<&[u8]>) -> Call {
     let response = encoded
         .and_then(RecordedResponse::decode)
-        .map(|own| Response::new(own.status, &own.headers, &own.body));
+        .map(|recorded| Response::new(recorded.status, &recorded.headers, &recorded.body));
     Call { request_hash: hash, occurrence, response, ..Call::default() }
 }
 

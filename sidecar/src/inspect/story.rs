@@ -225,10 +225,12 @@ pub enum Delivery {
 impl Story {
     /// Takes what an agent of `class` says about that class. Only its own agents have its deduplication window.
     pub fn merge_class(&mut self, class: &str, other: Self) {
-        let known =
-            other.classes.into_iter().find(|own| own.class == class && own.result != CommandResult::Unknown);
-        if let Some((own, known)) = self.classes.iter_mut().find(|own| own.class == class).zip(known) {
-            *own = known;
+        let known = other
+            .classes
+            .into_iter()
+            .find(|story| story.class == class && story.result != CommandResult::Unknown);
+        if let Some((story, known)) = self.classes.iter_mut().find(|story| story.class == class).zip(known) {
+            *story = known;
         }
     }
 

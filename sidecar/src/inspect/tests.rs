@@ -37,7 +37,7 @@ async fn by_id(file: &ExportFile, id: &str) -> Story {
 }
 
 fn results(story: &Story) -> Vec<(CommandResult, Option<u16>)> {
-    story.classes.iter().map(|own| (own.result.clone(), own.status)).collect()
+    story.classes.iter().map(|class| (class.result.clone(), class.status)).collect()
 }
 
 /// The positions on all pages, and whether any page was incomplete.
@@ -93,13 +93,13 @@ async fn a_story_follows_a_payment_through_its_calls_and_events_and_shows_no_cre
     assert_eq!((story.time, story.trace_id), (Some(20), Some("a".repeat(32))));
     assert_eq!(story.request.unwrap().body.text, r#"{"n":1}"#);
     assert_eq!([&story.enrichment[0].pointer, &story.enrichment[0].value.text], ["/risk", "0.9"]);
-    let own = &story.classes[0];
+    let class_story = &story.classes[0];
     assert_eq!(
-        (own.revision.as_deref(), own.disputed_at, own.key.is_some()),
+        (class_story.revision.as_deref(), class_story.disputed_at, class_story.key.is_some()),
         (Some("v1"), Some(payment), true)
     );
-    assert_eq!(own.calls.iter().map(|call| call.request_hash.as_str()).collect::<String>(), "zy");
-    assert_eq!(own.calls[0].response.clone().unwrap().answer.unwrap().text, "no");
+    assert_eq!(class_story.calls.iter().map(|call| call.request_hash.as_str()).collect::<String>(), "zy");
+    assert_eq!(class_story.calls[0].response.clone().unwrap().answer.unwrap().text, "no");
     let events: Vec<_> = story.events.into_iter().map(|event| (event.position, event.delivery)).collect();
     assert_eq!(
         events,

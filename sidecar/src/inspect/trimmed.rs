@@ -18,7 +18,9 @@ pub(super) fn explain(scan: &Scan<'_>, story: &mut Story) -> Result<(), Error> {
     let start = scan.facts.positions.start;
     story.found_in = FoundIn::Trimmed;
     for (class, segments) in segments(scan, position) {
-        let Some(segment) = segments.iter().find(|own| (own.first..=own.last).contains(&position)) else {
+        let Some(segment) =
+            segments.iter().find(|segment| (segment.first..=segment.last).contains(&position))
+        else {
             continue;
         };
         match read(scan, segment, position) {
@@ -30,13 +32,13 @@ pub(super) fn explain(scan: &Scan<'_>, story: &mut Story) -> Result<(), Error> {
         }
     }
     if let Some((class, status)) = scan.facts.class.clone().zip(scan.source.status(position)?) {
-        match story.classes.iter_mut().find(|own| own.class == class) {
-            Some(own) => own.status = own.status.or(Some(status)),
+        match story.classes.iter_mut().find(|class_story| class_story.class == class) {
+            Some(class_story) => class_story.status = class_story.status.or(Some(status)),
             None => story.classes.push(applied(class, Some(status))),
         }
     }
-    for own in &mut story.classes {
-        own.revision = scan.source.revision(&own.class, position);
+    for class_story in &mut story.classes {
+        class_story.revision = scan.source.revision(&class_story.class, position);
     }
     story.notes.push(match story.found_in {
         FoundIn::Snapshot => format!(
@@ -75,8 +77,8 @@ pub(super) fn locate(scan: &Scan<'_>, matches: impl Fn(&Identity) -> bool) -> Op
 /// The segments of each class's oldest snapshot from `position` on, in which compaction has dropped the least.
 fn segments<'a>(scan: &Scan<'a>, position: Position) -> BTreeMap<&'a str, &'a [Segment]> {
     let mut snapshots: Vec<_> =
-        scan.facts.snapshots.iter().filter(|own| own.id.position >= position).collect();
-    snapshots.sort_by_key(|own| own.id.position);
+        scan.facts.snapshots.iter().filter(|manifest| manifest.id.position >= position).collect();
+    snapshots.sort_by_key(|manifest| manifest.id.position);
     let mut classes = BTreeMap::new();
     for manifest in snapshots {
         if let AppState::Commands { segments } = &manifest.state {

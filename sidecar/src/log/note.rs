@@ -225,7 +225,7 @@ impl HistoryRecord {
 
     /// Whether it shows that an agent has finished the command at `position`, in order or early.
     pub(crate) fn includes(&self, position: Position) -> bool {
-        self.covers(position) || self.corrections.iter().any(|(own, _)| *own == position)
+        self.covers(position) || self.corrections.iter().any(|(corrected, _)| *corrected == position)
     }
 }
 

@@ -9,7 +9,7 @@ use crate::{log, replica};
 pub(super) fn inactive(progress: &replica::Progress) -> Option<Trouble> {
     let reasons = [reason::AWAITING_HANDOVER, reason::HANDOVER_FAILED, reason::RETIRED];
     let Trouble { reason, message } =
-        progress.trouble.as_ref().filter(|own| reasons.contains(&own.reason.as_str()))?;
+        progress.trouble.as_ref().filter(|trouble| reasons.contains(&trouble.reason.as_str()))?;
     Some(Trouble { reason: reason.clone(), message: format!("{message} Retry at a ready pod.") })
 }
 

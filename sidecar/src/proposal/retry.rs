@@ -40,13 +40,16 @@ impl Retry {
 pub(super) fn fingerprint_with_original_boundary(upload: &Command, outcome: &Outcome) -> Option<Fingerprint> {
     let content_type = request_summary::recorded_multipart_type(outcome)?;
     let original: Mime = content_type.parse().ok()?;
-    let own: Mime = upload.content_type.as_ref()?.parse().ok()?;
+    let retried: Mime = upload.content_type.as_ref()?.parse().ok()?;
     let parameters = |media| Mime::params(media).filter(|(name, _)| *name != BOUNDARY);
-    if original.essence_str() != own.essence_str() || !parameters(&original).eq(parameters(&own)) {
+    if original.essence_str() != retried.essence_str() || !parameters(&original).eq(parameters(&retried)) {
         return None;
     }
-    let payload =
-        replace_delimiter(&upload.payload, delimiter(&own)?.as_bytes(), delimiter(&original)?.as_bytes())?;
+    let payload = replace_delimiter(
+        &upload.payload,
+        delimiter(&retried)?.as_bytes(),
+        delimiter(&original)?.as_bytes(),
+    )?;
     Some(Command { content_type: Some(content_type.to_owned()), payload, ..upload.clone() }.fingerprint())
 }
 

@@ -72,8 +72,8 @@ impl ApplyLoop {
         let core = self.context.checkpointer.current().ok_or(Halt::StateUnknown)?.core(role);
         let core = core.with_early_results(self.context.state.journal.early_results()?);
         let key_check = self.context.backtest().filter(|_| self.context.order_file.is_some());
-        let core =
-            core.with_proposed_keys(key_check.and_then(|own| own.class.extensions.concurrency.clone()));
+        let core = core
+            .with_proposed_keys(key_check.and_then(|settings| settings.class.extensions.concurrency.clone()));
         let mut driver = Driver::new(&mut self.context, core, stop);
         let Err(halt) = follow(&mut driver, reader.as_mut(), ahead, stop).await;
         Err(Box::pin(driver.drain(halt)).await)

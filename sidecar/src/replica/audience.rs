@@ -7,20 +7,21 @@ use decree_wire::settings::Settings;
 
 /// Returns `false` only if the class's filter keeps this record of the log from it.
 pub(crate) fn may_receive(settings: &Settings, class: &str, command: &Command) -> bool {
-    let Some(receive) = settings.classes.get(class).and_then(|own| own.extensions.receive.as_ref()) else {
+    let Some(receive) = settings.classes.get(class).and_then(|class| class.extensions.receive.as_ref())
+    else {
         return true;
     };
     if command.proposing_class() == Some(class) || command.is_subscription_record() {
         true
     } else if command.is_trigger() {
         let Ok(trigger) = serde_json::from_slice::<Trigger>(&command.payload) else { return false };
-        settings.schedules().any(|(name, own)| {
+        settings.schedules().any(|(name, schedule)| {
             *name == trigger.schedule
-                && receive.matches(TYPE_SCHEDULE, Some((own.method.as_str(), own.path.as_str())))
+                && receive.matches(TYPE_SCHEDULE, Some((schedule.method.as_str(), schedule.path.as_str())))
         })
     } else if command.is_totals() {
         let deliver = settings.enabled_totals().and_then(|totals| totals.deliver.as_ref());
-        receive.matches(TYPE_TOTALS, deliver.map(|own| (own.method.as_str(), own.path.as_str())))
+        receive.matches(TYPE_TOTALS, deliver.map(|deliver| (deliver.method.as_str(), deliver.path.as_str())))
     } else {
         receive.selects(command)
     }

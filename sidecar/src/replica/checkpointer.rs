@@ -79,13 +79,14 @@ impl Checkpointer {
         let checkpoint = current.as_ref().map(|current| &current.checkpoint);
         let position = checkpoint.and_then(Checkpoint::position);
         let replay_target = replay_target.filter(|target| position < Some(target.last.position));
-        let reached = checkpoint.is_some_and(|own| own.reached && is_same_instance());
+        let reached = checkpoint.is_some_and(|checkpoint| checkpoint.reached && is_same_instance());
         status.update(|status| {
             status.incarnation = replay_target.as_ref().map(|target| target.incarnation.clone());
             status.earlier_position = replay_target.as_ref().map(|target| target.last.position);
             status.head = if reached { StartHead::ReachedBefore } else { StartHead::Unknown };
-            let rebuilding = checkpoint.filter(|own| own.rebuilding);
-            status.rebuild = rebuilding.map(|own| ReplayEstimator::new(own.next(), Instant::now()));
+            let rebuilding = checkpoint.filter(|checkpoint| checkpoint.rebuilding);
+            status.rebuild =
+                rebuilding.map(|checkpoint| ReplayEstimator::new(checkpoint.next(), Instant::now()));
         });
         let checkpointer = Self { state, status, current, replay_target };
         checkpointer.publish_checkpoint();
@@ -110,8 +111,8 @@ impl Checkpointer {
 
     /// The log being applied, or the one applied before the rebuild.
     pub(super) fn incarnation(&self) -> Option<&Incarnation> {
-        let own = self.checkpoint().map(|checkpoint| &checkpoint.incarnation);
-        own.or(self.replay_target().map(|target| &target.incarnation))
+        let checkpointed = self.checkpoint().map(|checkpoint| &checkpoint.incarnation);
+        checkpointed.or(self.replay_target().map(|target| &target.incarnation))
     }
 
     pub(super) fn resume_point(&self) -> Option<(&Incarnation, ResumePoint<'_>)> {

@@ -51,7 +51,7 @@ pub(super) async fn store(log: &dyn Log, snapshots: &Snapshots, role: &Role) -> 
     let content = serde_json::to_vec(&values).map_err(SnapshotError::failed)?;
     let events = LoggedEvents { unsent_from: values.subscriptions.unsent_from(), appended_by: None };
     // An agent that starts from the snapshot never reads the entry that has enabled handovers.
-    let hands_over = values.settings.classes.get(&role.class).is_some_and(|own| own.extensions.handover);
+    let hands_over = values.settings.classes.get(&role.class).is_some_and(|class| class.extensions.handover);
     let revisions = hands_over.then(|| Box::new(StoredRevisions::enabled_at(id.log.clone(), position)));
     Ok(snapshots.store_start(id, values.log_time, events, revisions, content).await?)
 }

@@ -123,7 +123,10 @@ impl Context {
     /// Whether the configuration now names a different log from the one being applied.
     pub(super) fn is_log_replaced(&self) -> bool {
         let expected = self.config.expected.borrow();
-        self.checkpointer.incarnation().zip(expected.as_ref()).is_some_and(|(own, expected)| own != expected)
+        self.checkpointer
+            .incarnation()
+            .zip(expected.as_ref())
+            .is_some_and(|(stored, expected)| stored != expected)
     }
 
     /// Whether the configured skips have changed since the last [`Self::check_past_skips`].

@@ -240,10 +240,10 @@ pub(super) fn unknown_control(position: Position, kind: &str, reason: &str) -> T
 }
 
 /// The log is at `version` from `position` onward, but this agent's application understands only `own`.
-pub(super) fn version_behind(position: Position, version: u32, own: u32) -> Trouble {
+pub(super) fn version_behind(position: Position, version: u32, own_version: u32) -> Trouble {
     let message = format!(
         "The log is at version {version} from position {position}, but this pod's application understands \
-         version {own}, so the agent has stopped applying and proposing commands. Deploy an application \
+         version {own_version}, so the agent has stopped applying and proposing commands. Deploy an application \
          that understands version {version}, and set the annotation decree.dev/version to \"{version}\" on \
          its pod template."
     );

@@ -63,8 +63,8 @@ impl<'a> Driver<'a> {
         let mut entries = entries.into_iter().peekable();
         loop {
             while self.core.has_capacity()
-                && let Some(stored) =
-                    entries.next_if(|own| self.context.dispatcher.check_handover(own.entry.position).is_ok())
+                && let Some(stored) = entries
+                    .next_if(|stored| self.context.dispatcher.check_handover(stored.entry.position).is_ok())
             {
                 self.append(stored)?;
             }

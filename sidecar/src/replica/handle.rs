@@ -147,9 +147,9 @@ impl Handle {
     /// Whether a call to `upstream` must name its command, at the replica's position.
     pub(crate) fn requires_call_mark(&self, upstream: &str) -> bool {
         self.has_keys()
-            && self
-                .settings()
-                .is_some_and(|own| own.class.extensions.recorded.iter().any(|name| name == upstream))
+            && self.settings().is_some_and(|settings| {
+                settings.class.extensions.recorded.iter().any(|name| name == upstream)
+            })
     }
 
     async fn wait(&self, position: Position, until: Until) -> Result<Resolution, Error> {
@@ -204,7 +204,8 @@ impl Handle {
 
     /// Whether the log has a class with `startAt: Now` that is not among `known`, at the replica's position.
     pub(crate) fn has_added_class(&self, known: &[String]) -> bool {
-        self.settings().is_some_and(|own| own.log.classes_starting_now().any(|class| !known.contains(class)))
+        self.settings()
+            .is_some_and(|settings| settings.log.classes_starting_now().any(|class| !known.contains(class)))
     }
 
     /// Whether the replica has found any of the log's settings.

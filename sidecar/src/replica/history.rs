@@ -265,10 +265,10 @@ impl History {
     fn compare_digest(&mut self, record: &HistoryRecord, digest: u32, other: Option<&str>) {
         let position = record.last;
         let is_reply = record.first().is_none();
-        let Some(&mut Applied { digest: Some(own), is_live, .. }) = self.command_mut(position) else {
+        let Some(&mut Applied { digest: Some(own_digest), is_live, .. }) = self.command_mut(position) else {
             return;
         };
-        if own == digest {
+        if own_digest == digest {
             // The digest is a chain, so this covers everything before it.
             self.mismatch.take_if(|mismatch| *mismatch <= position);
             self.confirmed = self.confirmed.max(Some(position));
@@ -281,8 +281,8 @@ impl History {
         let poll = self.polls.entry(position).or_default();
         poll.extend(other.map(|agent| (agent.to_owned(), digest)));
         let votes = |digest: &u32| poll.values().filter(|vote| *vote == digest).count();
-        let is_outvoted = poll.values().any(|vote| *vote != own && votes(vote) * 2 > poll.len() + 1);
-        let is_disputed = votes(&own) < poll.len();
+        let is_outvoted = poll.values().any(|vote| *vote != own_digest && votes(vote) * 2 > poll.len() + 1);
+        let is_disputed = votes(&own_digest) < poll.len();
         // One dissenter proves nothing either way.
         if self.polls.keys().next_back() == Some(&position) && (!is_disputed || is_reply) {
             self.is_outvoted = is_outvoted;

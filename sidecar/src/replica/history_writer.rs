@@ -53,7 +53,8 @@ impl HistoryWriter<'_> {
                 continue;
             };
             let settings = self.replica.settings();
-            record.skips = settings.map_or(0, |own| own.skips_up_to(&state.skips.borrow(), record.last));
+            record.skips =
+                settings.map_or(0, |settings| settings.skips_up_to(&state.skips.borrow(), record.last));
             let content = Content::History(record.clone());
             let note = Note { agent: self.agent.into(), class: self.class.into(), content };
             match self.log.append(&note.entry()).await {

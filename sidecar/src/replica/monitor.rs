@@ -76,7 +76,7 @@ impl Monitor {
         let has_passed = command < self.state.status.waiters.watermarks().next;
         let is_automatic = held.as_ref().is_some_and(|held| held.of_itself);
         let active = self.state.status.read().log.settings.clone();
-        let settings = active.as_ref().map(|own| &own.log);
+        let settings = active.as_ref().map(|active| &active.log);
         let is_skipped = self.state.skips.borrow().skipped.iter().any(|place| place.position == command);
         match self
             .held_command(held, is_complete.then(|| search.prevents_skip(is_automatic, has_passed, settings)))
@@ -105,7 +105,7 @@ impl Monitor {
             .log
             .settings
             .as_ref()
-            .is_some_and(|own| own.log.level() < SUBSCRIPTIONS_LEVEL)
+            .is_some_and(|settings| settings.log.level() < SUBSCRIPTIONS_LEVEL)
     }
 
     /// Whether the held command has been applied, once that is settled. The apply loop cannot run during this call, and
@@ -139,7 +139,7 @@ impl Monitor {
                 .log
                 .settings
                 .as_ref()
-                .is_none_or(|own| own.class.extensions.concurrency.is_some());
+                .is_none_or(|settings| settings.class.extensions.concurrency.is_some());
             return Ok(has_keys && matches!(journal.result(position)?, Some(ApplyResult::Applied(_))));
         }
         Ok(match journal.result(position)? {

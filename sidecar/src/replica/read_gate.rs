@@ -112,10 +112,11 @@ mod tests {
     #[test]
     fn a_reader_is_released_once_its_key_is_settled_at_its_barrier() {
         let gate = ReadGate::default();
-        let [own, other] = ["a", "b"].map(|key| Key::of(key).unwrap());
-        let readers = [(own, 3), (own, 5), (other, 3)].map(|(key, at)| gate.wait_for_key(key, Position(at)));
+        let [released, other] = ["a", "b"].map(|key| Key::of(key).unwrap());
+        let readers =
+            [(released, 3), (released, 5), (other, 3)].map(|(key, at)| gate.wait_for_key(key, Position(at)));
         assert!(is_driver_woken(&gate));
-        gate.release_readers(|key, barrier| key == own && barrier <= Position(4));
+        gate.release_readers(|key, barrier| key == released && barrier <= Position(4));
         let waits = Err(TryRecvError::Empty);
         assert_eq!(readers.map(|mut reader| reader.try_recv()), [Ok(()), waits.clone(), waits]);
     }

@@ -126,12 +126,16 @@ impl Restorer {
                 Err(error) => return Ok(Err(error)),
             };
         let is_unread = |view: &View| {
-            candidates
-                .iter()
-                .any(|own| view.stored_in(&own.manifest).is_some() && own.manifest.id.position >= view.next)
+            candidates.iter().any(|candidate| {
+                view.stored_in(&candidate.manifest).is_some() && candidate.manifest.id.position >= view.next
+            })
         };
         if context.with_handover(is_unread) == Some(true) {
-            context.dispatcher.handover.iter().for_each(|own| own.change(|view| view.has_history = true));
+            context
+                .dispatcher
+                .handover
+                .iter()
+                .for_each(|handover| handover.change(|view| view.has_history = true));
             return Err(Halt::Wait(diagnosis::restoring(None)));
         }
         candidates.retain(|Candidate { manifest, .. }| {

@@ -50,8 +50,10 @@ fn has_state(context: &Context) -> bool {
 async fn catch_up(context: &mut Context, handover: &Handover) -> Result<(), Halt> {
     let expected = context.config.expected.borrow().clone();
     let lineage = resume::verify(&*context.log, expected, context.checkpointer.resume_point()).await?;
-    let is_lost =
-        context.revisions.as_ref().is_some_and(|own| *lineage.epoch_of(own.revisions.changed) != own.log);
+    let is_lost = context
+        .revisions
+        .as_ref()
+        .is_some_and(|stored| *lineage.epoch_of(stored.revisions.changed) != stored.log);
     let is_new_epoch = context.dispatcher.lineage.as_ref().is_some_and(|known| *known != lineage);
     context.set_lineage(&lineage)?;
     if is_lost || is_new_epoch {
@@ -138,7 +140,7 @@ pub(super) fn attach(context: &mut Context, handover: Arc<Handover>) {
     handover.change(|view| {
         view.adopt(stored, checkpoint.map_or(Position(0), Checkpoint::next));
         if stored.is_some() || checkpoint.is_some() {
-            view.holding = Holding::StateOf(stored.and_then(|own| own.began));
+            view.holding = Holding::StateOf(stored.and_then(|stored| stored.began));
         }
     });
     context.dispatcher.handover = Some(handover);

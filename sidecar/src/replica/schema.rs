@@ -58,7 +58,7 @@ impl LastEntry {
     pub(crate) fn is_same_entry(self, other: Self) -> bool {
         let epochs = self.mark.leader_epoch.zip(other.mark.leader_epoch);
         (self.position, self.mark.hash) == (other.position, other.mark.hash)
-            && epochs.is_none_or(|(own, other)| own == other)
+            && epochs.is_none_or(|(epoch, other)| epoch == other)
     }
 }
 

@@ -227,11 +227,11 @@ mod tests {
     fn a_waiter_gets_its_result_and_a_gap_resolves_as_passed() {
         let waiters = Waiters::default();
         let mut gap = receiver(waiters.wait(Position(3), Until::Resolved));
-        let mut own = receiver(waiters.wait(Position(4), Until::Resolved));
+        let mut at_entry = receiver(waiters.wait(Position(4), Until::Resolved));
         let mut later = receiver(waiters.wait(Position(5), Until::Resolved));
         let void = Resolution::Void("x".into());
         waiters.advance(watermarks(5), vec![(Position(4), void.clone())]);
-        assert_eq!((gap.try_recv(), own.try_recv()), (Ok(Resolution::Passed), Ok(void)));
+        assert_eq!((gap.try_recv(), at_entry.try_recv()), (Ok(Resolution::Passed), Ok(void)));
         assert!(later.try_recv().is_err());
         assert!(matches!(waiters.wait(Position(4), Until::Resolved), Wait::Processed(_)));
     }
@@ -272,10 +272,10 @@ mod tests {
         let waiters = Waiters::default();
         let applied = Resolution::Applied { outcome: outcome(200) };
         let wait = |until| waiters.wait(Position(4), until);
-        let mut own = receiver(wait(Until::Resolved));
+        let mut until_resolved = receiver(wait(Until::Resolved));
         let mut prefix = receiver(wait(Until::Passed));
         waiters.resolve_early(Position(4), applied.clone(), None);
-        assert_eq!(own.try_recv(), Ok(applied.clone()));
+        assert_eq!(until_resolved.try_recv(), Ok(applied.clone()));
         assert!(prefix.try_recv().is_err());
         assert!(matches!(wait(Until::Resolved), Wait::Ready(found) if found == applied));
         assert!(matches!(wait(Until::Passed), Wait::Pending(_)));

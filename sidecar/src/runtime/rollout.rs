@@ -34,7 +34,7 @@ pub(super) fn attach(
     }
     let revision = std::env::var(REVISION_VARIABLE).ok().filter(|revision| !revision.is_empty());
     let replicates = matches!(class.mode, Mode::Replicate { .. });
-    let own = Participant {
+    let participant = Participant {
         agent: agent.pod().name.clone(),
         class: class.name.clone(),
         revision: revision.unwrap_or_else(|| UNKNOWN_REVISION.into()),
@@ -42,7 +42,7 @@ pub(super) fn attach(
         ..Participant::default()
     };
     let handover =
-        features.rollout.handover.get_or_init(|| Handover::new(own, log, features.snapshots.clone()));
+        features.rollout.handover.get_or_init(|| Handover::new(participant, log, features.snapshots.clone()));
     features.configure_handover();
     replica.with_handover(handover.clone())
 }

@@ -82,7 +82,7 @@ impl Host for SimulatedHost {
     fn facts(&self) -> AgentFacts {
         let facts = self.replica.subscription_facts();
         AgentFacts {
-            is_inactive: self.handover.report().is_some_and(|own| own.role != Role::Active),
+            is_inactive: self.handover.report().is_some_and(|report| report.role != Role::Active),
             is_wrong: facts.is_wrong || self.snapshots.is_outvoted(),
             ..facts
         }

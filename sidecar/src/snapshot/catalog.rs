@@ -199,8 +199,8 @@ pub(crate) fn trim_bound<'a>(
     copies: usize,
 ) -> Option<Position> {
     let oldest = |class: &String| {
-        let own = snapshots.clone().filter(|manifest| manifest.id.class == *class);
-        own.clone().map(Manifest::needed_from).min().filter(|_| own.count() >= copies)
+        let of_class = snapshots.clone().filter(|manifest| manifest.id.class == *class);
+        of_class.clone().map(Manifest::needed_from).min().filter(|_| of_class.count() >= copies)
     };
     // `None` sorts first.
     classes.into_iter().map(oldest).min().flatten()
@@ -221,8 +221,9 @@ mod tests {
     #[test]
     fn a_rejected_or_invalidated_snapshot_never_displaces_a_trusted_one() {
         let snapshots = [10, 20, 30, 40].map(|position| manifest("a", position));
-        let trusted =
-            |catalog: &Catalog| catalog.trusted_of("a").map(|own| own.id.position.0).collect::<Vec<_>>();
+        let trusted = |catalog: &Catalog| {
+            catalog.trusted_of("a").map(|manifest| manifest.id.position.0).collect::<Vec<_>>()
+        };
         let mut catalog = catalog(&snapshots);
         let marker = format!("{}{REJECTED_SUFFIX}", snapshots[2].name());
         catalog.files.insert(marker, 1);

@@ -215,7 +215,8 @@ mod tests {
     impl Tree {
         /// Returns whether the request succeeded, and its response.
         fn apply(&mut self, (kind, path, value): &(u8, String, u32)) -> (bool, u32) {
-            let related = self.0.iter().filter(|(own, _)| is_under(own, path) || is_under(path, own));
+            let related =
+                self.0.iter().filter(|(stored, _)| is_under(stored, path) || is_under(path, stored));
             let sum = related.fold(0_u32, |sum, (_, value)| sum.wrapping_mul(31).wrapping_add(*value));
             let (succeeds, written) = match kind {
                 0 => (true, None),
@@ -224,7 +225,7 @@ mod tests {
                 _ => (value % 5 != 0, Some(*value)),
             };
             if succeeds {
-                self.0.retain(|own, _| !is_under(path, own));
+                self.0.retain(|stored, _| !is_under(path, stored));
                 self.0.extend(written.map(|value| (path.clone(), value)));
             }
             (succeeds, if *kind < 3 { sum } else { 0 })

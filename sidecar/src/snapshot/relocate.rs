@@ -45,7 +45,10 @@ impl Snapshots {
                 let current = self.refresh().await?;
                 let previous = self.load(&**bucket, current.lineage.clone()).await?;
                 for manifest in &previous.snapshots {
-                    if current.of(&manifest.id.class).all(|own| own.id.position < manifest.id.position) {
+                    if current
+                        .of(&manifest.id.class)
+                        .all(|existing| existing.id.position < manifest.id.position)
+                    {
                         if let Some(why) = previous.rejected.get(&manifest.name()) {
                             candidate::mark(&*self.store()?, &manifest.name(), why).await?;
                         }
@@ -62,7 +65,8 @@ impl Snapshots {
     async fn is_self_sufficient(&self, active: &Active) -> Result<bool, Error> {
         let catalog = self.refresh().await?;
         let earliest = self.log()?.earliest().await.map_err(Error::failed)?;
-        let is_covered = |class: &String| catalog.of(class).any(|own| own.id.position.next() >= earliest);
+        let is_covered =
+            |class: &String| catalog.of(class).any(|manifest| manifest.id.position.next() >= earliest);
         Ok(active.settings.classes.iter().all(is_covered) || self.has_whole_log().await?)
     }
 

@@ -49,13 +49,15 @@ impl Snapshots {
     /// an unknown time.
     pub(super) fn restorable_from(&self, settings: &Settings, catalog: &Catalog) -> Option<Option<i64>> {
         let start = self.log_start()?;
-        let oldest = catalog.trusted_of(&settings.class).find(|own| own.first_read() >= start);
+        let oldest = catalog.trusted_of(&settings.class).find(|manifest| manifest.first_read() >= start);
         match start {
             // An imported snapshot is the start of the history.
-            Position(0) => {
-                Some(oldest.filter(|own| own.id.position < settings.first_position).map(|own| own.time))
-            }
-            _ => oldest.map(|own| Some(own.time)),
+            Position(0) => Some(
+                oldest
+                    .filter(|manifest| manifest.id.position < settings.first_position)
+                    .map(|manifest| manifest.time),
+            ),
+            _ => oldest.map(|manifest| Some(manifest.time)),
         }
     }
 }

@@ -40,8 +40,10 @@ impl Retention {
         let width = (self.period_ms / SLOTS).max(1);
         let mut slots = BTreeSet::new();
         // Each origin names the one before it, so pruning the snapshots between them loses none.
-        let origins: BTreeSet<Position> =
-            trusted.iter().filter_map(|own| own.revisions.as_ref()?.revisions.active.origin).collect();
+        let origins: BTreeSet<Position> = trusted
+            .iter()
+            .filter_map(|manifest| manifest.revisions.as_ref()?.revisions.active.origin)
+            .collect();
         let candidates = trusted.iter().skip(self.anchor(trusted).unwrap_or(0));
         let selected = candidates.filter(|manifest| {
             slots.insert(manifest.time.div_euclid(width)) || origins.contains(&manifest.id.position)
@@ -53,8 +55,9 @@ impl Retention {
     /// enough. `trusted` is ordered oldest first.
     pub(crate) fn bound(self, classes: &[String], trusted: &[&Manifest]) -> Position {
         let of_class = |class: &String| {
-            let own: Vec<&Manifest> = trusted.iter().copied().filter(|own| own.id.class == *class).collect();
-            self.anchor(&own).map_or(Position(0), |_| own[0].needed_from())
+            let manifests: Vec<&Manifest> =
+                trusted.iter().copied().filter(|manifest| manifest.id.class == *class).collect();
+            self.anchor(&manifests).map_or(Position(0), |_| manifests[0].needed_from())
         };
         classes.iter().map(of_class).min().unwrap_or_default()
     }
@@ -81,10 +84,12 @@ mod tests {
         for position in 1..3000 {
             kept.push(taken("a", position, time));
             let selected = retention.select(&kept.iter().collect::<Vec<_>>());
-            kept.retain(|own| own.id.position.0 + 3 > position || selected.contains(&own.id.position));
+            kept.retain(|manifest| {
+                manifest.id.position.0 + 3 > position || selected.contains(&manifest.id.position)
+            });
             assert!(kept.len() <= 24 + 2 + 3, "{} snapshots", kept.len());
             assert!(kept[0].time <= start.max(time - HOUR), "the period is not covered at {position}");
-            assert!(kept[1..].iter().all(|own| own.time > time - HOUR));
+            assert!(kept[1..].iter().all(|manifest| manifest.time > time - HOUR));
             assert_eq!(retention.select(&kept.iter().collect::<Vec<_>>()), selected, "another agent agrees");
             time += if position % 1000 == 500 { HOUR / 2 } else { 10_000 };
         }
@@ -109,8 +114,10 @@ mod tests {
             }
             kept.push(new);
             let selected = retention.select(&kept.iter().collect::<Vec<_>>());
-            kept.retain(|own| own.id.position.0 == position || selected.contains(&own.id.position));
-            kept.iter().map(|own| own.id.position.0).collect::<Vec<_>>()
+            kept.retain(|manifest| {
+                manifest.id.position.0 == position || selected.contains(&manifest.id.position)
+            });
+            kept.iter().map(|manifest| manifest.id.position.0).collect::<Vec<_>>()
         };
         for position in 1..10_u32 {
             take(position.into(), position.into());

@@ -103,7 +103,7 @@ impl Rounds {
     pub(super) fn observe(&mut self, position: Position, agent: &str, step: &Step, now: Instant) -> Duty {
         match step {
             Step::Start { after, token } => {
-                let is_own = self.token.take_if(|own| own == token).is_some();
+                let is_own = self.token.take_if(|own_token| own_token == token).is_some();
                 if self.last_start.replace(position) > Some(*after) {
                     return if is_own { self.abandon(now) } else { Duty::Nothing };
                 }
@@ -190,13 +190,13 @@ impl Rounds {
 
     /// Whether most agents share another vote than this replica's last.
     pub(super) fn is_outvoted(&self) -> bool {
-        let Some((votes, own)) =
-            self.own.as_ref().and_then(|(round, own)| Some((self.votes.get(round)?, own)))
+        let Some((votes, own_vote)) =
+            self.own.as_ref().and_then(|(round, vote)| Some((self.votes.get(round)?, vote)))
         else {
             return false;
         };
         let supporters = |vote: &Vote| votes.values().filter(|other| *other == vote).count();
-        votes.values().any(|vote| !vote.agrees_with(own) && supporters(vote) * 2 > votes.len().max(2))
+        votes.values().any(|vote| !vote.agrees_with(own_vote) && supporters(vote) * 2 > votes.len().max(2))
     }
 }
 

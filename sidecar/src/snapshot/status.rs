@@ -39,7 +39,7 @@ impl Snapshots {
         let catalog = self.catalog()?;
         let settings = &active.settings;
         // The operator would take a class's start to include the earlier commands, and refuse to skip one.
-        let newest = catalog.of(&settings.class).next_back().filter(|own| !own.is_start())?;
+        let newest = catalog.of(&settings.class).next_back().filter(|manifest| !manifest.is_start())?;
         let mut trusted: Vec<_> = catalog.trusted_of(&settings.class).collect();
         // The operator also learns from this report how far back a replica can be rebuilt. None reads the archive.
         if settings.stores_log && settings.has_bucket() {

@@ -28,14 +28,14 @@ mod tests {
 
     #[test]
     fn votes_agree_on_the_digest_and_on_the_state_at_the_same_path() {
-        let own = Vote::with_state("d", "/state", "s");
-        for other in [own.clone(), Vote("d".into()), Vote::with_state("d", "/other", "t")] {
-            assert!(own.agrees_with(&other) && other.agrees_with(&own), "{other:?}");
+        let vote = Vote::with_state("d", "/state", "s");
+        for other in [vote.clone(), Vote("d".into()), Vote::with_state("d", "/other", "t")] {
+            assert!(vote.agrees_with(&other) && other.agrees_with(&vote), "{other:?}");
         }
         for other in
             [Vote::with_state("d", "/state", "t"), Vote::with_state("e", "/state", "s"), Vote("e".into())]
         {
-            assert!(!own.agrees_with(&other), "{other:?}");
+            assert!(!vote.agrees_with(&other), "{other:?}");
         }
     }
 }

@@ -97,8 +97,9 @@ impl Compaction {
         let stored = || catalog.of(&settings.class);
         let next = stored().map(|manifest| manifest.id.position).max().unwrap_or_default().next();
         let since = since.unwrap_or(next.max(consumers.replica));
-        let renewed =
-            stored().filter(|own| own.id.position >= since && !keeps_sent_events(own, consumers.unsent_from));
+        let renewed = stored().filter(|manifest| {
+            manifest.id.position >= since && !keeps_sent_events(manifest, consumers.unsent_from)
+        });
         if renewed.count() < settings.configured.keep as usize {
             self.snapshots.want(next);
         }
@@ -133,8 +134,9 @@ impl Compaction {
                 || view.voters.iter().all(|voters| voters.iter().filter(holds).count() * 2 > voters.len())
         };
         let is_shared =
-            |own: &&Manifest| inventories.values().all(|(_, other)| other.snapshots.contains(own));
-        self.snapshots.set_shared(catalog.of(&settings.class).rfind(is_shared).map(|own| own.id.position));
+            |manifest: &&Manifest| inventories.values().all(|(_, other)| other.snapshots.contains(manifest));
+        self.snapshots
+            .set_shared(catalog.of(&settings.class).rfind(is_shared).map(|manifest| manifest.id.position));
         let durable = catalog.snapshots.iter().filter(is_durable);
         settled &= durable.clone().count() == catalog.snapshots.len();
         // With S3, the catalog is refreshed in the background after each announcement.
@@ -184,8 +186,8 @@ impl Compaction {
         // A static group has no archive.
         let s3 = self.snapshots.s3().filter(|_| settings.retention.is_some() && genesis.first.is_some())?;
         let opened = async { Archive::open(s3?, self.snapshots.staging()?.clone()).await }.await;
-        let own = opened.map(|archive| archive.filter(|archive| archive.is_part_of(genesis)));
-        Some(own.map(|archive| archive.map_or(0..0, |archive| archive.indexes())))
+        let of_this_log = opened.map(|archive| archive.filter(|archive| archive.is_part_of(genesis)));
+        Some(of_this_log.map(|archive| archive.map_or(0..0, |archive| archive.indexes())))
     }
 
     /// The position from which retention needs the local log, or `None` without retention.
@@ -255,8 +257,10 @@ impl Compaction {
             .collect();
         while let Some(response) = responses.next().await {
             let Some((id, (peer, inventory))) = response else { continue };
-            let is_wanted = |own: &&Manifest| {
-                own.id.class == class && own.id.position == position && lineage.includes(&own.id)
+            let is_wanted = |manifest: &&Manifest| {
+                manifest.id.class == class
+                    && manifest.id.position == position
+                    && lineage.includes(&manifest.id)
             };
             let Some(manifest) = inventory.snapshots.iter().find(is_wanted).cloned() else { continue };
             if self.copy(&manifest, &Inventories::from([(id, (peer, inventory))])).await {
@@ -281,8 +285,9 @@ impl Compaction {
             inventories.values().flat_map(|(_, inventory)| &inventory.rejected).collect();
         let mut retained = BTreeSet::new();
         for class in settings.classes.iter().filter(|_| self.log.disk_warning().is_none()) {
-            let own = manifests.iter().rev().copied().filter(|manifest| manifest.id.class == *class);
-            let trusted = own.filter(|own| catalog.is_trusted(own) && !rejected.contains_key(&own.name()));
+            let of_class = manifests.iter().rev().copied().filter(|manifest| manifest.id.class == *class);
+            let trusted = of_class
+                .filter(|manifest| catalog.is_trusted(manifest) && !rejected.contains_key(&manifest.name()));
             let positions = self.snapshots.retained(settings, trusted.collect());
             retained.extend(positions.into_iter().map(|position| (class, position)));
         }
@@ -337,10 +342,11 @@ impl Compaction {
     }
 
     /// The members that could replace this one as the holder of every class's state. `None` if the log suffices.
-    fn holders(&self, own: &[Manifest], inventories: &Inventories) -> Option<BTreeSet<MemberId>> {
+    fn holders(&self, local: &[Manifest], inventories: &Inventories) -> Option<BTreeSet<MemberId>> {
         let first = self.log.node.position(self.log.node.store.first());
         // An imported snapshot lies before the log's start. Every member can unpack it from the log.
-        let own: Vec<_> = own.iter().filter(|own| own.id.position >= self.log.node.position(0)).collect();
+        let local: Vec<_> =
+            local.iter().filter(|manifest| manifest.id.position >= self.log.node.position(0)).collect();
         let covers = |inventory: &Inventory, class: &str| {
             inventory
                 .snapshots
@@ -349,8 +355,8 @@ impl Compaction {
         };
         let complete = inventories
             .iter()
-            .filter(|(_, (_, inventory))| own.iter().all(|own| covers(inventory, &own.id.class)));
-        (!own.is_empty()).then(|| complete.map(|(id, _)| *id).collect())
+            .filter(|(_, (_, inventory))| local.iter().all(|manifest| covers(inventory, &manifest.id.class)));
+        (!local.is_empty()).then(|| complete.map(|(id, _)| *id).collect())
     }
 }
 

@@ -130,8 +130,8 @@ impl LocalMember {
     /// # Errors
     /// Fails if the member belongs to another incarnation or the disk cannot be written.
     pub async fn freeze(&self, incarnation: &Incarnation) -> Result<(), Error> {
-        let own = self.genesis().map(|own| &own.incarnation);
-        if let Some(log) = self.log().filter(|_| own == Some(incarnation)) {
+        let current = self.genesis().map(|genesis| &genesis.incarnation);
+        if let Some(log) = self.log().filter(|_| current == Some(incarnation)) {
             log.freeze().await?;
         }
         self.0.disk.record_frozen(incarnation).await

@@ -80,8 +80,8 @@ pub fn run_pending(folder: &Path, new_id: impl FnOnce() -> MemberId) -> Result<b
     match step {
         RecoveryStep::Held(incarnation) => {
             // The record may be stale if the store has since moved to another incarnation.
-            let own = OfflineStore::open(&folder.join("log"), new_id)?.genesis()?;
-            return Ok(own.is_some_and(|own| own.incarnation == incarnation));
+            let stored = OfflineStore::open(&folder.join("log"), new_id)?.genesis()?;
+            return Ok(stored.is_some_and(|genesis| genesis.incarnation == incarnation));
         }
         RecoveryStep::Begin(genesis, member) => {
             tracing::warn!(incarnation = %genesis.incarnation, "starting a new group epoch from the existing log");

@@ -60,8 +60,9 @@ impl Base {
             return Ok(base);
         }
         let earliest = Self::of_snapshots(source, trusted.iter(), [None, None]).await?;
-        let earliest =
-            earliest.and_then(|base| base.snapshots.iter().map(|own| (own.needed_until(), own.time)).max());
+        let earliest = earliest.and_then(|base| {
+            base.snapshots.iter().map(|manifest| (manifest.needed_until(), manifest.time)).max()
+        });
         Err(Error::Refused(match earliest {
             Some((position, time)) => format!(
                 "the history was trimmed, and the earliest point that can be exported is position {position} at {}; \

@@ -150,7 +150,8 @@ impl OpenCalls {
                 return Ok(Calls::Open);
             }
             let reached = self.sample.filter(|sample| self.end() >= sample.head);
-            let receives = |class: &&String| receiver.map_or(!self.voids_commands, |own| own == *class);
+            let receives =
+                |class: &&String| receiver.map_or(!self.voids_commands, |receiver| receiver == *class);
             let states = self
                 .recording
                 .iter()
@@ -182,8 +183,10 @@ impl OpenCalls {
         let Some(Sample { time, own: (reached, is_working), .. }) = sample else { return Calls::Open };
         let active_until = progress.active_until.max(log_time.min(self.started).saturating_add(SILENCE_MS));
         match &self.source.agents {
-            Agents::Running { class: own, .. } if own == class && reached >= Some(command) => Calls::Closed,
-            Agents::Running { class: own, .. } if own == class && is_working => Calls::Open,
+            Agents::Running { class: own_class, .. } if own_class == class && reached >= Some(command) => {
+                Calls::Closed
+            }
+            Agents::Running { class: own_class, .. } if own_class == class && is_working => Calls::Open,
             Agents::Running { .. } | Agents::Unknown if time < active_until => Calls::Open,
             _ if progress.calling.contains(&command) => Calls::Abandoned,
             _ => Calls::Closed,

@@ -100,7 +100,7 @@ impl Selection {
     /// Fails if a class starts before the snapshot of its last handover. Call this after the last entry.
     pub(super) fn check_restorable(&self) -> Result<(), Error> {
         let mut classes = self.revisions.up_to(self.trailer.last, &self.classes).into_iter();
-        match classes.find_map(|(class, own)| Some((class, own.crossed_handover?))) {
+        match classes.find_map(|(class, revisions)| Some((class, revisions.crossed_handover?))) {
             None => Ok(()),
             Some((class, handover)) => Err(Error::Refused(format!(
                 "class {class} changed its revision after position {handover}, and a restore needs its snapshot from \

@@ -149,9 +149,9 @@ async fn a_recording_class_holds_back_its_own_commands_but_not_those_that_it_fil
     filtered.classes.get_mut("a").unwrap().extensions.receive = Some(Default::default());
     engine.configure(filtered).await;
     engine.command().await;
-    let mut own = Command::default();
-    own.set_proposing_class("a".into());
-    let unfinished = engine.log.append(&NewEntry::Command(own)).await.ok();
+    let mut proposed = Command::default();
+    proposed.set_proposing_class("a".into());
+    let unfinished = engine.log.append(&NewEntry::Command(proposed)).await.ok();
     assert_eq!(engine.export(None).await, Ok(Exported { commands: 1, responses: 0, unfinished }));
 }
 

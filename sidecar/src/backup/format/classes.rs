@@ -36,17 +36,18 @@ impl Classes {
     }
 
     /// The old and the new name, if an engine with the classes `own` renames the only one.
-    pub(crate) fn renamed(&self, own: &[String]) -> Option<(String, String)> {
-        match (self.current.as_slice(), own) {
+    pub(crate) fn renamed(&self, engine_classes: &[String]) -> Option<(String, String)> {
+        match (self.current.as_slice(), engine_classes) {
             ([old], [new]) if old != new && !self.removed.contains(new) => Some((old.clone(), new.clone())),
             _ => None,
         }
     }
 
     /// Checks that the export has the history of each class in `own`.
-    pub(crate) fn check(&self, own: &[String]) -> Result<(), Error> {
-        let missing: Vec<_> = own.iter().filter(|class| !self.current.contains(class)).cloned().collect();
-        if missing.is_empty() || self.current.is_empty() || self.renamed(own).is_some() {
+    pub(crate) fn check(&self, engine_classes: &[String]) -> Result<(), Error> {
+        let missing: Vec<_> =
+            engine_classes.iter().filter(|class| !self.current.contains(class)).cloned().collect();
+        if missing.is_empty() || self.current.is_empty() || self.renamed(engine_classes).is_some() {
             return Ok(());
         }
         Err(Error::Refused(format!(
@@ -64,7 +65,7 @@ mod tests {
     #[test]
     fn classes_may_be_left_out_but_only_an_only_class_may_take_an_unused_name() {
         let names = |letters: &str| letters.chars().map(String::from).collect::<Vec<_>>();
-        for (current, own, refusal) in [
+        for (current, engine_classes, refusal) in [
             ("", "xy", None),
             ("a", "x", None),
             ("ab", "ab", None),
@@ -75,10 +76,10 @@ mod tests {
             ("a", "r", Some("no class r, only a;")),
         ] {
             let classes = Classes { current: names(current), removed: ["r".to_owned()].into() };
-            match (classes.check(&names(own)), refusal) {
+            match (classes.check(&names(engine_classes)), refusal) {
                 (Ok(()), None) => {}
                 (Err(Error::Refused(why)), Some(expected)) if why.contains(expected) => {}
-                (result, _) => panic!("{current} into {own}: {result:?}"),
+                (result, _) => panic!("{current} into {engine_classes}: {result:?}"),
             }
         }
     }

@@ -97,8 +97,8 @@ pub(crate) fn decode(bytes: Bytes) -> Result<StoredEntry, Error> {
     let invalid = |why: &str| Error::malformed(format!("the entry at position {position} is invalid: {why}"));
     let body = match body {
         BodyLayout::Command(command) => {
-            let headers =
-                command.extensions.len() + command.request.as_ref().map_or(0, |own| own.headers.len());
+            let headers = command.extensions.len()
+                + command.request.as_ref().map_or(0, |request| request.headers.len());
             if headers > MAX_HEADERS {
                 return Err(invalid("it has too many headers"));
             }

@@ -36,8 +36,8 @@ impl ClassRevisions {
     pub(crate) fn at(&self, position: Position) -> Option<String> {
         self.applied
             .iter()
-            .find(|own| (own.first..=own.last).contains(&position))
-            .map(|own| own.revision.clone())
+            .find(|range| (range.first..=range.last).contains(&position))
+            .map(|range| range.revision.clone())
     }
 }
 
@@ -80,7 +80,7 @@ impl RevisionTracker {
 
     /// A class without one of the `snapshots` must be followed from its first settings.
     pub(crate) fn new(snapshots: &[Manifest], gaps: Vec<Range<Position>>) -> Self {
-        let classes = snapshots.iter().map(|own| (own.id.class.clone(), Timeline::after(own)));
+        let classes = snapshots.iter().map(|manifest| (manifest.id.class.clone(), Timeline::after(manifest)));
         Self { classes: classes.collect(), gaps }
     }
 
@@ -97,7 +97,9 @@ impl RevisionTracker {
             }
         }
         let mut is_change = false;
-        for (class, timeline) in self.classes.iter_mut().filter(|(_, own)| entry.position >= own.uncovered) {
+        for (class, timeline) in
+            self.classes.iter_mut().filter(|(_, timeline)| entry.position >= timeline.uncovered)
+        {
             if let Some(gap) = &gap {
                 timeline.revisions = Revisions::default();
                 timeline.activate_at(gap.start);
@@ -124,9 +126,9 @@ impl Timeline {
         timeline.revisions = stored.revisions.clone();
         // The agent that took the snapshot had read ahead, past the end of its own activation.
         if stored.began != stored.revisions.began {
-            let mut own = Activation::default();
-            own.revision = Some(stored.revision.clone());
-            timeline.activations.push_back(own);
+            let mut activation = Activation::default();
+            activation.revision = Some(stored.revision.clone());
+            timeline.activations.push_back(activation);
         }
         timeline.activate_at(stored.revisions.active.first);
         timeline
@@ -167,20 +169,22 @@ impl Timeline {
     fn up_to(&self, last: Position) -> ClassRevisions {
         let ends = self.activations.iter().skip(1).map(|next| Position(next.first.0.saturating_sub(1)));
         let ends = ends.chain([self.stop().unwrap_or(last)]);
-        let ranges = self.activations.iter().zip(ends).filter_map(|(own, end)| {
-            let first = own.first.max(self.start);
+        let ranges = self.activations.iter().zip(ends).filter_map(|(activation, end)| {
+            let first = activation.first.max(self.start);
             let last = end.min(last);
-            own.revision.clone().filter(|_| first <= last).map(|revision| RevisionRange {
+            activation.revision.clone().filter(|_| first <= last).map(|revision| RevisionRange {
                 revision,
                 first,
                 last,
             })
         });
-        let active = self.activations.iter().rfind(|own| own.first <= last);
+        let active = self.activations.iter().rfind(|activation| activation.first <= last);
         ClassRevisions {
-            active: active.and_then(|own| own.revision.clone()),
+            active: active.and_then(|activation| activation.revision.clone()),
             applied: ranges.collect(),
-            crossed_handover: active.and_then(|own| own.origin).filter(|origin| *origin >= self.start),
+            crossed_handover: active
+                .and_then(|activation| activation.origin)
+                .filter(|origin| *origin >= self.start),
         }
     }
 }

@@ -82,9 +82,10 @@ impl Summary {
     /// Fails if the export crosses a handover of one of them, unless a replay up to there is `accepted`.
     pub fn check_revisions(&self, classes: &[String], accepted: Option<Position>) -> Result<(), Error> {
         let is_renamed = self.final_classes().renamed(classes).is_some();
-        for (class, revisions) in self.revisions.iter().filter(|(own, _)| is_renamed || classes.contains(own))
+        for (class, revisions) in
+            self.revisions.iter().filter(|(class, _)| is_renamed || classes.contains(class))
         {
-            if let Some(handover) = revisions.crossed_handover.filter(|own| Some(*own) > accepted) {
+            if let Some(handover) = revisions.crossed_handover.filter(|handover| Some(*handover) > accepted) {
                 let last = self.last;
                 return Err(Error::Refused(format!(
                     "the export crosses a handover of class {class} at position {handover}, so one revision would \
@@ -122,7 +123,7 @@ impl Summary {
             Content::History(history) => history
                 .snapshots
                 .iter()
-                .map(|own| describe(Some(&own.id.class), own.id.position, &own.state))
+                .map(|manifest| describe(Some(&manifest.id.class), manifest.id.position, &manifest.state))
                 .collect(),
         };
         let history = header.history();

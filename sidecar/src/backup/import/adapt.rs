@@ -48,9 +48,10 @@ impl Adapter {
         (settings.engine, settings.cluster) = (self.own.engine.clone(), self.own.cluster.clone());
         let classes = std::mem::take(&mut settings.classes);
         settings.classes = classes.into_iter().map(|(name, class)| (self.class(&name), class)).collect();
-        for own in settings.classes.values_mut().flat_map(|class| class.extensions.subscriptions.values_mut())
+        for subscription in
+            settings.classes.values_mut().flat_map(|class| class.extensions.subscriptions.values_mut())
         {
-            own.class = own.class.as_deref().map(|class| self.class(class));
+            subscription.class = subscription.class.as_deref().map(|class| self.class(class));
         }
         settings.set_origin(self.origin.clone());
     }
@@ -92,9 +93,10 @@ impl Adapter {
 }
 
 /// Whether the adapter needs the classes at the export's end. Otherwise those at its start do.
-pub(super) fn needs_final_classes(header: &Header, own: &Settings) -> bool {
-    let initial = header.history().filter(|_| !renames_by_initial_classes(header, own.level()));
-    initial.is_some_and(|history| own.classes.keys().any(|class| !history.classes.contains(class)))
+pub(super) fn needs_final_classes(header: &Header, engine_settings: &Settings) -> bool {
+    let initial = header.history().filter(|_| !renames_by_initial_classes(header, engine_settings.level()));
+    initial
+        .is_some_and(|history| engine_settings.classes.keys().any(|class| !history.classes.contains(class)))
 }
 
 /// Whether the export and a log at `level` both predate level 11. Such a log may hold an import already, which must keep
@@ -139,10 +141,11 @@ pub(super) fn check_fit(
             let mut states = Vec::new();
             for class in classes {
                 let name = renamed.as_ref().map_or(class, |(old, _)| old);
-                let Some(manifest) = history.snapshots.iter().find(|own| own.id.class == *name) else {
+                let Some(manifest) = history.snapshots.iter().find(|manifest| manifest.id.class == *name)
+                else {
                     // Its start derives from another class's snapshot.
                     if added.contains(name)
-                        && history.snapshots.iter().any(|own| classes.contains(&own.id.class))
+                        && history.snapshots.iter().any(|manifest| classes.contains(&manifest.id.class))
                     {
                         continue;
                     }

@@ -76,7 +76,11 @@ async fn unpack(shared: &Shared) -> Result<Option<ImportedContent>, Error> {
     let Target { class, events, .. } = &shared.target;
     // A seed's requests were made before the engine existed.
     let cursor = header.history().map_or(Some(last.next()), |history| {
-        history.cursors.iter().find(|(own, _)| adapter.class(own) == *class).map(|(_, cursor)| *cursor)
+        history
+            .cursors
+            .iter()
+            .find(|(exported, _)| adapter.class(exported) == *class)
+            .map(|(_, cursor)| *cursor)
     });
     events.outbox().advance(cursor.unwrap_or_default().min(last.next()));
     Ok(Some(ImportedContent { id, header, adapter, staging, sections, end }))

@@ -59,7 +59,7 @@ async fn store_one(
     }
     let catalog = snapshots.refresh().await?;
     let SnapshotId { class, position, .. } = &manifest.id;
-    if catalog.of(class).any(|own| own.id.position >= *position && catalog.is_trusted(own)) {
+    if catalog.of(class).any(|manifest| manifest.id.position >= *position && catalog.is_trusted(manifest)) {
         return Ok(());
     }
     snapshots.import(manifest, &StagedFiles(staging.clone())).await

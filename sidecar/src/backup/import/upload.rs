@@ -46,16 +46,21 @@ pub(super) async fn run(
         let writer = format!("/decree/import/{}/{}", shared.target.agent, random_id().simple());
         let mut upload = Upload { shared: &shared, id: frames.chain(), writer, sent: 0, is_started: false };
         let progress = runtime.block_on(upload.wait(|progress| progress.classes.is_some()))?;
-        let is_old = progress.as_ref().is_some_and(|own| renames_by_initial_classes(&header, own.level));
-        let own = progress.map(own_classes).transpose()?;
+        let is_old =
+            progress.as_ref().is_some_and(|progress| renames_by_initial_classes(&header, progress.level));
+        let engine_classes = progress.map(own_classes).transpose()?;
         let snapshots = shared.target.snapshots.settings();
-        let sources = snapshots.as_ref().map(|own| &own.configured.sources);
+        let sources = snapshots.as_ref().map(|settings| &settings.configured.sources);
         let check = |exported: &Classes, added: &[String]| {
-            own.iter().try_for_each(|own| check_fit((&header, exported, added), first_position, own, sources))
+            engine_classes.iter().try_for_each(|classes| {
+                check_fit((&header, exported, added), first_position, classes, sources)
+            })
         };
         // Refuse early, unless the entries may still add a class that the engine has.
         let initial = Classes::at_start(&header);
-        if header.history().is_none() || own.iter().flatten().all(|class| initial.current.contains(class)) {
+        if header.history().is_none()
+            || engine_classes.iter().flatten().all(|class| initial.current.contains(class))
+        {
             check(&initial, &[])?;
         }
         runtime.block_on(upload.append(&first))?;
@@ -73,8 +78,12 @@ pub(super) async fn run(
             verify_rest(frames, &header, |frame| runtime.block_on(upload.append(frame)), find_added)?;
         let exported = summary.final_classes();
         check(&exported, &added)?;
-        own.iter().try_for_each(|own| summary.check_revisions(own, shared.accepted_replay()))?;
-        if is_old && own.iter().any(|own| initial.renamed(own) != exported.renamed(own)) {
+        engine_classes
+            .iter()
+            .try_for_each(|classes| summary.check_revisions(classes, shared.accepted_replay()))?;
+        if is_old
+            && engine_classes.iter().any(|classes| initial.renamed(classes) != exported.renamed(classes))
+        {
             let why = "the classes change within the export; export again with this version of Decree";
             return Err(Error::Refused(why.into()));
         }
@@ -156,7 +165,7 @@ impl Upload<'_> {
     async fn append(&mut self, frame: &Frame) -> Result<(), Error> {
         let id = self.id;
         let index = self.sent;
-        let own = self.writer.clone();
+        let own_writer = self.writer.clone();
         self.sent += 1;
         let stored = |progress: &Progress| {
             progress.export.filter(|(other, _)| *other == id).map_or(0, |(_, frames)| frames)
@@ -165,7 +174,7 @@ impl Upload<'_> {
             let is_taken = progress
                 .writer
                 .as_ref()
-                .is_some_and(|(writer, at)| *writer != own && at.elapsed() < YIELD_DELAY);
+                .is_some_and(|(writer, at)| *writer != own_writer && at.elapsed() < YIELD_DELAY);
             stored(progress) > index
                 || stored(progress) + MAX_AHEAD > index && (!is_taken || stored(progress) == 0)
         };
@@ -174,7 +183,7 @@ impl Upload<'_> {
         }
         let record = NewEntry::Command(Command {
             id: Some(index.to_string()),
-            source: Some(own),
+            source: Some(own_writer),
             kind: Some(TYPE_IMPORT.into()),
             content_type: Some("application/octet-stream".into()),
             payload: frame.bytes.clone(),

@@ -40,11 +40,14 @@ impl Engine {
     /// An export's revisions as `RANGES, then ACTIVE`, and the handover that it crosses.
     async fn exported(&self, since: Option<Point>, until: Option<Point>) -> String {
         let file = self.export(since, until).await.unwrap();
-        let own = verify(&file[..]).unwrap().revisions.remove(self.class).unwrap();
-        let mut parts: Vec<_> =
-            own.applied.iter().map(|own| format!("{} {}-{}", own.revision, own.first, own.last)).collect();
-        parts.extend(own.active.map(|revision| format!("then {revision}")));
-        parts.extend(own.crossed_handover.map(|position| format!("crosses {position}")));
+        let revisions = verify(&file[..]).unwrap().revisions.remove(self.class).unwrap();
+        let mut parts: Vec<_> = revisions
+            .applied
+            .iter()
+            .map(|range| format!("{} {}-{}", range.revision, range.first, range.last))
+            .collect();
+        parts.extend(revisions.active.map(|revision| format!("then {revision}")));
+        parts.extend(revisions.crossed_handover.map(|position| format!("crosses {position}")));
         parts.join(", ")
     }
 }

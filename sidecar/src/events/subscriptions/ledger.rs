@@ -141,7 +141,8 @@ impl Ledger {
         let mut adopted = BTreeMap::new();
         for (source, class) in settings.classes.iter().filter(|_| settings.level() >= SUBSCRIPTIONS_LEVEL) {
             for (name, wanted) in &class.extensions.subscriptions {
-                let kept = self.get(name).filter(|own| own.source == *source && own.class == wanted.class);
+                let kept =
+                    self.get(name).filter(|active| active.source == *source && active.class == wanted.class);
                 let mut active = kept.cloned().unwrap_or_else(|| ActiveSubscription {
                     source: source.clone(),
                     class: wanted.class.clone(),

@@ -95,7 +95,7 @@ impl Pending {
             *discarded = *cursor.max(discarded);
         }
         let lowest = cursors.values().min().map_or(self.next, |cursor| cursor.cause);
-        self.digests.drain(..self.digests.partition_point(|own| own.next <= lowest).saturating_sub(1));
+        self.digests.drain(..self.digests.partition_point(|vote| vote.next <= lowest).saturating_sub(1));
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -108,7 +108,7 @@ impl Pending {
 
     /// This replica's vote on the entries before `next`.
     pub(super) fn vote_at(&self, next: Position) -> Option<DigestVote> {
-        let index = self.digests.partition_point(|own| own.next <= next).checked_sub(1)?;
+        let index = self.digests.partition_point(|vote| vote.next <= next).checked_sub(1)?;
         (next <= self.next).then(|| DigestVote { next, ..self.digests[index] })
     }
 

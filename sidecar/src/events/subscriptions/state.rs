@@ -188,8 +188,8 @@ impl State {
     }
 
     fn discard_appended(&mut self) {
-        let own = self.ledger.iter().filter(|(_, active)| active.source == self.class);
-        self.pending.retain(&own.map(|(name, active)| (name, active.cursor)).collect());
+        let of_class = self.ledger.iter().filter(|(_, active)| active.source == self.class);
+        self.pending.retain(&of_class.map(|(name, active)| (name, active.cursor)).collect());
     }
 
     /// Whether new proposals must be rejected.

@@ -104,7 +104,11 @@ async fn a_filtered_command_leaves_no_id_but_still_moves_the_schedules_and_total
             Entry { position: Position(9), log_time: start.log_time + 1, body: Body::Command(command) };
         let stored = StoredEntry { entry, mark: EntryFingerprint { hash: [0; 32], leader_epoch: None } };
         let entry = Decider::new(role("b"), start.log_state("b")).decide_without_deduplication(stored);
-        assert_eq!(entry.command().map(|own| own.extensions.len()), is_received.then_some(0), "{entry:?}");
+        assert_eq!(
+            entry.command().map(|command| command.extensions.len()),
+            is_received.then_some(0),
+            "{entry:?}"
+        );
         assert_eq!(entry.window_row().is_some(), is_received);
         assert_eq!(entry.totals.is_some() || entry.schedules.is_some(), changes_state, "{entry:?}");
     }

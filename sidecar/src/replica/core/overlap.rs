@@ -142,15 +142,16 @@ impl Core {
     fn finish_leading(&mut self, conditions: &Conditions<'_>) -> Result<(), Stop> {
         while let Some(first) = self.queue.front().filter(|first| conditions.admits(first)) {
             let position = first.position();
-            let result = match self.overlap.finished.first_entry().filter(|own| *own.key() <= position) {
-                Some(result) if !result.get().entry.is_same_entry(first.last()) => {
-                    return Err(Stop::Local(diagnosis::early_entry_differs(*result.key())));
-                }
-                Some(_) if conditions.is_skipped(first) => return Err(Stop::ReceivedSkipped(position)),
-                Some(result) => Some(result.remove().outcome),
-                None if first.is_delivered() || self.overlap.scheduled == 0 => break,
-                None => None,
-            };
+            let result =
+                match self.overlap.finished.first_entry().filter(|finished| *finished.key() <= position) {
+                    Some(result) if !result.get().entry.is_same_entry(first.last()) => {
+                        return Err(Stop::Local(diagnosis::early_entry_differs(*result.key())));
+                    }
+                    Some(_) if conditions.is_skipped(first) => return Err(Stop::ReceivedSkipped(position)),
+                    Some(result) => Some(result.remove().outcome),
+                    None if first.is_delivered() || self.overlap.scheduled == 0 => break,
+                    None => None,
+                };
             self.overlap.bytes -= result.as_ref().map_or(0, Outcome::size);
             self.finish_first(result.map(ApplyResult::Applied), false);
         }

@@ -101,7 +101,9 @@ mod tests {
     fn only_the_commands_own_status_becomes_its_outcome() {
         let decide = |attempt| POLICY.decide(DeliveryMode::Apply, attempt);
         for (status, counted) in [(401, Counted::Yes), (429, Counted::No)] {
-            assert!(matches!(decide(attempt(status, 0)), Decision::Finish(own) if own.status == status));
+            assert!(
+                matches!(decide(attempt(status, 0)), Decision::Finish(outcome) if outcome.status == status)
+            );
             let of_batch = decide(Attempt { is_rejected_batch: true, ..attempt(status, 0) });
             assert!(matches!(of_batch, Decision::Retry(_, found) if found == counted), "{of_batch:?}");
         }

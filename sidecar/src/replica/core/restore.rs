@@ -99,7 +99,7 @@ impl CommandCheck {
     pub(crate) fn add(&mut self, stored: &StoredCommand, class: &ClassSettings, outcome: &Outcome) {
         // A reset of the digests has accepted every difference before it.
         let original =
-            stored.response.as_ref().filter(|own| own.digest_generation == class.digest_generation);
+            stored.response.as_ref().filter(|response| response.digest_generation == class.digest_generation);
         if original.is_some_and(|original| !reproduces(original, outcome)) {
             self.first_tolerated.get_or_insert(stored.position);
         }

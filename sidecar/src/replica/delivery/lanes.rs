@@ -33,7 +33,8 @@ impl Dispatcher {
     pub(crate) fn can_overlap(&mut self) -> bool {
         let is_known = {
             let recorded = &self.status.lock().recorded;
-            recorded.begun.is_none() && recorded.life.as_ref().is_some_and(|own| !own.is_unidentified())
+            recorded.begun.is_none()
+                && recorded.life.as_ref().is_some_and(|instance| !instance.is_unidentified())
         };
         is_known
             && self.batch_size.is_none()

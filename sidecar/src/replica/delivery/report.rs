@@ -67,7 +67,7 @@ impl Dispatcher {
     /// An imported command is delivered with another engine's epoch, but held by this one's.
     pub(super) fn is_held(&self, position: Position) -> bool {
         let skips = self.state.skips.borrow();
-        self.lineage.as_ref().is_some_and(|own| skips.holds_back(own.epoch_of(position), position))
+        self.lineage.as_ref().is_some_and(|lineage| skips.holds_back(lineage.epoch_of(position), position))
     }
 
     pub(crate) fn clear_in_flight(&self) {

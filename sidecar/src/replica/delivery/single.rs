@@ -158,7 +158,8 @@ impl Dispatcher {
         };
         let took = sent.elapsed();
         self.set_working(false);
-        if let Some(status) = response.as_ref().ok().filter(|own| own.is_aborted()).map(|own| own.status)
+        if let Some(status) =
+            response.as_ref().ok().filter(|outcome| outcome.is_aborted()).map(|outcome| outcome.status)
             && !(command.policy.classify(self.mode, Ok(status), took) == Disposition::Outcome
                 && self.confirm_abort(intent, status, command.recording).await)
         {

@@ -68,9 +68,9 @@ impl Journal {
         let io = |error: std::io::Error| Error { attempt: "open", detail: error.to_string() };
         fs::create_dir_all(folder).map_err(io)?;
         let lock = owner::claim(folder, pod).map_err(io)?;
-        let own = format!("{JOURNAL_PREFIX}{boot}");
+        let file_name = format!("{JOURNAL_PREFIX}{boot}");
         let new = format!("{JOURNAL_PREFIX}{boot}.new");
-        let path = folder.join(own);
+        let path = folder.join(file_name);
         let new = folder.join(new);
         if new.exists() {
             fs::remove_dir_all(&new).map_err(io)?;
@@ -163,11 +163,11 @@ impl Journal {
 }
 
 /// Lists the journals of other boots.
-fn stale_journals(folder: &Path, own: &Path) -> std::io::Result<Vec<PathBuf>> {
+fn stale_journals(folder: &Path, current: &Path) -> std::io::Result<Vec<PathBuf>> {
     let mut others = Vec::new();
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
-        if entry.file_name().to_string_lossy().starts_with(JOURNAL_PREFIX) && entry.path() != own {
+        if entry.file_name().to_string_lossy().starts_with(JOURNAL_PREFIX) && entry.path() != current {
             others.push(entry.path());
         }
     }

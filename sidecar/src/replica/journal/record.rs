@@ -68,7 +68,9 @@ impl Journal {
                 break;
             }
         }
-        if let Some(ledger) = entries[..count].iter().rev().find_map(|own| own.entry.subscriptions.as_ref()) {
+        if let Some(ledger) =
+            entries[..count].iter().rev().find_map(|finished| finished.entry.subscriptions.as_ref())
+        {
             put_subscriptions(&mut batch, ledger, entries[0].entry.position())?;
         }
         let Some(last) = entries[..count].last() else { return Ok(0) };

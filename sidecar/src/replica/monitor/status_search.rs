@@ -109,10 +109,10 @@ impl StatusSearch {
             && (!self.facts.is_event || class == self.class)
         {
             self.passed.insert(class);
-        } else if let Body::Command(own) = &entry.body
+        } else if let Body::Command(proposed) = &entry.body
             && entry.position == command
         {
-            self.command = Some(own.clone());
+            self.command = Some(proposed.clone());
         }
     }
 }

@@ -106,10 +106,10 @@ fn add_command(state: &mut State, applied: &Applied) {
 }
 
 fn reset_subscriptions(subscriptions: &Subscriptions, reset: Reset<'_>) {
-    let current = reset.current().map(|own| {
+    let current = reset.current().map(|current| {
         (
-            DigestVote { next: own.checkpoint.next(), digest: own.checkpoint.chain.prefix() },
-            own.subscriptions.clone(),
+            DigestVote { next: current.checkpoint.next(), digest: current.checkpoint.chain.prefix() },
+            current.subscriptions.clone(),
         )
     });
     let (at, ledger) = current.unwrap_or_default();

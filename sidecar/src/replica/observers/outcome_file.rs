@@ -120,8 +120,8 @@ mod tests {
 
     fn compare(body: String, digest: DigestOf) -> (Option<u16>, String) {
         let outcome = Outcome { status: 200, headers: Vec::new(), body: body.into(), omitted: None };
-        let own = ClassSettings { digest, ..ClassSettings::default() };
-        compared(&Command::default(), &outcome, [&ClassSettings::default(), &own])
+        let with_digest = ClassSettings { digest, ..ClassSettings::default() };
+        compared(&Command::default(), &outcome, [&ClassSettings::default(), &with_digest])
     }
 
     #[test]

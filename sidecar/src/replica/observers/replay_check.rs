@@ -155,7 +155,8 @@ impl ReplayCheck {
 
     /// Whether an administrator has accepted any difference at `position`.
     pub(crate) fn is_accepted(&self, position: Position) -> bool {
-        let imported = self.settings.as_ref().and_then(|own| own.engine.origin.as_ref()?.accepted_replay);
+        let imported =
+            self.settings.as_ref().and_then(|settings| settings.engine.origin.as_ref()?.accepted_replay);
         Some(position) <= imported.max(*self.accepted.borrow())
     }
 

@@ -96,7 +96,7 @@ mod tests {
     async fn overlapping_deliveries_count_their_time_once_and_idle_time_not_at_all() {
         let mut rounds = SnapshotRounds::default();
         let second = Duration::from_secs(1);
-        for positions in [[1, 2], [3, 4]].map(|own| own.map(Position)) {
+        for positions in [[1, 2], [3, 4]].map(|pair| pair.map(Position)) {
             for position in positions {
                 rounds.delivering();
                 rounds.overlapping(position);

@@ -118,8 +118,9 @@ impl StateChecks {
         instance: InstanceId,
         found: Result<StateHash, String>,
     ) -> Result<StateHash, String> {
-        let found = found
-            .inspect_err(|why| self.findings.update(|own| own.warn(diagnosis::state_check_failed(why))))?;
+        let found = found.inspect_err(|why| {
+            self.findings.update(|findings| findings.warn(diagnosis::state_check_failed(why)))
+        })?;
         let differs = |(same, before): &(InstanceId, StateHash)| {
             *same == instance && before.path == found.path && before.hash != found.hash
         };

@@ -78,11 +78,11 @@ impl Installation<'_> {
 
     pub(super) fn read_values(&self) -> Result<Arc<Values>, Interrupted> {
         let manifest = &self.snapshot.manifest;
-        let own = self.context.config.version;
+        let own_version = self.context.config.version;
         let values = Values::read(self.open(&manifest.values)?)?;
-        match values.settings.version.filter(|version| *version > own) {
+        match values.settings.version.filter(|version| *version > own_version) {
             Some(version) => {
-                Err(Halt::Local(diagnosis::version_behind(manifest.id.position, version, own)).into())
+                Err(Halt::Local(diagnosis::version_behind(manifest.id.position, version, own_version)).into())
             }
             None => Ok(Arc::new(values)),
         }
@@ -230,9 +230,9 @@ impl Installation<'_> {
         let is_foreign = context.with_handover(|view| {
             view.incoming().is_some()
                 || view.origin() == Some(manifest.id.position)
-                || manifest.revisions.as_ref().is_some_and(|own| {
-                    own.revisions.is_enabled
-                        && (own.revision != view.own.revision || view.stored_in(manifest).is_none())
+                || manifest.revisions.as_ref().is_some_and(|stored| {
+                    stored.revisions.is_enabled
+                        && (stored.revision != view.own.revision || view.stored_in(manifest).is_none())
                 })
         });
         let is_comparable = !is_contradicted && is_foreign != Some(true);

@@ -18,7 +18,7 @@ pub(in crate::replica) async fn provide_snapshot(
     stop: &CancellationToken,
 ) -> Result<(), Halt> {
     let snapshots = context.observers.snapshots.access.as_ref().map(|access| access.snapshots.clone());
-    let Some(snapshots) = snapshots.filter(|own| own.settings().is_some()) else { return Ok(()) };
+    let Some(snapshots) = snapshots.filter(|snapshots| snapshots.settings().is_some()) else { return Ok(()) };
     let Some(role) = begin(context, stop).await? else { return Ok(()) };
     let store = async {
         // This also looks in the previous buckets.

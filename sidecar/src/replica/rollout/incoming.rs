@@ -32,7 +32,8 @@ pub(super) async fn begin(
         };
         started?;
     }
-    let Some(snapshots) = context.observers.snapshots.access.as_ref().map(|own| own.snapshots.clone()) else {
+    let Some(snapshots) = context.observers.snapshots.access.as_ref().map(|access| access.snapshots.clone())
+    else {
         return Ok(false);
     };
     let after = handover.view().revisions.changed;

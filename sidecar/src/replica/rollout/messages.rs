@@ -14,31 +14,33 @@ fn trouble(reason: &str, message: String) -> Trouble {
 
 /// Why the agent applies no commands, unless it is active.
 pub(super) fn inactive(view: &View) -> Option<Trouble> {
-    let own = &view.own.revision;
+    let own_revision = &view.own.revision;
     let active = view.revisions.active.revision.as_deref().unwrap_or_default();
-    let failure = view.revisions.failure.as_ref().filter(|last| last.revision == *own);
+    let failure = view.revisions.failure.as_ref().filter(|last| last.revision == *own_revision);
     Some(match (view.role(), failure) {
         (Role::Active, _) => return None,
-        (Role::Retired, _) if own == active => {
+        (Role::Retired, _) if own_revision == active => {
             trouble(reason::RETIRED, "This pod applies no more commands.".into())
         }
         (Role::Retired, _) => trouble(
             reason::RETIRED,
             format!(
-                "Revision {active} is active. This pod has revision {own}, and applies no more commands."
+                "Revision {active} is active. This pod has revision {own_revision}, and applies no more commands."
             ),
         ),
         (_, Some(failure)) => trouble(
             reason::HANDOVER_FAILED,
             format!(
-                "The handover to revision {own} was aborted: {}. Revision {active} stays active. Fix or undo the \
+                "The handover to revision {own_revision} was aborted: {}. Revision {active} stays active. Fix or undo the \
                  rollout, or wait for the next attempt.",
                 failure.why
             ),
         ),
         (_, None) => trouble(
             reason::AWAITING_HANDOVER,
-            format!("Revision {active} is active. This pod waits for a handover to its revision {own}."),
+            format!(
+                "Revision {active} is active. This pod waits for a handover to its revision {own_revision}."
+            ),
         ),
     })
 }
@@ -63,10 +65,10 @@ pub(super) fn replay_differs(
     EngineName { namespace, name }: &EngineName,
     accept: Position,
 ) -> Trouble {
-    let own = &view.own.revision;
+    let own_revision = &view.own.revision;
     let active = view.revisions.active.revision.as_deref().unwrap_or_default();
     let message = format!(
-        "No pod of revision {active} is left, and revision {own} may decide its last commands differently: {what}. Bring \
+        "No pod of revision {active} is left, and revision {own_revision} may decide its last commands differently: {what}. Bring \
          revision {active} back, and roll out again while it runs. To accept the difference, run: kubectl -n {namespace} \
          annotate decisionengine {name} --overwrite decree.dev/accept-replay={accept}"
     );

@@ -68,8 +68,8 @@ impl Caller<'_> {
         let state = self.command.tracestate.as_deref();
         let mut span = features.tracing.start("enrich", SpanKind::Client, parent, state);
         span.iter_mut().for_each(|span| span.set("decree.upstream", || name.to_owned()));
-        let own = span.as_ref().map(|span| span.traceparent());
-        let request = self.request(own.as_deref().or(parent), state);
+        let traceparent = span.as_ref().map(|span| span.traceparent());
+        let request = self.request(traceparent.as_deref().or(parent), state);
         let result = async { self.read(features.upstreams.send(name, target, request).await?).await }.await;
         if let (Some(span), Err(error)) = (&mut span, &result) {
             span.fail(error);

@@ -91,7 +91,7 @@ impl Relay {
     /// This becomes true before the replica refuses anything, so ask after the replica.
     pub(super) fn takes(&self, parts: &Parts) -> bool {
         self.agent.features().rollout.relays_to()
-            > parts.extensions.get::<Relayed>().map(|own| own.activation)
+            > parts.extensions.get::<Relayed>().map(|relayed| relayed.activation)
     }
 
     /// Forwards a request that is not ordered. One with a long or streamed body gets a single attempt.

@@ -53,7 +53,7 @@ pub(super) fn should_retry(status: StatusCode, is_in_service: bool) -> bool {
 pub(super) async fn admit(agent: &Agent, header: HeaderValue, request: &mut Request) -> Result<(), Problem> {
     let relayed = serde_json::from_slice::<Relayed>(header.as_bytes()).ok();
     let mut relayed =
-        relayed.filter(|own| Some(&own.class) == class_of(agent).as_ref()).ok_or_else(|| {
+        relayed.filter(|relayed| Some(&relayed.class) == class_of(agent).as_ref()).ok_or_else(|| {
             Problem::new(
                 StatusCode::MISDIRECTED_REQUEST,
                 "misdirected",

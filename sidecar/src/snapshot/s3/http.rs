@@ -49,7 +49,7 @@ struct Service {
 impl Service {
     fn open(&self, url: &Uri) -> Result<HttpsClient, String> {
         let is_s3 = match &self.host {
-            Some(host) => url.host().is_some_and(|own| own.eq_ignore_ascii_case(host)),
+            Some(host) => url.host().is_some_and(|url_host| url_host.eq_ignore_ascii_case(host)),
             None => url.scheme() == Some(&Scheme::HTTPS),
         };
         if is_s3 {

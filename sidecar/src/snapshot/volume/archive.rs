@@ -97,7 +97,9 @@ fn append_folder(builder: &mut Builder<impl Write>, folder: &File, path: &Path) 
         Dir::read_from(folder)?.map(|entry| Ok(OsStr::from_bytes(entry?.file_name().to_bytes()).to_owned()));
     let mut names = names.collect::<io::Result<Vec<_>>>()?;
     let is_root = path.as_os_str().is_empty();
-    names.retain(|name| name != "." && name != ".." && !(is_root && IGNORED.iter().any(|own| name == own)));
+    names.retain(|name| {
+        name != "." && name != ".." && !(is_root && IGNORED.iter().any(|ignored| name == ignored))
+    });
     names.sort();
     for name in names {
         let path = path.join(&name);

@@ -163,7 +163,10 @@ mod tests {
         head.advance(LogId { term: 1, index }, Prefix::default());
         head.retain_from(from);
         let Retained { checkpoints, segments } = &head.retained;
-        (checkpoints.iter().map(|own| own.next).collect(), segments.iter().map(|own| own.first).collect())
+        (
+            checkpoints.iter().map(|checkpoint| checkpoint.next).collect(),
+            segments.iter().map(|segment| segment.first).collect(),
+        )
     }
 
     #[test]

@@ -37,8 +37,8 @@ impl Archive {
 
     /// Whether it has entries, and all of them are in the log of `genesis`.
     pub(crate) fn is_part_of(&self, genesis: &Genesis) -> bool {
-        let own = genesis.to_wire().zip(self.head.last());
-        own.is_some_and(|(genesis, last)| self.head.agrees_with(&genesis, last.index))
+        let genesis_and_last = genesis.to_wire().zip(self.head.last());
+        genesis_and_last.is_some_and(|(genesis, last)| self.head.agrees_with(&genesis, last.index))
     }
 
     /// The Raft indexes that can be read.

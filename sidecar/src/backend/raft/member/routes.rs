@@ -68,9 +68,11 @@ async fn status_handler(State(api): State<MemberApi>) -> Json<Member> {
     Json(status(&api.member))
 }
 
-fn check_founder(first: MemberId, own: MemberId) -> ApiResult<()> {
-    if first != own {
-        return Err(Refused::conflict(format!("the founding member is {first}, but this is member {own}")));
+fn check_founder(first: MemberId, own_id: MemberId) -> ApiResult<()> {
+    if first != own_id {
+        return Err(Refused::conflict(format!(
+            "the founding member is {first}, but this is member {own_id}"
+        )));
     }
     Ok(())
 }
@@ -99,7 +101,7 @@ async fn assign_and_open(member: &LocalMember, genesis: Genesis) -> ApiResult<&R
 
 async fn places(State(api): State<MemberApi>, body: Bytes) -> ApiResult<()> {
     let Places { incarnation, places } = read(&body)?;
-    if api.member.genesis().is_none_or(|own| own.incarnation != incarnation) {
+    if api.member.genesis().is_none_or(|genesis| genesis.incarnation != incarnation) {
         return Err(Refused::conflict(format!("this member does not belong to incarnation {incarnation}")));
     }
     api.log()?
@@ -120,10 +122,10 @@ async fn recover(State(MemberApi { member, .. }): State<MemberApi>, body: Bytes)
 
 async fn find(State(MemberApi { member, .. }): State<MemberApi>, body: Bytes) -> ApiResult<Json<Found>> {
     let Find { topic } = read(&body)?;
-    if let Some(own) = member.genesis() {
+    if let Some(current) = member.genesis() {
         return Err(Refused::conflict(format!(
             "this member already belongs to incarnation {}",
-            own.incarnation
+            current.incarnation
         )));
     }
     scan_response(member.restore_requests().find(topic, SURVEY_WAIT).await)
@@ -153,12 +155,12 @@ async fn restore(State(MemberApi { member, .. }): State<MemberApi>, body: Bytes)
     check_founder(genesis.first, member.id())?;
     let genesis = Genesis::from(genesis);
     match member.genesis() {
-        Some(own) if *own == genesis => return Ok(()),
-        Some(own) => {
+        Some(current) if *current == genesis => return Ok(()),
+        Some(current) => {
             let is_ancestor =
-                genesis.ancestors.iter().any(|ancestor| ancestor.incarnation == own.incarnation);
+                genesis.ancestors.iter().any(|ancestor| ancestor.incarnation == current.incarnation);
             if !is_ancestor || !member.disk().freeze_state().is_frozen() {
-                let why = format!("this member was not frozen in incarnation {}", own.incarnation);
+                let why = format!("this member was not frozen in incarnation {}", current.incarnation);
                 return Err(Refused::conflict(why));
             }
         }

@@ -79,22 +79,22 @@ impl GroupFormation {
 
     async fn facts(&self) -> Facts {
         let view = self.log.view();
-        let own = discovery::local_status(&self.member);
+        let own_status = discovery::local_status(&self.member);
         let is_leader = view.leader == Some(view.id);
         // Only these two act on the responses. If every member asked, the traffic would grow quadratically.
         let should_query = is_leader
-            || !own.has_state && self.fixed.members.first().is_some_and(|first| first.pod == self.pod);
+            || !own_status.has_state && self.fixed.members.first().is_some_and(|first| first.pod == self.pod);
         let others = self.fixed.members.iter().filter(|listed| should_query && listed.pod != self.pod);
         let requests = others.map(|FixedMember { pod, address }| async move {
             let target = Target { pod: pod.clone(), address: address.clone() };
             Some((pod.clone(), discovery::query(&self.peers, &target).await?))
         });
         let mut statuses: BTreeMap<_, _> = join_all(requests).await.into_iter().flatten().collect();
-        statuses.insert(self.pod.clone(), own);
+        statuses.insert(self.pod.clone(), own_status);
         let members = view.members.into_iter();
         let committed = view.committed;
         Facts {
-            has_state: own.has_state,
+            has_state: own_status.has_state,
             is_leader,
             members: members
                 .map(|progress| {
@@ -114,10 +114,10 @@ impl GroupFormation {
         match step {
             Step::Bootstrap => {
                 tracing::info!(incarnation = %self.fixed.incarnation, "bootstrapping the group");
-                let own = self.fixed.members.iter().find(|listed| listed.pod == self.pod);
-                let own =
-                    own.ok_or_else(|| membership::Error::Refused("this pod is not a listed member".into()))?;
-                self.log.initialize(raft_member(own)).await
+                let own_member = self.fixed.members.iter().find(|listed| listed.pod == self.pod);
+                let own_member = own_member
+                    .ok_or_else(|| membership::Error::Refused("this pod is not a listed member".into()))?;
+                self.log.initialize(raft_member(own_member)).await
             }
             Step::Add(id, listed) => {
                 tracing::info!(id, pod = listed.pod, "adding a member to the group");

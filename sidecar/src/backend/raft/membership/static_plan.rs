@@ -53,9 +53,9 @@ pub(super) enum Step {
 }
 
 /// Chooses the next step that pod `own` takes toward the static membership.
-pub(super) fn step(own: &str, fixed: &[FixedMember], facts: &Facts) -> Step {
+pub(super) fn step(own_pod: &str, fixed: &[FixedMember], facts: &Facts) -> Step {
     if !facts.has_state {
-        return bootstrap_step(own, fixed, facts);
+        return bootstrap_step(own_pod, fixed, facts);
     }
     if !facts.is_leader {
         return Step::Idle;
@@ -96,11 +96,11 @@ pub(super) fn step(own: &str, fixed: &[FixedMember], facts: &Facts) -> Step {
 
 /// Bootstraps only if no member has a log. Otherwise a first member that lost its disk would start a second
 /// history under the same incarnation.
-fn bootstrap_step(own: &str, fixed: &[FixedMember], facts: &Facts) -> Step {
-    if fixed.first().is_none_or(|first| first.pod != own) {
+fn bootstrap_step(own_pod: &str, fixed: &[FixedMember], facts: &Facts) -> Step {
+    if fixed.first().is_none_or(|first| first.pod != own_pod) {
         return Step::Wait("waiting for the group's leader to add this member".into());
     }
-    let others = || fixed.iter().filter(|member| member.pod != own);
+    let others = || fixed.iter().filter(|member| member.pod != own_pod);
     let unresponsive: Vec<_> = others()
         .filter(|member| !facts.statuses.contains_key(&member.pod))
         .map(|member| member.pod.as_str())
@@ -189,8 +189,8 @@ mod tests {
         assert_eq!(done.join(", "), format!("{grown}, add 9, promote 9 Some(3), remove 3"));
         let lagging = Member { agent: "b".into(), is_voter: false, caught_up: false };
         let statuses = statuses(&[("a", 1, true), ("b", 2, true), ("c", 3, true)]);
-        let own = Member { agent: "a".into(), is_voter: true, caught_up: true };
-        let members = BTreeMap::from([(1, own), (2, lagging)]);
+        let leader = Member { agent: "a".into(), is_voter: true, caught_up: true };
+        let members = BTreeMap::from([(1, leader), (2, lagging)]);
         let lagging = Facts { has_state: true, is_leader: true, members, statuses };
         assert!(matches!(step("a", &fixed(), &lagging), Step::Wait(why) if why.contains("b is still")));
         let idle = Facts { has_state: true, ..Facts::default() };

@@ -90,16 +90,20 @@ async fn write(folder: &Path, bytes: &[u8]) -> io::Result<()> {
 ///
 /// # Errors
 /// Fails if it is unreadable or unusable. The caller should then request a new one.
-pub async fn load(folder: &Path, own: &Peer, now: SystemTime) -> Result<Option<CachedCertificate>, Error> {
+pub async fn load(
+    folder: &Path,
+    own_peer: &Peer,
+    now: SystemTime,
+) -> Result<Option<CachedCertificate>, Error> {
     let bytes = match timeout(IO_TIMEOUT, fs::read(folder.join(CACHE_FILE))).await.map_err(io::Error::from)? {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         read => read?,
     };
     let cached: CachedCertificate = serde_json::from_slice(&bytes).map_err(io::Error::from)?;
-    let Peer { cluster, namespace, engine, pod, uid: _ } = own.clone();
+    let Peer { cluster, namespace, engine, pod, uid: _ } = own_peer.clone();
     let scope = Scope { cluster, namespace, engine, ..Scope::default() };
     let identity = Identity::read(&cached.material, scope, &pod)?;
-    if identity.subject() != own {
+    if identity.subject() != own_peer {
         return Err(Error::OtherPod(Box::new(identity.subject().clone())));
     }
     identity.verify(now).map_err(Error::Refused)?;

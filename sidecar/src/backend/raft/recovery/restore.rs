@@ -113,11 +113,11 @@ impl RestoreRequests {
     /// Clears the pending request, unless another one has replaced it.
     fn clear(&self, request: &RestoreRequest) {
         self.pending.send_if_modified(|pending| {
-            let own = pending.as_ref() == Some(request);
-            if own {
+            let is_pending = pending.as_ref() == Some(request);
+            if is_pending {
                 *pending = None;
             }
-            own
+            is_pending
         });
     }
 

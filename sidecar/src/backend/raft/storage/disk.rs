@@ -79,11 +79,11 @@ impl Disk {
     /// Fails if the disk belongs to another group or cannot be written.
     pub async fn adopt(&self, genesis: Genesis) -> Result<(), Error> {
         let adopted = self.store.adopt(genesis.clone()).await;
-        let own = adopted.map_err(|error| Error::Invalid(error.to_string()))?;
-        if *own == genesis {
+        let stored = adopted.map_err(|error| Error::Invalid(error.to_string()))?;
+        if *stored == genesis {
             return Ok(());
         }
-        let found = &own.incarnation;
+        let found = &stored.incarnation;
         let requested = &genesis.incarnation;
         Err(Error::Replaced(format!(
             "this disk belongs to incarnation {found}, but the group is {requested}"
@@ -108,8 +108,8 @@ impl Disk {
     /// # Errors
     /// Fails if the disk belongs to another incarnation or cannot be written.
     pub async fn record_frozen(&self, incarnation: &Incarnation) -> Result<(), Error> {
-        let own = self.genesis().map(|own| &own.incarnation);
-        if own != Some(incarnation) {
+        let stored = self.genesis().map(|genesis| &genesis.incarnation);
+        if stored != Some(incarnation) {
             return Err(Error::Replaced(format!("this disk does not belong to incarnation {incarnation}")));
         }
         let step = RecoveryStep::Held(incarnation.clone());
@@ -133,14 +133,14 @@ impl Disk {
     /// Fails if the disk's incarnation is not an ancestor of the new one, or if the disk cannot be written.
     /// On the founding member, also fails if it is not frozen or its log does not end at the fork point.
     pub async fn schedule_epoch(&self, genesis: Genesis, member: Member) -> Result<bool, Error> {
-        let own = self
+        let stored = self
             .genesis()
             .cloned()
             .ok_or_else(|| Error::Replaced("this disk is not assigned to a group".into()))?;
-        if own == genesis {
+        if stored == genesis {
             return Ok(false);
         }
-        let current = &own.incarnation;
+        let current = &stored.incarnation;
         let next = &genesis.incarnation;
         if genesis.ancestors.iter().all(|ancestor| ancestor.incarnation != *current) {
             let why =
@@ -149,7 +149,7 @@ impl Disk {
         }
         let is_founder = genesis.first == Some(wire::MemberId(self.id()));
         // If the member was still catching up, its last entry may belong to an earlier incarnation.
-        let last = self.last().map(|last| (last.index(), own.position(last.index())));
+        let last = self.last().map(|last| (last.index(), stored.position(last.index())));
         let end = ancestor::last(&genesis.ancestors);
         if is_founder && !self.freeze.is_frozen() {
             return Err(Error::Replaced(format!("this member was not frozen in incarnation {current}")));

@@ -146,8 +146,8 @@ impl Store {
     /// # Errors
     /// Fails if the write fails.
     pub async fn adopt(&self, genesis: Genesis) -> Result<&Genesis, Error> {
-        if let Some(own) = self.genesis() {
-            return Ok(own);
+        if let Some(stored) = self.genesis() {
+            return Ok(stored);
         }
         self.write(|done| Write::Genesis(genesis, done)).await?;
         Ok(self.genesis().expect("invariant: the genesis was just written"))

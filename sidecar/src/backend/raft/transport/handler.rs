@@ -33,11 +33,11 @@ impl RpcHandler {
     /// Fails if the RPC is for another incarnation or member, or if this member cannot serve it.
     pub async fn handle(&self, envelope: RpcEnvelope) -> Result<RpcResponse, Error> {
         let RpcEnvelope { incarnation, from, to, question: request } = envelope;
-        let own = &self.node.genesis.incarnation;
+        let current = &self.node.genesis.incarnation;
         let id = self.node.id();
-        if incarnation != own.0 {
+        if incarnation != current.0 {
             return Err(Error::Refused(format!(
-                "this member belongs to incarnation {own}, but the request is for {incarnation}"
+                "this member belongs to incarnation {current}, but the request is for {incarnation}"
             )));
         }
         if to != id {

@@ -80,7 +80,7 @@ fn senders_that_were_elected_apart_settle_on_one() {
         for index in [0, 1] {
             let name = agents[index].0;
             let ballot = agents[index].1.ballot(None, true);
-            for (_, quorum) in agents.iter_mut().filter(|(own, _)| *own == name || second > 5) {
+            for (_, quorum) in agents.iter_mut().filter(|(agent, _)| *agent == name || second > 5) {
                 quorum.observe(name.into(), ballot, second * 1000);
             }
         }

@@ -95,7 +95,13 @@ impl Overlap {
 
     /// Takes the commands that may start now. `first` is at the front of the queue.
     pub(super) fn take_ready(&mut self, first: &Decided, conditions: &Conditions<'_>) -> Vec<Arc<Decided>> {
-        let limit = first.settings.class.extensions.concurrency.as_ref().map_or(0, |own| own.limit as usize);
+        let limit = first
+            .settings
+            .class
+            .extensions
+            .concurrency
+            .as_ref()
+            .map_or(0, |concurrency| concurrency.limit as usize);
         let (Some(from), mut started) = (conditions.overlap_from, Vec::new()) else { return Vec::new() };
         while self.running < limit
             && let Some(next) = self.ready.first_entry()

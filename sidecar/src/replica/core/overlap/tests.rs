@@ -156,7 +156,7 @@ impl Fixture {
             }
             Effect::Record => {
                 let entries: Vec<_> =
-                    self.core.unrecorded().iter().map(|own| Arc::clone(&own.entry)).collect();
+                    self.core.unrecorded().iter().map(|unrecorded| Arc::clone(&unrecorded.entry)).collect();
                 for entry in &entries {
                     self.journal
                         .extend(entry.window_row().map(|(key, print)| (key, (entry.position(), print))));

@@ -111,14 +111,14 @@ impl Certificates {
         let pod = self.agent.pod();
         let engine = &config.engine;
         let now = SystemTime::now();
-        let own = Peer {
+        let own_peer = Peer {
             cluster: config.cluster.clone(),
             namespace: engine.namespace.clone(),
             engine: engine.name.clone(),
             pod: pod.name.clone(),
             uid: pod.uid.clone(),
         };
-        match certificate_cache::load(&self.folder, &own, now).await {
+        match certificate_cache::load(&self.folder, &own_peer, now).await {
             Ok(Some(cached)) => {
                 self.due = Instant::now() + cached.due(now);
                 self.issued = Some(cached);

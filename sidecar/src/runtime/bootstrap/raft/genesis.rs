@@ -53,10 +53,10 @@ async fn join_fixed(member: &LocalMember, fixed: &Fixed, base: Position) -> Resu
 }
 
 /// Why this disk cannot serve as a member of `group` yet, if there is a reason.
-fn wait_reason(group: &Group, own: Option<&Genesis>) -> Option<Trouble> {
+fn wait_reason(group: &Group, stored: Option<&Genesis>) -> Option<Trouble> {
     let trouble = |reason: &str, message| Some(Trouble { reason: reason.into(), message });
     let Group { name, genesis, .. } = group;
-    match (own, genesis) {
+    match (stored, genesis) {
         (None, _) => trouble(
             "WaitingForGroup",
             format!(
@@ -65,26 +65,26 @@ fn wait_reason(group: &Group, own: Option<&Genesis>) -> Option<Trouble> {
             ),
         ),
         // The disk is already in the next epoch, and the configuration lags behind.
-        (Some(own), Some(configured))
-            if own.to_wire().is_some_and(|own| own.descends_from(&configured.incarnation)) =>
+        (Some(stored), Some(configured))
+            if stored.to_wire().is_some_and(|stored| stored.descends_from(&configured.incarnation)) =>
         {
             None
         }
-        (Some(own), Some(configured)) if configured.descends_from(&own.incarnation) => trouble(
+        (Some(stored), Some(configured)) if configured.descends_from(&stored.incarnation) => trouble(
             "WaitingForRecovery",
             format!(
                 "Group {name} lost its quorum and continues as a new incarnation. This agent is waiting for \
                  the operator to reset it so that it can rejoin."
             ),
         ),
-        (Some(own), Some(configured)) if own.to_wire().as_ref() != Some(configured) => {
+        (Some(stored), Some(configured)) if stored.to_wire().as_ref() != Some(configured) => {
             let group::Genesis { incarnation, .. } = configured;
             trouble(
                 "OtherHistory",
                 format!(
                     "This agent's disk holds the log of incarnation {}, but group {name} is at incarnation \
                      {incarnation}. Once you no longer need that log, delete the pod and its volume, if any.",
-                    own.incarnation
+                    stored.incarnation
                 ),
             )
         }
@@ -121,9 +121,9 @@ mod tests {
             publish: None,
             fixed: None,
         };
-        let reason = |configured: Option<&str>, own: Option<&str>| {
-            let own = own.map(|own| Genesis::from(genesis(own)));
-            wait_reason(&group(configured.map(genesis)), own.as_ref()).map(|trouble| trouble.reason)
+        let reason = |configured: Option<&str>, stored: Option<&str>| {
+            let stored = stored.map(|name| Genesis::from(genesis(name)));
+            wait_reason(&group(configured.map(genesis)), stored.as_ref()).map(|trouble| trouble.reason)
         };
         assert_eq!(reason(None, None).as_deref(), Some("WaitingForGroup"));
         assert_eq!(reason(Some("a"), None).as_deref(), Some("WaitingForGroup"), "not yet asked to join");

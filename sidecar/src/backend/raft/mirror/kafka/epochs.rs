@@ -167,13 +167,13 @@ impl EpochHistory {
             Ancestor { incarnation: epoch.incarnation.clone(), base: Position(base), fork }
         });
         let mut ancestors: Vec<Ancestor> = epochs.collect();
-        let own = ancestors.pop()?;
-        let base = match own.fork {
-            Some(_) => own.base,
+        let newest = ancestors.pop()?;
+        let base = match newest.fork {
+            Some(_) => newest.base,
             // This incarnation may have assigned positions that never reached the topic.
             None => Position(ancestor::add_margin(self.highest, &ancestors).0.saturating_sub(next)),
         };
-        let Ancestor { incarnation, .. } = own;
+        let Ancestor { incarnation, .. } = newest;
         Some(Genesis { incarnation, base, first: MemberId::UNKNOWN, durability: self.durability, ancestors })
     }
 }
@@ -267,10 +267,13 @@ mod tests {
             let index = |of: &Genesis, at| ancestor::index(of.base, &of.ancestors, at);
             let mut before = 0;
             for at in self.1.into_iter().filter(|at| of.position(index(of, *at)) == *at) {
-                let own = index(&genesis, at);
-                assert_eq!((genesis.position(own), epoch_of(&genesis, at)), (at, epoch_of(of, at)));
-                assert!(own > before, "{at} {genesis:?}");
-                before = own;
+                let restored_index = index(&genesis, at);
+                assert_eq!(
+                    (genesis.position(restored_index), epoch_of(&genesis, at)),
+                    (at, epoch_of(of, at))
+                );
+                assert!(restored_index > before, "{at} {genesis:?}");
+                before = restored_index;
             }
             let child = next(&genesis, "new", Some(before), last.0);
             assert!(child.position(before + 1) > last);

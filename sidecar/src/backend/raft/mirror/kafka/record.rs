@@ -118,8 +118,9 @@ pub(super) fn record(genesis: &Genesis, entry: &CommittedEntry) -> NewRecord {
 
 fn with_headers(incarnation: &Incarnation, entry: &CommittedEntry) -> NewRecord {
     let CommittedEntry { position, log_time, term, record, proposal } = entry;
-    let own = record.headers.iter().map(|(name, value)| Header { name: name.clone(), value: value.clone() });
-    let mut headers: Vec<Header> = own.collect();
+    let original =
+        record.headers.iter().map(|(name, value)| Header { name: name.clone(), value: value.clone() });
+    let mut headers: Vec<Header> = original.collect();
     let mut push = |name: &str, value: String| headers.push(Header::new(name, value));
     push(header::POSITION, position.to_string());
     push(header::TIME, format_time(*log_time));
@@ -229,8 +230,9 @@ pub(super) mod tests {
         position: u64,
         proposal: Option<(String, u64)>,
     ) -> CommittedEntry {
-        let own = vec![(header::POSITION.to_owned(), Some(Bytes::from_static(b"99"))), ("x".into(), None)];
-        let record = record::Record { value: Some(Bytes::from_static(b"{}")), headers: own };
+        let original_headers =
+            vec![(header::POSITION.to_owned(), Some(Bytes::from_static(b"99"))), ("x".into(), None)];
+        let record = record::Record { value: Some(Bytes::from_static(b"{}")), headers: original_headers };
         CommittedEntry { position: Position(position), log_time: 1000, term: 3, record, proposal }
     }
 

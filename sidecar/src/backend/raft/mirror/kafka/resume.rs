@@ -158,15 +158,18 @@ mod tests {
         let one = first("one");
         let other = first("other");
         let tail = tail_of(&other, &[3], &one);
-        let own = Genesis::from(one.clone());
-        assert!(tail.is_enough(&own) && tail.write_error(&own).unwrap().contains(" spec.publish.topic"));
+        let first_genesis = Genesis::from(one.clone());
+        assert!(
+            tail.is_enough(&first_genesis)
+                && tail.write_error(&first_genesis).unwrap().contains(" spec.publish.topic")
+        );
         let two = next(&one, "two", Some(90));
         let end =
             record::end(&one.incarnation, &two.into(), EntryLocation { position: Position(90), term: 1 }, 0);
         let mut tail = tail_of(&one, &[90], &one);
-        tail.observe(&own, &read(end));
+        tail.observe(&first_genesis, &read(end));
         assert!(
-            tail.write_error(&own).unwrap().contains("has ended"),
+            tail.write_error(&first_genesis).unwrap().contains("has ended"),
             "a later epoch has taken over the topic"
         );
     }

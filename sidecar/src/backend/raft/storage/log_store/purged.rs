@@ -47,8 +47,9 @@ impl Store {
     /// Returns the content of the stored or offered snapshot that ends at `last`.
     pub(crate) fn prefix_at(&self, last: Option<LogId>) -> Option<Prefix> {
         let state = self.shared.state();
-        let own = state.snapshot.as_ref().filter(|own| own.last_log_id == last).map(|_| &state.prefix);
-        own.or(state.offers.get(&last)).cloned()
+        let current =
+            state.snapshot.as_ref().filter(|snapshot| snapshot.last_log_id == last).map(|_| &state.prefix);
+        current.or(state.offers.get(&last)).cloned()
     }
 
     /// Records the entries up to an installed snapshot as applied.

@@ -204,7 +204,7 @@ impl OfflineStore {
     /// # Errors
     /// Fails if the store cannot be written.
     pub fn begin(self, genesis: &Genesis, member: Member) -> Result<(), Error> {
-        if self.genesis()?.is_some_and(|own| own == *genesis) {
+        if self.genesis()?.is_some_and(|stored| stored == *genesis) {
             return Ok(());
         }
         let mut batch = self.rows.batch(PersistMode::SyncAll);
