@@ -46,11 +46,13 @@ fn until_answered(member: &Member, line: &str, body: &[u8]) -> (u16, Vec<u8>) {
     response
 }
 
-fn export(member: &Member, request: &Value) -> (Vec<u8>, Summary) {
+struct Export { file: Vec<u8>, summary: Summary }
+
+fn export(member: &Member, request: &Value) -> Export {
     let (status, file) = until_answered(member, "POST /v1/export", request.to_string().as_bytes());
     assert_eq!(status, 200, "{}", String::from_utf8_lossy(&file));
     let summary = backup::verify(&file[..]).unwrap();
-    (file, summary)
+    Export { file, summary }
 }
 
 fn import(member: &Member, file: &[u8]) -> (u16, String) {
@@ -62,17 +64,18 @@ fn import(member: &Member, file: &[u8]) -> (u16, String) {
 fn importing(count: usize, first_position: u64, adjust: impl Fn(&mut Document)) -> Members {
     let mut members = Members::fixed(count, Durability::Quorum, |document| {
         let fixed = document.group.as_mut().unwrap().fixed.as_mut().unwrap();
-        (fixed.incarnation, fixed.settings.level) = (Incarnation(format!("from-{first_position}")), Some(10));
+        fixed.incarnation = Incarnation(format!("from-{first_position}"));
+fixed.settings.level = Some(10);
         adjust(document);
     });
-    members.all.iter().for_each(|member| member.extend("import", json!({"firstPosition": first_position})));
+    for member in &members.all { member.extend("import", json!({"firstPosition": first_position})); }
     members.start();
     members
 }
 
-fn imported(count: usize, (file, summary): &(Vec<u8>, Summary), adjust: impl Fn(&mut Document)) -> Members {
-    let members = importing(count, summary.first_position.0, adjust);
-    let (status, body) = import(&members.all[0], file);
+fn imported(count: usize, export: &Export, adjust: impl Fn(&mut Document)) -> Members {
+    let members = importing(count, export.summary.first_position.0, adjust);
+    let (status, body) = import(&members.all[0], &export.file);
     assert_eq!(status, 200, "{body}");
     members.until_ready();
     members
@@ -103,8 +106,7 @@ fn position(response: &TestResponse) -> u64 {
 fn snapshot(members: &Members) {
     let mut wanted = None;
     until("a snapshot is requested", || {
-        wanted =
-            Some(members.all[0].call("POST", "/v1/snapshots", "")).filter(|response| response.status == 202);
+        let response = members.all[0].call("POST", "/v1/snapshots", ""); wanted = (response.status == 202).then_some(response);
         wanted.is_some()
     });
     let wanted = wanted.unwrap().json()["position"].as_u64();
@@ -117,8 +119,8 @@ fn snapshot(members: &Members) {
 fn deliveries(member: &Member) -> Vec<Vec<String>> {
     let headers = ["ce-id", "ce-source", "decree-position", "decree-time", "decree-seed"];
     let values = headers.map(|name| member.application.headers(name));
-    assert!(values.iter().all(|own| own.len() == values[0].len()), "{values:?}");
-    (0..values[0].len()).map(|n| values.iter().map(|own| own[n].clone()).collect()).collect()
+    assert!(values.iter().all(|column| column.len() == values[0].len()), "{values:?}");
+    (0..values[0].len()).map(|n| values.iter().map(|column| column[n].clone()).collect()).collect()
 }
 
 fn until_received(members: &mut Members, expected: &[&str]) {
@@ -133,17 +135,17 @@ fn until_received(members: &mut Members, expected: &[&str]) {
 fn an_imported_history_is_delivered_as_before_up_to_the_chosen_point() {
     let source = Members::new(1).running();
     let positions = ["a", "b", "bad", "later"].map(|id| position(&apply(&source.all[0], id)));
-    let file = export(&source.all[0], &json!({"until": {"position": positions[1]}}));
-    assert_eq!((file.1.commands, file.1.last.0), (2, positions[1]));
+    let partial = export(&source.all[0], &json!({"until": {"position": positions[1]}}));
+    assert_eq!((partial.summary.commands, partial.summary.last.0), (2, positions[1]));
 
-    let mut restored = imported(3, &file, |_| {});
+    let mut restored = imported(3, &partial, |_| {});
     until_received(&mut restored, &["a", "b"]);
     assert_eq!(deliveries(&restored.all[2]), deliveries(&source.all[0])[..2]);
     assert_eq!(position(&apply(&restored.all[1], "b")), positions[1], "a retry gets the original outcome");
     assert!(position(&apply(&restored.all[1], "later")) > positions[3]);
 
-    restored.all.iter_mut().for_each(Member::kill);
-    restored.all.iter_mut().for_each(Member::restart_application);
+    for member in &mut restored.all { member.kill(); }
+    for member in &mut restored.all { member.restart_application(); }
     restored.all[2].lose_disk();
     restored.start();
     until_received(&mut restored, &["a", "b", "later"]);
@@ -160,7 +162,7 @@ fn snapshots_skips_and_ids_survive_two_imports_across_gaps_wider_than_the_window
     let whole = export(&first.all[0], &json!({}));
     snapshot(&first);
     apply(&first.all[0], "c");
-    let (file, mut summary) = export(&first.all[0], &json!({}));
+    let Export { file, mut summary } = export(&first.all[0], &json!({}));
     assert_eq!((summary.snapshots.len(), summary.commands), (1, 1));
 
     let mut replayed = imported(1, &whole, |_| {});
@@ -168,7 +170,7 @@ fn snapshots_skips_and_ids_survive_two_imports_across_gaps_wider_than_the_window
     assert_eq!(apply(&replayed.all[0], "poison").json()["type"], "urn:decree:problem:skipped");
 
     summary.first_position.0 = 50_000_000;
-    let mut second = imported(3, &(file, summary), with_snapshots);
+    let mut second = imported(3, &Export { file, summary }, with_snapshots);
     until("all members vote", || second.voters() == 3);
     apply(&second.all[0], "d");
     let before_own_snapshot = export(&second.all[1], &json!({}));
@@ -180,8 +182,8 @@ fn snapshots_skips_and_ids_survive_two_imports_across_gaps_wider_than_the_window
     until_received(&mut second, &["a", "b", "c", "d"]);
     assert_eq!(deliveries(&second.all[2])[..3], deliveries(&first.all[0]));
 
-    for file in [before_own_snapshot, export(&second.all[2], &json!({}))] {
-        let mut third = imported(1, &file, with_snapshots);
+    for exported in [before_own_snapshot, export(&second.all[2], &json!({}))] {
+        let mut third = imported(1, &exported, with_snapshots);
         assert_eq!(position(&apply(&third.all[0], "a")), a);
         assert_eq!(apply(&third.all[0], "poison").json()["type"], "urn:decree:problem:skipped");
         until_received(&mut third, &["a", "b", "c", "d"]);
@@ -210,7 +212,7 @@ fn an_interrupted_import_takes_no_writes_and_can_be_repeated_or_replaced() {
     assert!(status == 400 && body.contains("damaged"), "{body}");
     assert_ne!(exchange(&group.all[0], "PUT /v1/import", &file[..file.len() * 2 / 3], file.len()).0, 200);
 
-    group.all.iter_mut().for_each(Member::kill);
+    for member in &mut group.all { member.kill(); }
     group.start();
     until("the wait is reported", || {
         group.all[1].trouble("ImportPending").is_some_and(|why| why.contains("decree import"))
@@ -231,7 +233,7 @@ fn an_engine_refuses_an_export_that_it_cannot_continue() {
     let first = position(&apply(&source.all[0], "a"));
     apply(&source.all[0], "b");
     snapshot(&source);
-    let (file, summary) = export(&source.all[0], &json!({}));
+    let Export { file, summary } = export(&source.all[0], &json!({}));
     let low = importing(1, 5, with_snapshots);
     let without_snapshots = importing(1, summary.first_position.0, |_| {});
     for (target, expected) in

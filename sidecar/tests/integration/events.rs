@@ -37,7 +37,8 @@ impl Fixture {
             document.kafka = Some(serde_json::from_value::<Kafka>(kafka).unwrap());
             document.features.events = Some(topics.clone());
             let settings = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings;
-            (settings.level, settings.events) = (Some(EVENTS_LEVEL), Some(EventSettings::default()));
+            settings.level = Some(EVENTS_LEVEL);
+settings.events = Some(EventSettings::default());
             configure(document);
         });
         Self { runtime: Runtime::new().unwrap(), connection, topics, members: members.running() }
@@ -60,7 +61,7 @@ impl Fixture {
     }
 
     fn write(&self, through: usize, numbers: std::ops::Range<usize>) {
-        numbers.for_each(|n| drop(self.members.all[through].commit(&format!("id-{n}"), &n.to_string())));
+        for n in numbers { self.members.all[through].commit(&format!("id-{n}"), &n.to_string()); }
     }
 
     /// Waits until every member has applied `count` commands and seen their events committed. Returns how many
@@ -229,7 +230,7 @@ fn the_response_to_a_second_delivery_is_emitted_only_if_no_agent_has_the_first()
     fixture.until_emitted(2);
     fixture.assert_each_once_in_order(2);
 
-    fixture.members.all.iter().for_each(|member| member.application.lose_next_response());
+    for member in &fixture.members.all { member.application.lose_next_response(); }
     fixture.write(0, 2..3);
     assert_eq!(fixture.until_emitted(3), 0, "restarted applications");
     assert_eq!(header(&fixture.committed()[2], "ce_decreeredelivered"), "true");

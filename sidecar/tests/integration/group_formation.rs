@@ -34,7 +34,7 @@ impl Formation {
         let operator = Operator::new(&members.authority.sign_name("decree://c", When::Now));
         members.start();
         let formation = Self { members, operator };
-        (0..count).for_each(|n| _ = formation.member(n));
+        for member in 0..count { member.|n| _ = formation.member(n)(); }
         formation
     }
 
@@ -84,7 +84,7 @@ impl Formation {
     fn post_until_open(&self, n: usize, path: &str, body: &impl serde::Serialize) -> Response {
         let mut response = None;
         until("the log is open", || {
-            response = Some(self.operator.post(self.at(n), path, body)).filter(|response| response.0 != 503);
+            let attempt = self.operator.post(self.at(n), path, body); response = (attempt.0 != 503).then_some(attempt);
             response.is_some()
         });
         response.unwrap()
@@ -362,8 +362,8 @@ fn a_disk_of_another_incarnation_is_kept_and_reported_with_a_remedy() {
     group.members.all[0].kill();
     group.members.all[0].configure_group(|group| group.genesis = Some(other.clone()));
     group.members.all[0].start();
-    let own = group.member(0);
-    assert_eq!((own.genesis, own.role), (Some(genesis.clone()), Role::Outside));
+    let restarted = group.member(0);
+    assert_eq!((restarted.genesis, restarted.role), (Some(genesis.clone()), Role::Outside));
     until("readiness reports the mismatch", || {
         let body = request(group.members.all[0].health(), "GET", "/readyz", &[], "").body;
         body.contains("OtherHistory") && body.contains("delete the pod")

@@ -26,7 +26,7 @@ use store_app::StoreApp;
 
 /// Checks that the first command is still known to member `n`, and is not applied again.
 fn assert_deduplicated(stores: &mut Stores, n: usize) {
-    assert_eq!(stores.send(n, "POST", ("id-0", "history"), "0,").body, "2", "the original outcome");
+    assert_eq!(stores.send(n, "POST", "id-0", "history", "0,").body, "2", "the original outcome");
     stores.write(1);
     stores.until_equal();
 }
@@ -36,7 +36,7 @@ fn new_and_rebuilt_agents_replay_only_the_compacted_commands_and_the_tail() {
     let mut stores = Stores::with_source(&compacted());
     stores.write_snapshots(5);
     stores.write(7);
-    (0..3).for_each(|n| stores.until_purged(n));
+    for n in 0..3 { stores.until_purged(n); }
     stores.replace(1);
     stores.restart_app(2);
     stores.until_equal();
@@ -161,11 +161,7 @@ fn disk_usage_stays_within_the_volume_while_three_times_its_size_is_written() {
     const VOLUME: usize = 512 << 20;
     const VALUE: usize = 32 << 10;
     let mut stores = Stores::new(3, |document| enable(document, 10_000, &compacted()));
-    stores
-        .members
-        .all
-        .iter_mut()
-        .for_each(|member| member.environment = vec![("DECREE_STATE_LIMIT", VOLUME.to_string())]);
+    for member in &mut stores.members.all { member.environment = vec![("DECREE_STATE_LIMIT", VOLUME.to_string())]; }
     let mut stores = stores.running();
     // Random text, so that compression does not shrink it much.
     let noise: String = (0..4096).map(|_| uuid::Uuid::new_v4().simple().to_string()).collect();
@@ -178,7 +174,7 @@ fn disk_usage_stays_within_the_volume_while_three_times_its_size_is_written() {
             scope.spawn(move || {
                 let mut peak = 0;
                 for n in (client..writes).step_by(4) {
-                    stores.send(client % 3, "PUT", (&n.to_string(), &format!("k{}", n % 1000)), &value(n));
+                    stores.send(client % 3, "PUT", &n.to_string(), &format!("k{}", n % 1000), &value(n));
                     peak =
                         peak.max(if n % 500 < 4 { stores.members.all[client % 3].disk_usage() } else { 0 });
                 }

@@ -69,9 +69,9 @@ async fn bedrock(headers: HeaderMap, body: String) -> String {
 }
 
 fn invoke(member: &Member) -> String {
-    let own =
+    let headers =
         ["authorization", "x-amz-date", "x-amz-security-token", "x-amz-target"].map(|name| (name, "own"));
-    request(member.api(), "POST", "/v1/upstreams/llm/v1%3A0/invoke?b=1&a=x%20y", &own, "{}").body
+    request(member.api(), "POST", "/v1/upstreams/llm/v1%3A0/invoke?b=1&a=x%20y", &headers, "{}").body
 }
 
 /// An agent that signs its calls, with the variables of EKS Pod Identity. Every AWS endpoint is a local server.

@@ -6,7 +6,7 @@ use decree_wire::position::Incarnation;
 use decree_wire::settings::CLASSES_LEVEL;
 use serde_json::{from_value, json};
 
-use super::{apply, export, import, with_snapshots};
+use super::{Export, apply, export, import, with_snapshots};
 use crate::support::client::until;
 use crate::support::member::{Member, Members};
 
@@ -17,7 +17,8 @@ const TICK: &str = "0";
 fn members(adjust: impl Fn(&mut Document)) -> Members {
     let mut members = Members::fixed(2, Durability::Quorum, |document| {
         let fixed = document.group.as_mut().unwrap().fixed.as_mut().unwrap();
-        (fixed.settings.level, fixed.update_settings) = (Some(CLASSES_LEVEL), true);
+        fixed.settings.level = Some(CLASSES_LEVEL);
+fixed.update_settings = true;
         let tick =
             json!({"timetable": {"cron": "* * * * * *"}, "method": "POST", "path": "/tick", "body": TICK});
         fixed.settings.classes.get_mut("a").unwrap().extensions.schedules =
@@ -113,7 +114,7 @@ fn on_a_purged_log_it_starts_at_the_same_entry_after_later_snapshots_and_in_an_i
     until("the log has an event", || {
         original.all[0].status()["subscriptions"][0]["events"].as_u64() > Some(0)
     });
-    let (file, summary) = export(&original.all[0], &json!({}));
+    let Export { file, summary } = export(&original.all[0], &json!({}));
     assert_eq!(summary.snapshots.len(), 1, "the added class has none yet");
     // This replaces the last snapshot from before the class.
     snapshot(&original.all[0]);

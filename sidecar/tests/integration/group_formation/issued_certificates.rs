@@ -43,7 +43,9 @@ fn a_certificate_survives_a_restart_without_the_issuer_and_is_renewed_when_the_c
         let issuer = Issuer { address: server.address.clone(), authorities: "issuer-ca.crt".into() };
         let authorities = Some(authority.certificate.clone());
         move |group: &mut Group| {
-            (group.identity, group.issuer, group.authorities) = (None, Some(issuer), authorities);
+            group.identity = None;
+group.issuer = Some(issuer);
+group.authorities = authorities;
         }
     };
     member.reconfigure_group(use_issuer(&server, &authority));

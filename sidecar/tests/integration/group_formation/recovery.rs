@@ -49,9 +49,9 @@ impl Formation {
 
     /// The genesis of a new epoch that continues from member `n`.
     fn child(&self, parent: &Genesis, name: &str, n: usize) -> Genesis {
-        let own = self.member(n);
-        let log = (&own.genesis.as_ref().unwrap().incarnation, own.last.unwrap());
-        parent.child(Incarnation(name.into()), own.id, Some(log), Position(0))
+        let survivor = self.member(n);
+        let log = (&survivor.genesis.as_ref().unwrap().incarnation, survivor.last.unwrap());
+        parent.child(Incarnation(name.into()), survivor.id, Some(log), Position(0))
     }
 }
 
@@ -62,12 +62,12 @@ fn tokens(count: usize) -> Vec<String> {
 #[test]
 fn members_that_all_moved_reconnect_once_the_operator_sends_their_addresses() {
     let (mut group, genesis) = Formation::formed(3, 0, 5);
-    group.members.all.iter_mut().for_each(|member| {
+    for member in &mut group.members.all {
         member.kill();
         member.restart_application(); // the last delivery may be in doubt
         member.change_peer_port();
         member.start();
-    });
+    }
     let has_leader = |group: &Formation| (0..3).any(|n| group.member(n).role == Role::Leader);
     std::thread::sleep(Duration::from_secs(4));
     assert!(!has_leader(&group), "no leader is elected with stale addresses");
@@ -115,7 +115,7 @@ fn the_first_member_to_restart_becomes_ready_from_its_own_log_without_a_quorum()
     until("it is ready", || request(first.health(), "GET", "/readyz", &[], "").status == 200);
     let applied = first.application.received();
     assert!(!applied.is_empty() && tokens(20).starts_with(&applied), "{applied:?}");
-    group.members.all[1..].iter_mut().for_each(member::Member::start);
+    for member in &mut group.members.all[1..] { member.start(); }
     group.members.all[0].commit("after", "20");
     for n in 0..3 {
         until("all commands are applied once", || group.members.all[n].application.received() == tokens(21));

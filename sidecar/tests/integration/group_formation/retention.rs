@@ -25,7 +25,8 @@ fn start(server: &S3Server) -> Formation {
     server.configure(only);
     only.reconfigure(|document| {
         let snapshots = document.features.snapshots.as_mut().unwrap();
-        (snapshots.every_commands, snapshots.keep) = (10, 1);
+        snapshots.every_commands = 10;
+snapshots.keep = 1;
     });
     only.extend("retainMs", json!(3_600_000));
     group.members.start();

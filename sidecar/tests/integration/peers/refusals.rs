@@ -37,17 +37,17 @@ async fn assert_rejected(listener: &Listener, identity: Arc<Identity>, reason: &
 async fn untrusted_expired_and_not_yet_valid_certificates_are_rejected_and_counted() {
     let authority = Authority::new("ca");
     let listener = Listener::open(authority.agent("a-0")).await;
-    let own = peer("a-1");
-    let signed = |by: &Authority, own: &Peer, when| {
+    let subject = peer("a-1");
+    let signed = |by: &Authority, subject: &Peer, when| {
         // The callers trust the listener, but the listener must not trust them.
-        let mut material = by.sign(own, when);
+        let mut material = by.sign(subject, when);
         material.authorities.clone_from(&authority.certificate);
-        identity(&material, own)
+        identity(&material, subject)
     };
-    assert_rejected(&listener, signed(&Authority::new("ca"), &own, When::Now), "authority").await;
-    assert_rejected(&listener, signed(&authority, &own, When::LongAgo), "expired").await;
-    assert_rejected(&listener, signed(&authority, &own, When::InTheFuture), "not_yet_valid").await;
-    let caller = Caller::new(signed(&authority, &own, When::Now));
+    assert_rejected(&listener, signed(&Authority::new("ca"), &subject, When::Now), "authority").await;
+    assert_rejected(&listener, signed(&authority, &subject, When::LongAgo), "expired").await;
+    assert_rejected(&listener, signed(&authority, &subject, When::InTheFuture), "not_yet_valid").await;
+    let caller = Caller::new(signed(&authority, &subject, When::Now));
     caller.wait_until_reachable(&listener.target("a-0")).await;
 }
 
@@ -98,13 +98,13 @@ async fn a_client_without_a_certificate_is_rejected() {
 #[tokio::test]
 async fn the_server_closes_the_connection_of_a_deleted_pod() {
     let authority = Authority::new("ca");
-    let own = peer("a-0");
-    let material = authority.sign(&own, When::Now);
-    let listener = Listener::open(identity(&material, &own)).await;
+    let subject = peer("a-0");
+    let material = authority.sign(&subject, When::Now);
+    let listener = Listener::open(identity(&material, &subject)).await;
     let caller = Caller::new(authority.agent("a-1"));
     let target = listener.target("a-0");
     caller.wait_until_reachable(&target).await;
-    let gone = Scope { gone: BTreeSet::from([peer("a-1").uid]), ..scope(&own) };
+    let gone = Scope { gone: BTreeSet::from([peer("a-1").uid]), ..scope(&subject) };
     listener.identity.send_replace(Some(Arc::new(Identity::read(&material, gone, "a-0").unwrap())));
     until("the connection is rejected", || listener.rejections("gone") > 0).await;
     let response = caller.peers.call(&target, "/echo", Bytes::new(), CALL_TIMEOUT).await;
@@ -114,13 +114,13 @@ async fn the_server_closes_the_connection_of_a_deleted_pod() {
 #[tokio::test]
 async fn the_client_stops_using_its_connection_to_a_deleted_pod() {
     let authority = Authority::new("ca");
-    let own = peer("a-1");
-    let material = authority.sign(&own, When::Now);
+    let subject = peer("a-1");
+    let material = authority.sign(&subject, When::Now);
     let listener = Listener::open(authority.agent("a-0")).await;
-    let caller = Caller::new(identity(&material, &own));
+    let caller = Caller::new(identity(&material, &subject));
     let target = listener.target("a-0");
     caller.wait_until_reachable(&target).await;
-    let gone = Scope { gone: BTreeSet::from([peer("a-0").uid]), ..scope(&own) };
+    let gone = Scope { gone: BTreeSet::from([peer("a-0").uid]), ..scope(&subject) };
     caller.identity.send_replace(Some(Arc::new(Identity::read(&material, gone, "a-1").unwrap())));
     until("the peer is rejected", || rejections(&caller.metrics, "gone") > 0).await;
     let response = caller.peers.call(&target, "/echo", Bytes::new(), CALL_TIMEOUT).await;

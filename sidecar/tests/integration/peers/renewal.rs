@@ -76,11 +76,11 @@ async fn the_old_connection_is_used_while_the_new_certificate_is_rejected() {
 #[tokio::test]
 async fn mismatched_certificate_material_is_rejected_with_an_explanation() {
     let authority = Authority::new("ca");
-    let own = peer("a-0");
+    let subject = peer("a-0");
     let other = peer("a-1");
-    let good = authority.sign(&own, When::Now);
+    let good = authority.sign(&subject, When::Now);
     let read = |material: &Material, pod: &str| {
-        Identity::read(material, scope(&own), pod).map(drop).map_err(|error| error.to_string())
+        Identity::read(material, scope(&subject), pod).map(drop).map_err(|error| error.to_string())
     };
     read(&good, "a-0").unwrap();
     let wrong_key = Material { key: authority.sign(&other, When::Now).key, ..good.clone() };

@@ -15,28 +15,28 @@ async fn a_cached_certificate_is_reused_only_by_the_same_pod_and_while_valid() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new("ca");
     let now = SystemTime::now();
-    let own = peer("a-1");
+    let subject = peer("a-1");
     let folder = folder.path();
-    assert!(load(folder, &own, now).await.unwrap().is_none(), "nothing was issued yet");
-    let issued = |when| CachedCertificate::new(authority.sign(&own, when), 8 * HOUR, now);
+    assert!(load(folder, &subject, now).await.unwrap().is_none(), "nothing was issued yet");
+    let issued = |when| CachedCertificate::new(authority.sign(&subject, when), 8 * HOUR, now);
 
     let good = issued(When::Today);
     store(folder, &good).await.unwrap();
-    assert_eq!(load(folder, &own, now + HOUR).await.unwrap(), Some(good));
+    assert_eq!(load(folder, &subject, now + HOUR).await.unwrap(), Some(good));
     let files: Vec<_> = std::fs::read_dir(folder).unwrap().map(Result::unwrap).collect();
     assert_eq!(files.len(), 1, "{files:?}");
     assert_eq!(files[0].metadata().unwrap().permissions().mode() & 0o777, 0o600);
 
-    let next = Peer { uid: "uid-of-the-next".into(), ..own.clone() };
+    let next = Peer { uid: "uid-of-the-next".into(), ..subject.clone() };
     assert!(matches!(load(folder, &next, now).await, Err(Error::OtherPod(_))));
     assert!(matches!(load(folder, &peer("a-2"), now).await, Err(Error::Unusable(_))));
-    let expired = load(folder, &own, now + 30 * HOUR).await;
+    let expired = load(folder, &subject, now + 30 * HOUR).await;
     assert!(matches!(expired, Err(Error::Refused(_))), "{expired:?}");
 
     std::fs::write(files[0].path(), "{").unwrap();
-    assert!(matches!(load(folder, &own, now).await, Err(Error::Unreadable(_))));
+    assert!(matches!(load(folder, &subject, now).await, Err(Error::Unreadable(_))));
     store(folder, &issued(When::Now)).await.unwrap();
-    assert!(load(folder, &own, now).await.unwrap().is_some(), "a damaged cache is overwritten");
+    assert!(load(folder, &subject, now).await.unwrap().is_some(), "a damaged cache is overwritten");
 }
 
 #[tokio::test]

@@ -19,10 +19,11 @@ const RESIDENT_KIB: u64 = 120 << 10;
 
 /// Produces records with a plain Kafka client that has no effective size limit.
 fn write(
-    (brokers, topic): (&str, &str),
+    pod: &Pod,
     compression: &str,
     records: impl IntoIterator<Item = Record>,
 ) -> KafkaResult<()> {
+let (brokers, topic) = pod.topic();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let mut config = ClientConfig::new();
@@ -62,12 +63,12 @@ fn all_agents_treat_malformed_records_alike_and_lose_no_later_entry() {
     first.start();
     first.until_ready();
     println!("resident at rest: {} KiB", first.resident_kib());
-    write(first.topic(), "none", corpus().into_iter().map(|(_, record)| record)).unwrap();
+    write(&first, "none", corpus().into_iter().map(|(_, record)| record)).unwrap();
     // Records above the proposal limit, at the delivery limit and above it, and one with very many headers.
-    write(first.topic(), "none", [large(10 << 20), large(16 << 20), large(17 << 20), headers(100_000)])
+    write(&first, "none", [large(10 << 20), large(16 << 20), large(17 << 20), headers(100_000)])
         .unwrap();
-    write(first.topic(), "gzip", [large(1 << 20)]).unwrap();
-    let refused = write(first.topic(), "gzip", [large(60 << 20)]).map_err(|error| error.rdkafka_error_code());
+    write(&first, "gzip", [large(1 << 20)]).unwrap();
+    let refused = write(&first, "gzip", [large(60 << 20)]).map_err(|error| error.rdkafka_error_code());
     assert_eq!(
         refused,
         Err(Some(RDKafkaErrorCode::MessageSizeTooLarge)),

@@ -85,8 +85,8 @@ async fn a_leader_with_a_full_disk_transfers_leadership_to_a_voter_with_space() 
     let group = Group::without_elections(3, 0).await;
     let leader = group.leader().await;
     let mut others = [0, 1, 2].into_iter().filter(|n| *n != leader).collect::<Vec<_>>();
-    let own = group.at(leader).id();
-    others.sort_by_key(|n| (group.at(*n).id() < own, group.at(*n).id()));
+    let leader_id = group.at(leader).id();
+    others.sort_by_key(|n| (group.at(*n).id() < leader_id, group.at(*n).id()));
     group.fill(leader);
     group.fill(others[0]);
     eventually("the member with free space is the leader", async || group.leader().await == others[1]).await;

@@ -51,7 +51,7 @@ struct RunningMember {
 impl Drop for RunningMember {
     fn drop(&mut self) {
         // Do not wait for running tasks.
-        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+        if let Some(runtime) = self.runtime.take() { runtime.shutdown_background(); }
     }
 }
 
@@ -102,12 +102,12 @@ impl Group {
 
     /// A group whose leader changes only if it stops or transfers leadership.
     pub(crate) async fn without_elections(count: usize, base: u64) -> Self {
-        Self::build(count, (genesis(base), LONG_ELECTION_TIMEOUT), |_, _| {}).await
+        Self::build(count, genesis(base), LONG_ELECTION_TIMEOUT, |_, _| {}).await
     }
 
     /// A group with the given election timeout.
     pub(crate) async fn with_timeout(count: usize, timeout: Duration) -> Self {
-        Self::build(count, (genesis(0), timeout), |_, _| {}).await
+        Self::build(count, genesis(0), timeout, |_, _| {}).await
     }
 
     /// A group with the given durability. `start_tasks` is called for each member to start its background tasks.
@@ -116,12 +116,12 @@ impl Group {
         durability: Durability,
         start_tasks: impl Fn(&Self, usize),
     ) -> Self {
-        Self::build(count, (Genesis { durability, ..genesis(0) }, ELECTION_TIMEOUT), start_tasks).await
+        Self::build(count, Genesis { durability, ..genesis(0) }, ELECTION_TIMEOUT, start_tasks).await
     }
 
     async fn build(
         count: usize,
-        (genesis, timeout): (Genesis, Duration),
+        genesis: Genesis, timeout: Duration,
         start_tasks: impl Fn(&Self, usize),
     ) -> Self {
         let folder = tempfile::tempdir().unwrap();

@@ -24,10 +24,13 @@ use super::group::{ELECTION_TIMEOUT, Group, WAIT_TIMEOUT, append, command, event
 
 const PROPOSALS: u64 = 2000;
 
+/// The clients through which a member ingests and publishes.
+pub(crate) struct Endpoints { pub(crate) source: Arc<dyn ProposalSource>, pub(crate) decisions: Arc<dyn Decisions> }
+
 /// A proposals topic and a decisions topic.
 #[async_trait]
 pub(crate) trait Topics: Clone + Send + Sync + 'static {
-    fn endpoints(&self) -> (Arc<dyn ProposalSource>, Arc<dyn Decisions>);
+    fn endpoints(&self) -> Endpoints;
     /// Writes a proposal and returns its offset once it is acknowledged.
     async fn propose(&self, record: Record) -> u64;
     /// The offsets of all proposals on the topic.
@@ -47,8 +50,8 @@ struct InMemory {
 
 #[async_trait]
 impl Topics for InMemory {
-    fn endpoints(&self) -> (Arc<dyn ProposalSource>, Arc<dyn Decisions>) {
-        (Arc::new(self.source.clone()), Arc::new(self.decisions.clone()))
+    fn endpoints(&self) -> Endpoints {
+        Endpoints { source: Arc::new(self.source.clone()), decisions: Arc::new(self.decisions.clone()) }
     }
 
     async fn propose(&self, record: Record) -> u64 {
@@ -106,11 +109,11 @@ fn assert_same(found: &[Decision], expected: &[Decision], what: &str) {
 pub(crate) fn start_mirror(
     group: &Group,
     n: usize,
-    (source, decisions): &(Arc<dyn ProposalSource>, Arc<dyn Decisions>),
+    endpoints: &Endpoints,
 ) {
     let log = group.at(n).clone();
-    group.run_at(n, ingest::run(log.clone(), source.clone(), BlockedOperations::default()));
-    group.run_at(n, publish::run(log, decisions.clone(), BlockedOperations::default()));
+    group.run_at(n, ingest::run(log.clone(), endpoints.source.clone(), BlockedOperations::default()));
+    group.run_at(n, publish::run(log, endpoints.decisions.clone(), BlockedOperations::default()));
 }
 
 /// Kills, partitions or pauses the leader, then undoes the fault after a while.

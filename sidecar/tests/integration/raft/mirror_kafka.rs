@@ -1,39 +1,35 @@
 //! Ingest, publish and restore against a real Kafka. `DECREE_KAFKA` names the bootstrap servers.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
+use std::collections::{BTreeMap};
+use std::sync::{Arc};
+use std::time::{Duration};
 
-use async_trait::async_trait;
-use decree_kafka::{
-    Admin, Connection, Guarantee, NewRecord, NewTopic, Producer, ProducerSettings, PropagationWaiter, Reader,
-    ReaderSettings,
-};
-use decree_sidecar::backend::raft::leader::CommittedEntry;
-use decree_sidecar::backend::raft::metrics::MemberMetrics;
-use decree_sidecar::backend::raft::mirror::decisions::Decisions;
-use decree_sidecar::backend::raft::mirror::kafka::Topic;
-use decree_sidecar::backend::raft::mirror::kafka::decisions::KafkaDecisions;
-use decree_sidecar::backend::raft::mirror::kafka::epochs::find;
-use decree_sidecar::backend::raft::mirror::kafka::proposals::KafkaProposalSource;
-use decree_sidecar::backend::raft::mirror::kafka::restore::restore;
-use decree_sidecar::backend::raft::mirror::proposals::ProposalSource;
+use async_trait::{async_trait};
+use decree_kafka::{Admin, Connection, Guarantee, NewRecord, NewTopic, Producer, ProducerSettings, PropagationWaiter, Reader, ReaderSettings};
+use decree_sidecar::backend::raft::leader::{CommittedEntry};
+use decree_sidecar::backend::raft::metrics::{MemberMetrics};
+use decree_sidecar::backend::raft::mirror::decisions::{Decisions};
+use decree_sidecar::backend::raft::mirror::kafka::{Topic};
+use decree_sidecar::backend::raft::mirror::kafka::decisions::{KafkaDecisions};
+use decree_sidecar::backend::raft::mirror::kafka::epochs::{find};
+use decree_sidecar::backend::raft::mirror::kafka::proposals::{KafkaProposalSource};
+use decree_sidecar::backend::raft::mirror::kafka::restore::{restore};
 use decree_sidecar::backend::raft::mirror::{Error, ingest, publish};
-use decree_sidecar::log::failures::BlockedOperations;
+use decree_sidecar::log::failures::{BlockedOperations};
 use decree_sidecar::log::{self, Log, NewEntry};
-use decree_wire::attributes::header;
-use decree_wire::control::Control;
+use decree_wire::attributes::{header};
+use decree_wire::control::{Control};
 use decree_wire::group::{self, Durability, MemberId};
 use decree_wire::member::{Found, Surveyed};
 use decree_wire::position::{Incarnation, Position};
-use decree_wire::record::Record;
-use decree_wire::settings::Settings;
-use tokio::time::Instant;
-use uuid::Uuid;
+use decree_wire::record::{Record};
+use decree_wire::settings::{Settings};
+use tokio::time::{Instant};
+use uuid::{Uuid};
 
 use super::group::{Group, append, command, eventually, member, open_member, read};
-use super::mirror::{Decision, Topics, as_read, start_mirror, text, under_faults};
-use super::network::Network;
+use super::mirror::{Decision, Topics, as_read, start_mirror, text, under_faults, Endpoints};
+use super::network::{Network};
 
 const KAFKA_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -136,9 +132,9 @@ impl OnKafka {
 
 #[async_trait]
 impl Topics for OnKafka {
-    fn endpoints(&self) -> (Arc<dyn ProposalSource>, Arc<dyn Decisions>) {
+    fn endpoints(&self) -> Endpoints {
         let source = KafkaProposalSource::new(self.topic(self.proposals()), MemberMetrics::default().lost);
-        (Arc::new(source), Arc::new(self.decisions_of(&self.genesis())))
+        Endpoints { source: Arc::new(source), decisions: Arc::new(self.decisions_of(&self.genesis())) }
     }
 
     async fn propose(&self, record: Record) -> u64 {
@@ -195,7 +191,7 @@ struct Deduplicated(OnKafka);
 
 #[async_trait]
 impl Topics for Deduplicated {
-    fn endpoints(&self) -> (Arc<dyn ProposalSource>, Arc<dyn Decisions>) {
+    fn endpoints(&self) -> Endpoints {
         self.0.endpoints()
     }
 
@@ -345,7 +341,7 @@ async fn on_kafka_a_new_epoch_is_restored_from_the_topic_and_the_old_one_is_fenc
         restore(&topic, staging, &genesis, member(0), |_, _| {}).await.unwrap();
     }
     let log = open_member(folder.path(), &genesis, Network::default().transport("x")).await.unwrap();
-    let source = endpoints.0.clone();
+    let source = endpoints.source.clone();
     let decisions = Arc::new(topic);
     let mirroring = tokio::spawn({
         let log = log.clone();

@@ -40,7 +40,7 @@ pub(crate) struct Sent {
 impl Network {
     /// The transport for the member at `address`.
     pub(crate) fn transport(&self, address: &str) -> Arc<dyn RaftTransport> {
-        Arc::new(Transport { network: self.clone(), own: address.to_owned() })
+        Arc::new(Transport { network: self.clone(), from: address.to_owned() })
     }
 
     /// Attaches a member to `address`, or detaches it with `None`.
@@ -91,7 +91,7 @@ impl Network {
 #[derive(Debug)]
 struct Transport {
     network: Network,
-    own: String,
+    from: String,
 }
 
 #[async_trait]
@@ -101,7 +101,7 @@ impl RaftTransport for Transport {
             tokio::time::sleep(limit).await;
             Err(Error::NoAnswer("the link is cut".into()))
         };
-        if self.network.is_cut(&self.own, &to.address) {
+        if self.network.is_cut(&self.from, &to.address) {
             return time_out.await;
         }
         let receiver = self.network.0.lock().members.get(&to.address).cloned();
@@ -123,7 +123,7 @@ impl RaftTransport for Transport {
             response
         });
         let response = tokio::time::timeout(limit, response).await;
-        if self.network.is_cut(&to.address, &self.own) {
+        if self.network.is_cut(&to.address, &self.from) {
             return time_out.await;
         }
         match response {

@@ -2,7 +2,7 @@
 //! recovery steps.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -269,10 +269,13 @@ async fn a_restored_log_has_its_gaps_filled_with_blank_entries() {
     let after = append(&log, "after").await;
     let found = read(&log, Position(0), after.next()).await;
     let found: Vec<_> = found.iter().map(|stored| (stored.entry.position.0, id(stored))).collect();
-    let own = (after.0, "after".to_owned());
-    assert_eq!(found, [(2, "2".into()), (3, "3".into()), (7, "7".into()), own]);
+    let appended = (after.0, "after".to_owned());
+    assert_eq!(found, [(2, "2".into()), (3, "3".into()), (7, "7".into()), appended]);
     log.close().await;
 }
+
+/// What survives a restart of an [`Agent`].
+struct Pod { folder: PathBuf, app: Arc<ScriptedApp>, detector: Arc<ScriptedDetector> }
 
 /// A replica running on a Raft log.
 struct Agent {
@@ -286,7 +289,7 @@ impl Agent {
         folder: &Path,
         log: &RaftLog,
         epoch: &str,
-        (app, detector): (&Arc<ScriptedApp>, &Arc<ScriptedDetector>),
+        app: &Arc<ScriptedApp>, detector: &Arc<ScriptedDetector>,
     ) -> Self {
         let config = Config {
             engine: engine(),
@@ -332,14 +335,10 @@ async fn after_a_recovery_only_a_replica_ahead_of_the_recovered_log_is_rebuilt()
     let folder = tempfile::tempdir().unwrap();
     let raft = folder.path().join("raft");
     let (disk, log, genesis) = new_log(&raft).await;
-    let fixture = |epoch: &str| {
-        (folder.path().join(epoch), Arc::new(ScriptedApp::default()), Arc::new(ScriptedDetector::new(1)))
-    };
-    let short = fixture("short");
-    let long = fixture("long");
-    let start = |(folder, app, detector): &(std::path::PathBuf, Arc<ScriptedApp>, Arc<ScriptedDetector>),
-                 log: &RaftLog,
-                 epoch: &str| { Agent::start(folder, log, epoch, (app, detector)) };
+    let pod = |name: &str| Pod { folder: folder.path().join(name), app: Arc::new(ScriptedApp::default()), detector: Arc::new(ScriptedDetector::new(1)) };
+    let short = pod("short");
+    let long = pod("long");
+    let start = |pod: &Pod, log: &RaftLog, epoch: &str| Agent::start(&pod.folder, log, epoch, &pod.app, &pod.detector);
     let first = start(&short, &log, "one");
     let second = start(&long, &log, "one");
     let mut at = Position(0);
@@ -378,7 +377,7 @@ async fn after_a_recovery_only_a_replica_ahead_of_the_recovered_log_is_rebuilt()
     let resent = append(&log, 12).await;
     let progress = first.at(resent).await;
     assert_eq!((progress.incarnation, progress.tally.rebuilds), (Some(name("two")), 0));
-    assert_eq!(short.1.current_positions().len(), 12, "ten, the last, and the resent one");
+    assert_eq!(short.app.current_positions().len(), 12, "ten, the last, and the resent one");
     assert_ne!(progress.digest, digest);
     let second = start(&long, &log, "two");
     let progress_after = second.until("requested a restart", |p| p.calls_for.is_some()).await;
@@ -388,8 +387,8 @@ async fn after_a_recovery_only_a_replica_ahead_of_the_recovered_log_is_rebuilt()
     second.stop().await;
     let second = start(&long, &log, "two");
     second.until("requested a restart again", |p| p.calls_for.is_some()).await;
-    long.1.restart();
-    long.2.restart(2);
+    long.app.restart();
+    long.detector.restart(2);
     second.at(resent).await;
     eventually("both replicas have the same digest", async || {
         let digest = |agent: &Agent| agent.handle.progress().borrow().digest.clone();
@@ -397,8 +396,8 @@ async fn after_a_recovery_only_a_replica_ahead_of_the_recovered_log_is_rebuilt()
     })
     .await;
     assert_eq!(
-        long.1.current_positions(),
-        short.1.current_positions(),
+        long.app.current_positions(),
+        short.app.current_positions(),
         "a resent command is not a duplicate of a lost one"
     );
     first.stop().await;
@@ -414,7 +413,7 @@ async fn a_replica_is_rebuilt_when_the_new_epoch_inherits_no_entries() {
     let (disk, log, genesis) = new_log(&old).await;
     let app = Arc::new(ScriptedApp::default());
     let detector = Arc::new(ScriptedDetector::new(1));
-    let agent = Agent::start(folder.path(), &log, "one", (&app, &detector));
+    let agent = Agent::start(folder.path(), &log, "one", &app, &detector);
     let at = append(&log, "a").await;
     agent.at(at).await;
     agent.stop().await;
@@ -427,7 +426,7 @@ async fn a_replica_is_rebuilt_when_the_new_epoch_inherits_no_entries() {
     append_settings(&log).await;
     let again = append(&log, "a").await;
     assert!(again.0 > at.0 + MARGIN);
-    let agent = Agent::start(folder.path(), &log, "two", (&app, &detector));
+    let agent = Agent::start(folder.path(), &log, "two", &app, &detector);
     agent.until("requested a restart", |p| p.calls_for.is_some()).await;
     app.restart();
     detector.restart(2);

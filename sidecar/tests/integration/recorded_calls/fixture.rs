@@ -81,7 +81,7 @@ struct App {
 impl Drop for App {
     fn drop(&mut self) {
         // Its handler may be blocked in a call.
-        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+        if let Some(runtime) = self.runtime.take() { runtime.shutdown_background(); }
     }
 }
 
@@ -107,7 +107,7 @@ impl App {
             let status = response.status;
             let body = response.header("location").unwrap_or(&response.body);
             let answer = format!("{status} {body:.100} {:x}", Sha256::digest(body));
-            let on_failure = on_failure.as_deref().filter(|_| status != 200);
+            let on_failure = if status == 200 { None } else { on_failure.as_deref() };
             if on_failure == Some("reject") {
                 return StatusCode::SERVICE_UNAVAILABLE.into_response();
             }
@@ -167,7 +167,7 @@ impl Class {
             (port, None)
         });
         let mut class = Self { apps: apps.collect(), members, model, prompt: "", commands: 0, runtime };
-        (0..agents).for_each(|n| class.restart_app(n));
+        for n in 0..agents { class.restart_app(n); }
         Self { members: class.members.running(), ..class }
     }
 
@@ -185,11 +185,12 @@ impl Class {
                 let upstream = json!({"name": "files", "url": url, "timeoutMs": 3000});
                 document.features.upstreams.push(serde_json::from_value(upstream).unwrap());
                 let fixed = document.group.as_mut().unwrap().fixed.as_mut().unwrap();
-                (fixed.settings.level, fixed.update_settings) = (Some(NORMALIZED_CALLS_LEVEL), true);
+                fixed.settings.level = Some(NORMALIZED_CALLS_LEVEL);
+fixed.update_settings = true;
             });
             member.extend("upstreamHeaders", json!({"llm": "headers.json"}));
         }
-        (0..self.apps.len()).for_each(|n| self.restart_app(n));
+        for n in 0..self.apps.len() { self.restart_app(n); }
         self.members.start();
         self.members.until_ready();
         until("the new level", || {

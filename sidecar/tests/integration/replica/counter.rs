@@ -83,7 +83,8 @@ impl Counter {
 
 impl State {
     fn crash(&mut self) {
-        (self.alive, self.connected) = (false, None);
+        self.alive = false;
+self.connected = None;
         self.received.clear();
     }
 

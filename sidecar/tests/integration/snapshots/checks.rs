@@ -35,8 +35,8 @@ fn a_replica_with_lost_state_but_equal_responses_provides_no_snapshot() {
 #[test]
 fn a_single_vote_stores_no_snapshot_while_the_other_agents_are_behind() {
     let stores = with_one_provider();
-    (0..2).for_each(|n| stores.app(n).state.hangs.store(true, SeqCst));
-    (0..45).for_each(|n| drop(stores.send(2, "POST", (&n.to_string(), "history"), "x")));
+    for n in 0..2 { stores.app(n).state.hangs.store(true, SeqCst); }
+    for n in 0..45 { stores.send(2, "POST", &n.to_string(), "history", "x"); }
     until("the round begins", || stores.snapshots(2)["busy"] == true);
     // Twice as long as an agent waits for others that it knows nothing about.
     std::thread::sleep(std::time::Duration::from_secs(4));
@@ -47,7 +47,7 @@ fn a_single_vote_stores_no_snapshot_while_the_other_agents_are_behind() {
 fn a_wrongly_compacted_snapshot_is_rejected_and_causes_no_trim() {
     let mut stores = Stores::new(1, |document| enable(document, 40, &compacted())).running();
     stores.overwrite("k", 35);
-    stores.send(0, "PUT", ("guarded", "guarded"), "");
+    stores.send(0, "PUT", "guarded", "guarded", "");
     stores.overwrite("k", 4);
     until("a snapshot", || stores.kept(0).len() == 1);
     stores.restart_app(0);
@@ -118,9 +118,9 @@ fn take_snapshot(stores: &Stores) {
 fn a_changed_response_to_a_stored_command_is_reported_until_it_is_accepted() {
     let mut stores = Stores::new(1, |document| enable(document, 1_000_000, &compacted())).running();
     // These are under `compact`, so their responses may change.
-    (0..60).for_each(|n| stores.overwrite(&format!("k{n}"), 1));
+    for n in 0..60 { stores.overwrite(&format!("k{n}"), 1); }
     take_snapshot(&stores);
-    let decision = stores.send(0, "POST", ("decision", "history"), "x");
+    let decision = stores.send(0, "POST", "decision", "history", "x");
     let position: u64 = decision.header("decree-position").unwrap().parse().unwrap();
     take_snapshot(&stores);
     assert_eq!(restore_with_offset(&mut stores, 0), None);
@@ -146,7 +146,8 @@ fn a_snapshot_is_checked_with_the_ignored_fields_of_its_own_position() {
         stores.members.all[0].kill();
         stores.members.all[0].reconfigure_group(|group| {
             let fixed = group.fixed.as_mut().unwrap();
-            (fixed.settings.level, fixed.update_settings) = (Some(11), true);
+            fixed.settings.level = Some(11);
+fixed.update_settings = true;
             fixed.settings.classes.get_mut("a").unwrap().extensions.state_ignore = pointers;
         });
         stores = stores.running();

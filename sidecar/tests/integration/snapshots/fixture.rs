@@ -44,8 +44,8 @@ impl Stores {
                     methods: ["PUT", "POST", "DELETE"].map(String::from).into(),
                     path_prefix: "/data/".into(),
                 }];
-                (document.classes[0].port, document.classes[0].mode) =
-                    (*port, Mode::Replicate { rules, reads: Reads::Local });
+                document.classes[0].port = *port;
+document.classes[0].mode = Mode::Replicate { rules, reads: Reads::Local };
             });
         }
         Self { members, apps: ports.iter().map(|_| None).collect(), ports, expected: Data::new(), written: 0 }
@@ -57,7 +57,7 @@ impl Stores {
     }
 
     pub(super) fn running(mut self) -> Self {
-        (0..self.apps.len()).for_each(|n| self.restart_app(n));
+        for n in 0..self.apps.len() { self.restart_app(n); }
         Self { members: self.members.running(), ..self }
     }
 
@@ -79,7 +79,7 @@ impl Stores {
     }
 
     /// Sends a command through member `n` until it has an outcome.
-    pub(super) fn send(&self, n: usize, method: &str, (id, key): (&str, &str), body: &str) -> TestResponse {
+    pub(super) fn send(&self, n: usize, method: &str, id: &str, key: &str, body: &str) -> TestResponse {
         let mut last = None;
         until("the command has an outcome", || {
             let response =
@@ -98,7 +98,7 @@ impl Stores {
             } else {
                 (format!("k{}", n % 3), n.to_string())
             };
-            self.send(0, if n % 10 == 0 { "POST" } else { "PUT" }, (&format!("id-{n}"), &key), &body);
+            self.send(0, if n % 10 == 0 { "POST" } else { "PUT" }, &format!("id-{n}"), &key, &body);
             let value = self.expected.entry(key).or_default();
             *value = if n % 10 == 0 { format!("{value}{body}") } else { body };
         }
@@ -151,7 +151,7 @@ impl Stores {
     /// Overwrites one key `count` times through member 0. No response depends on the earlier state.
     pub(super) fn overwrite(&mut self, key: &str, count: usize) {
         for n in self.written..self.written + count {
-            self.send(0, "PUT", (&format!("id-{n}"), key), &n.to_string());
+            self.send(0, "PUT", &format!("id-{n}"), key, &n.to_string());
             self.expected.insert(key.into(), n.to_string());
         }
         self.written += count;

@@ -29,7 +29,8 @@ fn prepare(adjust: impl Fn(&mut Document)) -> Stores {
         let settings = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings;
         settings.level = Some(HANDOVER_LEVEL);
         let class = settings.classes.get_mut("a").unwrap();
-        (class.extensions.handover, class.max_attempts) = (true, 2);
+        class.extensions.handover = true;
+class.max_attempts = 2;
     });
     for member in &mut stores.members.all {
         member.reconfigure(&adjust);
@@ -154,7 +155,7 @@ fn retired_agents_forward_reads_and_writes_so_that_no_request_fails() {
         assert!(stores.is_ready(n));
         assert_eq!(read(stores.proxy(n), mode).json(), json!(stores.expected));
     }
-    let retry = stores.send(0, "POST", ("b-0", "b"), "x");
+    let retry = stores.send(0, "POST", "b-0", "b", "x");
     assert_eq!((retry.body.as_str(), retry.header("decree-duplicate")), ("1", Some("true")));
     let metrics = stores.members.all[NEW].metrics();
     assert!(
@@ -188,7 +189,7 @@ fn a_write_that_waited_is_enriched_once_and_its_response_is_streamed() {
     });
     let enrich = json!([{"into": "/risk", "upstream": "model"}]);
     let rules = json!([{"methods": ["POST"], "pathPrefix": "/data/payment", "enrich": enrich}]);
-    stores.members.all.iter().for_each(|member| member.extend("proxies", json!({"a": {"rules": rules}})));
+    for member in &stores.members.all { member.extend("proxies", json!({"a": {"rules": rules}})); }
     let stores = stores.with_standby();
     stores.pause();
     let proxy = stores.proxy(0);
@@ -215,19 +216,19 @@ fn a_write_that_waited_is_enriched_once_and_its_response_is_streamed() {
 fn a_handover_waits_for_the_commands_in_flight_and_keeps_early_results() {
     let stores = prepare(enable_keys).with_standby();
     stores.hold_commands(true);
-    stores.send_blocked("POST", ("a", "a"), "slow");
+    stores.send_blocked("POST", "a", "a", "slow");
     stores.append_once(0, "b");
     stores.want("new", 2);
     until("the handover begins", || stores.rollout(0)["incoming"] == "new");
     assert!((0..3).all(|n| stores.app(n).state.transfers.load(SeqCst) == 0));
-    (0..NEW).for_each(|n| stores.app(n).state.holds_commands.store(false, SeqCst));
+    for n in 0..NEW { stores.app(n).state.holds_commands.store(false, SeqCst); }
     stores.until_handed_over();
     stores.assert_duplicate(0, "b");
 
     let proxy = stores.proxy(0);
     let slow = spawn(move || request(proxy, "POST", "/data/a", &[], "slow"));
     until("the new revision has the command", || stores.app(NEW).state.commands.load(SeqCst) == 1);
-    assert_eq!(stores.send(0, "POST", ("b-2", "b"), "y").body, (OFFSET + 2).to_string());
+    assert_eq!(stores.send(0, "POST", "b-2", "b", "y").body, (OFFSET + 2).to_string());
     stores.hold_commands(false);
     assert_eq!(slow.join().unwrap().status, 200);
     assert_eq!(json!(stores.app(NEW).data()), json!({"a": "slowslow", "b": "xy"}));
@@ -279,7 +280,7 @@ fn a_new_revision_applies_the_command_that_blocks_the_old_one() {
     stores.app(NEW).state.is_fixed.store(true, SeqCst);
     stores.want("new", 2);
     stores.until_handed_over();
-    assert_eq!(stores.send(0, "POST", ("poison", "poison"), "x").body, (OFFSET + 1).to_string());
+    assert_eq!(stores.send(0, "POST", "poison", "poison", "x").body, (OFFSET + 1).to_string());
     stores.expected.insert("poison".into(), "x".into());
     assert_eq!((stores.is_ready(0), stores.app(NEW).data()), (true, stores.expected.clone()));
 }
@@ -325,7 +326,7 @@ fn the_last_agents_save_a_final_snapshot_so_that_the_next_revision_replays_nothi
     let health = stores.members.all[0].health();
     assert_eq!(request(health, "GET", "/drained", &[], "").body, "running\n");
     stores.write(12);
-    stores.members.all.iter().for_each(|member| member.signal());
+    for member in &stores.members.all { member.signal(); }
     assert_eq!(request(health, "GET", "/drained", &[], "").body, "drained\n");
     assert_eq!((0..3).map(|n| stores.app(n).state.transfers.load(SeqCst)).sum::<usize>(), 1);
     until("all members exit", || stores.members.all.iter_mut().all(|member| member.has_exited()));

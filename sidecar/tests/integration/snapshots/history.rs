@@ -10,10 +10,10 @@ fn a_replay_that_fails_an_acknowledged_command_halts_until_the_mismatch_is_accep
     // Like a generated ID, this exists only in the replica that the client reaches.
     stores.app(1).state.data.lock().insert("generated".into(), String::new());
     let position =
-        stores.send(1, "DELETE", ("update", "generated"), "").header("decree-position").unwrap().to_owned();
+        stores.send(1, "DELETE", "update", "generated", "").header("decree-position").unwrap().to_owned();
     until("the record", || stores.members.all[1].status()["proposals"]["unrecorded"].is_null());
-    stores.members.all.iter_mut().for_each(|member| member.kill());
-    (0..3).for_each(|n| stores.restart_app(n));
+    for member in &mut stores.members.all { member.kill(); }
+    for n in 0..3 { stores.restart_app(n); }
     stores.members.start();
 
     let expected = format!("position {position} (DELETE /data/generated) had status 200, but got 404");
@@ -33,7 +33,7 @@ fn a_replay_that_fails_an_acknowledged_command_halts_until_the_mismatch_is_accep
         assert_eq!(request(member.health(), "GET", "/readyz", &[], "").status, 503);
     }
     let accepted: u64 = message.unwrap().rsplit('=').next().unwrap().parse().unwrap();
-    stores.members.all.iter().for_each(|member| member.extend("acceptReplay", accepted.into()));
+    for member in &stores.members.all { member.extend("acceptReplay", accepted.into()); }
     stores.members.until_ready();
     stores.write(3);
     stores.replace(2);

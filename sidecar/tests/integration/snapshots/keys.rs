@@ -21,7 +21,8 @@ pub(super) fn enable_keys(document: &mut Document) {
     let settings = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings;
     settings.level = Some(CONCURRENCY_LEVEL);
     let class = settings.classes.get_mut("a").unwrap();
-    (class.extensions.concurrency, class.max_attempts) = (Some(concurrency), 2);
+    class.extensions.concurrency = Some(concurrency);
+class.max_attempts = 2;
 }
 
 /// Running members whose applications hold slow commands.
@@ -33,11 +34,11 @@ fn holding(count: usize) -> Stores {
 
 impl Stores {
     pub(super) fn hold_commands(&self, holds: bool) {
-        self.apps.iter().flatten().for_each(|app| app.state.holds_commands.store(holds, SeqCst));
+        for app in self.apps.iter().flatten() { app.state.holds_commands.store(holds, SeqCst); }
     }
 
     /// Commits a command through member 0, and checks that it does not finish. Returns its position.
-    pub(super) fn send_blocked(&self, method: &str, (id, key): (&str, &str), body: &str) -> u64 {
+    pub(super) fn send_blocked(&self, method: &str, id: &str, key: &str, body: &str) -> u64 {
         let proxy = self.members.all[0].proxy();
         let path = format!("/data/{key}");
         until("the command is committed", || {
@@ -50,7 +51,7 @@ impl Stores {
 
     /// Makes the first append to `key`, with the key as its ID.
     pub(super) fn append_once(&self, n: usize, key: &str) -> TestResponse {
-        let response = self.send(n, "POST", (key, key), "x");
+        let response = self.send(n, "POST", key, key, "x");
         assert_eq!(response.body, "1", "{response:?}");
         response
     }
@@ -87,12 +88,12 @@ impl Stores {
 #[test]
 fn a_command_waits_only_for_its_own_key_and_one_without_a_key_runs_alone() {
     let mut stores = holding(3);
-    stores.send_blocked("POST", ("a-1", "a"), "slow");
-    stores.send_blocked("POST", ("a-2", "a"), "er");
-    stores.send_blocked("POST", ("b-1", "b"), "slow");
+    stores.send_blocked("POST", "a-1", "a", "slow");
+    stores.send_blocked("POST", "a-2", "a", "er");
+    stores.send_blocked("POST", "b-1", "b", "slow");
     stores.append_once(0, "c");
-    stores.send_blocked("PUT", ("d-1", "d"), "alone");
-    stores.send_blocked("POST", ("e-1", "e"), "after");
+    stores.send_blocked("PUT", "d-1", "d", "alone");
+    stores.send_blocked("POST", "e-1", "e", "after");
     stores.until_in_flight(2);
     stores.until_data(json!({"a": "slow", "b": "slow", "c": "x"}));
     stores.hold_commands(false);
@@ -103,7 +104,7 @@ fn a_command_waits_only_for_its_own_key_and_one_without_a_key_runs_alone() {
 #[test]
 fn every_agent_knows_an_early_result_by_its_id() {
     let mut stores = holding(3);
-    let slow = stores.send_blocked("POST", ("a", "a"), "slow");
+    let slow = stores.send_blocked("POST", "a", "a", "slow");
     stores.append_once(0, "b");
     for (n, member) in stores.members.all.iter().enumerate() {
         until("the lookup has the outcome", || stores.look_up(n, "b")["outcome"]["status"] == 200);
@@ -114,14 +115,14 @@ fn every_agent_knows_an_early_result_by_its_id() {
     let retry = request(stores.members.all[1].proxy(), "POST", "/data/a", &[("ce-id", "a"), GIVE_UP], "slow");
     assert_eq!(retry.status, 504, "a retry waits for its original");
     stores.hold_commands(false);
-    assert_eq!(stores.send(1, "POST", ("a", "a"), "slow").body, "4");
+    assert_eq!(stores.send(1, "POST", "a", "a", "slow").body, "4");
     stores.until_data(json!({"a": "slow", "b": "x"}));
 }
 
 #[test]
 fn a_stopped_sidecar_does_not_deliver_an_early_result_again() {
     let mut stores = holding(1);
-    stores.send_blocked("POST", ("refused", "poison"), "x");
+    stores.send_blocked("POST", "refused", "poison", "x");
     stores.append_once(0, "b");
     stores.members.all[0].terminate();
     stores.members.all[0].start();
@@ -137,8 +138,8 @@ fn a_stopped_sidecar_does_not_deliver_an_early_result_again() {
 #[test]
 fn a_sidecar_that_is_killed_with_commands_in_flight_rebuilds_its_application() {
     let mut stores = holding(1);
-    stores.send_blocked("POST", ("a", "a"), "slow");
-    stores.send_blocked("POST", ("b", "b"), "slow");
+    stores.send_blocked("POST", "a", "a", "slow");
+    stores.send_blocked("POST", "b", "b", "slow");
     stores.append_once(0, "c");
     let expected = json!({"a": "slow", "b": "slow", "c": "x"});
     stores.until_data(expected.clone());
@@ -155,7 +156,7 @@ fn a_sidecar_that_is_killed_with_commands_in_flight_rebuilds_its_application() {
 #[test]
 fn a_barrier_read_with_a_key_waits_for_no_other_key_and_no_other_reader() {
     let stores = holding(1);
-    stores.send_blocked("POST", ("a", "a"), "slow");
+    stores.send_blocked("POST", "a", "a", "slow");
     stores.append_once(0, "b");
     let proxy = stores.members.all[0].proxy();
     let api = stores.members.all[0].api();
@@ -178,8 +179,8 @@ fn no_command_overtakes_another_during_a_barrier_read_without_a_key() {
     app.holds_reads.store(true, SeqCst);
     let read = spawn(move || request(proxy, "GET", "/state", &[BARRIER], ""));
     until("the application has the read", || app.reads.load(SeqCst) == 1);
-    stores.send_blocked("POST", ("refused", "poison"), "x");
-    stores.send_blocked("POST", ("b", "b"), "x");
+    stores.send_blocked("POST", "refused", "poison", "x");
+    stores.send_blocked("POST", "b", "b", "x");
     app.holds_reads.store(false, SeqCst);
     assert_eq!(read.join().unwrap().json(), json!({"first": "x"}));
     stores.assert_duplicate(0, "b");
@@ -199,7 +200,7 @@ fn a_snapshot_among_overlapping_commands_restores_each_of_them_once() {
         while value.is_empty() || !is_saved.load(SeqCst) && value.len() < 10_000 {
             let part = format!("{},", value.len());
             value.push_str(&part);
-            let response = stores.send(writer % 3, "POST", (&format!("{key}-{}", value.len()), &key), &part);
+            let response = stores.send(writer % 3, "POST", &format!("{key}-{}", value.len()), &key, &part);
             assert_eq!(response.body, value.len().to_string());
         }
         (key, value)
@@ -219,7 +220,7 @@ fn a_snapshot_among_overlapping_commands_restores_each_of_them_once() {
 #[test]
 fn a_poison_command_halts_the_class_and_its_skip_keeps_later_results() {
     let stores = holding(1);
-    let poison = stores.send_blocked("POST", ("poison", "poison"), "x");
+    let poison = stores.send_blocked("POST", "poison", "poison", "x");
     stores.append_once(0, "b");
     stores.hold_commands(false);
     until("the class halts", || stores.has_trouble(0, "Poisoned"));
@@ -234,7 +235,7 @@ fn a_poison_command_halts_the_class_and_its_skip_keeps_later_results() {
 #[test]
 fn skipping_an_early_result_rebuilds_the_application_without_it() {
     let mut stores = holding(1);
-    stores.send_blocked("POST", ("a", "a"), "slow");
+    stores.send_blocked("POST", "a", "a", "slow");
     let early: u64 = stores.append_once(0, "b").header("decree-position").unwrap().parse().unwrap();
     stores.members.all[0].extend("skips", json!({"skipped": [{"log": "first", "position": early}]}));
     stores.hold_commands(false);
@@ -246,7 +247,7 @@ fn skipping_an_early_result_rebuilds_the_application_without_it() {
 fn a_rebuilt_application_serves_the_other_keys_while_one_is_blocked() {
     let mut stores = holding(1);
     stores.append_once(0, "a");
-    stores.send_blocked("POST", ("refused", "poison"), "x");
+    stores.send_blocked("POST", "refused", "poison", "x");
     stores.append_once(0, "b");
     stores.restart_holding(0);
     stores.members.until_ready();
@@ -262,7 +263,7 @@ fn a_rebuilt_application_serves_the_other_keys_while_one_is_blocked() {
 fn a_blocked_key_that_was_in_flight_at_a_crash_does_not_keep_the_agent_unready() {
     let mut stores = holding(1);
     stores.append_once(0, "a");
-    stores.send_blocked("POST", ("refused", "poison"), "x");
+    stores.send_blocked("POST", "refused", "poison", "x");
     stores.append_once(0, "b");
     stores.members.all[0].kill();
     stores.restart_app(0);
@@ -302,13 +303,13 @@ fn a_snapshot_is_postponed_while_a_key_is_blocked() {
     let mut stores = Stores::new(1, configure).running();
     stores.hold_commands(true);
     stores.append_once(0, "first");
-    stores.send_blocked("POST", ("a", "a"), "slow");
+    stores.send_blocked("POST", "a", "a", "slow");
     stores.members.all[0]
         .reconfigure(|document| document.features.snapshots.as_mut().unwrap().every_commands = 1);
     let mut written = String::new();
     until("the slow command is overdue", || {
         let is_overdue = stores.has_trouble(0, "ApplicationOverdue");
-        stores.send(0, "POST", (&format!("b-{}", written.len()), "b"), "x");
+        stores.send(0, "POST", &format!("b-{}", written.len()), "b", "x");
         written.push('x');
         is_overdue
     });

@@ -84,7 +84,7 @@ impl AppState {
         let mut data = self.data.lock();
         let value = data.entry(key.clone()).or_default();
         change(value);
-        self.folder.iter().for_each(|folder| std::fs::write(folder.join(&key), &value).unwrap());
+        if let Some(folder) = &self.folder { std::fs::write(folder.join(&key), &value).unwrap(); }
         (value.len() + self.length_offset.load(SeqCst)).to_string()
     }
 

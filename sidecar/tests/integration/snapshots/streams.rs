@@ -13,7 +13,7 @@ fn an_endless_stream_is_stopped_and_blocks_no_replay_or_restore() {
     // The others follow the log, however long they would wait themselves.
     set_timeout(&stores, 0, 1000);
     let mut stores = stores.running();
-    let [first, retry] = [(); 2].map(|()| stores.send(1, "POST", ("subscription", "stream"), ""));
+    let [first, retry] = [(); 2].map(|()| stores.send(1, "POST", "subscription", "stream", ""));
     assert_eq!(retry.header("decree-stream-stopped"), Some("2"));
     for response in [first, retry] {
         assert!(response.body.contains("data: 2") && !response.body.ends_with("0\r\n\r\n"), "{response:?}");

@@ -59,7 +59,7 @@ fn ten_thousand_commands_on_kafka_lose_no_event() {
     let topic = format!("subscriptions-{}", uuid::Uuid::new_v4());
     let kafka = kafka(&brokers, &topic, &provision(&brokers, &topic, settings(None)));
     let mut engine =
-        Engine::new(3, None, |document| (document.group, document.kafka) = (None, Some(kafka.clone())));
+        Engine::new(3, None, |document| { document.group = None; document.kafka = Some(kafka.clone()); });
     engine.members.start();
     check_ten_thousand_commands(engine);
 }
@@ -82,9 +82,11 @@ fn ten_thousand_commands_on_pulsar_lose_no_event() {
     let token = connection.token.unwrap();
     let pulsar = Pulsar { service_url, topic, topic_id, heartbeats, ca: None, token: Some("token".into()) };
     let mut engine = Engine::new(3, None, |document| {
-        (document.level, document.group, document.pulsar) = (6, None, Some(pulsar.clone()));
+        document.level = 6;
+document.group = None;
+document.pulsar = Some(pulsar.clone());
     });
-    engine.members.all.iter().for_each(|member| member.put("token", &token.0));
+    for member in &engine.members.all { member.put("token", &token.0); }
     engine.members.start();
     check_ten_thousand_commands(engine);
 }
@@ -138,8 +140,8 @@ fn stopped_sidecars_repeat_no_event_and_killed_ones_lose_none() {
     engine.until("events arrive", |engine| {
         engine.endpoint.count() > 0 && report(&engine.members.all[0])["events"] == 200
     });
-    engine.members.all.iter().for_each(Member::signal);
-    engine.members.all.iter_mut().for_each(Member::terminate);
+    for member in &engine.members.all { member.signal(); }
+    for member in &mut engine.members.all { member.terminate(); }
     engine.endpoint.state.lock().delay = Duration::ZERO;
     engine.members.start();
     assert_eq!((engine.check_events(), engine.rebuilds), (0, 0), "repeated events and rebuilds");

@@ -105,11 +105,11 @@ impl Engine {
         let writers: [_; WRITERS] = std::array::from_fn(|writer| {
             let apis = apis.clone();
             let numbers = numbers.clone().skip(writer).step_by(WRITERS);
-            std::thread::spawn(move || numbers.for_each(|number| commit(&apis, number)))
+            std::thread::spawn(move || { for number in numbers { commit(&apis, number); } })
         });
         fault(self);
         self.until("the commands are committed", |_| writers.iter().all(|writer| writer.is_finished()));
-        writers.into_iter().for_each(|writer| writer.join().unwrap());
+        for writer in writers { writer.join().unwrap(); }
     }
 
     pub(super) fn until_applied(&mut self) {
@@ -122,13 +122,13 @@ impl Engine {
     }
 
     pub(super) fn restart_sidecars(&mut self) {
-        self.members.all.iter_mut().for_each(Member::kill);
+        for member in &mut self.members.all { member.kill(); }
         self.members.start();
     }
 
     pub(super) fn restart_pods(&mut self) {
-        self.members.all.iter_mut().for_each(Member::kill);
-        self.members.all.iter_mut().for_each(Member::restart_application);
+        for member in &mut self.members.all { member.kill(); }
+        for member in &mut self.members.all { member.restart_application(); }
         self.members.start();
     }
 

@@ -96,11 +96,11 @@ pub(crate) fn peer(pod: &str) -> Peer {
 }
 
 /// Loads `material` as the agent `own` would, scoped to its own engine.
-pub(crate) fn identity(material: &Material, own: &Peer) -> Arc<Identity> {
-    Arc::new(Identity::read(material, scope(own), &own.pod).unwrap())
+pub(crate) fn identity(material: &Material, subject: &Peer) -> Arc<Identity> {
+    Arc::new(Identity::read(material, scope(subject), &subject.pod).unwrap())
 }
 
-pub(crate) fn scope(own: &Peer) -> Scope {
-    let Peer { cluster, namespace, engine, .. } = own.clone();
+pub(crate) fn scope(subject: &Peer) -> Scope {
+    let Peer { cluster, namespace, engine, .. } = subject.clone();
     Scope { cluster, namespace, engine, gone: BTreeSet::new() }
 }

@@ -20,7 +20,8 @@ const TIMEOUT: Duration = Duration::from_secs(40);
 /// Asks for all of the history up to `until`.
 pub(crate) fn history(until: Option<Point>) -> Request {
     let mut request = Request::default();
-    (request.since, request.until) = (Some(Point::Position(Position(0))), until);
+    request.since = Some(Point::Position(Position(0)));
+request.until = until;
     request
 }
 

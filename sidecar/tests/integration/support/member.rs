@@ -80,7 +80,8 @@ impl Members {
             document.features = serde_json::from_value(features.clone()).unwrap();
             if document.features.conflict_free.is_some() {
                 let settings = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings;
-                (settings.level, settings.totals) = (Some(3), Some(Default::default()));
+                settings.level = Some(3);
+settings.totals = Some(Default::default());
             }
         })
     }
@@ -96,9 +97,9 @@ impl Members {
     /// Creates members that wait for the operator to form their group.
     pub(crate) fn unformed(count: usize) -> Self {
         let all: Vec<_> = (0..count).map(|n| Member::new(format!("a-{n}"))).collect();
-        all.iter().for_each(|member| member.configure_group(|_| {}));
+        for member in &all { member.configure_group(|_| {}); }
         let members = Self { authority: Authority::new("group"), all };
-        (0..count).for_each(|n| members.certify(n));
+        for n in 0..count { members.certify(n); }
         members
     }
 
@@ -117,7 +118,7 @@ impl Members {
     }
 
     pub(crate) fn start(&mut self) {
-        self.all.iter_mut().for_each(Member::start);
+        for member in &mut self.all { member.start(); }
     }
 
     pub(crate) fn until_ready(&self) {
