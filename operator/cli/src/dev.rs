@@ -76,7 +76,9 @@ pub(crate) async fn run(options: Options) -> Result<()> {
         class.program.ensure_exists()?;
         listeners.push(front::listen(&class.listen).await?);
     }
-    options.run_upstream.iter().try_for_each(|flag| flag.value.ensure_exists())?;
+    for flag in &options.run_upstream {
+        flag.value.ensure_exists()?;
+    }
     let mut ports = Ports::default();
     let mut state =
         StateDir::open(&options, &spec, export.as_ref().map(|export| &export.summary), &mut ports)?;
@@ -104,14 +106,20 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     let mut classes = Vec::new();
     for (launch, listener) in configuration.launches.iter().zip(&listeners) {
         let class = Class::new(launch, &agents, listener.local_addr()?);
-        if let Some(revision) = revision.filter(|_| launch.rollout.is_some()) {
+        if launch.rollout.is_some()
+            && let Some(revision) = revision
+        {
             handover::prepare(&class, &configuration, revision)?;
         }
         classes.push(class);
     }
 
-    console::align(agents.iter().map(|agent| &agent.name).chain(upstreams.iter().map(|own| &own.name)));
-    spec.notices.iter().chain(&configuration.notice).for_each(|notice| console::announce(notice));
+    console::align(
+        agents.iter().map(|agent| &agent.name).chain(upstreams.iter().map(|upstream| &upstream.name)),
+    );
+    for notice in spec.notices.iter().chain(&configuration.notice) {
+        console::announce(notice);
+    }
     let verb = if state.is_new { "keeping the log in" } else { "resuming from" };
     console::announce(&format!("starting {} agents, {verb} {}", agents.len(), options.state_dir.display()));
     let page = ui::Server::bind(0).await?;
@@ -139,7 +147,10 @@ pub(crate) async fn run(options: Options) -> Result<()> {
         classes.iter().zip(listeners).map(|(class, listener)| serve(class, listener, &options, hands_over));
     let reports = classes.iter().map(|class| subscriptions::report(class, &spec.engine));
     let start = async {
-        if let Some((export, agent)) = export.as_ref().filter(|_| state.is_importing()).zip(agents.first()) {
+        if let Some(export) = &export
+            && state.is_importing()
+            && let Some(agent) = agents.first()
+        {
             console::announce(&format!("importing {}", export.file.name));
             export.upload(agent.api, &agent.config_dir()).await?;
             state.finish_import()?;

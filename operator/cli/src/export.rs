@@ -64,7 +64,8 @@ async fn produce(
     out: PipeWriter,
 ) -> Result<()> {
     let mut request = backup::Request::default();
-    (request.until, request.since) = (options.until, options.since);
+    request.until = options.until;
+    request.since = options.since;
     match source {
         Source::Engine(name) => {
             let engine = Box::pin(cluster::export::Engine::find(target, &name)).await?;

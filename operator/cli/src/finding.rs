@@ -51,7 +51,10 @@ impl fmt::Display for Finding {
         };
         let reason = self.reason.as_ref().map(|reason| format!("{reason}: ")).unwrap_or_default();
         write!(f, "  {label:4}  {reason}{}", self.message)?;
-        self.fix.iter().try_for_each(|fix| write!(f, "\n        Fix: {fix}"))
+        if let Some(fix) = &self.fix {
+            write!(f, "\n        Fix: {fix}")?;
+        }
+        Ok(())
     }
 }
 

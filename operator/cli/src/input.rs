@@ -54,7 +54,7 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
 }
 
 pub(crate) fn unpack_advice(packaging: Packaging, path: &Path) -> String {
-    let file = path.to_str().filter(|_| path.is_file()).and_then(|path| shlex::try_quote(path).ok());
+    let file = if path.is_file() { path.to_str().and_then(|path| shlex::try_quote(path).ok()) } else { None };
     format!(
         "To use its content, pipe in `{} {}` and pass -.",
         packaging.unpack,

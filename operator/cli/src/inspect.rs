@@ -76,8 +76,8 @@ pub(crate) fn describe(summary: &Summary) -> String {
 
 /// Names the code that each class needs. A new engine cannot check it, because its revisions have other names.
 pub(crate) fn restore_advice(summary: &Summary) -> impl Iterator<Item = String> {
-    summary.revisions.iter().filter_map(|(class, own)| {
-        let [class, revision] = [class, own.active.as_ref()?].map(|name| excerpt(name, VALUE_LENGTH));
+    summary.revisions.iter().filter_map(|(class, revisions)| {
+        let [class, revision] = [class, revisions.active.as_ref()?].map(|name| excerpt(name, VALUE_LENGTH));
         Some(format!(
             "Class {class} ran revision {revision} at the export's end. Restore it with the same code."
         ))
@@ -85,7 +85,7 @@ pub(crate) fn restore_advice(summary: &Summary) -> impl Iterator<Item = String> 
 }
 
 fn handover_warning(summary: &Summary) -> Option<String> {
-    let position = summary.revisions.values().filter_map(|own| own.crossed_handover).max()?;
+    let position = summary.revisions.values().filter_map(|revisions| revisions.crossed_handover).max()?;
     Some(format!(
         "warning: the export crosses a handover at position {position}, so it suits only a backtest. For a restore, \
          export without --since.\n"

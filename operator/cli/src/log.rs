@@ -126,7 +126,9 @@ impl Reader<'_> {
             self.next = query.from.map(|position| position.0);
             match (self.options.follow, page.next) {
                 (false, None) => {
-                    page.notes.iter().for_each(|note| output::note(&format!("note: {note}")));
+                    for note in &page.notes {
+                        output::note(&format!("note: {note}"));
+                    }
                     return Ok(End::Done);
                 }
                 // A busy log would otherwise never end.
@@ -142,7 +144,10 @@ impl Reader<'_> {
     async fn print_rows(&mut self, engine: &Engine, rows: &[Row]) -> Result<bool> {
         let mut is_read = true;
         for run in rows.chunk_by(|one, next| one.position.0.abs_diff(next.position.0) <= MAX_GAP) {
-            let Some((first, last)) = run.first().zip(run.last()).filter(|_| is_read) else { break };
+            if !is_read {
+                break;
+            }
+            let Some((first, last)) = run.first().zip(run.last()) else { break };
             let print = |entry: &Entry| {
                 let is_selected = run.binary_search_by_key(&entry.position, |row| row.position.0).is_ok();
                 is_read = !is_selected || self.print(engine, entry);
@@ -156,7 +161,10 @@ impl Reader<'_> {
     async fn read_stream(&mut self, engine: &Engine) -> Result<End> {
         let (agent, status) = engine.furthest()?;
         // The replica of an agent that is not active does not follow the log.
-        let head = status.replica.as_ref().and_then(|replica| replica.head).filter(|_| status.is_active());
+        let head = match &status.replica {
+            Some(replica) if status.is_active() => replica.head,
+            _ => None,
+        };
         let mut entries = agent.connect().await?.entries(self.next).await?;
         while self.options.follow || head.is_none() || self.next < head {
             let is_behind = status.furthest().is_some_and(|position| self.next <= Some(position));

@@ -49,7 +49,9 @@ pub(crate) fn load(paths: &[PathBuf]) -> Result<Vec<Object>> {
 pub(crate) fn load_all(paths: &[PathBuf]) -> Result<Vec<Object>> {
     let mut objects =
         load_kinds(paths, |api_version, kind| is_decree(api_version, kind) || !kind.is_empty())?;
-    objects.iter_mut().filter_map(|object| object.value.get_mut("spec")).for_each(dialect::normalize);
+    for spec in objects.iter_mut().filter_map(|object| object.value.get_mut("spec")) {
+        dialect::normalize(spec);
+    }
     Ok(objects)
 }
 
@@ -77,9 +79,11 @@ pub(crate) fn warnings(spec: &DecisionEngineSpec) -> Vec<String> {
             .extend(found.map(|text| format!("spec.schedules[{}].request.method: {text}", schedule.name)));
     }
     warnings.extend(subscription_warning(spec));
-    for own in &spec.subscriptions {
-        let found = own.from.methods.iter().filter_map(|name| method::warning(name));
-        warnings.extend(found.map(|text| format!("spec.subscriptions[{}].from.methods: {text}", own.name)));
+    for subscription in &spec.subscriptions {
+        let found = subscription.from.methods.iter().filter_map(|name| method::warning(name));
+        warnings.extend(
+            found.map(|text| format!("spec.subscriptions[{}].from.methods: {text}", subscription.name)),
+        );
     }
     for agent in &spec.agents {
         let rules = agent.replicate.iter().flat_map(|replicate| &replicate.rules);
@@ -105,7 +109,10 @@ impl Object {
 
     /// False only if both namespaces are known and differ.
     pub(crate) fn may_be_in(&self, namespace: Option<&str>) -> bool {
-        self.value["metadata"]["namespace"].as_str().zip(namespace).is_none_or(|(own, other)| own == other)
+        self.value["metadata"]["namespace"]
+            .as_str()
+            .zip(namespace)
+            .is_none_or(|(declared, other)| declared == other)
     }
 
     /// The source, kind and name.
@@ -140,7 +147,9 @@ impl Object {
         let schema = schema::of::<K>();
         let mut value = self.value.clone();
         // The API server ignores the status of an applied object.
-        value.as_object_mut().map(|object| object.remove("status"));
+        if let Some(object) = value.as_object_mut() {
+            object.remove("status");
+        }
         let mut errors = metadata_errors(&value["metadata"]);
         errors.extend(schema::check(&schema, &mut value));
         if !errors.is_empty() {

@@ -35,7 +35,8 @@ pub(crate) fn check(engine: &DecisionEngine, objects: &[Object]) -> Vec<Finding>
     let accepted = engine.annotations().get(ACCEPT).map_or("", String::as_str);
     for finding in &mut findings {
         if accepted.split(',').any(|reason| Some(reason.trim()) == finding.reason.as_deref()) {
-            (finding.level, finding.fix) = (Level::Ok, None);
+            finding.level = Level::Ok;
+            finding.fix = None;
             finding.message = format!("Accepted in {ACCEPT}.");
         }
     }

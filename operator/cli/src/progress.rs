@@ -25,7 +25,8 @@ impl Progress {
         if self.updated.elapsed() < REDRAW_INTERVAL {
             return;
         }
-        (self.updated, self.is_drawn) = (Instant::now(), io::stderr().is_terminal());
+        self.updated = Instant::now();
+        self.is_drawn = io::stderr().is_terminal();
         if self.is_drawn {
             let total = self.total.map(|total| format!(" of {}", size(total))).unwrap_or_default();
             let _ = write!(io::stderr(), "{CLEAR_LINE}{}: {}{total}", self.verb, size(bytes));

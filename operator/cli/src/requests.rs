@@ -210,7 +210,9 @@ impl Line {
             ensure!(!target.contains('#'), "the path has a fragment; write # as %23");
             command.request = Some(Request { method, target, headers: kept_headers(&headers, purpose) });
             // A request keeps these as headers.
-            (command.kind, command.time, command.extensions) = (None, None, BTreeMap::new());
+            command.kind = None;
+            command.time = None;
+            command.extensions = BTreeMap::new();
         } else {
             ensure!(self.method.is_none(), "it has a method, but no path");
             ensure!(content_type.is_some(), "it has neither a path nor a body");

@@ -103,8 +103,8 @@ impl Source {
         };
         let name = match &source {
             #[cfg(not(decree_quickstart))]
-            Self::Cluster(own) => {
-                EngineName { namespace: own.namespace.clone(), name: engine.unwrap_or_default().into() }
+            Self::Cluster(cluster) => {
+                EngineName { namespace: cluster.namespace.clone(), name: engine.unwrap_or_default().into() }
             }
             Self::Dev(root) => dev::name(root)?,
             Self::Export(export) => export.name(),
@@ -115,7 +115,7 @@ impl Source {
     pub(crate) fn describe(&self) -> String {
         match self {
             #[cfg(not(decree_quickstart))]
-            Self::Cluster(own) => format!("Cluster {}", own.server),
+            Self::Cluster(cluster) => format!("Cluster {}", cluster.server),
             Self::Dev(root) => format!("decree dev in {}", root.display()),
             Self::Export(export) => format!("Export {}", export.input.name),
         }
@@ -133,7 +133,7 @@ impl Source {
     pub(crate) async fn engines(&self) -> Result<Vec<EngineName>> {
         match self {
             #[cfg(not(decree_quickstart))]
-            Self::Cluster(own) => Box::pin(cluster::engines(own)).await,
+            Self::Cluster(cluster) => Box::pin(cluster::engines(cluster)).await,
             Self::Dev(root) => Ok(vec![dev::name(root)?]),
             Self::Export(export) => Ok(vec![export.name()]),
         }
@@ -143,7 +143,7 @@ impl Source {
     pub(crate) async fn engine(&self, name: &EngineName) -> Result<Engine> {
         match self {
             #[cfg(not(decree_quickstart))]
-            Self::Cluster(own) => Box::pin(cluster::engine(own, name)).await,
+            Self::Cluster(cluster) => Box::pin(cluster::engine(cluster, name)).await,
             Self::Dev(root) => Box::pin(dev::engine(root, name)).await,
             Self::Export(export) => {
                 ensure!(*name == export.name(), "there is no engine {name} in {}", export.input.name);

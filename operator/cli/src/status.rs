@@ -214,9 +214,9 @@ fn describe_rollouts(agents: &[AgentReport]) -> String {
 }
 
 fn row(agent: &AgentReport) -> [String; 9] {
-    let lag = agent.lag.map(|entries| match agent.lag_ms.filter(|_| entries > 0) {
-        Some(milliseconds) => format!("{entries} ({:.1}s)", milliseconds as f64 / 1000.0),
-        None => entries.to_string(),
+    let lag = agent.lag.map(|entries| match agent.lag_ms {
+        Some(milliseconds) if entries > 0 => format!("{entries} ({:.1}s)", milliseconds as f64 / 1000.0),
+        _ => entries.to_string(),
     });
     [
         Some(agent.pod.clone()),

@@ -53,7 +53,10 @@ fn civil(words: &[&str]) -> Option<DateTime> {
         words.iter().copied().partition(|word| word.contains(':') || is_meridiem(word));
     let time = time.join(" ");
     let date = date.join(" ");
-    let (date, time) = time.split_once('T').filter(|_| date.is_empty()).unwrap_or((&date, &time));
+    let (date, time) = match time.split_once('T') {
+        Some(parts) if date.is_empty() => parts,
+        _ => (date.as_str(), time.as_str()),
+    };
     let date = DATE_FORMATS.iter().find_map(|format| Date::strptime(format, date).ok())?;
     let time = TIME_FORMATS.iter().find_map(|format| Time::strptime(format, time).ok())?;
     // With a short year, the order of the numbers is unknown.

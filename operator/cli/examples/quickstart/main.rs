@@ -19,9 +19,9 @@ const ACCOUNTS: [&str; 3] = ["ann", "bob", "eve"];
 
 fn main() -> Result<()> {
     // Cargo puts examples in a directory next to the binaries.
-    let own = std::env::current_exe()?;
-    let credit = own.with_file_name("credit");
-    let decree = own.with_file_name("../decree").canonicalize()?;
+    let executable = std::env::current_exe()?;
+    let credit = executable.with_file_name("credit");
+    let decree = executable.with_file_name("../decree").canonicalize()?;
     let state = tempfile::tempdir()?;
 
     println!("1. Starting three copies of a credit service that keeps its accounts in memory.\n");

@@ -52,7 +52,9 @@ pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
     let name = &options.engine;
     let file = Input::new(&options.filename)?;
     let summary = inspect::verify(file.path(), &file.name)?;
-    inspect::restore_advice(&summary).for_each(|advice| output::note(&advice));
+    for advice in inspect::restore_advice(&summary) {
+        output::note(&advice);
+    }
     let cluster = Cluster::connect(target).await?;
     let engine = Box::pin(prepare(&cluster, name, &summary)).await?;
     Box::pin(upload(&cluster, &engine, &file, options)).await.context("cannot import")?;
@@ -80,7 +82,9 @@ async fn prepare(cluster: &Cluster, name: &str, export: &Summary) -> Result<Deci
             import.s3.is_none(),
             "engine {name} imports the object in spec.import.s3. Remove that field to upload a file instead."
         );
-        if let Some(conflict) = engine_conditions(&engine).iter().find(|own| own.reason == "ImportConflict") {
+        if let Some(conflict) =
+            engine_conditions(&engine).iter().find(|condition| condition.reason == "ImportConflict")
+        {
             bail!("engine {name} cannot import. {}", conflict.message);
         }
         if let Some(first) = import.first_position {
@@ -95,7 +99,7 @@ async fn prepare(cluster: &Cluster, name: &str, export: &Summary) -> Result<Deci
         let classes: Vec<_> = engine.spec.agents.iter().map(|agent| agent.class.clone()).collect();
         export.check_classes(&classes)?;
         let accepted =
-            engine.annotations().get(labels::ACCEPT_REPLAY).and_then(|own| own.trim().parse().ok());
+            engine.annotations().get(labels::ACCEPT_REPLAY).and_then(|value| value.trim().parse().ok());
         export.check_revisions(&classes, accepted.map(Position))?;
         let patch = json!({
             "metadata": {"resourceVersion": engine.resource_version()},
@@ -124,7 +128,8 @@ async fn upload(cluster: &Cluster, engine: &DecisionEngine, file: &Input, option
             return Err(error);
         }
         if started.elapsed() >= INTERRUPTED_AFTER && interruptions < MAX_INTERRUPTIONS {
-            (deadline, interruptions) = (options.deadline(), interruptions + 1);
+            deadline = options.deadline();
+            interruptions += 1;
         }
         if Instant::now() >= deadline {
             return Err(error.context("timed out; repeat the command to resume"));
@@ -133,7 +138,8 @@ async fn upload(cluster: &Cluster, engine: &DecisionEngine, file: &Input, option
         if cause != shown {
             output::note(&format!("Waiting for a sidecar to accept the export: {cause}"));
         }
-        (shown, turn) = (cause, turn + 1);
+        shown = cause;
+        turn += 1;
         sleep(POLL_INTERVAL).await;
     }
 }
@@ -175,7 +181,8 @@ async fn wait_until_ready(cluster: &Cluster, engine: &DecisionEngine, options: &
                 bail!("pod {} cannot apply the export: {}: {}", agent.name, trouble.reason, trouble.message);
             }
             if status.position() > furthest {
-                (deadline, furthest) = (options.deadline(), status.position());
+                deadline = options.deadline();
+                furthest = status.position();
             }
         }
         ensure!(

@@ -66,7 +66,7 @@ async fn skip(cluster: &Cluster, engine: &DecisionEngine, options: &Options) -> 
     let value = position.to_string();
     // A refusal of another position stays in the status until the operator has seen the new one.
     let is_new = engine.annotations().get(labels::SKIP) != Some(&value);
-    let stale = message(engine_conditions(engine), "SkipRefused").filter(|_| is_new);
+    let stale = if is_new { message(engine_conditions(engine), "SkipRefused") } else { None };
     annotate(cluster, engine, labels::SKIP, &value).await?;
     let decided = async || {
         let engine = cluster.engine(name).await?;
@@ -124,9 +124,11 @@ async fn poison_command(
     let entry = entry.filter(|entry| entry.id.is_some() && entry.position == from);
     let entry = entry.with_context(|| format!("there is no command at position {from}"))?;
     // Another class may have passed the command without receiving it, which the operator finds out.
-    let halted: Vec<_> =
-        statuses().filter(|(_, own)| own.blocked_at() == Some(from)).map(|(_, own)| &own.class).collect();
-    let mut receivers = statuses().filter(|(_, own)| from != halted_at || halted.contains(&&own.class));
+    let halted: Vec<_> = statuses()
+        .filter(|(_, status)| status.blocked_at() == Some(from))
+        .map(|(_, status)| &status.class)
+        .collect();
+    let mut receivers = statuses().filter(|(_, status)| from != halted_at || halted.contains(&&status.class));
     if let Some((name, _)) = receivers.find(|(_, status)| status.has_finished(from)) {
         bail!("pod {name} is already past position {from}, so the command cannot be skipped");
     }

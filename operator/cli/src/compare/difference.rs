@@ -87,7 +87,8 @@ pub(crate) fn between(responses: &[Response]) -> Vec<Difference> {
     if let Some(status) = difference(Place::Status, statuses) {
         return vec![status];
     }
-    let names: BTreeSet<_> = responses.iter().flat_map(|own| &own.headers).map(|(name, _)| name).collect();
+    let names: BTreeSet<_> =
+        responses.iter().flat_map(|response| &response.headers).map(|(name, _)| name).collect();
     let mut found = in_bodies(responses);
     found.extend(names.into_iter().filter_map(|name| in_header(name, responses)));
     found
@@ -110,7 +111,7 @@ fn in_header(name: &str, responses: &[Response]) -> Option<Difference> {
     let value = |response: &Response| {
         let value = response.header(name).unwrap_or_else(|| "(none)".into());
         // Each copy has its own port.
-        let url = value.parse::<http::Uri>().ok().filter(|_| is_location);
+        let url = if is_location { value.parse::<http::Uri>().ok() } else { None };
         url.and_then(|url| Some(url.path_and_query()?.to_string())).unwrap_or(value)
     };
     let place = if is_location || mask::is_credential(name) { Place::Header } else { Place::OtherHeader };
@@ -122,7 +123,7 @@ fn in_bodies(responses: &[Response]) -> Vec<Difference> {
         return Vec::new();
     }
     let sorted: Option<Vec<_>> =
-        responses.iter().map(|own| json_order::sorted(own.data.as_bytes())).collect();
+        responses.iter().map(|response| json_order::sorted(response.data.as_bytes())).collect();
     if sorted.is_some_and(all_equal) {
         return Vec::new();
     }
@@ -130,7 +131,7 @@ fn in_bodies(responses: &[Response]) -> Vec<Difference> {
     let mut found = Vec::new();
     if all_equal(documents.iter().map(Vec::len)) {
         for index in 0..documents[0].len() {
-            in_values("", &documents.iter().map(|own| &own[index]).collect::<Vec<_>>(), &mut found);
+            in_values("", &documents.iter().map(|document| &document[index]).collect::<Vec<_>>(), &mut found);
         }
     }
     if found.is_empty() {

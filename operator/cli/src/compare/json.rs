@@ -68,7 +68,10 @@ pub(crate) struct Number<'a>(&'a RawValue);
 impl Number<'_> {
     /// The sign, the significant digits and the power of ten. `None` for an integer, and if the exponent is too large.
     fn decimal(&self) -> Option<(bool, String, i64)> {
-        let text = Some(self.0.get()).filter(|text| text.contains(['.', 'e', 'E']))?;
+        let text = self.0.get();
+        if !text.contains(['.', 'e', 'E']) {
+            return None;
+        }
         let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
         let digits = format!("{whole}{fraction}");
@@ -81,6 +84,7 @@ impl Number<'_> {
 
 impl PartialEq for Number<'_> {
     fn eq(&self, other: &Self) -> bool {
-        self.0.get() == other.0.get() || self.decimal().is_some_and(|own| Some(own) == other.decimal())
+        self.0.get() == other.0.get()
+            || self.decimal().is_some_and(|decimal| Some(decimal) == other.decimal())
     }
 }

@@ -53,7 +53,7 @@ impl Response {
 
     /// All values of a header, in an order that does not depend on the application.
     pub(crate) fn header(&self, name: &str) -> Option<String> {
-        let named = self.headers.iter().filter(|(own, _)| own == name);
+        let named = self.headers.iter().filter(|(header, _)| header == name);
         let mut values: Vec<_> = named.map(|(_, value)| value.as_str()).collect();
         values.sort_unstable();
         (!values.is_empty()).then(|| values.join(", "))

@@ -33,7 +33,7 @@ impl<'a> Class<'a> {
     /// In `all`, those of one class are adjacent.
     pub(super) fn new(launch: &'a Launch, all: &'a [Agent], front: SocketAddr) -> Self {
         let mut classes = all.chunk_by(|one, next| one.class == next.class);
-        let agents = classes.find(|own| own[0].class == launch.class).unwrap_or_default();
+        let agents = classes.find(|agents| agents[0].class == launch.class).unwrap_or_default();
         // Clients of a class with `apply` call the application itself, which proposes the commands.
         let target =
             |agent: &Agent| if launch.apply_path.is_none() { agent.proxy } else { agent.application };
@@ -50,7 +50,8 @@ impl<'a> Class<'a> {
     }
 
     pub(super) fn publish(&self, statuses: Statuses) {
-        self.router.set_ready(statuses.iter().map(|status| status.as_ref().is_some_and(|own| own.ready)));
+        self.router
+            .set_ready(statuses.iter().map(|status| status.as_ref().is_some_and(|status| status.ready)));
         self.statuses.send_replace(statuses);
     }
 
@@ -85,7 +86,9 @@ impl<'a> Class<'a> {
     pub(super) fn filter(&self, statuses: &mut [Option<Status>]) {
         for (agent, status) in self.agents.iter().zip(statuses.iter_mut()) {
             if let Some(revision) = &*agent.revision.borrow() {
-                status.take_if(|own| own.rollout.as_ref().is_some_and(|report| report.revision != *revision));
+                status.take_if(|status| {
+                    status.rollout.as_ref().is_some_and(|report| report.revision != *revision)
+                });
             }
         }
         exclude_inactive(statuses);
@@ -101,9 +104,12 @@ pub(super) fn latest_report(statuses: &[Option<Status>]) -> Option<&RolloutRepor
 fn exclude_inactive(statuses: &mut [Option<Status>]) {
     let latest = latest_report(statuses).map_or(0, |report| report.active.number);
     for status in statuses.iter_mut().flatten() {
-        if !status.is_active() || status.rollout.as_ref().is_some_and(|own| own.active.number < latest) {
+        if !status.is_active() || status.rollout.as_ref().is_some_and(|report| report.active.number < latest)
+        {
             status.ready = false;
-            status.replica.iter_mut().for_each(|replica| replica.state_check = None);
+            if let Some(replica) = &mut status.replica {
+                replica.state_check = None;
+            }
         }
     }
 }

@@ -123,7 +123,9 @@ impl Configuration {
         document.skips.skipped = saved.skipped.iter().map(place).collect();
         let mut extensions = extensions::render(&object);
         for (position, classes) in &saved.unaffected {
-            classes.iter().for_each(|class| extensions.unaffected_by_skips.insert(class, &place(position)));
+            for class in classes {
+                extensions.unaffected_by_skips.insert(class, &place(position));
+            }
         }
         // The annotation's position is one in a cluster's log.
         extensions.accept_replay = saved.accepted_replay.map(Position);
@@ -137,8 +139,11 @@ impl Configuration {
         let variables = object.spec.sidecar.env.iter();
         let mut launches = Vec::new();
         for ((local, class), validated) in spec.classes.iter().zip(&object.spec.agents).zip(&engine.classes) {
-            let incoming =
-                object.spec.subscriptions.iter().filter(|own| own.to.class.as_ref() == Some(&local.name));
+            let incoming = object
+                .spec
+                .subscriptions
+                .iter()
+                .filter(|subscription| subscription.to.class.as_ref() == Some(&local.name));
             launches.push(Launch {
                 class: local.name.clone(),
                 settings: validated.settings.clone(),
@@ -149,8 +154,13 @@ impl Configuration {
                 has_state_check: class.app.state_check.is_some(),
                 version: engine.version.unwrap_or(1),
                 hook: class.app.deterministic.as_ref().map(|hook| hook.runtime.into()),
-                environment: variables.clone().map(|own| (own.name.clone(), own.value.clone())).collect(),
-                incoming: incoming.map(|own| (own.name.clone(), own.to.path.clone())).collect(),
+                environment: variables
+                    .clone()
+                    .map(|variable| (variable.name.clone(), variable.value.clone()))
+                    .collect(),
+                incoming: incoming
+                    .map(|subscription| (subscription.name.clone(), subscription.to.path.clone()))
+                    .collect(),
                 copies: local.copies.into(),
                 rollout: extensions.rollouts.get(&local.name).cloned(),
             });
@@ -189,12 +199,14 @@ impl Configuration {
     pub(super) fn set_wanted(&self, launch: &Launch, agents: &[Agent], revision: Option<u64>) -> Result<()> {
         let mut extensions = self.extensions.clone();
         if let Some((rollout, revision)) = extensions.rollouts.get_mut(&launch.class).zip(revision) {
-            (rollout.wanted, rollout.generation) = (Some(revision.to_string()), revision);
+            rollout.wanted = Some(revision.to_string());
+            rollout.generation = revision;
         }
-        agents.iter().try_for_each(|agent| {
+        for agent in agents {
             write(&agent.config_dir(), document::FILE, &self.for_agent(agent, extensions.clone())?)
-                .with_context(|| format!("cannot write the configuration of {}", agent.name))
-        })
+                .with_context(|| format!("cannot write the configuration of {}", agent.name))?;
+        }
+        Ok(())
     }
 
     fn for_agent(&self, agent: &Agent, mut extensions: Extensions) -> Result<serde_json::Value> {

@@ -34,7 +34,9 @@ pub(super) fn print_captured() {
     if let Some(Capture::Latest(lines)) = CAPTURE.get()
         && let Ok(mut lines) = lines.lock()
     {
-        lines.drain(..).for_each(|line| output::note(&line));
+        for line in lines.drain(..) {
+            output::note(&line);
+        }
     }
 }
 
@@ -45,7 +47,9 @@ pub(super) fn align<'a>(sources: impl Iterator<Item = &'a String>) {
 
 /// Prints a message of `decree dev` itself.
 pub(super) fn announce(text: &str) {
-    text.lines().for_each(|line| print(OWN_NAME, line));
+    for line in text.lines() {
+        print(OWN_NAME, line);
+    }
 }
 
 /// Some programs write colors even to a pipe. Those are dropped, and other escape sequences are shown as text.

@@ -9,13 +9,16 @@ use super::{implied, overrides, upstream_flags};
 /// `spec` has one class. Returns what the user must still provide. No header's value is read or written.
 pub(crate) fn apply(rules: &[Rule], flags: &SpecFlags, spec: &mut Value) -> Result<Vec<String>> {
     let mut options = Options::for_one_agent();
-    (options.replicate, options.fields) = (rules.to_vec(), flags.clone());
+    options.replicate = rules.to_vec();
+    options.fields = flags.clone();
     let class = &mut spec["agents"][0];
     implied::set_rules(&options, class);
     overrides::apply(flags, class)?;
     if flags.state_check.is_some() {
         // Commands wait during a check, so the local interval is too short.
-        class["app"]["stateCheck"].as_object_mut().map(|check| check.remove("every"));
+        if let Some(check) = class["app"]["stateCheck"].as_object_mut() {
+            check.remove("every");
+        }
     }
     let effects = upstream_flags::apply(&options, spec, |_| true, |name| Some(name.to_owned()))?;
     let mut notes = Vec::new();

@@ -43,9 +43,10 @@ async fn has_filtered(
     let entry = agent.connect().await?.entries(Some(position)).await?.next().await?;
     // A scheduled command does not have its trigger's ID.
     if entry.is_trigger() {
-        let mut schedules = settings.into_iter().flat_map(|own| own.schedules());
-        return Ok(!schedules
-            .any(|(_, own)| receive.matches(TYPE_SCHEDULE, Some((own.method.as_str(), own.path.as_str())))));
+        let mut schedules = settings.into_iter().flat_map(|settings| settings.schedules());
+        return Ok(!schedules.any(|(_, schedule)| {
+            receive.matches(TYPE_SCHEDULE, Some((schedule.method.as_str(), schedule.path.as_str())))
+        }));
     }
     let found: Value = agent.connect().await?.json(Method::GET, &entry.lookup_path()).await?;
     Ok(found["state"] == "unknown")

@@ -161,7 +161,7 @@ fn choose_candidate(class: &Class<'_>) -> usize {
         let status = statuses[*index].as_ref();
         (
             !class.agents[*index].is_spare(),
-            status.is_some_and(|own| own.ready),
+            status.is_some_and(|status| status.ready),
             status.is_some_and(Status::is_leader),
         )
     };

@@ -25,7 +25,9 @@ pub(super) fn engine(options: &Options, export: Option<&Export>) -> Result<Objec
     for class in spec["agents"].as_array_mut().into_iter().flatten().filter(|class| class.is_object()) {
         if options.class.as_ref().is_none_or(|chosen| class["class"] == chosen.as_str()) {
             set_rules(options, class);
-            export.map_or(Ok(()), |export| add_snapshot_source(export, class))?;
+            if let Some(export) = export {
+                add_snapshot_source(export, class)?;
+            }
         }
     }
     let has_snapshots = export.is_some_and(|export| !export.summary.snapshots.is_empty());
@@ -33,8 +35,11 @@ pub(super) fn engine(options: &Options, export: Option<&Export>) -> Result<Objec
         spec["snapshots"] = json!({});
     }
     let value = json!({"apiVersion": "decree.dev/v1alpha1", "kind": ENGINE, "metadata": {"name": "dev"}, "spec": spec});
-    let source = export.filter(|_| exported.is_some()).map(|export| export.file.name.clone());
-    Ok(Object { source: source.unwrap_or_else(|| "--replicate".into()), value })
+    let source = match export {
+        Some(export) if exported.is_some() => export.file.name.clone(),
+        _ => "--replicate".into(),
+    };
+    Ok(Object { source, value })
 }
 
 pub(super) fn set_rules(options: &Options, class: &mut Value) {
@@ -42,7 +47,9 @@ pub(super) fn set_rules(options: &Options, class: &mut Value) {
         class["digest"] = json!(digest);
     }
     if !options.replicate.is_empty() {
-        class.as_object_mut().map(|fields| fields.remove("apply"));
+        if let Some(fields) = class.as_object_mut() {
+            fields.remove("apply");
+        }
         let mut replicate = class["replicate"].as_object().cloned().unwrap_or_default();
         replicate.insert("rules".into(), json!(options.replicate));
         // It is invalid without the keys of the replaced rules.

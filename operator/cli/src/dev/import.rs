@@ -45,7 +45,7 @@ impl Export {
     /// The snapshot that the local class `class` starts from.
     pub(super) fn snapshot(&self, class: &str) -> Option<&SnapshotSummary> {
         let mut snapshots = self.summary.snapshots.iter();
-        snapshots.find(|snapshot| snapshot.class.as_deref().is_none_or(|own| own == self.class(class)))
+        snapshots.find(|snapshot| snapshot.class.as_deref().is_none_or(|name| name == self.class(class)))
     }
 
     /// Returns once all of the export is in the log of the sidecar at `api`, which may still be starting.

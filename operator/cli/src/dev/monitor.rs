@@ -50,7 +50,7 @@ pub(super) async fn run(
     let mut reporters: Vec<Reporter> = agents.iter().map(|_| Reporter::default()).collect();
     let mut listed = (Vec::new(), Vec::new());
     let mut has_started = false;
-    let mut awaited_settings = settings.filter(|_| !state.is_new);
+    let mut awaited_settings = if state.is_new { None } else { settings };
     let mut advised_flags = BTreeSet::new();
     let mut hook_reported = vec![false; classes.len()];
     loop {
@@ -101,12 +101,12 @@ pub(super) async fn run(
         }
         let mut statuses = statuses.into_iter();
         for (class, is_reported) in classes.iter().zip(&mut hook_reported) {
-            let own: Statuses = statuses.by_ref().take(class.agents.len()).collect();
-            if let Some(ready) = own.iter().flatten().find(|status| status.ready) {
+            let class_statuses: Statuses = statuses.by_ref().take(class.agents.len()).collect();
+            if let Some(ready) = class_statuses.iter().flatten().find(|status| status.ready) {
                 class.ready_at.get_or_init(|| ready.position().unwrap_or_default());
             }
-            report_missing_hook(class, &own, is_reported).await;
-            class.publish(own);
+            report_missing_hook(class, &class_statuses, is_reported).await;
+            class.publish(class_statuses);
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -114,7 +114,8 @@ pub(super) async fn run(
 
 /// Polls a blocked agent until it knows how subscriptions affect a skip.
 async fn wait_for_search(agent: &Agent, status: &mut Option<Status>) {
-    while status.as_ref().is_some_and(|own| own.blocked_at().is_some() && own.skip.command.is_none()) {
+    while status.as_ref().is_some_and(|status| status.blocked_at().is_some() && status.skip.command.is_none())
+    {
         sleep(POLL_INTERVAL).await;
         *status = poll(agent, &mut None).await;
     }
@@ -139,11 +140,12 @@ async fn find_unaffected_classes(
     settings: Option<&Settings>,
 ) {
     for position in progress.blocking() {
+        if progress.unaffected.contains_key(&position) {
+            continue;
+        }
         let mut agents = classes.iter().flat_map(|class| class.agents).zip(statuses);
         let past = agents.find(|(_, status)| status.as_ref().and_then(Status::position) >= Some(position));
-        let Some((agent, _)) = past.filter(|_| !progress.unaffected.contains_key(&position)) else {
-            continue;
-        };
+        let Some((agent, _)) = past else { continue };
         let read = async { agent.connect().await?.entries(Some(position)).await?.next().await };
         if let Ok(Ok(entry)) = timeout(STATUS_TIMEOUT, Box::pin(read)).await {
             let launches = classes.iter().map(|class| class.launch);
@@ -167,7 +169,7 @@ pub(super) async fn save_last_progress(agents: &[Agent], state: &StateDir) {
 fn are_ready<'a>(agents: impl Iterator<Item = &'a Agent>, statuses: &Statuses) -> bool {
     agents
         .zip(statuses)
-        .all(|(agent, status)| agent.is_spare() || status.as_ref().is_some_and(|own| own.ready))
+        .all(|(agent, status)| agent.is_spare() || status.as_ref().is_some_and(|status| status.ready))
 }
 
 fn announce_addresses(classes: &[Class<'_>], upstreams: &[LocalUpstream]) {
@@ -180,8 +182,10 @@ fn announce_addresses(classes: &[Class<'_>], upstreams: &[LocalUpstream]) {
     for upstream in upstreams {
         announce(&format!("upstream {} on {}", upstream.name, upstream.address));
     }
-    for class in classes.iter().filter(|_| classes.len() > 1) {
-        announce(&format!("class {} on http://{}", class.launch.class, class.front));
+    if classes.len() > 1 {
+        for class in classes {
+            announce(&format!("class {} on http://{}", class.launch.class, class.front));
+        }
     }
     if let Some(first) = classes.first() {
         announce(&format!("ready on http://{} (Ctrl-C to stop)", first.front));
@@ -207,7 +211,7 @@ pub(super) async fn wait_for_history(agents: &[Agent]) {
         while poll(agent, &mut connection)
             .await
             .and_then(|status| status.proposals)
-            .is_some_and(|own| own.unrecorded)
+            .is_some_and(|proposals| proposals.unrecorded)
         {
             sleep(POLL_INTERVAL).await;
         }
@@ -258,7 +262,8 @@ impl Reporter {
         if status.ready && !self.was_ready && has_started {
             announce(&format!("{name} is ready again at position {}", status.position().unwrap_or_default()));
         }
-        (self.was_ready, self.was_leader) = (status.ready, status.is_leader());
+        self.was_ready = status.ready;
+        self.was_leader = status.is_leader();
         let troubles = status.troubles.iter().filter(|trouble| match trouble.reason.as_str() {
             _ if agent.is_spare() => false,
             reason::RETIRED | "Draining" => false,

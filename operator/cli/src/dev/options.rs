@@ -311,8 +311,8 @@ impl Options {
 
     /// The front address of a class, which is at `index` among those that run.
     pub(super) fn listen(&self, class: &str, index: usize) -> String {
-        if let Some(own) = last(&self.listen, Some(class)) {
-            return own.clone();
+        if let Some(address) = last(&self.listen, Some(class)) {
+            return address.clone();
         }
         let first = last(&self.listen, None).map_or(DEFAULT_LISTEN, String::as_str);
         let (host, port) = first.split_at(first.rfind(':').map_or(0, |colon| colon + 1));

@@ -55,12 +55,12 @@ mod tests {
 
     #[test]
     fn a_port_that_nothing_listens_on_yet_is_not_given_to_another_run() {
-        let mut own = Ports::default();
+        let mut first = Ports::default();
         let mut other = Ports::default();
-        let address = own.choose().unwrap();
+        let address = first.choose().unwrap();
         assert!(other.keep(address.port()).is_err());
         assert!(TcpListener::bind(address).is_ok());
-        drop(own);
+        drop(first);
         assert_eq!(other.keep(address.port()).unwrap(), address);
     }
 }

@@ -22,7 +22,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A command that runs a [`child::Command`] of this program.
-pub(super) fn own(subcommand: &str) -> Command {
+pub(super) fn child_command(subcommand: &str) -> Command {
     // Unlike the program's path, this stays valid if the file is replaced.
     let mut command = Command::new("/proc/self/exe");
     command.arg0("decree").args([child::SUBCOMMAND, subcommand]);

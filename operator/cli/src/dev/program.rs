@@ -34,7 +34,7 @@ impl Program {
             }
             None => word.clone(),
         };
-        let mut command = process::own("exec");
+        let mut command = process::child_command("exec");
         command.arg("--").args(self.0.iter().map(fill));
         // Python would hold back its output, because it is not a terminal.
         command.envs(values.iter().map(|(_, name, value)| (name, value))).env("PYTHONUNBUFFERED", "1");

@@ -76,7 +76,7 @@ impl Progress {
         if let Some(Position(command)) = status.skip.command {
             self.with_events.extend(status.skip.has_event.then_some(command));
             if status.skip.is_event {
-                let others = self.agents.values().map(|agent| &agent.class).filter(|own| *own != class);
+                let others = self.agents.values().map(|agent| &agent.class).filter(|other| *other != class);
                 self.unaffected.insert(command, others.cloned().collect());
             }
         }
@@ -109,7 +109,7 @@ impl Progress {
         let mut receivers = self.agents.iter().filter(|(_, agent)| !unaffected.contains(&agent.class));
         // A run may end before its replay does. A class that now fails at the command is like one with replaced pods.
         let applied = receivers.clone().filter(|(_, agent)| {
-            let fails_now = self.of_class(&agent.class).any(|own| own.blocked_at == at);
+            let fails_now = self.of_class(&agent.class).any(|peer| peer.blocked_at == at);
             agent.has_finished(position) || agent.finished_in_earlier_run(position) && !fails_now
         });
         let applied: Vec<_> = applied.map(|(name, _)| name.clone()).collect();

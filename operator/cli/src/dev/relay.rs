@@ -81,7 +81,8 @@ impl Relay {
         let mut agent = self.agent.lock().await;
         let (index, open) = &mut *agent;
         let mut lease = self.router.lease(*index).await;
-        let sender = if let Some(mut sender) = open.take().filter(|_| lease.index == *index)
+        let sender = if let Some(mut sender) = open.take()
+            && lease.index == *index
             && sender.ready().await.is_ok()
         {
             sender
@@ -109,7 +110,8 @@ impl Relay {
         // Any other status could be the sidecar's refusal of a command.
         let is_from_application =
             response.status().is_success() || response.status() == StatusCode::NOT_FOUND;
-        let read = read.filter(|_| is_from_application && !response.headers().contains_key(POSITION));
+        let is_read = is_from_application && !response.headers().contains_key(POSITION);
+        let read = if is_read { read } else { None };
         let limit = if read.is_some() { MAX_RESPONSE_BYTES } else { 0 };
         let compare = move |_| {
             if let Some(((reads, read), body)) = read.zip(body.try_recv().ok())
@@ -128,7 +130,8 @@ fn repeatable(request: &Request<Incoming>) -> Option<Request<()>> {
         return None;
     }
     let mut read = Request::new(());
-    (*read.method_mut(), *read.uri_mut()) = (request.method().clone(), request.uri().clone());
+    *read.method_mut() = request.method().clone();
+    *read.uri_mut() = request.uri().clone();
     *read.headers_mut() = request.headers().clone();
     // A compressed body has no fields to show.
     for name in [
@@ -185,7 +188,10 @@ impl Body for Recording {
             Some(Ok(Some(data))) if self.on_end.is_some() && self.copy.len() + data.len() <= self.limit => {
                 self.copy.extend_from_slice(data);
             }
-            Some(Ok(Some(_)) | Err(_)) => (self.on_end, self.copy) = (None, BytesMut::new()),
+            Some(Ok(Some(_)) | Err(_)) => {
+                self.on_end = None;
+                self.copy = BytesMut::new();
+            }
             Some(Ok(None)) | None => self.end(),
         }
         if self.body.is_end_stream() {

@@ -39,7 +39,7 @@ use crate::signals::signaled;
 use options::Format;
 pub(crate) use options::Options;
 use report::{KeyCheck, Report};
-use subject::Subject;
+use subject::{Backtest, Subject, Variant};
 
 /// The exit status after an error, which a script must be able to tell from a difference.
 const ERROR: u8 = 2;
@@ -72,7 +72,7 @@ pub(crate) async fn run(options: Options) -> ExitCode {
 /// Returns `None` after a signal.
 async fn replay(options: &Options) -> Result<Option<Report>> {
     let queries = options.queries.as_deref().map(queries::open).transpose()?;
-    let baseline = options.baseline().map(|program| ("baseline", program, false));
+    let baseline = options.baseline().map(|program| Variant { name: "baseline", program, reorders: false });
     let mut recorded = RecordedStatuses::default();
     let export = Export::open(&options.file, |entry| {
         if baseline.is_none() {
@@ -85,19 +85,20 @@ async fn replay(options: &Options) -> Result<Option<Report>> {
     let stop = CancellationToken::new();
     let signaled = signaled()?;
     let mut ports = Ports::default();
-    let key = EntropyKey::random();
+    let backtest = Backtest {
+        export: &export,
+        key: EntropyKey::random(),
+        max_calls: options.max_calls,
+        whole_outcome: None,
+    };
+    let program = Variant {
+        name: "program",
+        program: Program(options.command.clone()),
+        reorders: options.checks_keys(),
+    };
     let mut subjects = Vec::new();
-    for program in
-        [("program", Program(options.command.clone()), options.checks_keys())].into_iter().chain(baseline)
-    {
-        subjects.push(Subject::prepare(
-            program,
-            (&mut local, &mut spec),
-            (&export, &key),
-            options.max_calls,
-            None,
-            &mut ports,
-        )?);
+    for variant in [program].into_iter().chain(baseline) {
+        subjects.push(Subject::prepare(variant, &backtest, &mut local, &mut spec, &mut ports)?);
     }
     let supervise = subjects.iter().map(|subject| Box::pin(subject.supervise(&local, &stop)));
     let work = async {
@@ -128,7 +129,10 @@ async fn compare(
         never = progress::show(subjects, export, options.verbose) => match never {},
     };
     let mut report = outcomes::compare(subjects, &failures, export, recorded).await?;
-    if let (Some(file), [program, baseline], false) = (queries, subjects, report.has_failure()) {
+    if let Some(file) = queries
+        && let [program, baseline] = subjects
+        && !report.has_failure()
+    {
         Box::pin(queries::compare(file, [baseline, program], timeout, &mut report)).await?;
     }
     report.calls = subjects

@@ -73,7 +73,9 @@ impl Router {
 
     pub(super) fn set_ready(&self, ready: impl Iterator<Item = bool>) {
         self.0.send_modify(|routes| {
-            routes.targets.iter_mut().zip(ready).for_each(|(target, is_ready)| target.is_ready = is_ready);
+            for (target, is_ready) in routes.targets.iter_mut().zip(ready) {
+                target.is_ready = is_ready;
+            }
         });
     }
 
@@ -140,7 +142,8 @@ impl Lease {
         let address = stream.peer_addr()?;
         self.router.0.send_modify(|routes| {
             routes.targets[self.index].leases -= 1;
-            self.index = routes.targets.iter().position(|own| own.address == address).unwrap_or(self.index);
+            self.index =
+                routes.targets.iter().position(|target| target.address == address).unwrap_or(self.index);
             routes.targets[self.index].leases += 1;
         });
         Ok(stream)

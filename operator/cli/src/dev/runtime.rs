@@ -39,13 +39,15 @@ fn listener(port: u16) -> Option<Process> {
 
 fn of_file(path: &Path) -> Option<Runtime> {
     let name = path.file_name()?.to_str()?;
+    // Such as node_exporter.
+    if name.contains(['_', '-']) {
+        return None;
+    }
     match name.trim_start_matches("lib").split(|character: char| !character.is_ascii_alphabetic()).next()? {
         "python" | "pypy" => Some(Runtime::Python),
         "node" | "nodejs" => Some(Runtime::Node),
         _ => None,
     }
-    // Such as node_exporter.
-    .filter(|_| !name.contains(['_', '-']))
 }
 
 #[cfg(test)]

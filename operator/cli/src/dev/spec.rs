@@ -118,12 +118,16 @@ impl LocalSpec {
 
     /// Takes the names that an existing log has recorded. The only class of a run takes the name `class`.
     pub(super) fn rename(&mut self, namespace: &str, engine: &str, class: &str) {
-        (self.engine.metadata.namespace, self.engine.metadata.name) =
-            (Some(namespace.into()), Some(engine.into()));
+        self.engine.metadata.namespace = Some(namespace.into());
+        self.engine.metadata.name = Some(engine.into());
         if let ([local], [agent]) = (self.classes.as_mut_slice(), self.engine.spec.agents.as_mut_slice()) {
-            (local.name, agent.class) = (class.into(), class.into());
-            for own in &mut self.engine.spec.subscriptions {
-                own.to.class.iter_mut().chain([&mut own.from.class]).for_each(|name| class.clone_into(name));
+            local.name = class.into();
+            agent.class = class.into();
+            for subscription in &mut self.engine.spec.subscriptions {
+                class.clone_into(&mut subscription.from.class);
+                if let Some(receiver) = &mut subscription.to.class {
+                    class.clone_into(receiver);
+                }
             }
         }
     }
@@ -195,11 +199,11 @@ fn localize(engine: &mut DecisionEngine, notices: &mut Vec<String>) {
     if spec.events.take().is_some() {
         notices.push("spec.events is ignored: locally, there is no Kafka".into());
     }
-    spec.subscriptions.retain(|own| {
-        let mut classes = own.to.class.iter().chain([&own.from.class]);
+    spec.subscriptions.retain(|subscription| {
+        let mut classes = subscription.to.class.iter().chain([&subscription.from.class]);
         let absent = classes.find(|name| spec.agents.iter().all(|agent| agent.class != **name));
         notices.extend(absent.map(|class| {
-            format!("subscription {} is left out, because class {class} does not run", own.name)
+            format!("subscription {} is left out, because class {class} does not run", subscription.name)
         }));
         absent.is_none()
     });
@@ -218,7 +222,9 @@ fn localize(engine: &mut DecisionEngine, notices: &mut Vec<String>) {
         }
     }
     spec.consensus_group = Some(ConsensusGroupRef { name: "local".into() });
-    spec.snapshots.iter_mut().for_each(|snapshots| snapshots.trim_log = false);
+    if let Some(snapshots) = &mut spec.snapshots {
+        snapshots.trim_log = false;
+    }
     // An adopted hash is outside the run's own key prefix, so it may hold production data.
     for counter in spec.conflict_free.iter_mut().flat_map(|settings| &mut settings.counters) {
         if let Some(key) = counter.key.take() {

@@ -133,7 +133,10 @@ impl StateDir {
             saved.ensure_same_agents(spec)?;
             saved.update(options, is_new)?;
             // A backtest has an export but no --from, and may cross handovers.
-            if let Some(export) = export.filter(|_| is_new && options.from.is_some()) {
+            if is_new
+                && options.from.is_some()
+                && let Some(export) = export
+            {
                 let classes: Vec<_> = spec.classes.iter().map(|class| class.name.clone()).collect();
                 export.check_revisions(&classes, options.accept_replay.map(Position))?;
             }
@@ -222,7 +225,9 @@ impl StateDir {
     }
 
     pub(super) fn finish_import(&self) -> Result<()> {
-        self.saved.import.iter().for_each(|import| import.complete.set(true));
+        if let Some(import) = &self.saved.import {
+            import.complete.set(true);
+        }
         write(&self.root, SAVED, &self.saved).with_context(|| format!("cannot write {SAVED}"))
     }
 
@@ -294,12 +299,12 @@ impl Saved {
     fn ensure_same_export(&self, export: Option<&Summary>) -> Result<()> {
         match (&self.import, export) {
             (None, None) => {}
-            (Some(own), None) => ensure!(
-                own.complete.get(),
+            (Some(import), None) => ensure!(
+                import.complete.get(),
                 "its import is not complete. Pass the same --from again, or --reset to delete the log."
             ),
-            (own, Some(export)) => ensure!(
-                own.as_ref().is_some_and(|own| own.id == export.id),
+            (import, Some(export)) => ensure!(
+                import.as_ref().is_some_and(|import| import.id == export.id),
                 "its log does not start from this export. Pass another --state-dir, or --reset to delete the log."
             ),
         }
@@ -325,8 +330,10 @@ impl Saved {
                 !self.was_alone || class.name != "agent",
                 "it has an agent-0. Give the new class another name."
             );
-            let index = self.agents().iter().filter(|(_, own)| *own < class.name.as_str()).count();
-            (0..class.agents).try_for_each(|_| self.insert_port(index, ports))?;
+            let index = self.agents().iter().filter(|(_, name)| *name < class.name.as_str()).count();
+            for _ in 0..class.agents {
+                self.insert_port(index, ports)?;
+            }
             self.classes.insert(class.name.clone(), class.agents);
         }
         Ok(())
@@ -334,7 +341,9 @@ impl Saved {
 
     fn insert_port(&mut self, index: usize, ports: &mut Ports) -> Result<()> {
         // `Agent::create_all` reports a port that is in use.
-        self.peer_ports.iter().for_each(|port| drop(ports.keep(*port)));
+        for port in &self.peer_ports {
+            let _ = ports.keep(*port);
+        }
         self.peer_ports.insert(index.min(self.peer_ports.len()), ports.choose()?.port());
         Ok(())
     }
@@ -342,10 +351,10 @@ impl Saved {
     /// Adds the spare of each class that had one agent before it used handovers. The leader adds it to the group.
     fn add_spares(&mut self, spec: &LocalSpec, ports: &mut Ports) -> Result<()> {
         for class in spec.classes.iter().filter(|class| class.agents > class.copies) {
-            let is_own = |name: &str| self.classes.is_empty() || name == class.name;
-            let own = self.agents().into_iter().enumerate().filter(|(_, (_, name))| is_own(name));
-            let own: Vec<_> = own.map(|(index, _)| index).collect();
-            let [only] = own[..] else { continue };
+            let is_this_class = |name: &str| self.classes.is_empty() || name == class.name;
+            let members = self.agents().into_iter().enumerate().filter(|(_, (_, name))| is_this_class(name));
+            let indexes: Vec<_> = members.map(|(index, _)| index).collect();
+            let [only] = indexes[..] else { continue };
             self.insert_port(only + 1, ports)?;
             self.classes.entry(class.name.clone()).and_modify(|count| *count += 1);
         }
@@ -385,7 +394,9 @@ impl Saved {
             "it has no log, so there is no replay to accept"
         );
         self.accepted_replay = options.accept_replay.or(self.accepted_replay);
-        if let Some(import) = self.import.as_mut().filter(|_| options.resume_subscriptions) {
+        if options.resume_subscriptions
+            && let Some(import) = &mut self.import
+        {
             import.subscriptions_resumed = true;
             self.format = self.format.max(SUBSCRIPTIONS_FORMAT);
         }
@@ -395,8 +406,10 @@ impl Saved {
 
 /// The value of [`Saved::classes`] for `spec`.
 fn several_classes(spec: &LocalSpec) -> BTreeMap<String, u8> {
-    let classes = spec.classes.iter().filter(|_| spec.classes.len() > 1);
-    classes.map(|class| (class.name.clone(), class.agents)).collect()
+    if spec.classes.len() < 2 {
+        return BTreeMap::new();
+    }
+    spec.classes.iter().map(|class| (class.name.clone(), class.agents)).collect()
 }
 
 /// Returns `None` if the directory is empty or was reset. Nothing is deleted in a directory without [`SAVED`].

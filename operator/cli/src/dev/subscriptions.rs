@@ -19,20 +19,22 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// A copy of production must not call its endpoints, even with a manifest that says `paused: false`.
 pub(super) fn pause(spec: &mut LocalSpec, saved: &Saved) {
     let is_held = saved.import.as_ref().is_some_and(|import| !import.subscriptions_resumed);
-    for own in spec.engine.spec.subscriptions.iter_mut().filter(|own| own.to.upstream.is_some()) {
-        let why = match own.paused {
+    for subscription in
+        spec.engine.spec.subscriptions.iter_mut().filter(|subscription| subscription.to.upstream.is_some())
+    {
+        let why = match subscription.paused {
             Some(true) => "the manifest says so",
             _ if is_held => "the log started from an export; --resume-subscriptions sends its events",
             _ => continue,
         };
-        own.paused = Some(true);
-        spec.notices.push(format!("subscription {} is paused, because {why}", own.name));
+        subscription.paused = Some(true);
+        spec.notices.push(format!("subscription {} is paused, because {why}", subscription.name));
     }
 }
 
 /// An agent that still replays knows only an earlier state.
 fn reports(statuses: &Statuses) -> Vec<&SubscriptionReport> {
-    let current = statuses.iter().flatten().filter(|own| own.ready || own.blocked_at().is_some());
+    let current = statuses.iter().flatten().filter(|status| status.ready || status.blocked_at().is_some());
     current.flat_map(|status| &status.subscriptions).collect()
 }
 
@@ -49,20 +51,22 @@ pub(super) async fn report(class: &Class<'_>, engine: &DecisionEngine) {
         let problems = found.iter().filter(|alert| alert.reason != PAUSED);
         let lines: BTreeSet<_> =
             problems.map(|alert| format!("{}: {}", alert.reason, alert.message)).collect();
-        lines.difference(&printed).for_each(|line| announce(line));
+        for line in lines.difference(&printed) {
+            announce(line);
+        }
         printed = lines;
     }
 }
 
 /// Waits until the log records the sent events, so that neither the next run nor the replay check repeats any.
 pub(super) async fn drain(classes: &[Class<'_>], engine: &DecisionEngine) {
-    let sending = engine.spec.subscriptions.iter().filter(|own| own.paused != Some(true));
-    let waits = sending.filter_map(|own| {
-        let class = classes.iter().find(|class| class.launch.class == own.from.class)?;
+    let sending = engine.spec.subscriptions.iter().filter(|subscription| subscription.paused != Some(true));
+    let waits = sending.filter_map(|subscription| {
+        let class = classes.iter().find(|class| class.launch.class == subscription.from.class)?;
         class.ready_at.get()?;
         Some(class.wait(DRAIN_TIMEOUT, move |statuses: &Statuses| {
             let mut reports = reports(statuses);
-            reports.retain(|report| report.name == own.name);
+            reports.retain(|report| report.name == subscription.name);
             let is_stalled = reports.iter().any(|report| report.problem.is_some());
             (is_stalled || reports.iter().all(|report| report.drained && report.backlog == 0)).then_some(())
         }))

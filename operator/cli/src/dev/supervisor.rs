@@ -120,8 +120,11 @@ impl<'a> Supervisor<'a> {
         if self.agent.is_spare() {
             pod.cancelled().await;
         } else if self.launch.has_volume {
-            let mut wait =
-                Process::spawn(process::own("wait-volume").arg(&files).arg(uid), name, str::to_owned)?;
+            let mut wait = Process::spawn(
+                process::child_command("wait-volume").arg(&files).arg(uid),
+                name,
+                str::to_owned,
+            )?;
             pod.run_until_cancelled(wait.exited()).await;
             wait.stop(Duration::ZERO).await;
         }
@@ -221,7 +224,7 @@ impl<'a> Supervisor<'a> {
     fn sidecar_command(&self, uid: &str) -> Command {
         let agent = self.agent;
         let launch = self.launch;
-        let mut command = process::own("sidecar");
+        let mut command = process::child_command("sidecar");
         // The sidecar would read these as flags.
         for (name, _) in
             std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"DECREE_"))

@@ -75,14 +75,16 @@ pub(super) fn apply(
             remove(upstream, "headers");
         }
         let subscriptions = spec.get_mut("subscriptions").and_then(Value::as_array_mut);
-        for own in subscriptions.into_iter().flatten().filter(|own| own["to"]["upstream"] == *name) {
+        for subscription in
+            subscriptions.into_iter().flatten().filter(|subscription| subscription["to"]["upstream"] == *name)
+        {
             if let Some(secret) =
-                own["to"]["signingSecret"]["name"].as_str().filter(|secret| !has_secret(secret))
+                subscription["to"]["signingSecret"]["name"].as_str().filter(|secret| !has_secret(secret))
             {
                 effects.notices.push(format!(
                     "upstream {name} gets unsigned events: Secret {secret} is not in the manifests"
                 ));
-                remove(&mut own["to"], "signingSecret");
+                remove(&mut subscription["to"], "signingSecret");
             }
         }
     }
@@ -96,7 +98,9 @@ fn find<'a>(upstreams: &'a mut [Value], name: &str) -> Result<&'a mut Value> {
 }
 
 fn remove(upstream: &mut Value, field: &str) {
-    upstream.as_object_mut().map(|fields| fields.remove(field));
+    if let Some(fields) = upstream.as_object_mut() {
+        fields.remove(field);
+    }
 }
 
 /// Replaces `$NAME` and `${NAME}` with environment variables, and `$$` with `$`.

@@ -32,17 +32,21 @@ pub(super) fn describe(
     }
     for class in &story.classes {
         text.class(class);
-        if let Some(responses) = responses.iter().find(|own| own.class == class.class) {
+        if let Some(responses) = responses.iter().find(|responses| responses.class == class.class) {
             text.responses(responses);
         }
     }
     if let Some(replayed) = replayed {
         text.replayed(replayed, story);
     }
-    story.events.iter().for_each(|event| text.event(event));
+    for event in &story.events {
+        text.event(event);
+    }
     text.0.push('\n');
-    story.notes.iter().for_each(|note| text.line(0, &format!("Note: {note}")));
-    let has_body = responses.iter().flat_map(|own| &own.agents).any(|own| own.response.is_some());
+    for note in &story.notes {
+        text.line(0, &format!("Note: {note}"));
+    }
+    let has_body = responses.iter().flat_map(|class| &class.agents).any(|agent| agent.response.is_some());
     if !has_body && replayed.is_none() && story.classes.iter().any(|class| class.status.is_some()) {
         let position = story.position;
         text.line(
@@ -66,7 +70,9 @@ impl Text {
     }
 
     fn quote(&mut self, depth: usize, text: &str) {
-        text.lines().for_each(|line| self.line(depth, &format!("| {line}")));
+        for line in text.lines() {
+            self.line(depth, &format!("| {line}"));
+        }
     }
 
     fn payload(&mut self, depth: usize, payload: &Payload) {
@@ -91,9 +97,9 @@ impl Text {
         let imported = if story.imported { " (imported)" } else { "" };
         for (name, value) in [
             ("Position:", Some(format!("{}{imported}", story.position))),
-            ("ID:", request.map(|own| own.id.clone())),
-            ("Source:", request.map(|own| own.source.clone())),
-            ("Type:", request.map(|own| own.kind.clone())),
+            ("ID:", request.map(|request| request.id.clone())),
+            ("Source:", request.map(|request| request.source.clone())),
+            ("Type:", request.map(|request| request.kind.clone())),
             ("Log time:", story.time.map(format_time)),
             ("Trace:", story.trace_id.clone()),
             ("Caused by:", cause),
@@ -114,11 +120,12 @@ impl Text {
         {
             self.line(1, &format!("content-type: {content_type}"));
         }
-        request.headers.iter().for_each(|(name, value)| self.line(1, &format!("{name}: {value}")));
-        request
-            .attributes
-            .iter()
-            .for_each(|(name, value)| self.line(1, &format!("attribute {name}: {value}")));
+        for (name, value) in &request.headers {
+            self.line(1, &format!("{name}: {value}"));
+        }
+        for (name, value) in &request.attributes {
+            self.line(1, &format!("attribute {name}: {value}"));
+        }
         self.payload(1, &request.body);
     }
 
@@ -126,9 +133,15 @@ impl Text {
         let status = class.status.map(|status| format!(", status {status}")).unwrap_or_default();
         let aborted = if class.aborted { ", response aborted" } else { "" };
         self.heading(&format!("Class {}: {}{status}{aborted}", class.class, class.result));
-        class.revision.iter().for_each(|revision| self.line(1, &format!("Revision: {revision}")));
-        class.key.iter().for_each(|key| self.line(1, &format!("Key: {key}")));
-        class.calls.iter().zip(1..).for_each(|(call, number)| self.call(number, call));
+        if let Some(revision) = &class.revision {
+            self.line(1, &format!("Revision: {revision}"));
+        }
+        if let Some(key) = &class.key {
+            self.line(1, &format!("Key: {key}"));
+        }
+        for (call, number) in class.calls.iter().zip(1..) {
+            self.call(number, call);
+        }
         if let Some(position) = class.disputed_at {
             self.line(1, &format!("The log records differing digests at position {position}."));
         }
@@ -149,11 +162,11 @@ impl Text {
     fn responses(&mut self, responses: &ClassResponses) {
         let mut groups: Vec<(Vec<&str>, &Response)> = Vec::new();
         for (name, response) in
-            responses.agents.iter().filter_map(|own| Some((own.agent.as_str(), own.response.as_ref()?)))
+            responses.agents.iter().filter_map(|kept| Some((kept.agent.as_str(), kept.response.as_ref()?)))
         {
             match groups
                 .iter_mut()
-                .find(|(_, own)| own.status == response.status && own.body == response.body)
+                .find(|(_, shared)| shared.status == response.status && shared.body == response.body)
             {
                 Some((names, _)) => names.push(name),
                 None => groups.push((vec![name], response)),
@@ -162,8 +175,10 @@ impl Text {
         for (names, response) in groups {
             self.response(&format!("Response of {}", names.join(", ")), response);
         }
-        for own in &responses.agents {
-            own.missing.iter().for_each(|why| self.line(1, &format!("{}: {why}", own.agent)));
+        for kept in &responses.agents {
+            if let Some(why) = &kept.missing {
+                self.line(1, &format!("{}: {why}", kept.agent));
+            }
         }
         match responses.agreement {
             Digests::Equal => self.line(1, "The agents agree."),
@@ -176,7 +191,9 @@ impl Text {
 
     fn response(&mut self, title: &str, response: &Response) {
         self.line(1, &format!("{title}: status {}", response.status));
-        response.headers.iter().for_each(|(name, value)| self.line(2, &format!("{name}: {value}")));
+        for (name, value) in &response.headers {
+            self.line(2, &format!("{name}: {value}"));
+        }
         match &response.answer {
             Some(answer) => self.answer(answer),
             None => self.payload(2, &response.body),
@@ -206,7 +223,8 @@ impl Text {
             return;
         };
         self.response("Response of the program", response);
-        let recorded = story.classes.iter().find(|own| own.class == *class).and_then(|own| own.status);
+        let recorded =
+            story.classes.iter().find(|outcome| outcome.class == *class).and_then(|outcome| outcome.status);
         if let Some(status) = recorded.filter(|status| *status != response.status) {
             self.line(1, &format!("The recorded status is {status}, so this is not the original response."));
         }

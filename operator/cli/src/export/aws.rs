@@ -124,9 +124,11 @@ impl Profile {
             "the AWS profile {name} is in neither {config} nor {credentials}. Check AWS_PROFILE."
         );
         let id = self.get("aws_access_key_id");
-        let mut unsupported =
-            OTHER_IDENTITIES.into_iter().chain(OTHER_SOURCES.into_iter().filter(|_| id.is_none()));
-        if let Some(setting) = unsupported.find(|key| settings.contains_key(*key)) {
+        let mut unsupported = OTHER_IDENTITIES.to_vec();
+        if id.is_none() {
+            unsupported.extend(OTHER_SOURCES);
+        }
+        if let Some(setting) = unsupported.into_iter().find(|key| settings.contains_key(*key)) {
             bail!(
                 "the AWS profile {name} has {setting}, which decree cannot use. First run: \
                  eval \"$(aws configure export-credentials --profile {} --format env)\"",
@@ -157,7 +159,8 @@ fn section(text: &str, wanted: &str) -> Settings {
         let words = line.split_whitespace().take_while(|word| !word.starts_with(['#', ';']));
         let line = words.collect::<Vec<_>>().join(" ");
         if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            (is_inside, parent) = (name.trim().replace(['"', '\''], "") == wanted, None);
+            is_inside = name.trim().replace(['"', '\''], "") == wanted;
+            parent = None;
         } else if is_inside && let Some((key, value)) = line.split_once(['=', ':']) {
             let key = key.trim().to_lowercase();
             let value = value.trim();

@@ -11,9 +11,12 @@ pub(crate) fn portable(spec: &DecisionEngineSpec) -> Value {
     let mut agents = spec.agents.clone();
     for agent in &mut agents {
         agent.app.deliver_headers = None;
-        agent.rollout.iter_mut().for_each(|rollout| rollout.revision = None);
+        if let Some(rollout) = &mut agent.rollout {
+            rollout.revision = None;
+        }
         if let Some(replicate) = &mut agent.replicate {
-            (replicate.authorize, replicate.service) = (None, None);
+            replicate.authorize = None;
+            replicate.service = None;
         }
     }
     let mut portable = json!({"agents": agents});
@@ -28,7 +31,10 @@ pub(crate) fn portable(spec: &DecisionEngineSpec) -> Value {
     // Without them, a local run would remove the subscriptions from the log, and their unsent events too.
     if !spec.subscriptions.is_empty() {
         let mut subscriptions = spec.subscriptions.clone();
-        subscriptions.iter_mut().for_each(|own| (own.to.signing_secret, own.paused) = (None, None));
+        for subscription in &mut subscriptions {
+            subscription.to.signing_secret = None;
+            subscription.paused = None;
+        }
         portable["subscriptions"] = json!(subscriptions);
     }
     if spec.restrict_local_api {

@@ -50,9 +50,12 @@ pub(crate) fn side_by_side(names: &[&str], responses: &[Response]) -> Markup {
 /// Unlike [`between`], it also finds the fields that differ along with the status.
 fn differences(responses: &[Response]) -> Vec<Difference> {
     let mut found = between(responses);
-    if found.iter().any(|own| own.place == Place::Status) {
-        let bodies: Vec<_> = responses.iter().map(|own| Response { status: 0, ..own.clone() }).collect();
-        found.extend(between(&bodies).into_iter().filter(|own| matches!(own.place, Place::Field(_))));
+    if found.iter().any(|difference| difference.place == Place::Status) {
+        let bodies: Vec<_> =
+            responses.iter().map(|response| Response { status: 0, ..response.clone() }).collect();
+        found.extend(
+            between(&bodies).into_iter().filter(|difference| matches!(difference.place, Place::Field(_))),
+        );
     }
     found
 }

@@ -57,7 +57,7 @@ fn ensure_injectable(spec: &Value) -> Result<()> {
         ensure!(name != pod::CONTAINER, "container {name} has the sidecar's name. Rename it.");
         for port in items(&container["ports"]).iter().map(|entry| &entry["containerPort"]) {
             ensure!(
-                pod::port::ALL.iter().all(|own| port != own),
+                pod::port::ALL.iter().all(|reserved| port != reserved),
                 "container {name} uses the sidecar's port {port}. Change it."
             );
         }

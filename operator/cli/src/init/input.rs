@@ -31,7 +31,9 @@ impl Input {
         others.retain(|object| {
             object.kind() != "Kustomization" && items(&object.value["metadata"]["ownerReferences"]).is_empty()
         });
-        others.iter_mut().for_each(|object| clean(&mut object.value));
+        for object in &mut others {
+            clean(&mut object.value);
+        }
         // kubectl would run each one at once, even one that is meant for the release's deletion.
         for hook in others.extract_if(.., |object| is_hook_for_later(object)) {
             notes.push(format!("{} was not copied, because it is a Helm hook.", hook.title()));
@@ -60,7 +62,9 @@ impl Input {
             workload.title()
         );
         let engine = take_engine(&mut others, wanted)?;
-        if let Some(label) = label.filter(|_| engine.is_null()) {
+        if engine.is_null()
+            && let Some(label) = label
+        {
             bail!(
                 "{} already belongs to engine {label}. Add that engine and its group with -f.",
                 workload.title()

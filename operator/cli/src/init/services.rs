@@ -27,8 +27,8 @@ pub(super) fn redirect(
         ));
     }
     let mut has_service = class["replicate"]["service"].is_object();
-    let own = pod_labels(&input.workload);
-    for service in input.others.iter_mut().filter(|object| is_service_of(object, own)) {
+    let template_labels = pod_labels(&input.workload);
+    for service in input.others.iter_mut().filter(|object| is_service_of(object, template_labels)) {
         let name = service.name().to_owned();
         let mut is_redirected = false;
         let spec = &mut service.value["spec"];

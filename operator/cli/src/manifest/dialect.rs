@@ -14,7 +14,9 @@ const QUOTE: &str = "@decree-quote@";
 
 /// Gives file modes such as `0400`, booleans such as `yes` and quantities the types that the API server stores.
 pub(super) fn normalize(spec: &mut Value) {
-    spec.as_array_mut().into_iter().flatten().for_each(normalize);
+    for item in spec.as_array_mut().into_iter().flatten() {
+        normalize(item);
+    }
     for (key, value) in spec.as_object_mut().into_iter().flatten() {
         match key.as_str() {
             "metadata" | "selector" | "matchLabels" | "nodeSelector" | "volumeAttributes" => {}
@@ -26,7 +28,9 @@ pub(super) fn normalize(spec: &mut Value) {
                 }
             }
             "limits" | "requests" => {
-                value.as_object_mut().into_iter().flatten().for_each(|(_, amount)| quantity(amount))
+                for (_, amount) in value.as_object_mut().into_iter().flatten() {
+                    quantity(amount);
+                }
             }
             "divisor" | "sizeLimit" => quantity(value),
             name => match value.as_str().and_then(yaml_1_1_boolean) {

@@ -40,5 +40,8 @@ pub(super) fn check_keys(value: &Value) -> Result<()> {
         ensure!(!key.contains(NO_BREAK_SPACES), "the key {key:?} {NO_BREAK_ADVICE}");
         check_keys(field)?;
     }
-    value.as_array().into_iter().flatten().try_for_each(check_keys)
+    for item in value.as_array().into_iter().flatten() {
+        check_keys(item)?;
+    }
+    Ok(())
 }

@@ -51,7 +51,7 @@ pub(super) fn documents(text: &str, is_relevant: fn(&str, &str) -> bool) -> Resu
     for mut document in parse(text)? {
         document.apply_merge()?;
         let is_list = document["kind"].as_str().is_some_and(|kind| kind.ends_with("List"));
-        let items = document["items"].as_sequence().filter(|_| is_list);
+        let items = if is_list { document["items"].as_sequence() } else { None };
         for item in items.map_or(std::slice::from_ref(&document), Vec::as_slice) {
             let field = |name: &str| item[name].as_str().unwrap_or_default();
             if is_relevant(field("apiVersion"), field("kind")) {

@@ -59,20 +59,20 @@ impl Errors {
             Value::Object(fields) => self.check_object(schema, fields, path),
             Value::Array(items) => self.check_list(schema, items, path),
             Value::String(text) => {
-                self.check_range(schema, ("minLength", "maxLength"), text.chars().count() as f64, path);
+                self.check_range(schema, "minLength", "maxLength", text.chars().count() as f64, path);
                 let pattern = schema["pattern"].as_str().and_then(|pattern| Regex::new(pattern).ok());
                 if let Some(pattern) = pattern.filter(|pattern| !pattern.is_match(text)) {
                     self.add(path, &format!("{text:?} must match {pattern}"));
                 }
             }
             Value::Number(number) => {
-                self.check_range(schema, ("minimum", "maximum"), number.as_f64().unwrap_or(0.0), path);
+                self.check_range(schema, "minimum", "maximum", number.as_f64().unwrap_or(0.0), path);
             }
             Value::Bool(_) | Value::Null => {}
         }
     }
 
-    fn check_range(&mut self, schema: &Value, (min, max): (&str, &str), actual: f64, path: &str) {
+    fn check_range(&mut self, schema: &Value, min: &str, max: &str, actual: f64, path: &str) {
         let subject = if min == "minimum" { "must be" } else { "its length must be" };
         if let Some(min) = schema[min].as_f64().filter(|min| actual < *min) {
             self.add(path, &format!("{subject} at least {min}"));
@@ -84,7 +84,7 @@ impl Errors {
 
     fn check_object(&mut self, schema: &Value, fields: &mut Map<String, Value>, path: &str) {
         fields.retain(|_, value| !value.is_null());
-        self.check_range(schema, ("minProperties", "maxProperties"), fields.len() as f64, path);
+        self.check_range(schema, "minProperties", "maxProperties", fields.len() as f64, path);
         let mut misspelled = BTreeSet::new();
         for (name, value) in fields.iter_mut() {
             let field = format!("{path}.{name}");
@@ -109,7 +109,7 @@ impl Errors {
     }
 
     fn check_list(&mut self, schema: &Value, items: &mut [Value], path: &str) {
-        self.check_range(schema, ("minItems", "maxItems"), items.len() as f64, path);
+        self.check_range(schema, "minItems", "maxItems", items.len() as f64, path);
         let mut seen = BTreeSet::new();
         for (index, item) in items.iter_mut().enumerate() {
             let path = format!("{path}[{index}]");
@@ -135,7 +135,10 @@ fn kubectl_integer(value: &Value) -> Option<i64> {
     if let Some(text) = value.as_str().filter(|text| text.contains('_') && !text.starts_with('_')) {
         return text.replace('_', "").parse().ok();
     }
-    let number = value.as_f64().filter(|_| value.is_f64())?;
+    if !value.is_f64() {
+        return None;
+    }
+    let number = value.as_f64()?;
     (number.fract() == 0.0 && number.abs() < i64::MAX as f64).then_some(number as i64)
 }
 
@@ -183,7 +186,11 @@ mod tests {
         for (keyword, value) in schema.as_object().unwrap() {
             assert!(supported.split(' ').any(|known| known == keyword), "{keyword} is not checked");
             match keyword.as_str() {
-                "properties" => value.as_object().unwrap().values().for_each(assert_supported),
+                "properties" => {
+                    for property in value.as_object().unwrap().values() {
+                        assert_supported(property);
+                    }
+                }
                 "items" | "additionalProperties" => assert_supported(value),
                 "pattern" => assert!(Regex::new(value.as_str().unwrap()).is_ok(), "{value}"),
                 _ => {}

@@ -12,13 +12,14 @@ pub(super) fn check(_schema: &Value, object: &Value) -> Result<(), Vec<String>> 
             "a path prefix such as /v1/*/items, not a regular expression or a query",
         )?;
     }
-    items(&spec["upstreams"]).try_for_each(|upstream| {
+    for upstream in items(&spec["upstreams"]) {
         require(
             &upstream["url"],
             "^https?://[^/@?# ]+(/[^?# ]*)?$",
             "an upstream URL such as http://HOST:PORT/PATH, without credentials or a query",
-        )
-    })
+        )?;
+    }
+    Ok(())
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {

@@ -19,19 +19,19 @@ impl<'a> Class<'a> {
         let is_default =
             all.len() == 1 || all.iter().all(|other| other.starts_now() != (other.class == agent.class));
         let is_member = |object: &&Object| {
-            let own = pod_labels(object);
+            let template_labels = pod_labels(object);
             ["Deployment", "StatefulSet"].contains(&object.kind())
-                && own[labels::ENGINE] == engine.name_any().as_str()
-                && own[labels::CLASS].as_str().map_or(is_default, |class| class == agent.class)
+                && template_labels[labels::ENGINE] == engine.name_any().as_str()
+                && template_labels[labels::CLASS].as_str().map_or(is_default, |class| class == agent.class)
         };
         Self { agent, workloads: objects.iter().copied().filter(is_member).collect() }
     }
 
     /// The labels of a workload's pods after injection.
     pub(super) fn pod_labels(&self, workload: &Object) -> Value {
-        let mut own = pod_labels(workload).clone();
-        own[labels::CLASS] = self.agent.class.as_str().into();
-        own
+        let mut injected = pod_labels(workload).clone();
+        injected[labels::CLASS] = self.agent.class.as_str().into();
+        injected
     }
 
     /// The application's container, or null.

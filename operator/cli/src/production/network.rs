@@ -21,9 +21,13 @@ pub(super) fn check(spec: &DecisionEngineSpec, class: &Class<'_>, objects: &[&Ob
         findings.extend(exposure(class, &[], &Value::Null));
     }
     for workload in &class.workloads {
-        let own = class.pod_labels(workload);
+        let pod_labels = class.pod_labels(workload);
         let [ingress, egress] = [INGRESS, EGRESS].map(|direction| {
-            objects.iter().copied().filter(|object| restricts(object, direction, &own)).collect::<Vec<_>>()
+            objects
+                .iter()
+                .copied()
+                .filter(|object| restricts(object, direction, &pod_labels))
+                .collect::<Vec<_>>()
         });
         findings.extend(exposure(class, &ingress, class.container(workload)));
         if spec.consensus_group.is_some() {
@@ -31,7 +35,7 @@ pub(super) fn check(spec: &DecisionEngineSpec, class: &Class<'_>, objects: &[&Ob
             findings.extend(blocked_peers(name, EGRESS, &egress));
         }
         for service in
-            objects.iter().filter(|object| agent.replicate.is_some() && is_service_of(object, &own))
+            objects.iter().filter(|object| agent.replicate.is_some() && is_service_of(object, &pod_labels))
         {
             if items(&service.value["spec"]["ports"])
                 .iter()

@@ -87,9 +87,9 @@ impl Entry {
     pub(crate) fn may_be_request(&self, settings: Option<&Settings>) -> bool {
         match self.kind.as_str() {
             TYPE_SCHEDULE => true,
-            TYPE_TOTALS => {
-                settings.and_then(|own| own.totals.as_ref()).is_none_or(|own| own.deliver.is_some())
-            }
+            TYPE_TOTALS => settings
+                .and_then(|settings| settings.totals.as_ref())
+                .is_none_or(|totals| totals.deliver.is_some()),
             _ => self.method.is_some(),
         }
     }
@@ -113,7 +113,10 @@ impl Entry {
     pub(crate) fn settings(&self) -> Option<Settings> {
         let is_settings =
             self.is_control() && self.kind.strip_prefix(TYPE_CONTROL_PREFIX) == Some("settings");
-        serde_json::from_str(self.data.as_ref().filter(|_| is_settings)?.get()).ok()
+        if !is_settings {
+            return None;
+        }
+        serde_json::from_str(self.data.as_ref()?.get()).ok()
     }
 
     /// The parts of the command by which rules match it.
@@ -128,8 +131,10 @@ impl Entry {
 
     /// The request or the type, followed by the start of the payload.
     pub(crate) fn describe(&self) -> String {
-        let control = self.data.as_ref().filter(|_| self.is_control());
-        if let Some(step) = control.and_then(|data| note::describe_handover(data.get())) {
+        if self.is_control()
+            && let Some(data) = &self.data
+            && let Some(step) = note::describe_handover(data.get())
+        {
             return excerpt(&step, 2 * EXCERPT_LENGTH);
         }
         let head = match (&self.void, &self.method) {

@@ -134,7 +134,7 @@ impl Status {
         }
         let trouble = self.halted()?.trouble.as_ref()?;
         let is_skippable = [reason::POISONED, reason::WITHHELD].contains(&trouble.reason.as_str());
-        named_command(&trouble.message).filter(|_| is_skippable)
+        if is_skippable { named_command(&trouble.message) } else { None }
     }
 }
 

@@ -18,9 +18,9 @@ use crate::object_name;
 
 pub(super) async fn engines(cluster: &Cluster) -> Result<Vec<EngineName>> {
     let (engines, _) = check::engines(cluster, &mut Vec::new()).await?;
-    let name = |own: &DecisionEngine| EngineName {
-        namespace: own.namespace().unwrap_or_default(),
-        name: own.name_any(),
+    let name = |engine: &DecisionEngine| EngineName {
+        namespace: engine.namespace().unwrap_or_default(),
+        name: engine.name_any(),
     };
     Ok(engines.iter().map(name).collect())
 }
@@ -50,7 +50,7 @@ pub(super) async fn engine(cluster: &Rc<Cluster>, name: &EngineName) -> Result<E
             .spec
             .agents
             .iter()
-            .filter_map(|own| snapshot(&own.class, &object, &agents))
+            .filter_map(|agent| snapshot(&agent.class, &object, &agents))
             .collect(),
         agents,
         subscriptions: status.subscriptions,
@@ -68,7 +68,10 @@ fn agent(
     agents::Agent { pod, name, status }: agents::Agent,
 ) -> Agent {
     let reported = status.as_ref().ok().and_then(|status| status.class.as_ref());
-    let only = engine.spec.agents.first().filter(|_| engine.spec.agents.len() == 1).map(|own| &own.class);
+    let only = match engine.spec.agents.as_slice() {
+        [agent] => Some(&agent.class),
+        _ => None,
+    };
     Agent {
         name,
         class: reported.or(pod.labels().get(labels::CLASS)).or(only).cloned(),

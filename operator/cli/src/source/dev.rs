@@ -64,12 +64,12 @@ pub(super) async fn engine(root: &Path, name: &EngineName) -> Result<Engine> {
         )
     })?;
     let agents = join_all(listed.iter().map(|listed| query(root, listed, name))).await;
-    let classes: BTreeSet<_> = listed.iter().map(|own| own.class.as_str()).collect();
+    let classes: BTreeSet<_> = listed.iter().map(|agent| agent.class.as_str()).collect();
 
     let mut findings: Vec<_> =
         classes.iter().filter_map(|class| divergence(class, &listed, &agents)).collect();
     let is_equal =
-        |class: &&str| compare_digests(agents.iter().filter(|own| own.is_in(class))) == Digests::Equal;
+        |class: &&str| compare_digests(agents.iter().filter(|agent| agent.is_in(class))) == Digests::Equal;
     let digests = match (findings.is_empty(), classes.iter().any(is_equal)) {
         (false, _) => Digests::Diverged,
         (true, true) => Digests::Equal,
@@ -78,14 +78,17 @@ pub(super) async fn engine(root: &Path, name: &EngineName) -> Result<Engine> {
 
     // An agent that still replays knows only an earlier state.
     let statuses = agents.iter().flat_map(|agent| &agent.status);
-    let current = statuses.filter(|own| own.is_active() && (own.ready || own.blocked_at().is_some()));
+    let current =
+        statuses.filter(|status| status.is_active() && (status.ready || status.blocked_at().is_some()));
     let reports: Vec<_> = current.flat_map(|status| &status.subscriptions).collect();
     let names: BTreeSet<_> = reports.iter().map(|report| &report.name).collect();
     let newest = names.into_iter().filter_map(|name| subscriptions::newest(name, &reports));
     let progress = newest.map(subscriptions::progress).collect();
     let conditions = subscription_problems(root, &reports)?;
     let reason = subscriptions::CONDITION;
-    findings.extend(conditions.iter().map(|own| Finding::warning(reason, &own.message, manual(reason))));
+    findings.extend(
+        conditions.iter().map(|condition| Finding::warning(reason, &condition.message, manual(reason))),
+    );
     findings.extend(agent_findings(&agents));
     Ok(Engine {
         name: name.clone(),
@@ -124,13 +127,16 @@ async fn query(root: &Path, listed: &Listed, engine: &EngineName) -> Agent {
 }
 
 fn divergence(class: &str, listed: &[Listed], agents: &[Agent]) -> Option<Finding> {
-    let own = || agents.iter().filter(|agent| agent.is_in(class));
-    let active = own().flat_map(|agent| &agent.status).filter(|status| status.is_active());
+    let members = || agents.iter().filter(|agent| agent.is_in(class));
+    let active = members().flat_map(|agent| &agent.status).filter(|status| status.is_active());
     let replicas: Vec<_> = active.filter_map(|status| status.replica.as_ref()).collect();
     // A rebuild can end a divergence.
     let are_equal = replicas.len() > 1 && replicas.windows(2).all(|pair| pair[0].digest == pair[1].digest);
-    let first =
-        listed.iter().filter(|own| own.class == class && !are_equal).filter_map(|own| own.diverged_at).min();
+    let first = listed
+        .iter()
+        .filter(|agent| agent.class == class && !are_equal)
+        .filter_map(|agent| agent.diverged_at)
+        .min();
     let states = || replicas.iter().filter_map(|replica| replica.state_check.as_ref());
     let state =
         states().find(|one| states().any(|other| one.position == other.position && one.hash != other.hash));
@@ -139,7 +145,7 @@ fn divergence(class: &str, listed: &[Listed], agents: &[Agent]) -> Option<Findin
         (None, Some(state)) => {
             format!("hold different state (GET {}) at position {}", state.path, state.position)
         }
-        (None, None) if compare_digests(own()) == Digests::Diverged => "have different digests".into(),
+        (None, None) if compare_digests(members()) == Digests::Diverged => "have different digests".into(),
         (None, None) => return None,
     };
     Some(Finding::failure(DIVERGED, format!("Agents of class {class} {what}."), manual(DIVERGED)))
@@ -159,7 +165,7 @@ fn subscription_problems(root: &Path, reports: &[&SubscriptionReport]) -> Result
 /// Leaves out the agents that only wait for a handover.
 fn agent_findings(agents: &[Agent]) -> Vec<Finding> {
     let active: Vec<_> =
-        agents.iter().filter(|agent| agent.status.iter().all(|own| own.is_active())).collect();
+        agents.iter().filter(|agent| agent.status.iter().all(|status| status.is_active())).collect();
     let mut findings = Vec::new();
     let mut reasons = BTreeSet::new();
     for (name, status) in active.iter().filter_map(|agent| Some((&agent.name, agent.status.as_ref().ok()?))) {

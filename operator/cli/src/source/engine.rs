@@ -77,7 +77,7 @@ impl Engine {
     /// The agents that respond: first the active ones, then the ready ones, then those that have processed the most.
     pub(super) fn ranked(&self) -> Vec<(&Agent, &Status)> {
         let mut agents: Vec<_> =
-            self.agents.iter().filter_map(|own| Some((own, own.status.as_ref().ok()?))).collect();
+            self.agents.iter().filter_map(|agent| Some((agent, agent.status.as_ref().ok()?))).collect();
         agents.sort_by_key(|(_, status)| Reverse(status.rank()));
         agents
     }

@@ -87,7 +87,8 @@ impl Engine {
 
     /// The divergence that the operator or `decree dev` has found, if any.
     pub(crate) async fn divergence(&self) -> Result<Option<Divergence>> {
-        let Some(finding) = self.findings.iter().find(|own| own.reason.as_deref() == Some(DIVERGED)) else {
+        let Some(finding) = self.findings.iter().find(|finding| finding.reason.as_deref() == Some(DIVERGED))
+        else {
             return Ok(None);
         };
         let mut divergence = Divergence { message: finding.message.clone(), command: None };
@@ -106,8 +107,10 @@ async fn class_responses(class: &ClassStory, agents: &[&Agent], position: Positi
         AgentResponse::new(&agent.name, kept_response(agent, position).await, class)
     });
     let responses: Vec<_> = futures::stream::iter(queries).buffered(CONCURRENT_QUERIES).collect().await;
-    let passed =
-        agents.iter().copied().filter(|agent| agent.digest().is_some_and(|own| own.position >= position));
+    let passed = agents
+        .iter()
+        .copied()
+        .filter(|agent| agent.digest().is_some_and(|digest| digest.position >= position));
     compare(class, responses, compare_digests(passed))
 }
 
@@ -139,15 +142,22 @@ impl AgentResponse {
 
 /// `later` compares the digests after the command. It decides where the responses are gone or cut.
 fn compare(class: &ClassStory, agents: Vec<AgentResponse>, later: Digests) -> ClassResponses {
-    let is_cut = agents.iter().flat_map(|own| &own.response).any(|own| own.body.cut);
-    let mut compared: Vec<_> = agents.iter().filter_map(|own| own.compared.clone()).collect();
+    let is_cut = agents.iter().flat_map(|agent| &agent.response).any(|response| response.body.cut);
+    let mut compared: Vec<_> = agents.iter().filter_map(|agent| agent.compared.clone()).collect();
     match class.digest {
         DigestOf::None => compared.clear(),
         DigestOf::Outcome if !is_cut => {}
-        _ => compared.iter_mut().for_each(|own| own.data.clear()),
+        _ => {
+            for response in &mut compared {
+                response.data.clear();
+            }
+        }
     }
-    let differences: Vec<_> =
-        between(&compared).iter().take(MAX_DIFFERENCES).map(|own| own.place.to_string()).collect();
+    let differences: Vec<_> = between(&compared)
+        .iter()
+        .take(MAX_DIFFERENCES)
+        .map(|difference| difference.place.to_string())
+        .collect();
     let is_whole = compared.len() > 1 && !(is_cut && class.digest == DigestOf::Outcome);
     let is_proven = later == Digests::Equal && class.digest != DigestOf::None && class.disputed_at.is_none();
     let agreement = match (differences.is_empty(), is_whole || is_proven) {

@@ -37,13 +37,15 @@ impl Engine {
     /// An outcome's event has its command's ID. Without a source, that ID means the first command of such a chain.
     pub(super) async fn story(&self, lookup: &Lookup) -> Result<Story> {
         let mut story = Box::pin(self.merged_story(lookup)).await?;
-        while let (None, Some(id), None) = (lookup.position, &lookup.id, &lookup.source)
+        while lookup.position.is_none()
+            && lookup.source.is_none()
+            && let Some(id) = &lookup.id
             && let Some(Cause::Event { position, .. }) = story.cause
             && position < story.position
         {
             let by_position = Lookup { position: Some(position), ..Lookup::default() };
             match Box::pin(self.merged_story(&by_position)).await {
-                Ok(cause) if cause.request.as_ref().is_some_and(|own| own.id == *id) => story = cause,
+                Ok(cause) if cause.request.as_ref().is_some_and(|request| request.id == *id) => story = cause,
                 Err(error) if !is_not_found(&error) => return Err(error),
                 _ => break,
             }
@@ -76,7 +78,9 @@ impl Engine {
         for class in classes.into_iter().filter(|class| *class != first) {
             match self.ask::<Story>(|agent| agent.is_in(class), &target).await {
                 Ok(mut other) if story.found_in == FoundIn::Trimmed && other.found_in != FoundIn::Trimmed => {
-                    asked.iter().for_each(|earlier| other.merge_class(earlier, story.clone()));
+                    for earlier in &asked {
+                        other.merge_class(earlier, story.clone());
+                    }
                     story = other;
                 }
                 Ok(other) => story.merge_class(class, other),

@@ -80,10 +80,10 @@ impl History {
         self.samples.retain(|sample| now - sample.time <= WINDOW);
         let seconds = self.samples.back().map(|last| (now - last.time).as_secs_f64());
         let increases: Vec<_> =
-            counters.iter().filter_map(|(name, own)| own.since(self.counters.get(name)?)).collect();
-        let applied = increases.iter().map(|own| own.applied).reduce(f64::max);
-        let proposals: f64 = increases.iter().map(|own| own.proposals).sum();
-        let proposal_seconds: f64 = increases.iter().map(|own| own.proposal_seconds).sum();
+            counters.iter().filter_map(|(name, current)| current.since(self.counters.get(name)?)).collect();
+        let applied = increases.iter().map(|increase| increase.applied).reduce(f64::max);
+        let proposals: f64 = increases.iter().map(|increase| increase.proposals).sum();
+        let proposal_seconds: f64 = increases.iter().map(|increase| increase.proposal_seconds).sum();
         let active = agents.iter().filter(|agent| agent.status.iter().all(|status| status.is_active()));
         let lag = active.filter_map(|agent| self.lag(agent)).max();
         self.samples.push_back(Sample {
@@ -133,7 +133,8 @@ mod tests {
             let counters = [("pod".to_owned(), Counters::parse(&metrics.concat()))];
             history.record(start + Duration::from_secs(second), &agents, counters.into());
         }
-        let samples: Vec<_> = history.samples.iter().map(|own| [own.rate, own.latency_ms, own.lag]).collect();
+        let samples: Vec<_> =
+            history.samples.iter().map(|sample| [sample.rate, sample.latency_ms, sample.lag]).collect();
         assert_eq!(
             samples,
             [[None, None, Some(0.0)], [10.0, 1000.0, 20.0].map(Some), [None, None, Some(40.0)]]

@@ -86,8 +86,12 @@ impl Site {
 
     async fn list_engines(&self, parameters: &Parameters) -> Result<Content> {
         let names = Box::pin(self.source.engines()).await?;
-        let offset =
-            parameters.number::<usize>("offset").ok().flatten().filter(|own| *own < names.len()).unwrap_or(0);
+        let offset = parameters
+            .number::<usize>("offset")
+            .ok()
+            .flatten()
+            .filter(|offset| *offset < names.len())
+            .unwrap_or(0);
         let shown = names.iter().skip(offset).take(engines::PAGE_SIZE);
         let shown = join_all(shown.map(|name| async move { (name, self.engine(name).await) })).await;
         Ok(engines::render(&shown, offset, names.len()))

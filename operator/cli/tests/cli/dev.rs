@@ -141,15 +141,19 @@ fn a_cluster_manifest_runs_with_its_snapshots() {
 
     let with_snapshots = format!("{ENGINE}  snapshots: {{everyCommands: 5}}\n");
     let session = run(&with_snapshots);
-    (0..10).for_each(|number| drop(pay(&session, &number.to_string(), 1)));
+    for number in 0..10 {
+        pay(&session, &number.to_string(), 1);
+    }
     let snapshots = |session: &Session| -> Vec<Value> {
         session.agents().unwrap().iter().map(|agent| agent.status().unwrap()["snapshots"].clone()).collect()
     };
-    until("a snapshot", || Ok(snapshots(&session).iter().all(|own| own["newest"].is_object()).then_some(())))
-        .unwrap();
+    until("a snapshot", || {
+        Ok(snapshots(&session).iter().all(|status| status["newest"].is_object()).then_some(()))
+    })
+    .unwrap();
     drop(session);
 
     let session = run(&with_snapshots);
     assert_spent(&session, 510);
-    assert!(snapshots(&session).iter().all(|own| own["restored"].is_number()));
+    assert!(snapshots(&session).iter().all(|status| status["restored"].is_number()));
 }

@@ -79,11 +79,13 @@ fn compared_reads_reveal_state_that_no_command_shows() {
     // Without an ID, a command that was mistaken for a read would be applied again.
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            (0..10).for_each(|_| drop(client().get(format!("{}/now", session.url)).call().unwrap()))
+            for _ in 0..10 {
+                client().get(format!("{}/now", session.url)).call().unwrap();
+            }
         });
-        (0..10).for_each(|_| {
-            drop(client().post(format!("{}/write/silently", session.url)).send_empty().unwrap())
-        });
+        for _ in 0..10 {
+            client().post(format!("{}/write/silently", session.url)).send_empty().unwrap();
+        }
     });
     wait_output(&session, "GET /now: field /now changes from one read to the next");
     assert!(!session.output().contains("DIVERGED"), "{}", session.output());
@@ -131,7 +133,7 @@ fn the_order_of_json_fields_is_no_difference_in_a_command_a_read_or_the_state() 
     until("equal digests and state hashes", || {
         let replicas = session.settled()?;
         let is_equal = |key: &str| {
-            replicas.iter().all(|(_, own)| own[key].is_object() && own[key] == replicas[0].1[key])
+            replicas.iter().all(|(_, replica)| replica[key].is_object() && replica[key] == replicas[0].1[key])
         };
         Ok((is_equal("digest") && is_equal("stateCheck")).then_some(()))
     })
@@ -161,7 +163,8 @@ fn a_stored_duration_is_left_out_of_the_state_check_with_the_advised_flag() {
     until("equal state hashes", || {
         let replicas = session.settled()?;
         let first = &replicas[0].1["stateCheck"];
-        Ok((first.is_object() && replicas.iter().all(|(_, own)| own["stateCheck"] == *first)).then_some(()))
+        Ok((first.is_object() && replicas.iter().all(|(_, replica)| replica["stateCheck"] == *first))
+            .then_some(()))
     })
     .unwrap();
     assert!(!session.output().contains("DIVERGED"), "{}", session.output());

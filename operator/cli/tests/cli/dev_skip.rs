@@ -88,7 +88,9 @@ fn a_command_that_no_class_applied_stays_skipped_in_later_runs_and_snapshots() {
     drop(session);
 
     let session = engine.start(&["--skip", &position]);
-    orders.iter().for_each(|order| drop(session.write("POST", "/write/named", order, order).unwrap()));
+    for order in orders {
+        session.write("POST", "/write/named", order, order).unwrap();
+    }
     for agent in session.agents().unwrap() {
         until("a snapshot", || Ok(agent.status()?["snapshots"]["newest"]["position"].as_u64())).unwrap();
     }

@@ -299,7 +299,7 @@ fn an_added_class_starts_empty_and_a_loop_with_it_stops() {
     let report = wait_report(&session, 9, 0);
     let agents = session.settled().unwrap();
     let spent =
-        agents.iter().map(|(own, _)| json!([own.name, own.get("/accounts").unwrap()["ann"]["spent"]]));
+        agents.iter().map(|(agent, _)| json!([agent.name, agent.get("/accounts").unwrap()["ann"]["spent"]]));
     assert_eq!(spent.collect::<Value>(), json!([["agent-0", 2], ["audit-0", 1]]));
     // The comparison of copies finds an event's outcome in this way.
     let lookup = format!("http://{}/v1/commands/{}?source=", agents[1].0.api, report["lastCommand"]);

@@ -92,7 +92,8 @@ fn a_run_starts_from_requests_as_windows_saves_them() {
 #[test]
 fn a_seed_leaves_its_source_unchanged() {
     let directory = tempfile::tempdir().unwrap();
-    let (directory, data) = (directory.path(), directory.path().join("data"));
+    let directory = directory.path();
+    let data = directory.join("data");
     fs::create_dir(&data).unwrap();
     fs::write(data.join("state.json"), REQUEST).unwrap();
     std::os::unix::fs::symlink("data", directory.join("link")).unwrap();

@@ -35,7 +35,9 @@ fn serve() -> (String, String, mpsc::Receiver<String>) {
             let mut stream =
                 StreamOwned::new(ServerConnection::new(config.clone()).unwrap(), socket.unwrap());
             let lines = BufReader::new(&mut stream).lines().map_while(Result::ok);
-            lines.take_while(|line| !line.is_empty()).for_each(|line| sender.send(line).unwrap());
+            for line in lines.take_while(|line| !line.is_empty()) {
+                sender.send(line).unwrap();
+            }
             let _ =
                 stream.write_all(b"HTTP/1.1 403 Forbidden\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
         }

@@ -109,9 +109,9 @@ fn helm_hooks_are_left_out_and_other_autoscalers_follow_the_workload() {
 ";
     let directory = directory_with(&format!("{DEPLOYMENT}{}", others.replace("--- ", "---\n")));
     assert_script(directory.path(), INIT, 0, "Job wipe was not copied");
-    let [setup, own, unrelated] = written(&directory, "resources.yaml");
+    let [setup, autoscaler, unrelated] = written(&directory, "resources.yaml");
     assert_eq!(setup["metadata"]["name"], "setup");
-    assert_eq!(own["spec"]["scaleTargetRef"], json!({"kind": "StatefulSet", "name": "opa"}));
+    assert_eq!(autoscaler["spec"]["scaleTargetRef"], json!({"kind": "StatefulSet", "name": "opa"}));
     assert_eq!(unrelated["spec"]["scaleTargetRef"], json!({"name": "web"}));
 }
 

@@ -42,7 +42,8 @@ fn served(agent: &Agent, token: Option<&str>) -> Vec<&'static str> {
 fn each_class_gets_only_its_own_routes() {
     let directory = tempfile::tempdir().unwrap();
     let credit = example("credit");
-    let (directory, manifest) = (directory.path(), directory.path().join("engine.yaml"));
+    let directory = directory.path();
+    let manifest = directory.join("engine.yaml");
     let writer = "  - {class: writer, app: {port: 8000}, apply: {path: /}}\n";
     let reader = "  - {class: reader, app: {port: 8000}, apply: {path: /}, localApi: [Decisions]}\n";
     std::fs::write(&manifest, format!("{ENGINE}{reader}")).unwrap();
@@ -53,11 +54,12 @@ fn each_class_gets_only_its_own_routes() {
     let session =
         start(directory, &["-f", manifest.to_str().unwrap(), "--agents=1", &runs[0], &runs[1], &runs[2]]);
     let agents = session.agents().unwrap();
-    for (name, own) in [("credit-0", &[][..]), ("writer-0", &COMMANDS[..]), ("reader-0", &DECISIONS[..])] {
+    for (name, granted) in [("credit-0", &[][..]), ("writer-0", &COMMANDS[..]), ("reader-0", &DECISIONS[..])]
+    {
         let agent = agents.iter().find(|agent| agent.name == name).unwrap();
         assert_eq!(agent.status().unwrap()["localApiRestricted"], true);
         for token in [None, Some("0123456789abcdef0123456789abcdef")] {
-            assert_eq!(served(agent, token), [&ALWAYS_OPEN[..], own].concat(), "{name}");
+            assert_eq!(served(agent, token), [&ALWAYS_OPEN[..], granted].concat(), "{name}");
         }
     }
 }

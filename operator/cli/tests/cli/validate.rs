@@ -159,7 +159,7 @@ fn the_manifests_in_the_manual_are_valid() {
         .into_iter()
         .flatten()
         .flatten()
-        .filter(|page| page.path().extension().is_some_and(|own| own == "md"))
+        .filter(|page| page.path().extension().is_some_and(|extension| extension == "md"))
     {
         let text = std::fs::read_to_string(page.path()).unwrap();
         let blocks = text.split("\n```yaml\n").skip(1).map(|rest| rest.split("```").next().unwrap());

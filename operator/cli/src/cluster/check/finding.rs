@@ -31,6 +31,9 @@ impl Finding {
 impl fmt::Display for Section {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.subject)?;
-        self.findings.iter().try_for_each(|finding| writeln!(f, "{finding}"))
+        for finding in &self.findings {
+            writeln!(f, "{finding}")?;
+        }
+        Ok(())
     }
 }

@@ -15,7 +15,7 @@ const ERROR_LENGTH: usize = 500;
 pub(super) fn crash(pod: &Pod) -> Option<(String, String)> {
     let (container, exit) =
         containers(pod).find_map(|status| Some((status.name.as_str(), failure(status)?)))?;
-    let error = exit.message.as_deref().filter(|_| container == CONTAINER).and_then(fatal_error);
+    let error = if container == CONTAINER { exit.message.as_deref().and_then(fatal_error) } else { None };
     let is_unwritable = error
         .as_ref()
         .is_some_and(|error| error.contains("Permission denied") || error.contains("Read-only file system"));

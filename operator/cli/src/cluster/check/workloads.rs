@@ -103,7 +103,8 @@ impl Workloads {
     pub(super) fn without_engine(&self, engines: &[DecisionEngine]) -> Vec<Section> {
         let mut running: BTreeMap<Key, Vec<String>> = BTreeMap::new();
         for pod in self.pods.iter().filter(|pod| !matches!(agents::phase(pod), "Succeeded" | "Failed")) {
-            if let (Some(engine), None) = (pod.labels().get(labels::ENGINE), &pod.metadata.deletion_timestamp)
+            if pod.metadata.deletion_timestamp.is_none()
+                && let Some(engine) = pod.labels().get(labels::ENGINE)
             {
                 let key = (pod.namespace().unwrap_or_default(), engine.clone());
                 running.entry(key).or_default().push(pod.name_any());

@@ -64,7 +64,9 @@ pub(super) async fn run(
     loop {
         // The stream ends with its sidecar, or when a snapshot has replaced the entries.
         let Err(error) = comparison.compare_entries().await;
-        comparison.next.take_if(|_| status_code(&error) == Some(410));
+        if status_code(&error) == Some(410) {
+            comparison.next = None;
+        }
         sleep(RETRY_DELAY).await;
     }
 }
@@ -87,7 +89,9 @@ pub(super) async fn compare_range(
     let mut count = 0;
     while let Ok(entry) = timeout(END_OF_LOG_TIMEOUT, entries.next()).await {
         let entry = entry?;
-        if let Some(command) = launch.command(&entry).filter(|_| positions.contains(&entry.position)) {
+        if let Some(command) = launch.command(&entry)
+            && positions.contains(&entry.position)
+        {
             comparison.compare(&entry, &command).await?;
             count += 1;
         }
@@ -131,7 +135,9 @@ impl Comparison<'_> {
         let digests = digests(&*self.statuses.wait_for(have_applied).await?);
         let is_proven = digests.windows(2).all(|pair| pair[0].1 == pair[1].1);
         if is_proven {
-            digests.iter().for_each(|(index, _)| self.agents[*index].diverged_at.set(None));
+            for (index, _) in &digests {
+                self.agents[*index].diverged_at.set(None);
+            }
         }
         let is_behind = digests.iter().any(|(_, digest)| digest.position.0 > position + MAX_LAG);
         if is_proven && (is_behind || digest != DigestOf::Outcome) {
@@ -157,7 +163,8 @@ impl Comparison<'_> {
         }
         if !differences.is_empty() {
             let request = command.request.as_ref().map(|request| (&*request.method, &*request.target));
-            let subject = Subject::new(Source::Command, request.unwrap_or_default(), &entry.describe());
+            let (method, target) = request.unwrap_or_default();
+            let subject = Subject::new(Source::Command, method, target, &entry.describe());
             self.reports.report(&subject, Finding { position, names, responses, differences });
         }
         Ok(())
@@ -176,6 +183,6 @@ impl Comparison<'_> {
             lookup => lookup?,
         };
         self.connections[index] = Some(connection);
-        Ok(lookup.outcome.filter(|_| lookup.position == Some(entry.position)))
+        Ok(if lookup.position == Some(entry.position) { lookup.outcome } else { None })
     }
 }

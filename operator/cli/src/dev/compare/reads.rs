@@ -70,8 +70,12 @@ pub(super) async fn run(
     let ignored = class.extensions.digest_ignore.concat();
     let mut resume_at = Instant::now();
     while let Some(first) = reads.recv().await {
-        let (_closed, closed_at, mut next) = (gate.lock().await, Instant::now(), Some(first));
-        while let Some(read) = next.filter(|_| Instant::now() >= resume_at) {
+        let _closed = gate.lock().await;
+        let closed_at = Instant::now();
+        let mut next = Some(first);
+        while let Some(read) = next
+            && Instant::now() >= resume_at
+        {
             let ready = sample::ready(agents, &statuses.borrow());
             let started = Instant::now();
             if let Err(error) = compare(&read, &ready, &ignored, reports).await {
@@ -95,7 +99,7 @@ async fn compare(
     let uri = request.uri();
     let body = std::str::from_utf8(request.body()).unwrap_or("(binary)");
     let title = excerpt(format!("the read {method} {uri} {body}").trim_end(), TITLE_LENGTH);
-    let subject = Subject::new(Source::Read, (method.as_str(), uri.path()), &title);
+    let subject = Subject::new(Source::Read, method.as_str(), uri.path(), &title);
     let is_wanted = |place: &Place| {
         !matches!(place, Place::Layout | Place::OtherHeader(_)) && reports.is_new(&subject, place)
     };

@@ -39,9 +39,10 @@ pub(in crate::dev) async fn check(class: &Class<'_>, start_timeout: Duration) ->
     let reports = Reports::new(agents, &launch.settings, launch.hook).await;
     announce(&format!("replaying the history into a fresh {name} (Ctrl-C to cancel)"));
     let settled = replace(class, fresh, start_timeout + STALL_TIMEOUT).await?;
-    let own = settled.last().context("no agent runs")?;
-    let restored = own.snapshots.as_ref().and_then(|snapshots| snapshots.restored).filter(|at| at > ready_at);
-    let positions = restored.unwrap_or(*ready_at) + 1..=own.position().unwrap_or_default();
+    let fresh_status = settled.last().context("no agent runs")?;
+    let restored =
+        fresh_status.snapshots.as_ref().and_then(|snapshots| snapshots.restored).filter(|at| at > ready_at);
+    let positions = restored.unwrap_or(*ready_at) + 1..=fresh_status.position().unwrap_or_default();
     let has_equal_state = agree(&settled, |status| status.replica.as_ref()?.state_check.clone());
     let details = async {
         let count = commands::compare_range(agents, launch, statuses.subscribe(), &reports, positions).await;
@@ -55,7 +56,7 @@ pub(in crate::dev) async fn check(class: &Class<'_>, start_timeout: Duration) ->
         has_equal_state
             && agree(&settled, |status| status.replica.as_ref()?.digest.clone())
             && !reports.has_divergence()
-            && own.troubles.iter().all(|trouble| trouble.reason != reason::NOT_DETERMINISTIC),
+            && fresh_status.troubles.iter().all(|trouble| trouble.reason != reason::NOT_DETERMINISTIC),
         "the copies differ after {name} has replayed the history. A restarted pod would differ too."
     );
     let count = count.context("the comparison timed out")??;
@@ -99,7 +100,8 @@ async fn replace(class: &Class<'_>, fresh: &Agent, patience: Duration) -> Result
         }
         let position = current.last().and_then(|status| status.as_ref()?.position()).min(end);
         if position > reached {
-            (deadline, reached) = (Instant::now() + patience, position);
+            deadline = Instant::now() + patience;
+            reached = position;
         }
         if let Some(settled) = comparable(current, end, class.launch.has_state_check) {
             return Ok(settled);

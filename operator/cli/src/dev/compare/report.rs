@@ -36,7 +36,7 @@ pub(super) struct Subject {
 }
 
 impl Subject {
-    pub(super) fn new(source: Source, (method, target): (&str, &str), title: &str) -> Self {
+    pub(super) fn new(source: Source, method: &str, target: &str, title: &str) -> Self {
         let first = target.split(['/', '?']).nth(1).unwrap_or_default();
         let route = excerpt(&format!("{method} /{}", with_wildcards(first)), VALUE_LENGTH);
         Self { source, route, title: hide_credentials(title) }
@@ -169,9 +169,9 @@ fn describe(subject: &Subject, Finding { position, names, responses, differences
     let mut lines = vec![format!("DIVERGED at position {position}: {}", subject.title)];
     if !differences.iter().all(|found| found.place.is_header()) {
         let bodies = excerpts(responses.iter().map(Response::body), BODY_LENGTH);
-        let line =
-            |((name, response), body): ((_, &Response), _)| format!("  {name}: {} {body}", response.status);
-        lines.extend(names.iter().zip(responses).zip(bodies).map(line));
+        for ((name, response), body) in names.iter().zip(responses).zip(bodies) {
+            lines.push(format!("  {name}: {} {body}", response.status));
+        }
     }
     let mut places = BTreeSet::new();
     let detailed = differences.iter().filter(|found| !matches!(found.place, Place::Status | Place::Body));

@@ -51,7 +51,9 @@ pub(super) struct Sample<'a> {
 
 pub(super) fn ready<'a>(agents: &'a [Agent], statuses: &Statuses) -> Vec<&'a Agent> {
     let all = agents.iter().zip(statuses);
-    all.filter(|(_, status)| status.as_ref().is_some_and(|own| own.ready)).map(|(agent, _)| agent).collect()
+    all.filter(|(_, status)| status.as_ref().is_some_and(|status| status.ready))
+        .map(|(agent, _)| agent)
+        .collect()
 }
 
 impl Sampler<'_> {

@@ -37,15 +37,17 @@ pub(super) async fn run(
         let found = found.ok().and_then(|all| Some((difference(&all)?, sample::ready(agents, &all))));
         let Some(((names, hash), ready)) = found else { return };
         let sample = timeout(TIMEOUT, read(&hash.path, pointers, &ready)).await;
-        let is_confirmed =
-            matches!(&sample, Ok(Ok(own)) if !own.finding.differences.is_empty() || !own.volatile.is_empty());
+        let is_confirmed = match &sample {
+            Ok(Ok(sample)) => !sample.finding.differences.is_empty() || !sample.volatile.is_empty(),
+            _ => false,
+        };
         // The first hashes of a run may precede the settings entry with its pointers.
         if is_confirmed || pointers.is_empty() || outdated.replace(hash.position).is_some() {
             break (names, hash, sample);
         }
     };
     let title = format!("{names} respond differently to GET {path}");
-    let subject = Subject::new(Source::StateCheck, ("GET", &path), &title);
+    let subject = Subject::new(Source::StateCheck, "GET", &path, &title);
     let unsuitable = |place: &Place, why: &str| {
         let place = excerpt(&place.to_string(), PLACE_LENGTH);
         announce(&format!(
@@ -57,7 +59,8 @@ pub(super) async fn run(
         Ok(Ok(Sample { mut finding, .. })) if !finding.differences.is_empty() => {
             let first = finding.differences[0].place.clone();
             let ignored = class.extensions.digest_ignore.concat();
-            finding.responses = finding.responses.into_iter().map(|own| own.without(&ignored)).collect();
+            finding.responses =
+                finding.responses.into_iter().map(|response| response.without(&ignored)).collect();
             let remaining = between(&finding.responses);
             finding.differences.retain(|found| remaining.iter().any(|other| other.place == found.place));
             if finding.differences.is_empty() {
@@ -77,9 +80,10 @@ fn first_difference(agents: &[Agent], statuses: &Statuses) -> Option<(String, St
     let states = agents.iter().zip(statuses).filter_map(|(agent, status)| {
         Some((&agent.name, status.as_ref()?.replica.as_ref()?.state_check.as_ref()?))
     });
-    states.clone().find_map(|(name, own)| {
-        let (other, _) = states.clone().find(|(_, state)| state.position == own.position && *state != own)?;
-        Some((format!("{name} and {other}"), own.clone()))
+    states.clone().find_map(|(name, hash)| {
+        let (other, _) =
+            states.clone().find(|(_, state)| state.position == hash.position && *state != hash)?;
+        Some((format!("{name} and {other}"), hash.clone()))
     })
 }
 

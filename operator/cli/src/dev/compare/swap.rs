@@ -40,17 +40,21 @@ impl Swap {
     /// Prefers a partner with a similar path, which probably ran the same code, and then the nearest.
     fn of_command(delivered: &[CommandOutcome], position: u64) -> Option<Self> {
         let index = delivered.iter().position(|command| command.position.0 == position)?;
-        let own = &delivered[index];
-        let overtaking = delivered[..index].iter().filter(|other| other.position > own.position);
-        let overtaken = delivered[index..].iter().filter(|other| other.position < own.position);
+        let command = &delivered[index];
+        let overtaking = delivered[..index].iter().filter(|other| other.position > command.position);
+        let overtaken = delivered[index..].iter().filter(|other| other.position < command.position);
         let partner = overtaking.chain(overtaken).min_by_key(|other| {
             let [left, right] =
-                [&own.request, &other.request].map(|request| request.split('/').collect::<Vec<_>>());
+                [&command.request, &other.request].map(|request| request.split('/').collect::<Vec<_>>());
             let differing =
                 (0..left.len().max(right.len())).filter(|at| left.get(*at) != right.get(*at)).count();
             (differing, other.position.0.abs_diff(position))
         })?;
-        Some(if own.position < partner.position { Self::new(own, partner) } else { Self::new(partner, own) })
+        Some(if command.position < partner.position {
+            Self::new(command, partner)
+        } else {
+            Self::new(partner, command)
+        })
     }
 
     /// The last swap up to `position`. Its effect on the state may show only later.
@@ -79,9 +83,10 @@ impl Swap {
 impl fmt::Display for Swap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("applied these commands in reverse order, because their keys differ:")?;
-        [&self.earlier, &self.later]
-            .iter()
-            .try_for_each(|own| write!(f, "\n  position {}: {}", own.position, own.request))
+        for command in [&self.earlier, &self.later] {
+            write!(f, "\n  position {}: {}", command.position, command.request)?;
+        }
+        Ok(())
     }
 }
 

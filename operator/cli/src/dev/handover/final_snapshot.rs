@@ -52,5 +52,7 @@ fn has_role(statuses: &Statuses, role: Role) -> bool {
 /// Only the final snapshot retires an agent of the active revision.
 fn is_saved(statuses: &Statuses) -> bool {
     let mut reports = statuses.iter().flatten().flat_map(|status| &status.rollout);
-    reports.any(|own| own.role == Role::Retired && own.active.revision.as_ref() == Some(&own.revision))
+    reports.any(|report| {
+        report.role == Role::Retired && report.active.revision.as_ref() == Some(&report.revision)
+    })
 }

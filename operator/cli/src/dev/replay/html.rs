@@ -12,14 +12,14 @@ pub(super) fn render(report: &Report) -> String {
         Reference::Baseline => "Baseline",
     };
     let counts = html! {
-        @for own in &report.counts { tr { td { (own.count) } td.wrap { code { (own.route) } } td { (own.kind) } } }
+        @for row in &report.counts { tr { td { (row.count) } td.wrap { code { (row.route) } } td { (row.kind) } } }
     };
     let revisions = html! {
-        @for own in &report.revisions {
+        @for revision in &report.revisions {
             tr {
-                td { (own.range.revision) }
-                td { (own.range.first.0) " to " (own.range.last.0) }
-                td { (own.differences) }
+                td { (revision.range.revision) }
+                td { (revision.range.first.0) " to " (revision.range.last.0) }
+                td { (revision.differences) }
             }
         }
     };
@@ -81,7 +81,7 @@ mod tests {
         for (number, field) in [(1, "a"), (2, "a"), (3, "b")] {
             let data = [1, 2].map(|value| format!(r#"{{"{field}": {value}}}"#));
             let responses = data.map(|data| Response { status: 200, data, ..Response::default() });
-            report.compare((Origin::Query(number), &request), responses);
+            report.compare(Origin::Query(number), &request, responses);
         }
         let page = render(&report);
         for present in ["Query 1", "Query 3", "field /b", "<mark>", "POST /&lt;b&gt;"] {

@@ -36,10 +36,13 @@ pub(super) fn isolate(spec: &mut DecisionEngineSpec, options: &Options) {
         }
     }
     for class in &mut agents {
-        (class.app.state_check, class.rollout) = (None, None);
+        class.app.state_check = None;
+        class.rollout = None;
         if let Some(replicate) = &mut class.replicate {
             replicate.authorize = None;
-            replicate.rules.iter_mut().for_each(|rule| rule.enrich.clear());
+            for rule in &mut replicate.rules {
+                rule.enrich.clear();
+            }
         }
         if let Some(apply) = &mut class.apply {
             apply.enrich.clear();

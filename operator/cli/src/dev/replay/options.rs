@@ -134,9 +134,12 @@ impl Options {
         local.fields.upstream_proxy.clone_from(&self.upstream_proxy);
         local.fields.upstream_sigv4.clone_from(&self.upstream_sigv4);
         local.command.clone_from(&self.command);
-        (local.fields.key, local.fields.concurrency) = (self.key.clone(), self.concurrency);
-        (local.fields.digest, local.fields.deterministic) = (self.digest, self.deterministic);
-        (local.start_timeout, local.verbose) = (self.start_timeout, self.verbose);
+        local.fields.key.clone_from(&self.key);
+        local.fields.concurrency = self.concurrency;
+        local.fields.digest = self.digest;
+        local.fields.deterministic = self.deterministic;
+        local.start_timeout = self.start_timeout;
+        local.verbose = self.verbose;
         if self.filename.is_empty() && self.replicate.is_empty() && export.spec.is_none() {
             local.replicate.extend(parse_rule(DEFAULT_RULE));
         }

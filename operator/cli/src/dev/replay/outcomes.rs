@@ -28,7 +28,8 @@ pub(super) async fn compare(
     let mut previous = export.snapshot(class).map(|snapshot| snapshot.position);
     let reference = if subjects.len() > 1 { Reference::Baseline } else { Reference::Recorded };
     // The snapshot of an export that was built from data replaces no commands.
-    let mut report = Report::new(reference, previous.filter(|_| export.summary.engine.is_some()));
+    let replaced = if export.summary.engine.is_some() { previous } else { None };
+    let mut report = Report::new(reference, replaced);
     if let Some(revisions) = export.summary.revisions.get(export.class(class)) {
         report.set_revisions(&revisions.applied);
     }
@@ -36,36 +37,44 @@ pub(super) async fn compare(
     let mut files = files.collect::<Result<Vec<_>>>()?;
     loop {
         let lines = files.iter_mut().map(|file| file.next().transpose()).collect::<Result<Vec<_>>>()?;
-        let (own, expected) = match lines.as_slice() {
-            [Some(own)] => {
-                let status = recorded.get(export.class(class), own.position);
-                let is_aborted = recorded.is_aborted(export.class(class), own.position);
+        let (outcome, expected) = match lines.as_slice() {
+            [Some(outcome)] => {
+                let status = recorded.get(export.class(class), outcome.position);
+                let is_aborted = recorded.is_aborted(export.class(class), outcome.position);
                 let data = if is_aborted { ABORTED_BODY.into() } else { String::new() };
-                (own, status.map(|status| Response { status, data, ..Response::default() }))
+                (outcome, status.map(|status| Response { status, data, ..Response::default() }))
             }
-            [Some(own), Some(baseline)] => {
-                ensure!(own.position == baseline.position, "the programs received different commands");
-                (own, response(baseline))
+            [Some(outcome), Some(baseline)] => {
+                ensure!(outcome.position == baseline.position, "the programs received different commands");
+                (outcome, response(baseline))
             }
             _ => {
                 let mut ended = subjects.iter().zip(failures).zip(&lines).filter(|(_, line)| line.is_none());
                 let failure = ended.find_map(|((subject, failure), _)| Some((subject, failure.as_ref()?)));
                 if let Some((subject, failure)) = failure {
                     // The entries that the replica passed without an outcome, such as another class's events.
-                    let passed = subject.position.get().filter(|_| subject.exceeded_calls().is_none());
+                    let passed =
+                        if subject.exceeded_calls().is_none() { subject.position.get() } else { None };
                     let command = next_command(export, previous.max(passed.map(Position)))?;
-                    report.add_failure(origin(&command), &subject.agent.name, failure);
+                    report.add_failure(
+                        Origin::Position(command.position),
+                        &command,
+                        &subject.agent.name,
+                        failure,
+                    );
                 }
                 return Ok(report);
             }
         };
         report.commands += 1;
-        match (expected, response(own)) {
-            (Some(expected), Some(actual)) => report.compare(origin(own), [expected, actual]),
+        match (expected, response(outcome)) {
+            (Some(expected), Some(actual)) => {
+                report.compare(Origin::Position(outcome.position), outcome, [expected, actual]);
+            }
             (None, Some(_)) => report.unrecorded += 1,
             (_, None) => report.excluded += 1,
         }
-        previous = Some(own.position);
+        previous = Some(outcome.position);
         if report.commands.is_multiple_of(YIELD_INTERVAL) {
             tokio::task::yield_now().await;
         }
@@ -102,10 +111,6 @@ fn next_command(export: &Export, previous: Option<Position>) -> Result<CommandOu
     let position = export.summary.last;
     let request = "(after the last command)".into();
     Ok(found.unwrap_or(CommandOutcome { position, request, ..CommandOutcome::default() }))
-}
-
-fn origin(command: &CommandOutcome) -> (Origin, &CommandOutcome) {
-    (Origin::Position(command.position), command)
 }
 
 fn response(outcome: &CommandOutcome) -> Option<Response> {

@@ -33,7 +33,7 @@ pub(super) async fn show(subjects: &[Subject], export: &Export, verbose: bool) -
         return std::future::pending().await;
     }
     let snapshot = subjects.first().and_then(|subject| export.snapshot(&subject.launch.class));
-    let first = snapshot.map_or(0, |own| own.position.0);
+    let first = snapshot.map_or(0, |snapshot| snapshot.position.0);
     let last = export.summary.last.0;
     let line = Line;
     loop {

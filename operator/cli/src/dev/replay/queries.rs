@@ -48,31 +48,32 @@ pub(super) async fn compare(
         let request = request(&query)?;
         let description = CommandOutcome::new(Position(0), &query);
         report.queries += 1;
-        let origin = (Origin::Query(report.queries), &description);
+        let origin = Origin::Query(report.queries);
         let mut responses = [Response::default(), Response::default()];
         for (subject, response) in subjects.iter().zip(&mut responses) {
             let sent = timeout(limit, send(subject.agent.application, request.clone())).await;
             if let Some(failure) = subject.exceeded_calls() {
-                report.add_failure(origin, &subject.agent.name, &failure);
+                report.add_failure(origin, &description, &subject.agent.name, &failure);
                 return Ok(());
             }
             match sent.unwrap_or_else(|_| Err(anyhow!("timed out after {limit:?}"))) {
                 Ok(received) => *response = Response { headers: Vec::new(), ..received }.without(&ignored),
                 Err(error) => {
-                    report.add_failure(origin, &subject.agent.name, &format!("did not respond ({error:#})"));
+                    let failure = format!("did not respond ({error:#})");
+                    report.add_failure(origin, &description, &subject.agent.name, &failure);
                     return Ok(());
                 }
             }
         }
-        report.compare(origin, responses);
+        report.compare(origin, &description, responses);
     }
     Ok(())
 }
 
 fn request(query: &Command) -> Result<Request<Bytes>> {
-    let own = query.request.as_ref().context("a query needs a method and a path")?;
-    let mut request = Request::builder().method(own.method.as_str()).uri(own.target.as_str());
-    for (name, value) in &own.headers {
+    let head = query.request.as_ref().context("a query needs a method and a path")?;
+    let mut request = Request::builder().method(head.method.as_str()).uri(head.target.as_str());
+    for (name, value) in &head.headers {
         request = request.header(name.as_str(), &value[..]);
     }
     let mut request = request.body(query.payload.clone())?;

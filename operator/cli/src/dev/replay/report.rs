@@ -160,7 +160,7 @@ impl Report {
     }
 
     /// Compares the expected and the actual response to a request.
-    pub(super) fn compare(&mut self, (origin, request): (Origin, &CommandOutcome), responses: [Response; 2]) {
+    pub(super) fn compare(&mut self, origin: Origin, request: &CommandOutcome, responses: [Response; 2]) {
         let statuses = [responses[0].status, responses[1].status];
         let aborted = responses.each_ref().map(|response| response.data == ABORTED_BODY);
         if self.against == Reference::Recorded && statuses[0] == statuses[1] && aborted[0] == aborted[1] {
@@ -197,12 +197,7 @@ impl Report {
     }
 
     /// Adds the request at which the program or the baseline, as `name` says, did `what` instead of responding.
-    pub(super) fn add_failure(
-        &mut self,
-        (origin, request): (Origin, &CommandOutcome),
-        name: &str,
-        what: &str,
-    ) {
+    pub(super) fn add_failure(&mut self, origin: Origin, request: &CommandOutcome, name: &str, what: &str) {
         self.count(origin, request, [format!("the {name} failed")].into());
         let error = excerpt(&format!("the {name} {what}"), 2 * BODY_LENGTH);
         let finding = Finding::new(origin, request, Detail::Failure { error });
@@ -214,8 +209,10 @@ impl Report {
     fn count(&mut self, origin: Origin, request: &CommandOutcome, kinds: BTreeSet<String>) {
         self.differences += 1;
         if let Origin::Position(position) = origin
-            && let Some(revision) =
-                self.revisions.iter_mut().find(|own| (own.range.first..=own.range.last).contains(&position))
+            && let Some(revision) = self
+                .revisions
+                .iter_mut()
+                .find(|revision| (revision.range.first..=revision.range.last).contains(&position))
         {
             revision.differences += 1;
         }
@@ -224,7 +221,7 @@ impl Report {
         let route = excerpt(&with_wildcards(&route), VALUE_LENGTH);
         for kind in kinds {
             let find = |route: &str, kind: &str| {
-                self.counts.iter().position(|own| own.route == route && own.kind == kind)
+                self.counts.iter().position(|row| row.route == route && row.kind == kind)
             };
             let is_tracked = self.counts.len() < MAX_COUNTS || find(&route, &kind).is_some();
             let (route, kind) = if is_tracked { (route.as_str(), kind.as_str()) } else { ("(other)", "") };
@@ -232,7 +229,7 @@ impl Report {
                 Some(index) => {
                     let count = self.counts[index].count;
                     self.counts[index].count += 1;
-                    let target = self.counts[..index].partition_point(|own| own.count > count);
+                    let target = self.counts[..index].partition_point(|row| row.count > count);
                     self.counts.swap(target, index);
                 }
                 None => self.counts.push(Count { route: route.into(), kind: kind.into(), count: 1 }),
@@ -298,12 +295,14 @@ impl Report {
         let mut text: String =
             self.first.iter().map(|first| first.describe("First difference", reference)).collect();
         text.extend(self.key_advice().map(|advice| advice + "\n\n"));
-        if let Some(failure) = self.failure.as_ref().filter(|_| self.differences > 1) {
+        if self.differences > 1
+            && let Some(failure) = &self.failure
+        {
             text += &failure.describe("Failure", reference);
         }
         if self.differs() {
             let shown = self.counts.iter().take(MAX_SHOWN_COUNTS);
-            let rows = shown.map(|own| [own.count.to_string(), own.route.clone(), own.kind.clone()]);
+            let rows = shown.map(|row| [row.count.to_string(), row.route.clone(), row.kind.clone()]);
             let header = ["COUNT", "ROUTE", "DIFFERENCE"].map(String::from);
             text += &table(&std::iter::once(header).chain(rows).collect::<Vec<_>>());
             text +=
@@ -346,7 +345,9 @@ impl Finding {
                 lines.push(format!("  {reference}: {} {}", expected.status, expected.body).trim_end().into());
                 lines.push(format!("  program:  {} {}", actual.status, actual.body).trim_end().into());
                 lines.extend(
-                    fields.iter().map(|own| format!("  field {}: {}", own.pointer, own.values.join(" -> "))),
+                    fields
+                        .iter()
+                        .map(|field| format!("  field {}: {}", field.pointer, field.values.join(" -> "))),
                 );
             }
         }
@@ -378,7 +379,7 @@ mod tests {
                 data: body.into(),
                 ..Response::default()
             });
-            report.compare((Origin::Position(Position(report.commands)), &command), responses);
+            report.compare(Origin::Position(Position(report.commands)), &command, responses);
         }
         let expected = r#"First difference at position 2: POST /login?token=<hidden:ba7816>
   baseline: 200 {"ok":1}

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::isolation::isolate;
 use super::options::Options;
-use super::subject::Subject;
+use super::subject::{Backtest, Subject, Variant};
 use crate::dev::console;
 use crate::dev::import::Export;
 use crate::dev::ports::Ports;
@@ -82,15 +82,17 @@ pub(crate) async fn run(file: &Path, position: Position, flags: &ReplayOptions) 
     let stop = CancellationToken::new();
     let signaled = signaled()?;
     let mut ports = Ports::default();
-    let subject = Subject::prepare(
-        ("program", Program(options.command.clone()), false),
-        (&mut local, &mut spec),
-        (&export, &EntropyKey::random()),
-        options.max_calls,
-        Some(position),
-        &mut ports,
-    )?;
-    if let Some(snapshot) = export.snapshot(&subject.launch.class).filter(|own| own.position >= position) {
+    let variant = Variant { name: "program", program: Program(options.command.clone()), reorders: false };
+    let backtest = Backtest {
+        export: &export,
+        key: EntropyKey::random(),
+        max_calls: options.max_calls,
+        whole_outcome: Some(position),
+    };
+    let subject = Subject::prepare(variant, &backtest, &mut local, &mut spec, &mut ports)?;
+    if let Some(snapshot) = export.snapshot(&subject.launch.class)
+        && snapshot.position >= position
+    {
         bail!(
             "the export starts from a snapshot at position {}, which already includes the command. Export again with \
              --since {position}.",
@@ -144,7 +146,8 @@ fn shown(outcome: WholeOutcome) -> Response {
         outcome.headers.into_iter().map(|(name, value)| (name, Bytes::from(value))).collect();
     let mut response = Response::new(outcome.status, &headers, &outcome.body);
     if let Some(bytes) = outcome.omitted_bytes {
-        (response.body.bytes, response.body.cut) = (bytes, true);
+        response.body.bytes = bytes;
+        response.body.cut = true;
     }
     response
 }

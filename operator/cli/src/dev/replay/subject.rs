@@ -41,6 +41,23 @@ const SETUP_PROBLEMS: [&str; 5] = [
     reason::VERSION_BEHIND,
 ];
 
+/// The settings that the program and the baseline share.
+pub(super) struct Backtest<'a> {
+    pub(super) export: &'a Export,
+    pub(super) key: EntropyKey,
+    pub(super) max_calls: u64,
+    /// The command whose whole response the sidecar writes.
+    pub(super) whole_outcome: Option<Position>,
+}
+
+/// The settings in which the program and the baseline differ.
+pub(super) struct Variant {
+    pub(super) name: &'static str,
+    pub(super) program: Program,
+    /// Whether the sidecar reorders commands to check their keys.
+    pub(super) reorders: bool,
+}
+
 #[derive(Debug)]
 pub(super) struct Subject {
     /// Named `program` or `baseline`.
@@ -62,11 +79,10 @@ pub(super) struct Subject {
 impl Subject {
     /// Creates the state directory and the sidecar's configuration. Sets that directory in `options`.
     pub(super) fn prepare(
-        (name, program, reorders): (&str, Program, bool),
-        (options, spec): (&mut Options, &mut LocalSpec),
-        (export, key): (&Export, &EntropyKey),
-        max_calls: u64,
-        whole_outcome: Option<Position>,
+        Variant { name, program, reorders }: Variant,
+        backtest: &Backtest<'_>,
+        options: &mut Options,
+        spec: &mut LocalSpec,
         ports: &mut Ports,
     ) -> Result<Self> {
         program.ensure_exists()?;
@@ -77,19 +93,23 @@ impl Subject {
         // The outcomes are as sensitive as the log, and only the state directory is private.
         options.state_dir = directory.path().join("state");
         let outcome_file = options.state_dir.join("outcomes.jsonl");
-        let mut state = StateDir::open(options, spec, Some(&export.summary), ports)?;
+        let mut state = StateDir::open(options, spec, Some(&backtest.export.summary), ports)?;
         state.saved.id = LOG_ID.into();
         spec.rename(&state.saved.id, &state.saved.engine, &state.saved.class);
         let mut agents = Agent::create_all(&state, directory.path(), ports)?;
-        agents.iter_mut().for_each(|agent| (agent.name, agent.reorders) = (name.into(), reorders));
+        for agent in &mut agents {
+            agent.name = name.into();
+            agent.reorders = reorders;
+        }
         let mut configuration = Configuration::render(spec, &state.saved, &agents, &[])?;
         let live_calls = (!options.fields.upstream.is_empty()).then(|| {
             let mut live = LiveCalls::default();
             live.upstreams = options.fields.upstream.iter().map(|flag| flag.name.clone()).collect();
-            (live.limit, live.counter) = (max_calls, options.state_dir.join("calls"));
+            live.limit = backtest.max_calls;
+            live.counter = options.state_dir.join("calls");
             live
         });
-        configuration.set_backtest(&outcome_file, key, live_calls.clone(), whole_outcome);
+        configuration.set_backtest(&outcome_file, &backtest.key, live_calls.clone(), backtest.whole_outcome);
         configuration.install(&agents)?;
         let (agent, mut launch) = agents.pop().zip(configuration.launches.pop()).context("no class runs")?;
         launch.program = program;
@@ -138,14 +158,18 @@ impl Subject {
             sleep(POLL_INTERVAL).await;
             let status = async { self.agent.connect().await?.status().await };
             let status = status.await.unwrap_or_default();
-            let progress = (status.position().max(self.position.get()), self.outcome_file.exists());
-            if progress != (self.position.replace(progress.0), has_delivered) {
-                (advanced, has_delivered) = (Instant::now(), progress.1);
+            let position = status.position().max(self.position.get());
+            let previous = self.position.replace(position);
+            let has_outcomes = self.outcome_file.exists();
+            if position != previous || has_outcomes != has_delivered {
+                advanced = Instant::now();
+                has_delivered = has_outcomes;
             }
             // The position does not advance while later commands go first.
             let bytes = self.agent.order_file().and_then(|file| Some(file.metadata().ok()?.len()));
             if bytes > order_bytes {
-                (advanced, order_bytes) = (Instant::now(), bytes);
+                advanced = Instant::now();
+                order_bytes = bytes;
             }
             if let Some(failure) = self.exceeded_calls() {
                 ensure!(
@@ -156,14 +180,18 @@ impl Subject {
                 return Ok(Some(failure));
             }
             // The log's own first entries follow the imported ones.
-            if progress.0 >= Some(export.summary.first_position.0) && !self.agent.is_starting.get() {
+            if position >= Some(export.summary.first_position.0) && !self.agent.is_starting.get() {
                 return Ok(None);
             }
             let setup_problem =
                 troubles(&status).find(|trouble| SETUP_PROBLEMS.contains(&trouble.reason.as_str()));
             let has_problem =
                 setup_problem.is_some() || self.exit.get().is_some() || status.halted().is_some();
-            problem_since = problem_since.or(Some(Instant::now())).filter(|_| has_problem);
+            if !has_problem {
+                problem_since = None;
+            } else if problem_since.is_none() {
+                problem_since = Some(Instant::now());
+            }
             let is_delivering = has_delivered && !self.agent.is_starting.get();
             let timeout = if is_delivering { command_timeout } else { RESTORE_TIMEOUT };
             if problem_since.is_none_or(|since| since.elapsed() < PROBLEM_DELAY)
@@ -179,7 +207,7 @@ impl Subject {
                 }
                 (None, None, Some(replica)) => format!("halted{}", cause(replica.trouble.as_ref())),
                 (None, None, None) => {
-                    self.cutoff.set(progress.0.unwrap_or_default());
+                    self.cutoff.set(position.unwrap_or_default());
                     format!("made no progress for {timeout:?}{}", cause(troubles(&status).next()))
                 }
             };

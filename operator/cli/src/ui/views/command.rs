@@ -24,10 +24,10 @@ pub(in crate::ui) fn render(engine: &EngineName, explanation: &Explanation) -> C
     let heading = story
         .request
         .as_ref()
-        .map(|own| request_line(own.method.as_deref(), own.target.as_deref(), &own.kind));
+        .map(|request| request_line(request.method.as_deref(), request.target.as_deref(), &request.kind));
     let (filtered, receiving): (Vec<_>, Vec<_>) =
-        story.classes.iter().partition(|own| own.result == CommandResult::Filtered);
-    let filtered: Vec<_> = filtered.iter().map(|own| own.class.as_str()).collect();
+        story.classes.iter().partition(|outcome| outcome.result == CommandResult::Filtered);
+    let filtered: Vec<_> = filtered.iter().map(|outcome| outcome.class.as_str()).collect();
     let body = html! {
         div.row {
             h1 { (heading.as_ref().unwrap_or(&title)) }
@@ -51,7 +51,7 @@ pub(in crate::ui) fn render(engine: &EngineName, explanation: &Explanation) -> C
             @if !story.enrichment.is_empty() { (enrichment_step(&story.enrichment)) }
             @for class in &receiving {
                 @for call in &class.calls { (call_step(&class.class, call)) }
-                (outcome_step(engine, class, explanation.responses.iter().find(|own| own.class == class.class)))
+                (outcome_step(engine, class, explanation.responses.iter().find(|kept| kept.class == class.class)))
             }
             @for event in &story.events { (event_step(engine, event)) }
         }
@@ -156,7 +156,7 @@ fn outcome_step(engine: &EngineName, class: &ClassStory, responses: Option<&Clas
 }
 
 fn kept_response(responses: Option<&ClassResponses>) -> Markup {
-    let first = responses.and_then(|class| class.agents.iter().find_map(|own| own.response.as_ref()));
+    let first = responses.and_then(|class| class.agents.iter().find_map(|kept| kept.response.as_ref()));
     let Some((class, first)) = responses.zip(first) else {
         let advice = "This source does not hold the response. To reproduce it, run `decree explain POSITION --export \
             FILE -- PROGRAM`.";
@@ -169,7 +169,7 @@ fn kept_response(responses: Option<&ClassResponses>) -> Markup {
         return divergence::responses(class);
     }
     let names: Vec<_> =
-        class.agents.iter().filter(|own| own.response.is_some()).map(|own| own.agent.as_str()).collect();
+        class.agents.iter().filter(|kept| kept.response.is_some()).map(|kept| kept.agent.as_str()).collect();
     html! {
         (message::response(first))
         p.muted { "Kept by " (names.join(", ")) "." }

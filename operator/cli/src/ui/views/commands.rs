@@ -83,9 +83,9 @@ fn row(engine: &EngineName, command: &Row) -> Markup {
             td { code { (command.position.0) } }
             td.wrap { a href=(command_link(engine, command.position)) { (request) } }
             td {
-                @for own in &command.outcomes {
-                    @let (tone, text) = outcome(&own.result, own.status);
-                    div { (badge(tone, text)) " " span.muted { (own.class) } }
+                @for class in &command.outcomes {
+                    @let (tone, text) = outcome(&class.result, class.status);
+                    div { (badge(tone, text)) " " span.muted { (class.class) } }
                 }
             }
             td.muted { (time(command.time)) }

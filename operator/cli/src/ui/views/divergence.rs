@@ -39,9 +39,9 @@ fn first_difference(engine: &EngineName, explanation: &Explanation) -> Markup {
         div.row {
             dl.facts {
                 (fact("Position", story.position.0))
-                @if let Some(own) = &story.request {
-                    (fact("Request", request_line(own.method.as_deref(), own.target.as_deref(), &own.kind)))
-                    (fact("ID", &own.id))
+                @if let Some(request) = &story.request {
+                    (fact("Request", request_line(request.method.as_deref(), request.target.as_deref(), &request.kind)))
+                    (fact("ID", &request.id))
                 }
                 @if let Some(logged) = story.time { (fact("Log time", time(logged))) }
             }
@@ -58,9 +58,10 @@ fn first_difference(engine: &EngineName, explanation: &Explanation) -> Markup {
 }
 
 pub(super) fn responses(class: &ClassResponses) -> Markup {
-    let kept = class.agents.iter().filter_map(|own| Some((own.agent.as_str(), own.compared.clone()?)));
+    let kept = class.agents.iter().filter_map(|kept| Some((kept.agent.as_str(), kept.compared.clone()?)));
     let (names, responses): (Vec<_>, Vec<_>) = kept.unzip();
-    let is_cut = class.agents.iter().filter_map(|own| own.response.as_ref()).any(|own| own.body.cut);
+    let is_cut =
+        class.agents.iter().filter_map(|kept| kept.response.as_ref()).any(|response| response.body.cut);
     html! {
         (side_by_side(&names, &responses))
         @if is_cut { p.muted { "Cut: only the start of a large body is shown and compared." } }
@@ -71,8 +72,8 @@ pub(super) fn responses(class: &ClassResponses) -> Markup {
 /// The agents that have no response, and why.
 pub(super) fn missing(class: &ClassResponses) -> Markup {
     html! {
-        @for own in &class.agents {
-            @if let Some(why) = &own.missing { p.muted { (own.agent) ": " (why) } }
+        @for kept in &class.agents {
+            @if let Some(why) = &kept.missing { p.muted { (kept.agent) ": " (why) } }
         }
     }
 }

@@ -42,7 +42,9 @@ pub(in crate::ui) fn render_export(engine: &Engine, summary: &Summary) -> Conten
         }
     };
     let snapshots = html! {
-        @for own in &summary.snapshots { tr { td { (own.class.as_deref().unwrap_or("Any")) } td { (own.position.0) } } }
+        @for snapshot in &summary.snapshots {
+            tr { td { (snapshot.class.as_deref().unwrap_or("Any")) } td { (snapshot.position.0) } }
+        }
     };
     let body = html! {
         (heading(engine))
@@ -96,12 +98,12 @@ fn subscriptions(engine: &Engine) -> Markup {
     }
     let count = |tone: Tone, count: i64| badge(if count > 0 { tone } else { Tone::Neutral }, count);
     let rows = html! {
-        @for own in &engine.subscriptions {
+        @for subscription in &engine.subscriptions {
             tr {
-                th scope="row" { a href=(events_link(&engine.name, &own.name)) { (own.name) } }
-                td { (own.events) }
-                td { (count(Tone::Info, own.backlog)) }
-                td { (count(Tone::Bad, own.refused)) }
+                th scope="row" { a href=(events_link(&engine.name, &subscription.name)) { (subscription.name) } }
+                td { (subscription.events) }
+                td { (count(Tone::Info, subscription.backlog)) }
+                td { (count(Tone::Bad, subscription.refused)) }
             }
         }
     };
@@ -113,12 +115,12 @@ fn snapshots(engine: &Engine) -> Markup {
         return card("Snapshots", html! { p.muted { "There is no snapshot. A new agent replays the log." } });
     }
     let rows = html! {
-        @for own in &engine.snapshots {
+        @for snapshot in &engine.snapshots {
             tr {
-                th scope="row" { (own.class) }
-                td { (own.position) }
-                td { (size(own.bytes)) }
-                td { (time(own.time.as_millisecond())) }
+                th scope="row" { (snapshot.class) }
+                td { (snapshot.position) }
+                td { (size(snapshot.bytes)) }
+                td { (time(snapshot.time.as_millisecond())) }
             }
         }
     };

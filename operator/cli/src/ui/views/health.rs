@@ -29,7 +29,7 @@ pub(super) fn badges(engine: &Engine) -> Markup {
 pub(super) fn facts(engine: &Engine) -> Markup {
     let ready = engine.agents.iter().filter(|agent| agent.ready).count();
     let leader = engine.agents.iter().find(|agent| agent.status.iter().any(|status| status.is_leader()));
-    let backlog: i64 = engine.subscriptions.iter().map(|own| own.backlog).sum();
+    let backlog: i64 = engine.subscriptions.iter().map(|subscription| subscription.backlog).sum();
     html! {
         @if let Some(export) = engine.export.as_ref().map(|export| export.summary()) {
             (fact("Commands", export.commands))

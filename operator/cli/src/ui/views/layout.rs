@@ -27,8 +27,10 @@ impl Content {
 
     /// `why` may be a clause, as errors are.
     pub(in crate::ui) fn error(status: StatusCode, title: &str, why: &str) -> Self {
-        let (first, rest) =
-            why.split_at_checked(1).filter(|_| !why.starts_with("decree")).unwrap_or(("", why));
+        let (first, rest) = match why.split_at_checked(1) {
+            Some(parts) if !why.starts_with("decree") => parts,
+            _ => ("", why),
+        };
         let sentence = format!("{}{}.", first.to_uppercase(), rest.trim_end_matches('.'));
         Self { status, is_live: status.is_server_error(), ..Self::live(title, empty(title, &sentence)) }
     }

@@ -16,7 +16,7 @@ pub(super) fn render(engine: &Engine, history: &History) -> Markup {
         let share = position.saturating_sub(start) as f64 / (history.end - start).max(1) as f64;
         format!("{:.1}%", 100.0 * share.min(1.0))
     };
-    let snapshots: Vec<_> = engine.snapshots.iter().filter(|own| own.position >= start).collect();
+    let snapshots: Vec<_> = engine.snapshots.iter().filter(|snapshot| snapshot.position >= start).collect();
     html! {
         @for agent in &engine.agents {
             @let (tone, state) = state_of(agent);
@@ -32,8 +32,8 @@ pub(super) fn render(engine: &Engine, history: &History) -> Markup {
                         line.applied x2=(place(position)) y1="12" y2="12" {}
                         circle.cursor cx=(place(position)) cy="12" r="9" {}
                     }
-                    @for own in snapshots.iter().filter(|own| agent.class.as_ref() == Some(&own.class)) {
-                        line.snapshot x1=(place(own.position)) x2=(place(own.position)) y2="24" {}
+                    @for snapshot in snapshots.iter().filter(|snapshot| agent.class.as_ref() == Some(&snapshot.class)) {
+                        line.snapshot x1=(place(snapshot.position)) x2=(place(snapshot.position)) y2="24" {}
                     }
                 }
                 div {
