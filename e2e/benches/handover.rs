@@ -183,7 +183,9 @@ fn save_and_load(bytes: u64, path: &Path) -> Result<Duration> {
             scope.spawn(move || application::serve(server));
         }
         let time = transfer();
-        servers.iter().for_each(tiny_http::Server::unblock);
+        for server in &servers {
+            server.unblock();
+        }
         time
     })
 }

@@ -31,7 +31,7 @@ pub fn use_proxy(address: &str) -> Result<()> {
 /// Creates an HTTP agent. It uses the tunnel if there is one, except for loopback addresses.
 pub fn http(base: &str, timeout: Duration) -> ureq::Agent {
     let tunnel = TUNNEL.get_or_init(|| ureq::Proxy::new(&std::env::var(TUNNEL_VARIABLE).ok()?).ok());
-    let proxy = tunnel.clone().filter(|_| !base.starts_with("http://127.0.0.1:"));
+    let proxy = if base.starts_with("http://127.0.0.1:") { None } else { tunnel.clone() };
     let config = ureq::Agent::config_builder().timeout_global(Some(timeout)).http_status_as_error(false);
     config.proxy(proxy).build().new_agent()
 }

@@ -260,18 +260,17 @@ impl TestCluster {
             self.parts.helm.display(),
             std::env::var("PATH").unwrap_or_default()
         );
-        let common = [
+        let mut variables = vec![
             (CLUSTER_VARIABLE, self.name.clone()),
             ("KUBECONFIG", self.kubeconfig().display().to_string()),
             ("PATH", path),
             ("DECREE_PULSAR", self.parts.pulsar.display().to_string()),
         ];
-        let kafka = [
-            ("DECREE_KAFKA", self.kafka_bootstrap()),
-            ("DECREE_KAFKA_CERTIFICATES", self.kafka_certificates().display().to_string()),
-        ];
-        let has_kafka = self.kafka_certificates().exists();
-        common.into_iter().chain(kafka.into_iter().filter(|_| has_kafka)).collect()
+        if self.kafka_certificates().exists() {
+            variables.push(("DECREE_KAFKA", self.kafka_bootstrap()));
+            variables.push(("DECREE_KAFKA_CERTIFICATES", self.kafka_certificates().display().to_string()));
+        }
+        variables
     }
 
     /// Moves the calling thread into the switch namespace. Threads and processes that it starts later inherit

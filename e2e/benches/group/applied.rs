@@ -132,7 +132,9 @@ async fn queries(builds: &[Programs], clients: &[usize], round: Duration) -> Res
                 rounds.push(Work::Query.round(&[*server], clients, round).await?);
             }
         }
-        systems.into_iter().for_each(|(name, _, rounds)| print_row("Query", clients, name, rounds));
+        for (name, _, rounds) in systems {
+            print_row("Query", clients, name, rounds);
+        }
     }
     Ok(())
 }
@@ -220,15 +222,17 @@ async fn batches(sidecar: &Path, etcd: &etcd::Cluster, clients: &[usize], round:
     };
     let single = Group::start(sidecar, &Value::Null).await?;
     let batched = Group::start_with(sidecar, MEMBERS, with_batches).await?;
-    let request = ("/v1/commands", &json_payload(PAYLOAD));
+    let payload = json_payload(PAYLOAD);
     for &clients in clients {
         let mut rows = ["Decree, one by one", "Decree, in batches", "etcd"].map(|name| (name, Vec::new()));
         for _ in 0..ROUNDS {
-            rows[0].1.push(single.round_posting(request, clients, round).await?);
-            rows[1].1.push(batched.round_posting(request, clients, round).await?);
+            rows[0].1.push(single.round_posting("/v1/commands", &payload, clients, round).await?);
+            rows[1].1.push(batched.round_posting("/v1/commands", &payload, clients, round).await?);
             rows[2].1.push(etcd.round(clients, round).await?);
         }
-        rows.into_iter().for_each(|(name, rounds)| print_row("Applied command", clients, name, rounds));
+        for (name, rounds) in rows {
+            print_row("Applied command", clients, name, rounds);
+        }
     }
     Ok(())
 }

@@ -63,9 +63,9 @@ pub(crate) async fn run(sidecar: &Path, seconds: Duration, clients: &[usize]) ->
         let mut rows =
             ["proposals", "proposals, 1% traced", "counter increments"].map(|name| (name, Vec::new()));
         for _ in 0..ROUNDS {
-            rows[0].1.push(plain.round_posting(("/v1/commands", &increment), clients, round).await?);
-            rows[1].1.push(traced.round_posting(("/v1/commands", &increment), clients, round).await?);
-            rows[2].1.push(full.round_posting(("/v1/counters/n", &increment), clients, round).await?);
+            rows[0].1.push(plain.round_posting("/v1/commands", &increment, clients, round).await?);
+            rows[1].1.push(traced.round_posting("/v1/commands", &increment, clients, round).await?);
+            rows[2].1.push(full.round_posting("/v1/counters/n", &increment, clients, round).await?);
         }
         let rate =
             |rounds: &[Round]| median(rounds.iter().map(|t| t.latencies.len() as f64 / t.seconds).collect());

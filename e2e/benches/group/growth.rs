@@ -23,9 +23,10 @@ pub(crate) async fn run(sidecar: &Path, seconds: Duration) -> Result<()> {
         let mut rounds = Vec::new();
         for _ in 0..ROUNDS {
             let [leader, follower] = group.leader_and_follower().map(Usage::of);
-            let writes = group.round_posting(("/v1/commands", &payload), CLIENTS, seconds / ROUNDS).await?;
+            let writes = group.round_posting("/v1/commands", &payload, CLIENTS, seconds / ROUNDS).await?;
             let commands = writes.latencies.len() as f64;
-            let [leader, follower] = [leader?.cpu_time()?, follower?.cpu_time()?];
+            let leader = leader?.cpu_time()?;
+            let follower = follower?.cpu_time()?;
             rounds.push([
                 rate(&writes),
                 leader.as_micros() as f64 / commands,

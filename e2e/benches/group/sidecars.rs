@@ -165,7 +165,8 @@ impl Group {
     /// Posts `body` to `path` and waits for status 200.
     pub(crate) async fn round_posting(
         &self,
-        (path, body): (&'static str, &Bytes),
+        path: &'static str,
+        body: &Bytes,
         clients: usize,
         round: Duration,
     ) -> Result<Round> {
@@ -272,7 +273,8 @@ fn with_features(mut config: Value, features: &Value) -> Value {
     }
     if features.get("conflictFree").is_some() {
         let settings = &mut config["group"]["fixed"]["settings"];
-        (settings["level"], settings["totals"]) = (json!(3), json!({}));
+        settings["level"] = json!(3);
+        settings["totals"] = json!({});
     }
     config
 }

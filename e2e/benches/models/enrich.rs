@@ -32,7 +32,7 @@ pub(crate) async fn run(sidecar: &Path, model: &Model, seconds: Duration, client
         let mut results: Vec<Vec<Round>> = groups.iter().map(|_| Vec::new()).collect();
         for _ in 0..ROUNDS {
             for ((_, group), rounds) in groups.iter().zip(&mut results) {
-                rounds.push(group.round_posting(("/v1/commands", &body), clients, seconds / ROUNDS).await?);
+                rounds.push(group.round_posting("/v1/commands", &body, clients, seconds / ROUNDS).await?);
             }
         }
         let base = rate(&results[0]);

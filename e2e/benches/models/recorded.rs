@@ -43,7 +43,7 @@ pub(crate) async fn run(sidecar: &Path, model: &Model, seconds: Duration) -> Res
     for clients in CLIENTS {
         for _ in 0..ROUNDS {
             for (group, _) in &groups {
-                group.round_posting(("/v1/commands", &body), clients, seconds / ROUNDS).await?;
+                group.round_posting("/v1/commands", &body, clients, seconds / ROUNDS).await?;
             }
         }
         let mut medians = Vec::new();
@@ -108,7 +108,9 @@ async fn serve(application: Shared) -> Result<SocketAddr> {
 async fn apply(application: Shared, request: Request<Incoming>) -> Result<Response<Full<Bytes>>> {
     let body = request.into_body().collect().await?.to_bytes();
     let Application { sidecar, waits } = &mut *application.lock().await;
-    if let Some(sidecar) = sidecar.as_mut().filter(|_| !body.is_empty()) {
+    if let Some(sidecar) = sidecar.as_mut()
+        && !body.is_empty()
+    {
         let call = Request::post("/v1/upstreams/model").header("host", "bench");
         let started = Instant::now();
         let status = sidecar.send(call.body(body.into())?).await?;

@@ -102,8 +102,8 @@ impl<'a> Agents<'a> {
             config["classes"][0]["mode"] = json!({"replicate": {"rules": [rule], "reads": "Barrier"}});
             // The first release rejects settings that have a level.
             if !snapshots.is_null() {
-                (config["snapshots"], config["group"]["fixed"]["settings"]["level"]) =
-                    (snapshots.clone(), json!(4));
+                config["snapshots"] = snapshots.clone();
+                config["group"]["fixed"]["settings"]["level"] = json!(4);
             }
             edit(&mut config["group"]["fixed"]["settings"]);
             install(&agents.directory(n), &config, &authority, &peer(n))?;

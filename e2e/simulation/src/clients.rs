@@ -37,12 +37,8 @@ impl Clients {
         let mut world = cluster.world.lock();
         // A retry may come so late that the window has forgotten its ID.
         let age = world.rng.usize(1..80);
-        let retry = self
-            .proposed
-            .len()
-            .checked_sub(age)
-            .filter(|_| age <= 12)
-            .map(|index| self.proposed[index].clone());
+        let is_retry = age <= 12 && age <= self.proposed.len();
+        let retry = is_retry.then(|| self.proposed[self.proposed.len() - age].clone());
         let command = retry.unwrap_or_else(|| {
             let rate = world.scenario.poison_rate;
             let mut payload = String::new();
@@ -57,8 +53,13 @@ impl Clients {
                 let classes = [&CLASSES[..], &CLASSES[..1], &CLASSES[1..]][choice].join(" ");
                 payload = format!("{} {classes}", if world.rng.bool() { KILL } else { REJECT });
             }
-            let keys = world.scenario.keys;
-            let key = keys.filter(|_| world.rng.u8(..12) > 0).map(|keys| world.rng.u8(..keys));
+            let key = if let Some(keys) = world.scenario.keys
+                && world.rng.u8(..12) > 0
+            {
+                Some(world.rng.u8(..keys))
+            } else {
+                None
+            };
             Command {
                 extensions: key
                     .map(|key| (KEY_ATTRIBUTE.to_owned(), format!("k{key}")))

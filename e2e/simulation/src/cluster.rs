@@ -117,10 +117,11 @@ impl Cluster {
         let has_faults = self.world.lock().has_faults;
         for index in 0..self.pods.len() {
             let remediation = self.pods[index].sidecar.as_ref().and_then(|sidecar| sidecar.calls_for());
-            match remediation.filter(|_| self.once_in(2)) {
-                Some(CallsFor::ContainerRestart) => self.kill_application(index),
-                Some(CallsFor::Eviction) if has_faults => self.replace_pod(index),
-                Some(CallsFor::Eviction) | None => self.run_pod(index),
+            let is_due = remediation.is_some() && self.once_in(2);
+            match remediation {
+                Some(CallsFor::ContainerRestart) if is_due => self.kill_application(index),
+                Some(CallsFor::Eviction) if is_due && has_faults => self.replace_pod(index),
+                Some(CallsFor::ContainerRestart | CallsFor::Eviction) | None => self.run_pod(index),
             }
         }
     }
@@ -135,7 +136,9 @@ impl Cluster {
             tracing::info!(parent: &pod.span, "the pod gets {:?}", self.rollout);
             self.world.lock().count("delayed rollout configurations");
             pod.rollout = Some(self.rollout.clone());
-            pod.sidecar.iter().for_each(|sidecar| sidecar.set_rollout(self.rollout.clone()));
+            if let Some(sidecar) = &pod.sidecar {
+                sidecar.set_rollout(self.rollout.clone());
+            }
         }
     }
 

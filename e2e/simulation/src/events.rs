@@ -28,7 +28,9 @@ impl Topic {
     pub(crate) fn tick(&mut self, cluster: &Cluster, class: ClassId) {
         let pods = cluster.pods.iter().filter(|pod| pod.class() == class && !cluster.once_in(3));
         let sidecars: Vec<_> = pods.filter_map(|pod| pod.sidecar.as_deref()).collect();
-        sidecars.iter().for_each(|sidecar| sidecar.follow_cursor(self.cursor));
+        for sidecar in &sidecars {
+            sidecar.follow_cursor(self.cursor);
+        }
         let mut world = cluster.world.lock();
         let Some(emitter) = world.rng.choice(sidecars) else { return };
         if simulation::now() - self.advanced > REDELIVERY_AFTER {
@@ -57,7 +59,10 @@ impl Topic {
             let from = self.cursor;
             world.fail(&format!("class {name} emitted {events:?} for the positions from {from} to {cursor}"));
         }
-        events.iter().for_each(|_| world.count("events emitted"));
-        (self.cursor, self.advanced) = (cursor, simulation::now());
+        for _ in &events {
+            world.count("events emitted");
+        }
+        self.cursor = cursor;
+        self.advanced = simulation::now();
     }
 }

@@ -21,7 +21,8 @@ impl Faults {
         let fault = {
             let mut world = cluster.world.lock();
             if ends_outages || !world.has_faults {
-                (self.are_events_down, world.is_bucket_down) = (false, false);
+                self.are_events_down = false;
+                world.is_bucket_down = false;
                 if std::mem::take(&mut self.is_log_down) {
                     world.log.set_unavailable(false);
                 }
@@ -41,8 +42,16 @@ impl Faults {
             Some(6..8) if cluster.world.lock().scenario.has_subscriptions() => cluster.kill_sidecar(index),
             Some(6..8) => lose_state(cluster, index),
             Some(8) => damage_snapshot(cluster, index),
-            Some(9) => (0..cluster.pods.len()).for_each(|index| cluster.replace_pod(index)),
-            Some(10) => (0..cluster.pods.len()).for_each(|index| cluster.kill_sidecar(index)),
+            Some(9) => {
+                for index in 0..cluster.pods.len() {
+                    cluster.replace_pod(index);
+                }
+            }
+            Some(10) => {
+                for index in 0..cluster.pods.len() {
+                    cluster.kill_sidecar(index);
+                }
+            }
             Some(11) => operator.planner.restart(),
             Some(12) => cluster.world.lock().is_bucket_down = true,
             Some(13) => self.are_events_down = true,
@@ -67,7 +76,8 @@ fn lose_state(cluster: &Cluster, index: usize) {
         && !std::mem::replace(&mut world.damage[pod.class()].has_lost_state, true)
     {
         tracing::info!(parent: &pod.span, "the application silently loses its state");
-        (instance.state, instance.is_excused) = (Vec::new(), true);
+        instance.state = Vec::new();
+        instance.is_excused = true;
         world.damaged_pods.insert(pod.name().into());
         world.count("silent losses of state");
     }
@@ -86,13 +96,15 @@ fn damage_snapshot(cluster: &Cluster, index: usize) {
     let Some(name) = snapshot.and_then(|snapshot| world.rng.choice(&snapshot.objects)).cloned() else {
         return;
     };
-    let Some(content) = world.objects.get_mut(&name).filter(|_| world.damage[class].file.is_none()) else {
+    if world.damage[class].file.is_some() {
         return;
-    };
+    }
+    let Some(content) = world.objects.get_mut(&name) else { return };
     tracing::info!(name, "a snapshot file is damaged");
     let mut bytes = content.to_vec();
     bytes[content.len() / 2] ^= 1;
     *content = bytes.into();
-    (world.damage[class].file, world.has_lost_data) = (Some(name), true);
+    world.damage[class].file = Some(name);
+    world.has_lost_data = true;
     world.count("snapshot files damaged");
 }

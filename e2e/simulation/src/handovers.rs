@@ -95,7 +95,8 @@ fn follow(
 }
 
 fn count_activation(world: &mut World, attempt: &Attempt, revision: Revision, origin: Option<Position>) {
-    let is_final = origin.and_then(|at| world.releases.attempts.get(&at)).is_some_and(|own| own.to.is_none());
+    let is_final =
+        origin.and_then(|at| world.releases.attempts.get(&at)).is_some_and(|source| source.to.is_none());
     let is_blocked = origin.is_some_and(|at| {
         !world.releases.attempts.contains_key(&at)
             && world.releases.bugs.get(&at.next()) == Some(&attempt.from)
@@ -121,7 +122,9 @@ fn activate(world: &mut World, attempt: &Attempt, revision: Revision, first: Pos
         ));
     }
     let taken = world.releases.acknowledged.split_off(&first);
-    if let Some(at) = taken.keys().next().filter(|_| !attempt.is_replay()) {
+    if let Some(at) = taken.keys().next()
+        && !attempt.is_replay()
+    {
         world
             .fail(&format!("{revision:?} starts at position {first}, but its predecessor acknowledged {at}"));
     }

@@ -76,9 +76,11 @@ pub fn run_all(seeds: Range<u64>, deadline: Option<Instant>) -> (Report, Vec<Fai
     let next = AtomicU64::new(seeds.start);
     let results = Mutex::new((Report::default(), Vec::new()));
     let work = || {
-        while deadline.is_none_or(|deadline| Instant::now() < deadline)
-            && let Some(seed) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| seeds.contains(seed))
-        {
+        while deadline.is_none_or(|deadline| Instant::now() < deadline) {
+            let seed = next.fetch_add(1, Ordering::Relaxed);
+            if !seeds.contains(&seed) {
+                break;
+            }
             match run(seed) {
                 Ok(report) => results.lock().0.add(&report),
                 Err(failure) => results.lock().1.push(failure),
@@ -86,7 +88,9 @@ pub fn run_all(seeds: Range<u64>, deadline: Option<Instant>) -> (Report, Vec<Fai
         }
     };
     thread::scope(|scope| {
-        (0..thread::available_parallelism().map_or(1, usize::from)).for_each(|_| _ = scope.spawn(work));
+        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(work);
+        }
     });
     let (report, mut failures) = results.into_inner();
     failures.sort_by_key(|failure: &Failure| failure.seed);

@@ -36,8 +36,12 @@ fn main() -> ExitCode {
         let deadline = minutes.map(|minutes| started + Duration::from_secs(60 * u64::from(minutes)));
         decree_simulation::run_all(from..deadline.map_or(from.saturating_add(count), |_| u64::MAX), deadline)
     };
-    report.counts.iter().for_each(|(what, count)| println!("{count:>12}  {what}"));
-    failures.iter().for_each(|failure| println!("{failure}"));
+    for (what, count) in &report.counts {
+        println!("{count:>12}  {what}");
+    }
+    for failure in &failures {
+        println!("{failure}");
+    }
     println!("{} failed, in {:.1?}", failures.len(), started.elapsed());
     if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -86,7 +86,8 @@ impl Operator {
             tracing::info!(%start, "the operator trimmed the log");
             world.count("trims");
             subscriptions::check_trim(&mut world, start);
-            (world.log_start, world.has_lost_data) = (start, true);
+            world.log_start = start;
+            world.has_lost_data = true;
         }
         let is_refused = plan.alerts.iter().any(|reason| reason == "SkipRefused");
         if !std::mem::replace(&mut self.is_skip_refused, is_refused) && is_refused {
@@ -97,7 +98,9 @@ impl Operator {
             for place in plan.skips.skipped.iter().filter(|place| !cluster.secret.skipped.contains(place)) {
                 world.count("commands skipped");
                 subscriptions::check_skip(&mut world, place.position);
-                world.models.iter_mut().for_each(|model| model.skip(place.position));
+                for model in &mut world.models {
+                    model.skip(place.position);
+                }
                 if world.models[ROLLING].receives(place.position) {
                     // A skip may change every later decision, so those are no longer checked.
                     world.releases.acknowledged.retain(|at, _| *at < place.position);

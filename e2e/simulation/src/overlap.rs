@@ -70,7 +70,7 @@ pub(crate) fn check_export(world: &mut World, pod: &str, class: ClassId, state: 
         return;
     }
     world.count("exports at a quiet point");
-    let is_missing = |at: &Position| state.binary_search_by_key(at, |(own, _)| *own).is_err();
+    let is_missing = |at: &Position| state.binary_search_by_key(at, |(position, _)| *position).is_err();
     let missing = world.models[class].before(*last).iter().map(|(at, _)| *at).find(is_missing);
     if let Some(missing) = missing {
         world.fail(&format!("{pod} exported a state with position {last} but without {missing}"));

@@ -76,10 +76,14 @@ pub(crate) async fn run(seed: u64) -> Result<Report, String> {
         workload.release_abruptly(&run.cluster);
         run.converge(RECOVERY_TIMEOUT * factor).await?;
     }
-    (0..run.cluster.pods.len()).for_each(|index| run.cluster.replace_pod(index));
+    for index in 0..run.cluster.pods.len() {
+        run.cluster.replace_pod(index);
+    }
     subscriptions::settle(&mut run.cluster.world.lock());
     run.converge(RECOVERY_TIMEOUT).await?;
-    run.cluster.pods.iter().for_each(invariants::check_acknowledged);
+    for pod in &run.cluster.pods {
+        invariants::check_acknowledged(pod);
+    }
     run.verdict()?;
 
     let mut world = run.cluster.world.lock();
@@ -113,11 +117,17 @@ impl Run {
         self.cluster.tick();
         self.operator.tick(&mut self.cluster).await;
         event_requests::tick(&self.cluster);
-        for (class, topic) in self.topics.iter_mut().enumerate().filter(|_| !self.faults.are_events_down) {
-            topic.tick(&self.cluster, class);
+        if !self.faults.are_events_down {
+            for (class, topic) in self.topics.iter_mut().enumerate() {
+                topic.tick(&self.cluster, class);
+            }
         }
-        self.cluster.pods.iter().for_each(invariants::check_replica);
-        self.cluster.pods.iter().for_each(count_readiness_with_blocked_key);
+        for pod in &self.cluster.pods {
+            invariants::check_replica(pod);
+        }
+        for pod in &self.cluster.pods {
+            count_readiness_with_blocked_key(pod);
+        }
         self.verdict()?;
         let length = Duration::from_millis(self.cluster.world.lock().rng.u64(TICK_MS));
         let mut next_tick = pin!(tokio::time::sleep(length));
@@ -181,9 +191,12 @@ impl Run {
     fn laggard(&self) -> Option<String> {
         let unfinished = self.workload.as_ref().filter(|workload| !workload.is_finished(&self.cluster));
         let world = self.cluster.world.lock();
-        if let Some(workload) = unfinished.filter(|_| !world.damage[ROLLING].prevents_recovery()) {
+        if let Some(workload) = unfinished
+            && !world.damage[ROLLING].prevents_recovery()
+        {
             let heartbeats = self.cluster.pods.iter().filter_map(|pod| pod.heartbeat.as_ref());
-            let troubles: Vec<_> = heartbeats.map(|(own, _)| (&own.pod, &own.troubles)).collect();
+            let troubles: Vec<_> =
+                heartbeats.map(|(heartbeat, _)| (&heartbeat.pod, &heartbeat.troubles)).collect();
             return Some(format!("the rollout of {workload:?} is not finished: {troubles:?}"));
         }
         let laggard = self.cluster.pods.iter().find_map(|pod| {

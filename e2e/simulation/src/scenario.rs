@@ -157,7 +157,9 @@ impl Scenario {
 
     pub(crate) fn add_rollouts(&mut self, rng: &mut Rng, focus: usize) {
         let class = &mut self.classes[ROLLING];
-        (class.agents, class.exports_state, class.is_opaque) = (rng.usize(1..=3), true, false);
+        class.agents = rng.usize(1..=3);
+        class.exports_state = true;
+        class.is_opaque = false;
         // A command that is poison for every revision blocks the class for much of a run.
         self.poison_rate /= 4.0;
         self.rollouts = Some(Rollouts {
@@ -173,7 +175,8 @@ impl Scenario {
     pub(crate) fn add_keys(&mut self, rng: &mut Rng) {
         self.keys = Some(pick(rng, [3, 6, 40]));
         for class in &mut self.classes[..rng.usize(1..=2)] {
-            (class.concurrency, class.batch) = (Some(pick(rng, [2, 4, 64])), None);
+            class.concurrency = Some(pick(rng, [2, 4, 64]));
+            class.batch = None;
             class.makes_calls |= rng.u8(..3) == 0;
         }
     }
@@ -195,7 +198,9 @@ impl Scenario {
         }
         if seed.is_multiple_of(4) {
             self.poison_rate = 0.04;
-            self.classes.iter_mut().for_each(|class| class.max_attempts = 2);
+            for class in &mut self.classes {
+                class.max_attempts = 2;
+            }
         }
     }
 

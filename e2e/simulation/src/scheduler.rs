@@ -30,7 +30,9 @@ impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         let mut ready = self.ready.lock();
         ready.tasks.insert(self.id);
-        ready.scheduler.take().into_iter().for_each(Waker::wake);
+        if let Some(waker) = ready.scheduler.take() {
+            waker.wake();
+        }
     }
 }
 
@@ -76,7 +78,9 @@ impl Scheduler {
     /// Drops all tasks of `owner`, and renumbers the owners after it.
     pub(crate) fn remove(&mut self, owner: usize) {
         self.kill(owner);
-        self.tasks.values_mut().filter(|entry| entry.owner > owner).for_each(|entry| entry.owner -= 1);
+        for entry in self.tasks.values_mut().filter(|entry| entry.owner > owner) {
+            entry.owner -= 1;
+        }
     }
 
     /// Waits for a task to be ready and polls it once. Returns `None` if `deadline` comes first.

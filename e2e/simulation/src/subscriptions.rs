@@ -141,7 +141,9 @@ pub(crate) fn unfinished(world: &World, class: ClassId, sidecar: &Sidecar) -> Op
 /// Call it once every subscription is finished, when no sidecar is running. Nothing may be sent from then on.
 pub(crate) fn settle(world: &mut World) {
     let is_intact = world.damage.iter().all(|damage| !damage.prevents_recovery());
-    world.feeds.values_mut().for_each(|feed| feed.is_settled = is_intact);
+    for feed in world.feeds.values_mut() {
+        feed.is_settled = is_intact;
+    }
     world.last_subscription_entry = simulation::now();
 }
 

@@ -28,7 +28,8 @@ pub(crate) async fn consult(
 }
 
 /// Whether a revision with other requests may have replayed the command. The calls of either one close the other's.
-fn is_contested(world: &World, (class, position, ..): CallId) -> bool {
+fn is_contested(world: &World, call: CallId) -> bool {
+    let (class, position, ..) = call;
     class == ROLLING
         && world
             .releases

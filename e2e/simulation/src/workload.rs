@@ -40,8 +40,8 @@ fn pods(cluster: &Cluster) -> impl Iterator<Item = &Pod> {
 }
 
 fn heartbeats(cluster: &Cluster, revision: Revision) -> impl Iterator<Item = &Heartbeat> {
-    let own = pods(cluster).filter(move |pod| pod.revision() == revision);
-    own.filter_map(|pod| pod.heartbeat.as_ref()).map(|(heartbeat, _)| heartbeat)
+    let of_revision = pods(cluster).filter(move |pod| pod.revision() == revision);
+    of_revision.filter_map(|pod| pod.heartbeat.as_ref()).map(|(heartbeat, _)| heartbeat)
 }
 
 fn active(cluster: &Cluster) -> Revision {
@@ -107,7 +107,9 @@ impl Workload {
         let mut world = cluster.world.lock();
         let first = world.models[ROLLING].active_from();
         world.models[ROLLING].activate(first, revision);
-        world.releases.acknowledged.range_mut(first..).for_each(|(_, (owner, _))| *owner = revision);
+        for (_, (owner, _)) in world.releases.acknowledged.range_mut(first..) {
+            *owner = revision;
+        }
     }
 
     /// Brings the active revision back, and rolls the wanted one out again once that is ready.
@@ -144,7 +146,9 @@ impl Workload {
 
     fn want(&mut self, revision: Revision, strategy: Strategy) {
         tracing::info!(?strategy, "the administrator rolls out {revision:?}");
-        (self.previous, self.wanted, self.strategy) = (self.wanted, revision, strategy);
+        self.previous = self.wanted;
+        self.wanted = revision;
+        self.strategy = strategy;
     }
 
     /// Undoes the release of a broken revision, and while the faults last, one whose replay differs.
@@ -152,10 +156,12 @@ impl Workload {
         let active = active(cluster);
         let wanted = self.wanted;
         let reports = |reason: &str| {
-            heartbeats(cluster, wanted).flat_map(|own| &own.troubles).any(|trouble| trouble.reason == reason)
+            heartbeats(cluster, wanted)
+                .flat_map(|heartbeat| &heartbeat.troubles)
+                .any(|trouble| trouble.reason == reason)
         };
         if wanted == active {
-            let is_back = heartbeats(cluster, active).any(|own| own.ready);
+            let is_back = heartbeats(cluster, active).any(|heartbeat| heartbeat.ready);
             if let Some(revision) = self.postponed.take_if(|_| is_back) {
                 self.want(revision, Strategy::Rolling);
             }
@@ -169,7 +175,7 @@ impl Workload {
     /// Sometimes releases a revision, rolls back, or undoes the rollout in progress.
     fn change(&mut self, cluster: &Cluster) {
         let needs_fix = heartbeats(cluster, self.wanted)
-            .filter_map(|own| own.poisoned)
+            .filter_map(|heartbeat| heartbeat.poisoned)
             .any(|at| cluster.world.lock().releases.bugs.get(&at) == Some(&self.wanted));
         if needs_fix {
             self.want(self.release(cluster), Strategy::Rolling);
@@ -217,7 +223,8 @@ impl Workload {
         let rollout = &mut cluster.rollout;
         let wanted = Some(self.wanted.number.to_string());
         if rollout.wanted != wanted {
-            (rollout.wanted, rollout.timeout_ms) = (wanted, self.settings.timeout_ms);
+            rollout.wanted = wanted;
+            rollout.timeout_ms = self.settings.timeout_ms;
             rollout.generation += 1;
         }
     }

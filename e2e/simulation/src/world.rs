@@ -32,7 +32,9 @@ pub struct Report {
 
 impl Report {
     pub(crate) fn add(&mut self, other: &Self) {
-        other.counts.iter().for_each(|(what, count)| *self.counts.entry(what).or_default() += count);
+        for (what, count) in &other.counts {
+            *self.counts.entry(what).or_default() += count;
+        }
         self.fingerprint ^= other.fingerprint;
     }
 }

@@ -78,7 +78,11 @@ fn main() -> Result<()> {
     let server = Server::http(("0.0.0.0", APPROVER_PORT)).map_err(|error| anyhow!("listen: {error}"))?;
     std::thread::scope(|scope| {
         for _ in 0..WORKERS {
-            scope.spawn(|| server.incoming_requests().for_each(|request| approver.respond(request)));
+            scope.spawn(|| {
+                for request in server.incoming_requests() {
+                    approver.respond(request);
+                }
+            });
         }
     });
     Ok(())

@@ -180,7 +180,7 @@ impl Counter {
         }
         if query
             .strip_prefix("second-in=")
-            .is_some_and(|pod| std::env::var("HOSTNAME").is_ok_and(|own| own == pod))
+            .is_some_and(|pod| std::env::var("HOSTNAME").is_ok_and(|hostname| hostname == pod))
         {
             self.wait_for_an_increment();
         }

@@ -73,7 +73,9 @@ pub fn ensure<K: Debug + Ord, A: Operation>(
     calls: impl IntoIterator<Item = (K, Call<A>)>,
 ) -> Result<Checked> {
     let mut objects: BTreeMap<K, Vec<Call<A>>> = BTreeMap::new();
-    calls.into_iter().for_each(|(key, call)| objects.entry(key).or_default().push(call));
+    for (key, call) in calls {
+        objects.entry(key).or_default().push(call);
+    }
     let mut checked = Checked { objects: objects.len(), ..Checked::default() };
     for (key, calls) in objects {
         let count = calls.len();

@@ -76,7 +76,9 @@ impl History {
 
     fn wrong_tokens(&self, found: &[String]) -> Vec<String> {
         let mut times: BTreeMap<&str, usize> = BTreeMap::new();
-        found.iter().for_each(|token| *times.entry(token).or_default() += 1);
+        for token in found {
+            *times.entry(token).or_default() += 1;
+        }
         let mut wrong = Vec::new();
         for (change, result) in &self.attempts {
             let Change::Append { token } = change else { continue };

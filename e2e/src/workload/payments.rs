@@ -53,7 +53,8 @@ impl Payments {
         self.expect(&payment("ann", 5000, 0, false), "challenge", "unusual payment")?;
         self.expect(&json!({"card": "ann", "amount": "much"}), "decline", "invalid payment")?;
         let mut forged = payment("ann", 900, 2000, true);
-        (forged["fraud"], forged["id"]) = (json!(0), json!("forged"));
+        forged["fraud"] = json!(0);
+        forged["id"] = json!("forged");
         let declined = self.expect(&forged, "decline", "likely fraud")?;
         ensure!(declined["id"] != "forged", "{declined}");
         let retried = self.decide(&forged, self.decisions.len() - 1)?;

@@ -105,7 +105,7 @@ fn state_hashes(session: &Session) -> Result<Vec<String>> {
             let replica = agent.status()?["replica"].take();
             let check = &replica["stateCheck"];
             let is_current = check["position"] == replica["position"] && replica["lag"] == 0;
-            Ok(check["hash"].as_str().filter(|_| is_current).map(str::to_owned))
+            Ok(if is_current { check["hash"].as_str().map(str::to_owned) } else { None })
         };
         session.agents()?.iter().map(hash).collect()
     })

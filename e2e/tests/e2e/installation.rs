@@ -163,7 +163,8 @@ fn running_agents_survive_an_upgrade_an_uninstall_and_a_reinstall() -> Result<()
         ensure!(restart_counts(namespace)? == before, "an upgrade restarted an agent");
 
         let authority = namespace.wait("the peer CA", TIMEOUT, || {
-            Ok(Some(peers_authority(&cluster)?).filter(|authority| !authority.is_empty()))
+            let authority = peers_authority(&cluster)?;
+            Ok((!authority.is_empty()).then_some(authority))
         })?;
         let restored = without_an_operator(&cluster, namespace);
         install::helm(&cluster, &Progress::new())?;

@@ -26,10 +26,11 @@ impl Binary {
     /// Takes the architecture from the ELF header, because the binary may be cross-compiled.
     pub(crate) fn read(path: &Path) -> Result<Self> {
         let content = fs::read(path).with_context(|| format!("read {}", path.display()))?;
+        let is_elf = content.starts_with(b"\x7fELF");
         // `e_machine`, in little-endian order.
-        let architecture = match content.get(18..20).filter(|_| content.starts_with(b"\x7fELF")) {
-            Some([62, 0]) => "x86_64",
-            Some([183, 0]) => "aarch64",
+        let architecture = match content.get(18..20) {
+            Some([62, 0]) if is_elf => "x86_64",
+            Some([183, 0]) if is_elf => "aarch64",
             _ => bail!("{} is not a Linux executable for x86_64 or aarch64", path.display()),
         };
         Ok(Self { content, architecture })

@@ -40,7 +40,9 @@ struct Arguments {
 fn main() -> ExitCode {
     match run(&Arguments::parse(), &Progress::new()) {
         Ok(files) => {
-            files.iter().for_each(|file| println!("{}", file.display()));
+            for file in &files {
+                println!("{}", file.display());
+            }
             ExitCode::SUCCESS
         }
         Err(error) => {

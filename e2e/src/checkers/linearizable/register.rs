@@ -41,7 +41,9 @@ impl Operation for Register {
 /// Fails unless the calls to each register are linearizable.
 pub fn ensure<K: Debug + Ord>(calls: impl IntoIterator<Item = (K, Call<Register>)>) -> Result<Checked> {
     let mut objects: BTreeMap<K, Vec<Call<Register>>> = BTreeMap::new();
-    calls.into_iter().for_each(|(key, call)| objects.entry(key).or_default().push(call));
+    for (key, call) in calls {
+        objects.entry(key).or_default().push(call);
+    }
     let mut checked = Checked { objects: objects.len(), ..Checked::default() };
     for (key, calls) in &objects {
         if let Some(reason) = contradiction(calls) {
@@ -108,17 +110,20 @@ fn values(calls: &[Call<Register>]) -> Result<BTreeMap<Option<u64>, Value<'_>>, 
         }
     }
     for call in calls {
-        let (Register::Get(found), Some(ended)) = (call.operation, call.ended) else { continue };
+        let Register::Get(found) = call.operation else { continue };
+        let Some(ended) = call.ended else { continue };
         let value =
             values.get_mut(&found).ok_or_else(|| format!("read a value that was never put: {call:?}"))?;
         if value.put.is_some_and(|put| ended < put.started) {
             return Err(format!("{call:?} read a value that was put later: {:?}", value.put));
         }
         if ended < value.first_end {
-            (value.first_end, value.ends_first) = (ended, Some(call));
+            value.first_end = ended;
+            value.ends_first = Some(call);
         }
         if call.started > value.last_begin {
-            (value.last_begin, value.begins_last) = (call.started, Some(call));
+            value.last_begin = call.started;
+            value.begins_last = Some(call);
         }
     }
     values.retain(|_, value| value.first_end < Duration::MAX);
@@ -136,12 +141,12 @@ mod tests {
         Call { operation, started: Duration::from_millis(started), ended }
     }
 
-    /// `(value, begun, ended)`, where `ended == 0` means no response.
-    fn put((value, started, ended): (u64, u64, u64)) -> Call<Register> {
+    /// `ended == 0` means no response.
+    fn put(value: u64, started: u64, ended: u64) -> Call<Register> {
         call(Register::Put(value), started, ended)
     }
 
-    fn get((value, started, ended): (u64, u64, u64)) -> Call<Register> {
+    fn get(value: u64, started: u64, ended: u64) -> Call<Register> {
         call(Register::Get((value > 0).then_some(value)), started, ended)
     }
 
@@ -158,7 +163,9 @@ mod tests {
     }
 
     fn history(puts: &[(u64, u64, u64)], gets: &[(u64, u64, u64)]) -> Vec<Call<Register>> {
-        puts.iter().copied().map(put).chain(gets.iter().copied().map(get)).collect()
+        let puts = puts.iter().map(|&(value, started, ended)| put(value, started, ended));
+        let gets = gets.iter().map(|&(value, started, ended)| get(value, started, ended));
+        puts.chain(gets).collect()
     }
 
     #[test]
@@ -234,14 +241,14 @@ mod tests {
             for client in 1..=16 {
                 let started = 100 * round + client;
                 let value = 16 * round + client;
-                calls.push(put((value, started, started + 50)));
-                calls.push(get((value, started + 49, started + 50)));
+                calls.push(put(value, started, started + 50));
+                calls.push(get(value, started + 49, started + 50));
             }
             // One put per round has no response and is never read.
-            calls.push(put((1_000_000 + round, 100 * round + 1, 0)));
+            calls.push(put(1_000_000 + round, 100 * round + 1, 0));
         }
         assert_eq!(contradiction(&calls), None);
-        calls.push(get((17, 20_000, 20_001)));
+        calls.push(get(17, 20_000, 20_001));
         let reason = contradiction(&calls).unwrap();
         assert!(reason.contains("Get(Some(17))"), "{reason}");
     }

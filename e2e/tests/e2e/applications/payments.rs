@@ -94,8 +94,8 @@ fn payments_are_decided_paid_and_learned_through_outages_and_a_restart_that_adds
     );
     let replicas = session.settled()?;
     for (class, count) in [("learner-", 2), ("rules-", 3)] {
-        let own = replicas.iter().filter(|(agent, _)| agent.name.starts_with(class));
-        let digests: Vec<_> = own.map(|(_, replica)| &replica["digest"]).collect();
+        let of_class = replicas.iter().filter(|(agent, _)| agent.name.starts_with(class));
+        let digests: Vec<_> = of_class.map(|(_, replica)| &replica["digest"]).collect();
         ensure!(digests == vec![digests[0]; count], "{digests:?}");
     }
     Ok(())

@@ -162,7 +162,9 @@ fn langgraph_with_sqlite_continues_with_a_new_prompt_and_repeats_no_model_call()
     const APP: &str = "langgraph_sqlite_app.py";
     const HEADING: &str = "Change a prompt";
     let recipes = Recipes::python()?;
-    let [first, second, third] = ["Be brief.", "Be polite.", "Be exact."];
+    let first = "Be brief.";
+    let second = "Be polite.";
+    let third = "Be exact.";
     let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
     let mut history: Vec<Value> = Vec::new();
     // `prompts` are those of all model calls in the current run.

@@ -27,7 +27,9 @@ fn serve_model() -> Result<(String, Arc<AtomicUsize>)> {
     let completions = Arc::<AtomicUsize>::default();
     let counted = Arc::clone(&completions);
     std::thread::spawn(move || {
-        server.incoming_requests().for_each(|request| drop(answer(request, &counted)))
+        for request in server.incoming_requests() {
+            drop(answer(request, &counted));
+        }
     });
     Ok((url, completions))
 }

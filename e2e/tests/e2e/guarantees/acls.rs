@@ -26,7 +26,8 @@ fn each_missing_acl_is_reported_until_it_is_granted() -> Result<()> {
         }
         let log = namespace.log_topic(ENGINE);
         let heartbeats = format!("{log}.heartbeats");
-        let (topic, heartbeats_topic) = (["--topic", log.as_str()], ["--topic", heartbeats.as_str()]);
+        let topic = ["--topic", log.as_str()];
+        let heartbeats_topic = ["--topic", heartbeats.as_str()];
         let groups = format!("{log}.");
         let group = ["--group", groups.as_str(), "--resource-pattern-type", "prefixed"];
         // The test brokers allow access to any resource without ACLs, so give each resource one.

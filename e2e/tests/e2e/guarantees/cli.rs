@@ -74,7 +74,7 @@ fn a_poison_command_on_kafka_is_diagnosed_and_skipped() -> Result<()> {
         // The client gets no outcome, because every application crashes.
         drop(service.send(&Request::post_token("/die", "poison")));
         ensure!(cli.wait_failure("AgentHalted", TIMEOUT)?.contains(&format!("decree skip {ENGINE}")));
-        ensure_prompts(namespace, &cli, ("skip", "decisionengine"), "POST /die poison")?;
+        ensure_prompts(namespace, &cli, "skip", "decisionengine", "POST /die poison")?;
         ensure!(cli.run(&["skip", ENGINE], "y\n")?.code == Some(0));
         cli.wait_healthy(2 * TIMEOUT)?;
         ensure!(cli.run(&["log", ENGINE], "")?.stdout.ends_with("poison  (skipped) POST /die poison\n"));
@@ -94,7 +94,7 @@ fn a_lost_quorum_is_diagnosed_and_recovered() -> Result<()> {
         ensure!(cli.wait_failure("QuorumLost", TIMEOUT)?.contains(&format!("decree recover {ENGINE}")));
         // The message has another consequence while a new pod has started and not yet responded.
         namespace.wait("the consequence of recovery", TIMEOUT, || {
-            ensure_prompts(namespace, &cli, ("recover", "consensusgroup"), "empty log").map(Some)
+            ensure_prompts(namespace, &cli, "recover", "consensusgroup", "empty log").map(Some)
         })?;
         let recovered = cli.json(&["recover", ENGINE, "--yes"])?.remove(0);
         ensure!(recovered["message"].to_string().contains("The entire log was lost"), "{recovered}");
@@ -221,7 +221,8 @@ fn inspect(namespace: &Namespace, cli: &Cli<'_>, service: &Client) -> Result<()>
 fn ensure_prompts(
     namespace: &Namespace,
     cli: &Cli<'_>,
-    (command, kind): (&str, &str),
+    command: &str,
+    kind: &str,
     consequence: &str,
 ) -> Result<()> {
     for reply in ["", "\n", "no\n"] {

@@ -124,8 +124,8 @@ fn request(method: &'static str, path: &str, content_type: &str) -> Request {
 fn ordered(proxy: &Client, method: &'static str, path: &str, content_type: &str) -> Result<String> {
     let request = Request { id: Some(path.into()), ..request(method, path, content_type) };
     let reply: Reply = proxy.send_with_retries(&request, TIMEOUT).last?;
-    let position = reply.header("decree-position").filter(|_| reply.status < 300);
-    position.map(str::to_owned).with_context(|| format!("{reply:?}"))
+    ensure!(reply.status < 300, "{reply:?}");
+    reply.header("decree-position").map(str::to_owned).with_context(|| format!("{reply:?}"))
 }
 
 fn expect_agreement(namespace: &Namespace, agents: &[Agent]) -> Result<()> {

@@ -198,7 +198,9 @@ fn verify(namespace: &Namespace, application: Application, posted: &[Posted]) ->
 
 fn ensure_posted_once(expected: &[String], posted: &[Posted]) -> Result<()> {
     let mut times: BTreeMap<&str, usize> = BTreeMap::new();
-    expected.iter().for_each(|token| *times.entry(token).or_default() += 1);
+    for token in expected {
+        *times.entry(token).or_default() += 1;
+    }
     for post in posted {
         let times = times.remove(post.token.as_str()).unwrap_or(0);
         match post.result {
@@ -232,7 +234,9 @@ fn report(
     let in_doubt = watch.in_doubt(faults)?;
     println!("{} deliveries were in doubt:", in_doubt.len());
     let mut kinds: BTreeMap<Resolution, Vec<&InDoubtDelivery>> = BTreeMap::new();
-    in_doubt.iter().for_each(|delivery| kinds.entry(delivery.resolution).or_default().push(delivery));
+    for delivery in &in_doubt {
+        kinds.entry(delivery.resolution).or_default().push(delivery);
+    }
     for (resolution, in_doubt) in kinds {
         let longest =
             in_doubt.iter().max_by_key(|delivery| delivery.took).context("find an in-doubt delivery")?;

@@ -57,9 +57,9 @@ fn deploy(namespace: &Namespace, directory: &Path, example: &Path) -> Result<()>
     let packages = cluster.parts().ensure_payments(&Progress::new())?;
     let image = Image::of_python(&cluster.image("payments"), &packages)?.with_directory("app", example)?;
     images::load(cluster, &image)?;
-    let replace = |name: &str, own: &str| {
-        let own = cluster.image(own);
-        let (new_name, tag) = own.rsplit_once(':').unwrap_or_default();
+    let replace = |name: &str, replacement: &str| {
+        let image = cluster.image(replacement);
+        let (new_name, tag) = image.rsplit_once(':').unwrap_or_default();
         json!({"name": name, "newName": new_name, "newTag": tag})
     };
     let overlay = json!({

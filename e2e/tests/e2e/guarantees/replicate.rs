@@ -79,7 +79,9 @@ fn change_while_a_pod_is_deleted(
     })?;
     let mut history = History::default();
     let repeated: usize = writers.iter().map(|writer| writer.repeated).sum();
-    writers.into_iter().for_each(|writer| history.append(writer.history));
+    for writer in writers {
+        history.append(writer.history);
+    }
     println!(
         "{} acknowledged, {} refused, {} unknown; {repeated} were sent more than once",
         history.count(ClientResult::Acknowledged),

@@ -218,13 +218,13 @@ fn the_application_cannot_export(agent: &Agent) -> Result<()> {
     Ok(())
 }
 
-fn the_operator_reads_only_its_own_secrets(own: &Namespace, other: &Namespace) -> Result<()> {
+fn the_operator_reads_only_its_own_secrets(watched: &Namespace, other: &Namespace) -> Result<()> {
     let operator = format!("--as=system:serviceaccount:{NAMESPACE}:{RELEASE}");
     let read = |namespace: &Namespace| -> Result<String> {
         namespace.apply_secret("sample", &[("key", "value")])?;
         namespace.kubectl(&["get", "secret", "sample", &operator])
     };
-    read(own)?;
+    read(watched)?;
     let error = read(other).err().context("the operator read a Secret in another namespace")?;
     ensure!(format!("{error:#}").contains("Forbidden"), "{error:#}");
     Ok(())

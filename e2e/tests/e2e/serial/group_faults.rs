@@ -74,7 +74,9 @@ fn under_load<T>(loads: &[Load<'_>], work: impl FnOnce() -> Result<T>) -> Result
     std::thread::scope(|scope| {
         let clients: Vec<Vec<_>> = loads.iter().map(|load| load.start(scope)).collect();
         let work_result = work();
-        loads.iter().for_each(Load::stop);
+        for load in loads {
+            load.stop();
+        }
         let mut observations = Vec::new();
         for clients in clients {
             let mut all = Vec::new();

@@ -107,7 +107,8 @@ fn roll(namespace: &Namespace, rng: &mut SeededRng, number: u64, tally: &Tally) 
         Some(lost) => {
             // The group may recover first, because a Lease outlasts its holder.
             let leader = namespace.wait("another operator to lead", Duration::from_secs(60), || {
-                Ok(Some(install::leader(cluster)?).filter(|leader| *leader != lost))
+                let leader = install::leader(cluster)?;
+                Ok((leader != lost).then_some(leader))
             })?;
             format!("{leader} took over from {lost}")
         }

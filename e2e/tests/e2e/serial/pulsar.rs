@@ -34,10 +34,12 @@ fn start(namespace: &Namespace) -> Result<()> {
     let cluster = namespace.cluster();
     namespace.start_s3()?;
     let mut pulsar = guides::example(GUIDE)?["spec"]["pulsar"].take();
-    (pulsar["serviceUrl"], pulsar["adminUrl"]) = (json!(TLS_SERVICE_URL), json!(TLS_ADMIN_URL));
+    pulsar["serviceUrl"] = json!(TLS_SERVICE_URL);
+    pulsar["adminUrl"] = json!(TLS_ADMIN_URL);
     pulsar["topic"] = json!(format!("persistent://{}", topic(namespace)));
     let mut engine = manifests::counter_engine(cluster, ENGINE);
-    (engine["spec"]["pulsar"], engine["spec"]["snapshots"]) = (pulsar, s3::snapshots(100));
+    engine["spec"]["pulsar"] = pulsar;
+    engine["spec"]["snapshots"] = s3::snapshots(100);
     let refusal = namespace.apply_expect_refused(&engine.to_string())?;
     ensure!(refusal.contains("pulsar cannot be combined with kafka"), "{refusal}");
     engine["spec"].as_object_mut().map(|spec| spec.remove("kafka"));

@@ -79,9 +79,11 @@ fn the_replicas_stay_equal_on_pulsar() -> Result<()> {
         let cluster = namespace.cluster();
         let mut engine = engine(namespace)?;
         let mut pulsar = guides::example(PULSAR_GUIDE)?["spec"]["pulsar"].take();
-        (pulsar["serviceUrl"], pulsar["adminUrl"]) = (json!(TLS_SERVICE_URL), json!(TLS_ADMIN_URL));
+        pulsar["serviceUrl"] = json!(TLS_SERVICE_URL);
+        pulsar["adminUrl"] = json!(TLS_ADMIN_URL);
         pulsar["topic"] = json!(format!("persistent://public/default/{}", namespace.name()));
-        (engine["spec"]["pulsar"], engine["spec"]["consensusGroup"]) = (pulsar, Value::Null);
+        engine["spec"]["pulsar"] = pulsar;
+        engine["spec"]["consensusGroup"] = Value::Null;
         cluster.start_pulsar(Tuning::Tests)?;
         let run = || {
             namespace
@@ -102,7 +104,8 @@ fn engine(namespace: &Namespace) -> Result<Value> {
     namespace.apply_secret("llm-key", &[("Authorization", "Bearer key")])?;
     let mut engine = guides::example(GUIDE)?;
     let upstream = &mut engine["spec"]["upstreams"][0];
-    (upstream["url"], upstream["timeout"]) = (json!("http://llm:8000"), json!("5m"));
+    upstream["url"] = json!("http://llm:8000");
+    upstream["timeout"] = json!("5m");
     let request = json!({"method": "PUT", "path": "/ticks"});
     engine["spec"]["schedules"] = json!([{"name": "tick", "cron": "*/2 * * * * *", "request": request}]);
     engine["spec"]["agents"][0]["app"]["deterministic"]["runtime"] = json!("Node");
@@ -152,8 +155,10 @@ fn ensure_ticks(namespace: &Namespace, agents: &[Agent]) -> Result<()> {
     };
     let earlier = read(&agents[0])?;
     for agent in agents {
-        let ticks = namespace
-            .wait("a tick", TIMEOUT, || Ok(Some(read(agent)?).filter(|ticks| ticks.len() > earlier.len())))?;
+        let ticks = namespace.wait("a tick", TIMEOUT, || {
+            let ticks = read(agent)?;
+            Ok((ticks.len() > earlier.len()).then_some(ticks))
+        })?;
         ensure!(ticks.starts_with(&earlier) && ticks.is_sorted_by(|a, b| a < b), "{}: {ticks:?}", agent.pod);
     }
     Ok(())
@@ -167,7 +172,8 @@ fn ask(namespace: &Namespace, model: &Client, id: &str, fault: impl FnOnce() -> 
         let client = scope.spawn(|| service.send_with_retries(&request, TIMEOUT * 2));
         let injected = fault();
         namespace.wait("the response", TIMEOUT, || {
-            Ok(model.get_json("/release").ok().filter(|_| client.is_finished()))
+            model.get_json("/release")?;
+            Ok(client.is_finished().then_some(()))
         })?;
         injected.and(client.join().map_err(|_| anyhow!("the client panicked")))
     })?;

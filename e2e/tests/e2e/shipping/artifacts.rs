@@ -23,8 +23,9 @@ fn a_release_has_the_command_the_charts_a_manifest_sboms_notices_and_checksums()
 
     let dist = directory.path().join("dist");
     let root = format!("decree-{VERSION}-linux-{}", std::env::consts::ARCH);
-    let [archive, crds, chart] =
-        [format!("{root}.tar.gz"), format!("decree-crds-{VERSION}.tgz"), format!("decree-{VERSION}.tgz")];
+    let archive = format!("{root}.tar.gz");
+    let crds = format!("decree-crds-{VERSION}.tgz");
+    let chart = format!("decree-{VERSION}.tgz");
     let [notices, rust] = ["notices.txt", "notices-rust.html"].map(|name| format!("decree-{VERSION}-{name}"));
     let [cli, operator, sidecar] =
         ["cli", "operator", "sidecar"].map(|name| format!("decree-{name}-{VERSION}.cdx.json"));

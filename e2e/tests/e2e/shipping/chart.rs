@@ -64,8 +64,8 @@ fn watch_namespaces_moves_every_namespaced_permission_into_roles() -> Result<()>
     assert_eq!(render("watchNamespaces=null")?, default);
     let cluster_rules = |objects: &[Value]| -> Vec<Value> {
         let roles = of_kind(objects, "ClusterRole").into_iter();
-        let own = roles.filter(|role| role["metadata"]["name"] == "decree");
-        own.flat_map(|role| items(&role["rules"])).cloned().collect()
+        let operator_roles = roles.filter(|role| role["metadata"]["name"] == "decree");
+        operator_roles.flat_map(|role| items(&role["rules"])).cloned().collect()
     };
     let kept = cluster_rules(&limited);
     let resources: Vec<_> = kept.iter().flat_map(|rule| items(&rule["resources"])).map(text).collect();

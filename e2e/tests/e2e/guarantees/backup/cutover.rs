@@ -70,7 +70,8 @@ fn start(namespace: &Namespace) -> Result<Client> {
     let mut new = guides::examples(guides::after(GUIDE, "Create the new engine")?)?.remove(0);
     let spec = &mut new["spec"];
     spec["kafka"]["bootstrapServers"] = namespace.cluster().kafka_bootstrap().split(',').collect();
-    (spec["snapshots"]["everyCommands"], spec["snapshots"]["keep"]) = (json!(SNAPSHOT_EVERY), json!(2));
+    spec["snapshots"]["everyCommands"] = json!(SNAPSHOT_EVERY);
+    spec["snapshots"]["keep"] = json!(2);
     spec["agents"] = json!([{
         "class": "counter",
         "app": {"port": manifests::COUNTER_PORT, "health": {"path": "/health"}},
@@ -177,7 +178,9 @@ fn event_ids(namespace: &Namespace, commands: &[String]) -> Result<Vec<String>> 
 fn ensure_same(found: &[String], expected: &[String]) -> Result<()> {
     let mut surplus: BTreeMap<&str, i32> = BTreeMap::new();
     for (ids, step) in [(found, 1), (expected, -1)] {
-        ids.iter().for_each(|id| *surplus.entry(id).or_default() += step);
+        for id in ids {
+            *surplus.entry(id).or_default() += step;
+        }
     }
     surplus.retain(|_, surplus| *surplus != 0);
     ensure!(surplus.is_empty(), "missing (-) or surplus among {} commands: {surplus:?}", expected.len());

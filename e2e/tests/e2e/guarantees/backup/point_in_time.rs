@@ -80,7 +80,8 @@ fn start(namespace: &Namespace) -> Result<Client> {
     namespace.start_s3()?;
     let mut engine = guides::examples(guides::after(GUIDE, "Keep history for a restore")?)?.remove(0);
     let snapshots = &mut engine["spec"]["snapshots"];
-    (snapshots["everyCommands"], snapshots["keep"]) = (json!(SNAPSHOT_EVERY), json!(2));
+    snapshots["everyCommands"] = json!(SNAPSHOT_EVERY);
+    snapshots["keep"] = json!(2);
     namespace.apply_on(engine, Backend::Raft)?;
     namespace.apply(&manifests::opa(ORIGINAL, AGENTS).to_string())?;
     namespace.wait_group(ORIGINAL, AGENTS, AGENTS, TIMEOUT)?;

@@ -30,7 +30,8 @@ fn an_import_is_refused_by_other_classes_and_leaves_an_ordinary_kafka_log_alone(
 
         let mut renamed = manifests::recorder_engine(namespace.cluster(), "renamed");
         let class = |name| json!({"class": name, "app": {"port": 8000}, "apply": {"path": "/"}});
-        (renamed["spec"]["agents"], renamed["spec"]["import"]) = (json!([class("x"), class("y")]), json!({}));
+        renamed["spec"]["agents"] = json!([class("x"), class("y")]);
+        renamed["spec"]["import"] = json!({});
         namespace.apply(&renamed.to_string())?;
         ensure_refused("renamed", "no class x or y, only counter")?;
 

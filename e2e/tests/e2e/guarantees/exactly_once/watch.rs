@@ -148,7 +148,8 @@ impl<'a> Watch<'a> {
                 for _ in before..now.in_doubt {
                     in_doubt.push(InDoubtDelivery { pod: pod.clone(), resolution, took });
                 }
-                (before, rebuilds) = (now.in_doubt, now.rebuilds);
+                before = now.in_doubt;
+                rebuilds = now.rebuilds;
             }
         }
         let open: Vec<&InDoubtDelivery> =

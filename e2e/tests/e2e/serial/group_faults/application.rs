@@ -89,7 +89,8 @@ impl Application {
         if self == Self::KeyedOpa {
             let replicate = &mut engine["spec"]["agents"][0]["replicate"];
             let mut keyed = replicate["rules"][0].clone();
-            (keyed["pathPrefix"], keyed["key"]) = (json!("/v1/data/kept/"), json!({"segment": 4}));
+            keyed["pathPrefix"] = json!("/v1/data/kept/");
+            keyed["key"] = json!({"segment": 4});
             replicate["rules"] = json!([keyed, replicate["rules"][0]]);
             replicate["concurrency"] = json!(8);
         }

@@ -116,7 +116,7 @@ fn check_membership(observations: &mut Observations, group: &Value, voter_limit:
     }
     observations.max_voters = observations.max_voters.max(voters);
     ensure!(voters <= voter_limit, "{voters} voters");
-    ensure_quorum_has_committed(observations, group, (up_to_date, voters))
+    ensure_quorum_has_committed(observations, group, up_to_date, voters)
 }
 
 /// Fails unless a majority of voters hold what was committed at the previous poll. Newer entries may still be
@@ -125,12 +125,15 @@ fn check_membership(observations: &mut Observations, group: &Value, voter_limit:
 fn ensure_quorum_has_committed(
     observations: &mut Observations,
     group: &Value,
-    (up_to_date, voters): (usize, usize),
+    up_to_date: usize,
+    voters: usize,
 ) -> Result<()> {
     let committed = group["committed"].as_u64().context("find the commit position")?;
     let term = group["term"].as_u64().context("find the term")?;
     if observations.term != term {
-        (observations.term, observations.elected_at, observations.below_quorum) = (term, committed, false);
+        observations.term = term;
+        observations.elected_at = committed;
+        observations.below_quorum = false;
     }
     // A new leader only knows its followers' progress once it has committed an entry itself.
     if committed == observations.elected_at {

@@ -44,7 +44,9 @@ fn start_application() -> Result<SocketAddr> {
     let address = listener.local_addr()?;
     let server = tiny_http::Server::from_listener(listener, None).map_err(|error| anyhow!(error))?;
     std::thread::spawn(move || {
-        server.incoming_requests().for_each(|request| _ = request.respond(tiny_http::Response::empty(200)));
+        for request in server.incoming_requests() {
+            let _ = request.respond(tiny_http::Response::empty(200));
+        }
     });
     Ok(address)
 }
