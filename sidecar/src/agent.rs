@@ -252,7 +252,8 @@ impl Agent {
     pub fn unready(&self) -> Vec<Trouble> {
         let mut troubles = self.with_readiness_inputs(|inputs, _| readiness::unready(inputs));
         // A new, empty instance passes its health check before the apply loop has noticed it.
-        if let Some(engine) = self.engine().filter(|_| troubles.is_empty())
+        if let Some(engine) = self.engine()
+            && troubles.is_empty()
             && let Err(unknown) = engine.replica.responder_known()
         {
             troubles

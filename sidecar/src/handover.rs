@@ -78,7 +78,10 @@ impl Handover {
     /// Sets where the engine's own log starts, which `decree import` may decide after this agent has started. Call it
     /// before the imported entries become readable.
     pub(crate) fn set_first_position(&self, first: Position) {
-        self.change(|view| (view.own.first_position, view.next) = (first, view.next.max(first)));
+        self.change(|view| {
+            view.own.first_position = first;
+            view.next = view.next.max(first);
+        });
     }
 
     /// Runs until dropped. It does nothing for a class that has never used handovers.
@@ -104,7 +107,8 @@ impl Handover {
 
     /// `None` for a class that has never used handovers.
     pub(crate) fn report(&self) -> Option<RolloutReport> {
-        Some(self.view()).filter(|view| view.is_used()).map(|view| view.report())
+        let view = self.view();
+        view.is_used().then(|| view.report())
     }
 
     /// Whether the class is paused for a handover.
@@ -214,9 +218,10 @@ impl Handover {
             self.begin(report.changed, None, &voters).await;
         }
         self.wait(|view| view.revisions.open.is_none() || view.role() != Role::Active).await;
-        let saved = Some(self.view())
-            .filter(|view| view.shutdown == Shutdown::Left)
-            .and_then(|view| view.revisions.final_snapshot);
+        let saved = {
+            let view = self.view();
+            if view.shutdown == Shutdown::Left { view.revisions.final_snapshot } else { None }
+        };
         if let Some(position) = saved {
             self.snapshots.wait_until_shared(position).await;
         }

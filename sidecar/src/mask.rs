@@ -40,10 +40,12 @@ pub fn hide(value: &str) -> String {
 pub fn header_value(name: &str, value: &[u8]) -> String {
     let value = String::from_utf8_lossy(value);
     let cookie = value.split(';').next().and_then(|pair| pair.split_once('='));
-    match cookie.filter(|_| name.eq_ignore_ascii_case("set-cookie")) {
-        Some((name, value)) => format!("{name}={}", hide(value)),
-        None if is_credential(name) => hide(&value),
-        None => value.into_owned(),
+    match cookie {
+        Some((cookie_name, value)) if name.eq_ignore_ascii_case("set-cookie") => {
+            format!("{cookie_name}={}", hide(value))
+        }
+        _ if is_credential(name) => hide(&value),
+        _ => value.into_owned(),
     }
 }
 

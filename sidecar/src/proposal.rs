@@ -233,7 +233,9 @@ impl Proposer {
                 Err(Failure::Proposal(error)) => Err(error),
                 Err(failure @ Failure::Enrichment(_)) => {
                     self.metrics.record_proposal(ProposalResult::Refused, started.elapsed());
-                    span.iter_mut().for_each(|span| span.fail(&"the command could not be enriched"));
+                    if let Some(span) = &mut span {
+                        span.fail(&"the command could not be enriched");
+                    }
                     return Err(failure);
                 }
             },
@@ -277,7 +279,9 @@ impl Proposer {
         // A generated id cannot be a duplicate.
         let has_client_id = command.id.is_some();
         let identity = self.fill_identity(&mut command);
-        if let Some(position) = proxied.committed.filter(|_| has_client_id) {
+        if let Some(position) = proxied.committed
+            && has_client_id
+        {
             let on_stream = proxied.on_stream.take();
             Box::pin(self.wait_for_original(&command, &identity.id, position, deadline, on_stream)).await?;
             // A stream may have outlasted the deadline.
@@ -292,7 +296,8 @@ impl Proposer {
         }
         self.require_following(deadline).await?;
         let head = self.head();
-        (command.head, command.version) = (Some(head), Some(self.proposal_version()));
+        command.head = Some(head);
+        command.version = Some(self.proposal_version());
         // A retry of a command that this agent has committed but not yet applied needs no second entry.
         let fingerprint = command.fingerprint();
         let ordered = match has_client_id {
@@ -314,7 +319,9 @@ impl Proposer {
                 if let Some(enrich) = enrich {
                     deadline += self.enrich(&mut command, fingerprint, enrich).await?;
                 }
-                self.class.iter().for_each(|class| command.set_proposing_class(class.clone()));
+                if let Some(class) = &self.class {
+                    command.set_proposing_class(class.clone());
+                }
                 let span = span.and_then(|span| spans::start_append(span, &mut command));
                 let appended = self.append(command, &identity, fingerprint, deadline).await;
                 if let Some(span) = span {
@@ -329,7 +336,10 @@ impl Proposer {
             Wait::Applied(_) => {
                 let committed = Instant::now();
                 proxied.is_retry = duplicate;
-                let on_stream = proxied.on_stream.take().filter(|_| !duplicate);
+                if duplicate {
+                    proxied.on_stream = None;
+                }
+                let on_stream = proxied.on_stream.take();
                 let response = self.wait_until_applied(identity.id, position, deadline, on_stream).await?;
                 self.linger.observe(committed.elapsed());
                 // A client that sent the command once must not see `duplicate` because of an internal retry.
@@ -352,7 +362,7 @@ impl Proposer {
         id: &str,
         position: Position,
         deadline: Instant,
-        on_stream: OnStream,
+        mut on_stream: OnStream,
     ) -> Result<(), Error> {
         let streams = tokio::select! {
             biased;
@@ -361,8 +371,10 @@ impl Proposer {
             () = sleep_until(deadline) => false,
             live = self.live_responses.wait_for(position, id) => live.is_for(command),
         };
-        match self.wait_until_applied(id.to_owned(), position, deadline, on_stream.filter(|_| streams)).await
-        {
+        if !streams {
+            on_stream = None;
+        }
+        match self.wait_until_applied(id.to_owned(), position, deadline, on_stream).await {
             Err(error @ Error::NotApplied { .. }) => Err(error),
             Ok(_) | Err(_) => Ok(()),
         }
@@ -404,7 +416,9 @@ impl Proposer {
             (Err(Error::Reused { id, of }), Some(upload)) => self.resolve_upload(upload, id, of).await?,
             (result, _) => result?,
         };
-        response.outcome.iter_mut().for_each(|outcome| retry.withhold_foreign_cookies(outcome));
+        if let Some(outcome) = &mut response.outcome {
+            retry.withhold_foreign_cookies(outcome);
+        }
         Ok(response)
     }
 

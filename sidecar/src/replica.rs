@@ -160,7 +160,9 @@ impl Replica {
             schedules: Arc::new(recovered.schedules),
             subscriptions: recovered.subscriptions,
         });
-        current.iter().for_each(|current| observers.reset(Reset::Resumed(current)));
+        if let Some(current) = &current {
+            observers.reset(Reset::Resumed(current));
+        }
         let max_attempts = current.as_ref().map(|current| current.settings.class.max_attempts);
         let checkpointer =
             Checkpointer::resume((state.clone(), checkpointer), current, recovered.replay_target, || {
@@ -197,7 +199,8 @@ impl Replica {
     /// Names this agent in the history, and lets an administrator accept differences from it up to a position.
     pub(crate) fn with_history(mut self, agent: String, accepted: watch::Receiver<Option<Position>>) -> Self {
         let check = &mut self.context.observers.replay_check;
-        (check.agent, check.accepted) = (agent, accepted);
+        check.agent = agent;
+        check.accepted = accepted;
         self
     }
 
@@ -223,7 +226,9 @@ impl Replica {
     #[must_use]
     pub fn with_batches(mut self, mut limits: Option<BatchLimits>) -> Self {
         // The record of a failed batch would be lost with the pod, and a poison command could never be identified.
-        if let Some(limits) = limits.as_mut().filter(|_| self.context.config.restart == Restart::Pod) {
+        if let Some(limits) = limits.as_mut()
+            && self.context.config.restart == Restart::Pod
+        {
             tracing::warn!(
                 "batches are limited to one command, because the application's files outlive its container"
             );
@@ -241,11 +246,9 @@ impl Replica {
 
     /// Makes the replica hand its outcomes to `events`, wherever the log's settings enable them.
     pub(crate) fn with_events(mut self, mut events: Events) -> Self {
-        self.context
-            .checkpointer
-            .current()
-            .into_iter()
-            .for_each(|current| events.reset(Reset::Resumed(current)));
+        if let Some(current) = self.context.checkpointer.current() {
+            events.reset(Reset::Resumed(current));
+        }
         self.context.observers.events = events;
         self
     }

@@ -106,7 +106,8 @@ impl Revisions {
         if let Body::Control(Control::Settings(settings)) = &entry.body {
             let is_enabled = settings.classes.get(class).is_some_and(|class| class.extensions.handover);
             if is_enabled != self.is_enabled {
-                (self.is_enabled, self.changed) = (is_enabled, entry.position);
+                self.is_enabled = is_enabled;
+                self.changed = entry.position;
                 (self.active.revision, self.open, self.failure, self.final_snapshot) = Default::default();
             }
         }
@@ -121,7 +122,8 @@ impl Revisions {
     fn step(&mut self, agent: &str, note: HandoverNote, entry: &Entry) -> Option<()> {
         match note {
             HandoverNote::Claim { revision } if self.active.revision.is_none() => {
-                (self.active.revision, self.active.first) = (Some(revision), entry.position);
+                self.active.revision = Some(revision);
+                self.active.first = entry.position;
             }
             HandoverNote::Present(presence)
                 if presence.activation == self.active.number && !presence.is_leaving =>
@@ -146,7 +148,8 @@ impl Revisions {
                 let Phase::Saving(_, position) = open.phase else { return None };
                 open.phase = Phase::Loading(position);
                 if open.request.revision.is_none() {
-                    (self.open, self.final_snapshot) = (None, Some(position));
+                    self.open = None;
+                    self.final_snapshot = Some(position);
                 }
             }
             HandoverNote::Activate { begin, origin, .. } => self.activate(begin, origin, entry)?,
@@ -168,11 +171,15 @@ impl Revisions {
         };
         let OpenHandover { request, time, .. } = self.open.take()?;
         let active = &mut self.active;
-        (active.number, active.revision) = (active.number + 1, request.revision);
-        (active.first, active.origin) = (last.next(), origin);
+        active.number += 1;
+        active.revision = request.revision;
+        active.first = last.next();
+        active.origin = origin;
         active.pause_ms = entry.log_time.saturating_sub(time).max(0).unsigned_abs();
-        (self.began, self.generation) = (Some(begin), request.generation);
-        (self.failure, self.final_snapshot) = (None, None);
+        self.began = Some(begin);
+        self.generation = request.generation;
+        self.failure = None;
+        self.final_snapshot = None;
         Some(())
     }
 
@@ -182,8 +189,10 @@ impl Revisions {
             self.failed_in_replay = open.phase == Phase::Replaying;
             let mut failure =
                 self.failure.take().filter(|last| last.revision == revision).unwrap_or_default();
-            (failure.revision, failure.why) = (revision, why);
-            (failure.count, failure.time) = (failure.count.saturating_add(1), entry.log_time);
+            failure.revision = revision;
+            failure.why = why;
+            failure.count = failure.count.saturating_add(1);
+            failure.time = entry.log_time;
             self.failure = Some(failure);
         }
         Some(())

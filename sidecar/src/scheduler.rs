@@ -65,7 +65,8 @@ impl Scheduler<'_> {
             let due = next.iter().filter(|trigger| trigger.due <= now);
             let proposals: Vec<_> = due.map(|trigger| self.propose(trigger)).collect();
             if join_all(proposals).await.contains(&true) {
-                (delay, retry_delay) = (0, MIN_RETRY_DELAY);
+                delay = 0;
+                retry_delay = MIN_RETRY_DELAY;
                 continue;
             }
             if retry_delay < MAX_RETRY_DELAY && retry_delay * 2 >= MAX_RETRY_DELAY {
@@ -74,7 +75,8 @@ impl Scheduler<'_> {
                 );
             }
             sleep(retry_delay).await;
-            (delay, retry_delay) = (standby, MAX_RETRY_DELAY.min(retry_delay * 2));
+            delay = standby;
+            retry_delay = MAX_RETRY_DELAY.min(retry_delay * 2);
         }
     }
 

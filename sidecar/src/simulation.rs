@@ -207,8 +207,11 @@ impl Sidecar {
         let events = self.events.clone();
         let handover = self.handover.clone();
         Box::pin(async move {
-            let position =
-                || replica.snapshot_position().filter(|_| !events.is_stalled() && !handover.is_open());
+            let position = || {
+                let position = replica.snapshot_position()?;
+                let is_held = events.is_stalled() || handover.is_open();
+                (!is_held).then_some(position)
+            };
             Box::pin(snapshots.run(position, || replica.is_behind() && !handover.is_open())).await;
             "the snapshot task ended".into()
         })
@@ -386,7 +389,10 @@ impl Sidecar {
     pub fn unemitted(&self, limit: usize) -> Option<(Vec<(Position, Outcome)>, Position)> {
         let is_wrong = self.replica.has_wrong_outcomes() || self.snapshots.is_outvoted();
         let is_active = self.handover.report().is_none_or(|report| report.role == Role::Active);
-        let (commands, cursor) = self.events.outbox().unemitted(limit).filter(|_| is_active && !is_wrong)?;
+        let (commands, cursor) = self.events.outbox().unemitted(limit)?;
+        if !is_active || is_wrong {
+            return None;
+        }
         Some((commands.iter().map(|command| (command.position, command.outcome.clone())).collect(), cursor))
     }
 

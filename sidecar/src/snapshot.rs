@@ -174,7 +174,7 @@ impl Snapshots {
             let previous = settings.previous.iter().filter_map(|Bucket { s3, access_key, tls }| {
                 S3Store::new(s3, engine, access_key.as_ref(), tls).map(Arc::new).ok()
             });
-            let s3 = configured.s3.as_ref().filter(|_| self.0.bucket.is_none()).map(open);
+            let s3 = if self.0.bucket.is_none() { configured.s3.as_ref().map(open) } else { None };
             Arc::new(Active { s3, previous: previous.collect(), settings })
         });
         self.0.troubles.lock().clear();

@@ -92,7 +92,9 @@ impl Features {
         self.write_gate.set_closed(self.extensions().extensions.read_only);
         // Before the import, which makes the imported entries readable.
         self.configure_handover();
-        self.import.get().into_iter().for_each(|import| import.configure(self.extensions().import));
+        if let Some(import) = self.import.get() {
+            import.configure(self.extensions().import);
+        }
         self.quota.configure(features.quota.unwrap_or_default());
         self.configure_snapshots(pod, document, credentials);
         self.upstreams.configure(&features.upstreams, &credentials.upstream_tls, self.extensions());

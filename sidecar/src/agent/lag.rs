@@ -34,7 +34,7 @@ impl PeerLag {
     /// Records another agent's note.
     pub(crate) fn observe(&mut self, pod: String, keeps_up: bool, now: Instant) {
         self.peers.retain(|_, (_, read)| now < *read + NOTE_TTL);
-        let since = self.outpaced_since.filter(|_| self.half_keeps_up(now));
+        let since = if self.half_keeps_up(now) { self.outpaced_since } else { None };
         if self.peers.len() < MAX_PEERS || self.peers.contains_key(&pod) {
             self.peers.insert(pod, (keeps_up, now));
         }

@@ -70,13 +70,9 @@ pub fn troubles(inputs: ReadinessInputs<'_>, stale_document: Option<&str>) -> Ve
         }
     };
     if let Some(progress) = inputs.progress {
-        progress
-            .trouble
-            .iter()
-            .chain(&progress.suspicion)
-            .chain(&progress.warnings)
-            .cloned()
-            .for_each(&mut add);
+        for problem in progress.trouble.iter().chain(&progress.suspicion).chain(&progress.warnings) {
+            add(problem.clone());
+        }
         if let ApplicationHealth::Overdue(problem) | ApplicationHealth::Refusing(problem) =
             &progress.application
         {

@@ -177,9 +177,9 @@ impl HttpApp {
         if status.is_success() && !settings.deliver_headers.is_empty() {
             self.shared.rotation.lock().accepted(&settings, &mut self.credentials.lock());
         }
-        *slot = Some(connection).filter(|_| {
-            !self.shared.closes_after_response.load(Ordering::Relaxed) && !outcome.is_incomplete()
-        });
+        let closes = self.shared.closes_after_response.load(Ordering::Relaxed);
+        let is_reusable = !closes && !outcome.is_incomplete();
+        *slot = is_reusable.then_some(connection);
         Ok(outcome)
     }
 
@@ -195,14 +195,14 @@ impl HttpApp {
         if let Some(delivery) = delivery {
             request_summary::record(delivery.command, &mut outcome);
         }
-        match self.shared.arbiter.get().filter(|_| body.size_hint().exact().is_none()) {
-            None => match response::body(body).await {
-                Ok((body, omitted)) => Ok(Outcome { body, omitted, ..outcome }),
-                Err(error) => self.aborted(outcome, delivery, connection::describe(&error)),
-            },
-            Some(arbiter) => {
-                Box::pin(self.read_stream(outcome, (&head.headers, body), &**arbiter, delivery)).await
-            }
+        if let Some(arbiter) = self.shared.arbiter.get()
+            && body.size_hint().exact().is_none()
+        {
+            return Box::pin(self.read_stream(outcome, (&head.headers, body), &**arbiter, delivery)).await;
+        }
+        match response::body(body).await {
+            Ok((body, omitted)) => Ok(Outcome { body, omitted, ..outcome }),
+            Err(error) => self.aborted(outcome, delivery, connection::describe(&error)),
         }
     }
 
@@ -217,9 +217,8 @@ impl HttpApp {
         let writer = BodyWriter::new();
         let position = delivery.map(|delivery| delivery.place.position);
         let read = stream::read(response, |data| writer.push(data), arbiter, position);
-        let ended = match delivery.filter(|_| self.settings().target == Target::Replicate) {
-            None => read.await,
-            Some(delivery) => {
+        let ended = match delivery {
+            Some(delivery) if self.settings().target == Target::Replicate => {
                 // The limits start over once, when the replicas have agreed on where to stop.
                 let max_duration = 2 * arbiter.limits().timeout();
                 tokio::select! {
@@ -228,6 +227,7 @@ impl HttpApp {
                     never = self.live_responses.announce(delivery, (&outcome, &writer), max_duration) => never,
                 }
             }
+            _ => read.await,
         };
         let stopped = match ended {
             Ok(stopped) => stopped,
@@ -240,7 +240,8 @@ impl HttpApp {
         };
         outcome.headers.extend(stopped.map(|events| (STREAM_STOPPED.to_owned(), events.to_string().into())));
         let (body, omitted) = writer.finish();
-        Ok(Outcome { body, omitted: omitted.filter(|_| stopped.is_none()), ..outcome })
+        let omitted = if stopped.is_none() { omitted } else { None };
+        Ok(Outcome { body, omitted, ..outcome })
     }
 
     /// Marks a response whose body broke off. The replica decides whether it is an outcome, which that of a batch never is.
@@ -250,9 +251,12 @@ impl HttpApp {
         delivery: Option<&Delivery<'_>>,
         why: String,
     ) -> Result<Outcome, String> {
-        let Some(delivery) = delivery.filter(|_| self.shared.arbiter.get().is_some()) else {
+        let Some(delivery) = delivery else {
             return Err(why);
         };
+        if self.shared.arbiter.get().is_none() {
+            return Err(why);
+        }
         tracing::warn!(position = %delivery.place.position, why, "the application aborted its response");
         outcome.headers.push((ABORTED.to_owned(), Bytes::from_static(b"true")));
         Ok(outcome)

@@ -46,7 +46,9 @@ pub(crate) fn credentials_hash(command: &Command) -> Option<Bytes> {
     for credential in ["authorization", "cookie"] {
         for (name, value) in headers.iter().filter(|(name, _)| name == credential) {
             let hash = hash.get_or_insert_with(Sha256::new);
-            [name.as_bytes(), b":", value, b"\n"].into_iter().for_each(|part| hash.update(part));
+            for part in [name.as_bytes(), b":", value, b"\n"] {
+                hash.update(part);
+            }
         }
     }
     hash.map(|hash| hex::encode(hash.finalize()).into())

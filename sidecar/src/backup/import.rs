@@ -81,7 +81,10 @@ impl Import {
         // The sender is in `self`.
         while states.wait_for(State::awaits_frames).await.is_ok() {
             let is_stalled = timeout(delay, states.changed()).await.is_err();
-            let Some(object) = self.0.object().filter(|_| is_stalled) else { continue };
+            let Some(object) = self.0.object() else { continue };
+            if !is_stalled {
+                continue;
+            }
             let imported = async {
                 let chunks = S3Store::stream_object(&object).await?;
                 self.upload(chunks.map_err(io::Error::other).boxed()).await

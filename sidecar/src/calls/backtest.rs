@@ -47,9 +47,10 @@ mod tests {
     fn parallel_calls_stay_within_the_limit() {
         let directory = tempfile::tempdir().unwrap();
         let mut settings = LiveCalls::default();
-        (settings.limit, settings.counter) = (100, directory.path().join("calls"));
+        settings.limit = 100;
+        settings.counter = directory.path().join("calls");
         let budget = CallBudget::new(settings);
-        let call = || (0..50).filter(|_| budget.take().is_ok()).count();
+        let call = || (0..50).map(|_| budget.take()).filter(Result::is_ok).count();
         let made = std::thread::scope(|scope| {
             [(); 8].map(|()| scope.spawn(call)).map(|thread| thread.join().unwrap())
         });

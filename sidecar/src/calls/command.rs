@@ -139,7 +139,10 @@ impl CommandCalls {
     /// command's protocol level, but its responses show which hash was used.
     pub(crate) fn choose_hash(&self, exact: RequestHash, of_parts: Option<RequestHash>) -> RequestHash {
         let is_stored = || self.stored.iter().flatten().any(|(id, _)| id.hash == exact.hash);
-        of_parts.filter(|_| self.normalizes && !is_stored()).unwrap_or(exact)
+        match of_parts {
+            Some(normalized) if self.normalizes && !is_stored() => normalized,
+            _ => exact,
+        }
     }
 
     pub(crate) fn records(&self, upstream: &str) -> bool {
@@ -157,10 +160,12 @@ impl CommandCalls {
         if state.pending == 0 {
             state.changed = Some(Instant::now());
         }
-        (state.started, state.pending) = (state.started + 1, state.pending + 1);
+        state.started += 1;
+        state.pending += 1;
         let occurrences = state.occurrences.entry(hash.clone()).or_default();
         let id = CallId { hash, occurrence: occurrences.next };
-        (occurrences.next, occurrences.failure) = (occurrences.next + 1, None);
+        occurrences.next += 1;
+        occurrences.failure = None;
         Ok(PendingCall { id, upstream, command: self })
     }
 
@@ -175,8 +180,11 @@ impl CommandCalls {
             ended.waited = Duration::ZERO;
         }
         for Occurrences { first, next, failure } in state.occurrences.values_mut() {
-            if let Some(failure) = failure.take().filter(|_| has_responded) {
-                (*first, ended.failure) = (*next, Some(failure));
+            if let Some(failure) = failure.take()
+                && has_responded
+            {
+                *first = *next;
+                ended.failure = Some(failure);
             }
             *next = *first;
         }
@@ -204,7 +212,8 @@ impl CommandCalls {
 
     pub(crate) fn waiting_for(&self) -> Option<Duration> {
         let state = self.state.lock();
-        state.changed.filter(|_| state.pending > 0).map(|since| since.elapsed())
+        let since = state.changed?;
+        (state.pending > 0).then(|| since.elapsed())
     }
 }
 

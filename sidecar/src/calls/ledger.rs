@@ -113,13 +113,16 @@ impl Ledger {
                 self.added_bytes += COMMAND_BYTES;
             }
             (_, Some(Content::Call(note))) if note.position < at => {
-                self.concerned(..note.position, at).for_each(|(_, records)| records.is_finished = true);
+                for (_, records) in self.concerned(..note.position, at) {
+                    records.is_finished = true;
+                }
                 self.add_call(note, entry);
             }
             (_, Some(Content::KeyedCall(note))) => self.add_call(note, entry),
             (_, Some(Content::Aborted { position, status, attempt })) => {
-                self.concerned(position..=position, at)
-                    .for_each(|(_, records)| records.add_abort(status, &attempt));
+                for (_, records) in self.concerned(position..=position, at) {
+                    records.add_abort(status, &attempt);
+                }
             }
             (_, Some(Content::StreamStop { position, stop })) => {
                 for (_, records) in self.concerned(position..=position, at) {
@@ -129,7 +132,9 @@ impl Ledger {
             (_, Some(Content::History(record))) => self.add_history(&record, at),
             (Body::Control(Control::Snapshot(SnapshotEntry { class: voter, step, .. })), _) => match step {
                 Step::Digest { round, .. } if voter == class && *round < at => {
-                    self.concerned(..=*round, at).for_each(|(_, records)| records.is_finished = true);
+                    for (_, records) in self.concerned(..=*round, at) {
+                        records.is_finished = true;
+                    }
                 }
                 _ => {}
             },

@@ -190,7 +190,9 @@ impl Lookahead {
         *next = batch.next.max(from);
         let mut ledger = self.ledger.lock();
         if ledger.next == from {
-            batch.entries.iter().for_each(|stored| ledger.observe(&stored.entry, &self.class));
+            for stored in &batch.entries {
+                ledger.observe(&stored.entry, &self.class);
+            }
             ledger.next = *next;
             ledger.wake(from);
             self.end.send_replace(batch.end.is_some_and(|end| *next >= end).then_some(*next));

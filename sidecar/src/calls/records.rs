@@ -111,7 +111,10 @@ impl CommandRecords {
         let key = (id, caller);
         let (received, encoded) = self.parts.entry(key.clone()).or_default();
         // A retried append can repeat a part.
-        let Some(data) = BASE64_STANDARD.decode(data).ok().filter(|_| index == *received) else { return };
+        if index != *received {
+            return;
+        }
+        let Ok(data) = BASE64_STANDARD.decode(data) else { return };
         self.bytes += data.len();
         if self.bytes > MAX_COMMAND_BYTES {
             encoded.clear();

@@ -198,7 +198,8 @@ fn load_features(features: &Features, text: ReadText<'_>) -> Result<FeatureCrede
     }
     if let Some(s3) = features.snapshots.as_ref().and_then(|snapshots| snapshots.s3.as_ref()) {
         let Bucket { access_key, tls, .. } = load_bucket(s3, text)?;
-        (loaded.s3_key, loaded.s3_tls) = (access_key, tls);
+        loaded.s3_key = access_key;
+        loaded.s3_tls = tls;
     }
     Ok(loaded)
 }

@@ -56,7 +56,8 @@ impl Aggregator {
         (settings, shard): (&Settings, &str),
         known: &Shards,
     ) -> Result<(), String> {
-        (self.has_lease, self.trouble) = (false, None);
+        self.has_lease = false;
+        self.trouble = None;
         let is_busy = self.pending.as_ref().is_some_and(|append| !append.is_finished());
         let logged = access.replica.totals();
         let accepts_totals = logged.enabled.is_some() && !access.replica.is_read_only();

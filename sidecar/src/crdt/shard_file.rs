@@ -61,7 +61,10 @@ impl ShardFile {
 
     /// Stores `changes` durably.
     pub(super) fn append(&mut self, changes: &Shards) -> io::Result<()> {
-        let mut file = match self.file.take().filter(|_| self.appended < COMPACT_AFTER) {
+        if self.appended >= COMPACT_AFTER {
+            self.file = None;
+        }
+        let mut file = match self.file.take() {
             Some(file) => file,
             None => self.compact()?,
         };

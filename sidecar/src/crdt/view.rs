@@ -52,12 +52,16 @@ impl View {
     }
 
     pub(super) fn merge(&mut self, other: &Shards) {
-        other.0.iter().for_each(|(id, fields)| self.merge_object(id, fields));
+        for (id, fields) in &other.0 {
+            self.merge_object(id, fields);
+        }
     }
 
     pub(super) fn merge_object(&mut self, id: &ObjectId, fields: &Fields) {
         self.shards.merge_object(id, fields);
-        if let Some(set) = self.shards.0.get_mut(id).filter(|_| id.kind == Kind::Set) {
+        if let Some(set) = self.shards.0.get_mut(id)
+            && id.kind == Kind::Set
+        {
             if self.reclaims {
                 set.reclaim()
             } else {
@@ -72,7 +76,8 @@ impl View {
     pub(super) fn start_reclaiming(&mut self) {
         if !self.reclaims {
             self.shards.reclaim();
-            (self.reclaims, self.usage) = (true, None);
+            self.reclaims = true;
+            self.usage = None;
         }
     }
 

@@ -119,7 +119,9 @@ impl Worker {
         operations: &mut mpsc::Receiver<Operation>,
         changed: impl Future<Output = ()>,
     ) {
-        settings.declared().for_each(|id| self.view.merge_object(&id, &Fields::default()));
+        for id in settings.declared() {
+            self.view.merge_object(&id, &Fields::default());
+        }
         let connect = |delay: Duration| {
             let settings = Arc::clone(settings);
             AbortOnDropHandle::new(tokio::spawn(async move {
@@ -205,9 +207,9 @@ impl Worker {
         match redis.exchange(changes, &read).await {
             // Reading an object that does not exist must not create it.
             Ok(found) => {
-                found.0.iter().filter(|(_, fields)| !fields.0.is_empty()).for_each(|(id, fields)| {
+                for (id, fields) in found.0.iter().filter(|(_, fields)| !fields.0.is_empty()) {
                     self.view.merge_object(id, fields);
-                })
+                }
             }
             Err(error) => self.disconnect(error),
         }
@@ -230,7 +232,8 @@ impl Worker {
 
     /// The time since the view was last complete, through Redis or through the log.
     fn age(&self) -> Option<Duration> {
-        let log_time = u64::try_from(self.logged.log_time).ok().filter(|_| self.logged.settings.is_some());
+        let log_time =
+            if self.logged.settings.is_some() { u64::try_from(self.logged.log_time).ok() } else { None };
         let latest = self.synced.max(log_time.map(|time| UNIX_EPOCH + Duration::from_millis(time)))?;
         Some(latest.elapsed().unwrap_or_default())
     }
@@ -304,12 +307,15 @@ impl Worker {
     }
 
     fn disconnect(&mut self, error: String) {
-        (self.redis, self.delete_error) = (None, None);
+        self.redis = None;
+        self.delete_error = None;
         let mut status = self.shared.status.lock();
         if status.redis_trouble.is_none() {
             tracing::warn!(error, "Redis is unavailable; keeping updates on the sidecar's disk");
         }
-        (status.connected, status.aggregator, status.redis_trouble) = (false, false, Some(error));
+        status.connected = false;
+        status.aggregator = false;
+        status.redis_trouble = Some(error);
     }
 }
 

@@ -108,7 +108,7 @@ fn kafka_record(class: &str, CloudEvent { headers, data }: CloudEvent) -> NewRec
         key: Some(class.to_owned().into()),
         headers: headers.into_iter().map(|header| Header::new(header.name, header.value)).collect(),
         // CloudEvents SDKs read a null value as "no data", but try to parse an empty one.
-        value: Some(data).filter(|data| !data.is_empty()),
+        value: (!data.is_empty()).then_some(data),
         ..NewRecord::default()
     }
 }

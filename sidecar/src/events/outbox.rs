@@ -104,8 +104,12 @@ impl Outbox {
 
     /// Starts over at `next`, without the earlier outcomes.
     pub(crate) fn restart(&mut self, next: Position, settings: Option<EventSettings>) {
-        (self.start, self.next, self.settings) = (next, next, settings);
-        (self.pending, self.bytes, self.wants_rebuild) = (VecDeque::new(), 0, false);
+        self.start = next;
+        self.next = next;
+        self.settings = settings;
+        self.pending = VecDeque::new();
+        self.bytes = 0;
+        self.wants_rebuild = false;
         self.accepted_before = Position(0);
         self.progressed = Some(Instant::now());
     }
@@ -123,8 +127,11 @@ impl Outbox {
         if !self.is_behind() {
             self.progressed = Some(Instant::now());
         }
-        (self.settings, self.next) = (settings, position.next());
-        if let Some(applied) = applied.filter(|_| position >= self.emitted) {
+        self.settings = settings;
+        self.next = position.next();
+        if let Some(applied) = applied
+            && position >= self.emitted
+        {
             self.bytes += applied.size();
             self.pending.push_back(Arc::new(applied));
         }
@@ -157,7 +164,8 @@ impl Outbox {
     /// Records that everything before `cursor` is emitted.
     pub(crate) fn advance(&mut self, cursor: Position) {
         if cursor > self.emitted {
-            (self.emitted, self.progressed) = (cursor, Some(Instant::now()));
+            self.emitted = cursor;
+            self.progressed = Some(Instant::now());
         }
         while self.pending.front().is_some_and(|first| first.position < cursor) {
             self.pop();
@@ -204,7 +212,8 @@ impl Outbox {
 
     /// How long the cursor has stood still behind this replica. `None` if it is not behind.
     pub(crate) fn waiting_for(&self) -> Option<Duration> {
-        self.progressed.filter(|_| self.is_behind()).map(|since| since.elapsed())
+        let since = self.progressed?;
+        self.is_behind().then(|| since.elapsed())
     }
 
     /// Whether this replica misses outcomes right after the cursor.
@@ -270,7 +279,9 @@ pub(super) mod tests {
 
     fn fill(outbox: &mut Outbox, positions: std::ops::Range<u64>, bytes: usize) {
         let body = bytes::Bytes::from(vec![0; bytes]);
-        positions.for_each(|n| outbox.record(Position(n), ON, Some(applied(n, "a/b", body.clone()))));
+        for n in positions {
+            outbox.record(Position(n), ON, Some(applied(n, "a/b", body.clone())));
+        }
     }
 
     fn unemitted(outbox: &Outbox, limit: usize) -> Option<(Vec<u64>, u64)> {

@@ -244,13 +244,8 @@ mod tests {
         let text = |bytes: Bytes| String::from_utf8(bytes.into()).unwrap();
         let fields = |record: CloudEvent| {
             let headers = record.headers.into_iter().map(|header| (header.name, text(header.value)));
-            headers
-                .chain(
-                    Some(record.data)
-                        .filter(|data| !data.is_empty())
-                        .map(|value| ("value".into(), text(value))),
-                )
-                .collect()
+            let value = if record.data.is_empty() { None } else { Some(("value".into(), text(record.data))) };
+            headers.chain(value).collect()
         };
         Origin { engine, class: "opa".into() }.records(applied).into_iter().map(fields).collect()
     }

@@ -30,7 +30,10 @@ impl Handover {
                 let _ = timeout(POLL_INTERVAL, self.wait(|view| view.role() != Role::Active)).await;
                 continue;
             }
-            let is_at_start = Some(self.view()).is_some_and(|view| view.next == view.own.first_position);
+            let is_at_start = {
+                let view = self.view();
+                view.next == view.own.first_position
+            };
             if is_at_start {
                 self.skip_to_newest_snapshot().await;
             }
@@ -54,7 +57,9 @@ impl Handover {
             self.change(|view| {
                 is_rewound = view.next < from;
                 if !is_rewound {
-                    batch.entries.iter().for_each(|stored| _ = view.observe(&stored.entry));
+                    for stored in &batch.entries {
+                        view.observe(&stored.entry);
+                    }
                     view.next = view.next.max(batch.next);
                 }
             });
@@ -63,7 +68,10 @@ impl Handover {
             }
             from = from.max(batch.next);
             let saved = newest_snapshot(&self.view());
-            if let Some(position) = saved.filter(|_| std::mem::replace(&mut announced, saved) != saved) {
+            if let Some(position) = saved
+                && announced != saved
+            {
+                announced = saved;
                 self.snapshots.announce(position);
             }
             if is_needed() {

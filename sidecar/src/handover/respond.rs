@@ -19,7 +19,9 @@ impl Handover {
             let facts = replica();
             self.view.send_if_modified(|view| {
                 let is_new = view.revisions.open.is_some() && view.blocked_at.is_none() && !facts.has_keys;
-                view.blocked_at = view.blocked_at.or(facts.blocked_at.filter(|_| is_new));
+                if is_new {
+                    view.blocked_at = facts.blocked_at;
+                }
                 is_new && view.blocked_at.is_some()
             });
             self.view.send_if_modified(|view| {
@@ -50,7 +52,8 @@ fn due(view: &View, replica: ReplicaFacts, is_renewal_due: bool) -> Option<Hando
         // A skip before the handover's snapshot would leave the new revision without a state to start from.
         let hold =
             (replica.has_hold && open.phase != Phase::Replaying).then(|| "a skip is being decided".into());
-        let blocked = replica.blocked_at.filter(|_| replica.has_keys && role == Role::Active).map(|position| {
+        let blocked_at = if replica.has_keys && role == Role::Active { replica.blocked_at } else { None };
+        let blocked = blocked_at.map(|position| {
             format!(
                 "the class has keys and is blocked at position {position}. Skip that command first, or release the \
                  fix with rollout.strategy: Replay"

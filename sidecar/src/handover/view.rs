@@ -130,15 +130,15 @@ impl View {
 
     /// The open handover, if it is to this agent.
     pub(crate) fn incoming(&self) -> Option<&OpenHandover> {
-        self.revisions.open.as_ref().filter(|_| self.role() == Role::Incoming)
+        if self.role() == Role::Incoming { self.revisions.open.as_ref() } else { None }
     }
 
     /// The generation under which this agent's revision is wanted, if it is.
     pub(crate) fn wanted(&self) -> Option<u64> {
         let rollout =
             self.rollout.as_ref().filter(|rollout| rollout.wanted.as_ref() == Some(&self.own.revision))?;
-        Some(rollout.generation)
-            .filter(|generation| *generation > self.revisions.generation && !self.is_leaving())
+        let is_newer = rollout.generation > self.revisions.generation;
+        (is_newer && !self.is_leaving()).then_some(rollout.generation)
     }
 
     /// Whether this agent must be reset if it is retired, because its revision is wanted or active again.
@@ -179,7 +179,7 @@ impl View {
     }
 
     pub(crate) fn stored_in<'a>(&self, manifest: &'a Manifest) -> Option<&'a StoredRevisions> {
-        manifest.revisions.as_deref().filter(|_| manifest.id.position >= self.own.first_position)
+        if manifest.id.position >= self.own.first_position { manifest.revisions.as_deref() } else { None }
     }
 
     /// What a journal or a snapshot must keep, if anything.
@@ -198,8 +198,8 @@ impl View {
     pub(crate) fn adopt(&mut self, stored: Option<&StoredRevisions>, next: Position) {
         let next = stored.map_or(next, |stored| next.max(stored.revisions.changed.next()));
         if next > self.next {
-            (self.next, self.revisions) =
-                (next, stored.map(|stored| stored.revisions.clone()).unwrap_or_default());
+            self.next = next;
+            self.revisions = stored.map(|stored| stored.revisions.clone()).unwrap_or_default();
             self.track_open();
         }
     }
@@ -239,7 +239,8 @@ impl View {
             }
             HandoverNote::Activate { address, .. } if is_change => {
                 let presence = Presence { activation, can_vote: true, is_leaving: false, address };
-                (self.peers, self.roll_call) = ([(agent, (entry.position, presence))].into(), None);
+                self.peers = [(agent, (entry.position, presence))].into();
+                self.roll_call = None;
             }
             HandoverNote::Saved { .. } if is_change && self.revisions.open.is_none() && self.is_leaving() => {
                 self.shutdown = Shutdown::Left;
@@ -257,7 +258,8 @@ impl View {
     fn track_open(&mut self) {
         let begin = self.revisions.open.as_ref().map(|open| open.begin);
         if self.opened.map(|(known, _)| known) != begin {
-            (self.opened, self.blocked_at) = (begin.map(|begin| (begin, Instant::now())), None);
+            self.opened = begin.map(|begin| (begin, Instant::now()));
+            self.blocked_at = None;
             self.heard.clear();
         }
     }
@@ -298,8 +300,11 @@ impl View {
     pub(super) fn report(&self) -> RolloutReport {
         let Revisions { changed, active, open, failure, .. } = self.revisions.clone();
         let mut report = RolloutReport::default();
-        (report.revision, report.role) = (self.own.revision.clone(), self.role());
-        (report.changed, report.active, report.failure) = (changed, active, failure);
+        report.revision = self.own.revision.clone();
+        report.role = self.role();
+        report.changed = changed;
+        report.active = active;
+        report.failure = failure;
         report.step = open.as_ref().map(OpenHandover::step);
         report.incoming = open.and_then(|open| open.request.revision);
         report

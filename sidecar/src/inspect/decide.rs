@@ -107,7 +107,8 @@ impl<'a> Deciders<'a> {
         let state = shared.state();
         if self.classes.is_empty() {
             let named = &state.settings.log.classes;
-            let names = named.keys().chain(facts.class.iter().filter(|_| named.is_empty()));
+            let fallback = if named.is_empty() { facts.class.as_ref() } else { None };
+            let names = named.keys().chain(fallback);
             self.classes = names.map(|name| (name.clone(), facts.decider(name, state))).collect();
         }
         let window_is_whole = (facts.class.as_ref().and_then(|class| state.settings.log.classes.get(class)))

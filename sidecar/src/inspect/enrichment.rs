@@ -58,7 +58,9 @@ pub(super) fn separate(command: &Command) -> Option<(Command, Added<'_>)> {
             let mut members: Vec<_> = candidate.into_iter().map(|index| &search.members[index]).collect();
             members.sort_by_key(|member| member.bytes.start);
             let mut rest = body.to_owned();
-            members.iter().rev().for_each(|member| rest.replace_range(member.bytes.clone(), ""));
+            for member in members.iter().rev() {
+                rest.replace_range(member.bytes.clone(), "");
+            }
             if matches(rest) {
                 return Some((
                     original,
@@ -92,7 +94,9 @@ impl<'a> Search<'a> {
             match (index >= first_appended).then(|| self.place(&name, value)).flatten() {
                 Some(bytes) => {
                     appended.extend(kept.iter().cloned());
-                    appended.iter_mut().for_each(|set| set.push(self.members.len()));
+                    for set in &mut appended {
+                        set.push(self.members.len());
+                    }
                     self.members.push(Member { pointer: pointer(), value, bytes });
                 }
                 None => appended.clear(),

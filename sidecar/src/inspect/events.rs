@@ -126,11 +126,11 @@ impl EventTracker {
 
     /// `cut` is where the scan ended, if that was before the log's end.
     pub(super) fn finish(self, story: &mut Story, cut: Option<Position>) {
-        match cut.filter(|_| !self.is_complete()) {
-            Some(cut) => story.note_incomplete(format!(
+        match cut {
+            Some(cut) if !self.is_complete() => story.note_incomplete(format!(
                 "The search for events and their delivery stopped at position {cut}."
             )),
-            None => story.notes.extend(self.open.iter().map(|name| {
+            _ => story.notes.extend(self.open.iter().map(|name| {
                 format!("Subscription {name} has not passed this command, so events may follow.")
             })),
         }

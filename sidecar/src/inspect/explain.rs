@@ -57,7 +57,9 @@ fn locate(scan: &Scan<'_>, id: &str, source: Option<&str>) -> Result<Position, E
             return Ok(position);
         }
     }
-    if let Some(position) = scan.source.find_other(id).filter(|_| source.is_none()) {
+    if let Some(position) = scan.source.find_other(id)
+        && source.is_none()
+    {
         return Ok(position);
     }
     let has_source = |candidate: &str| source.is_none_or(|source| source == candidate);
@@ -168,7 +170,9 @@ impl Effects {
 
     fn observe(&mut self, entry: &Entry) {
         self.outcomes.observe(entry);
-        self.transcripts.values_mut().for_each(|transcript| transcript.observe(entry));
+        for transcript in self.transcripts.values_mut() {
+            transcript.observe(entry);
+        }
         self.events.observe(entry);
         if matches!(entry.body, Body::Control(_)) {
             self.close_subscriptions();
@@ -180,9 +184,11 @@ impl Effects {
         for (verdict, decided) in &self.decision.classes {
             let Some(decided) = decided else { continue };
             let status = self.outcomes.statuses.get(&verdict.class, decided.position());
-            let command = decided
-                .command()
-                .filter(|_| verdict.result == CommandResult::Ordered && decided.totals.is_none());
+            let command = if verdict.result == CommandResult::Ordered && decided.totals.is_none() {
+                decided.command()
+            } else {
+                None
+            };
             for (name, subscription) in &decided.settings.class.extensions.subscriptions {
                 if command
                     .is_none_or(|command| status.is_some_and(|status| !subscription.selects(command, status)))

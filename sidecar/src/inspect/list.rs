@@ -46,7 +46,9 @@ pub(crate) fn list(scan: &Scan<'_>, query: &Query) -> Result<Page, Error> {
         None => (!rest.is_empty()).then_some(if query.oldest_first { rest.start } else { rest.end }),
     };
     page.commands.truncate(limit);
-    if let Some(next) = page.next.filter(|_| page.commands.len() < limit) {
+    if let Some(next) = page.next
+        && page.commands.len() < limit
+    {
         note(&mut page, true, format!("The search stopped at position {next}. The next page continues it."));
     }
     Ok(page)
@@ -96,9 +98,12 @@ fn add_chunk(scan: &Scan<'_>, query: &Query, chunk: Range<Position>, page: &mut 
         }
         chunk_weight += weight(&stored.entry.body);
         if let Some(sample) = later.take_if(|sample| sample.next <= position) {
-            (deciders, missing) = (Deciders::new(scan, Some(&sample.state)), None);
+            deciders = Deciders::new(scan, Some(&sample.state));
+            missing = None;
         }
-        if let Some(why) = missing.take_if(|_| matches!(stored.entry.body, Body::Command(_))) {
+        if matches!(stored.entry.body, Body::Command(_))
+            && let Some(why) = missing.take()
+        {
             note(page, why == NoState::TooFar, why.note());
         }
         let decision = deciders.decide(stored)?;
@@ -108,7 +113,9 @@ fn add_chunk(scan: &Scan<'_>, query: &Query, chunk: Range<Position>, page: &mut 
                 verdicts.filter(|verdict| verdict.result != CommandResult::Filtered).collect();
             // The collection has reused the much larger allocation of the decisions.
             verdicts.shrink_to_fit();
-            verdicts.iter().for_each(|verdict| outcomes.await_record(verdict, position));
+            for verdict in &verdicts {
+                outcomes.await_record(verdict, position);
+            }
             rows.push((row, verdicts));
         }
         Ok(true)

@@ -71,7 +71,8 @@ impl Outcomes {
         let mut status = self.statuses.get(&class, position);
         if (status.is_none() || !is_first) && scan.facts.class.as_ref() == Some(&class) {
             let own_status = scan.source.status(position)?;
-            (status, is_first) = (status.or(own_status), is_first || own_status.is_some());
+            status = status.or(own_status);
+            is_first = is_first || own_status.is_some();
         }
         let result = match status {
             Some(_) if is_first => CommandResult::Applied,

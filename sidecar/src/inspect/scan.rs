@@ -135,7 +135,9 @@ impl<'a> Scan<'a> {
             .snapshots
             .iter()
             .filter(|manifest| manifest.id.position < position && Some(manifest.id.position) >= indexed);
-        if let Some(manifest) = snapshots.max_by_key(|manifest| manifest.id.position).filter(|_| !is_near) {
+        if let Some(manifest) = snapshots.max_by_key(|manifest| manifest.id.position)
+            && !is_near
+        {
             match self.values(&manifest.values) {
                 Ok(values) => nearest = Some(self.cache(manifest.id.position.next(), values.log_state(""))),
                 Err(error) if nearest.is_none() => return Err(error),

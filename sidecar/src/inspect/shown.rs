@@ -84,7 +84,8 @@ impl Response {
     pub(super) fn of_outcome(outcome: &Outcome) -> Self {
         let mut response = Self::new(outcome.status, &outcome.headers, &outcome.body);
         if let Some(omitted) = outcome.omitted {
-            (response.body.bytes, response.body.cut) = (omitted.bytes, true);
+            response.body.bytes = omitted.bytes;
+            response.body.cut = true;
         }
         response
     }

@@ -102,7 +102,8 @@ fn read(scan: &Scan<'_>, segment: &Segment, position: Position) -> Result<Option
 
 fn add(story: &mut Story, class: &str, stored: StoredCommand) {
     if story.request.is_none() {
-        (story.found_in, story.time) = (FoundIn::Snapshot, Some(stored.log_time));
+        story.found_in = FoundIn::Snapshot;
+        story.time = Some(stored.log_time);
         shown::add_request(story, &stored.identity, &stored.command);
     }
     let status = stored.response.map(|response| response.fingerprint.status()).or(stored.aborted_status);

@@ -90,7 +90,9 @@ impl Reader for ShiftedReader {
         let shift = self.shift;
         let Batch { mut entries, next, end } =
             self.inner.next(wait).await.map_err(|error| shift.error(error))?;
-        entries.iter_mut().for_each(|stored| stored.entry.position = shift.add(stored.entry.position));
+        for stored in &mut entries {
+            stored.entry.position = shift.add(stored.entry.position);
+        }
         Ok(Batch { entries, next: shift.add(next), end: end.map(|end| shift.add(end)) })
     }
 

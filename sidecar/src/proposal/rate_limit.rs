@@ -53,13 +53,17 @@ impl RateLimit {
         if let Some((retry_after, per_second, unit)) = waits.max().filter(|(wait, ..)| !wait.is_zero()) {
             return Err(Error::OverQuota { per_second, unit, retry_after });
         }
-        charges.into_iter().flatten().for_each(|(bucket, cost, _)| bucket.tokens -= cost);
+        for (bucket, cost, _) in charges.into_iter().flatten() {
+            bucket.tokens -= cost;
+        }
         Ok(())
     }
 
     /// Takes the tokens for bytes that were added to an admitted command. Later commands wait for any shortfall.
     pub(super) fn charge(&self, bytes: usize) {
-        self.0.lock().bytes.iter_mut().for_each(|bucket| bucket.tokens -= bytes as f64);
+        if let Some(bucket) = &mut self.0.lock().bytes {
+            bucket.tokens -= bytes as f64;
+        }
     }
 }
 
@@ -116,11 +120,11 @@ mod tests {
     async fn a_burst_is_limited_to_one_seconds_worth_of_commands() {
         let limit = limit(Some(4), None);
         advance(Duration::from_secs(60)).await;
-        assert_eq!((0..100).filter(|_| refused(&limit, 0).is_none()).count(), 4);
+        assert_eq!((0..100).map(|_| refused(&limit, 0)).filter(Option::is_none).count(), 4);
         assert_eq!(refused(&limit, 0), Some(("commands", 250)));
         limit.configure(Quota { commands_per_second: Some(4), bytes_per_second: Some(1024) });
         advance(Duration::from_millis(500)).await;
-        assert_eq!((0..100).filter(|_| refused(&limit, 0).is_none()).count(), 2);
+        assert_eq!((0..100).map(|_| refused(&limit, 0)).filter(Option::is_none).count(), 2);
         limit.configure(Quota::default());
         assert_eq!(refused(&limit, 1 << 20), None);
     }

@@ -71,7 +71,7 @@ impl ApplyLoop {
         let role = self.context.config.role(lineage);
         let core = self.context.checkpointer.current().ok_or(Halt::StateUnknown)?.core(role);
         let core = core.with_early_results(self.context.state.journal.early_results()?);
-        let key_check = self.context.backtest().filter(|_| self.context.order_file.is_some());
+        let key_check = if self.context.order_file.is_some() { self.context.backtest() } else { None };
         let core = core
             .with_proposed_keys(key_check.and_then(|settings| settings.class.extensions.concurrency.clone()));
         let mut driver = Driver::new(&mut self.context, core, stop);

@@ -186,7 +186,9 @@ impl Checkpointer {
 
     /// Discards the checkpoint, and also the replay target unless `keeps_target`.
     pub(super) fn discard(&mut self, keeps_target: bool, attempts: &Attempts) -> Result<(), Error> {
-        self.replay_target.take_if(|_| !keeps_target);
+        if !keeps_target {
+            self.replay_target = None;
+        }
         self.current = None;
         self.state.journal.reset(self.replay_target(), attempts)
     }
@@ -217,7 +219,8 @@ impl Checkpointer {
         else {
             return Err(Error { attempt: "write", detail: "there is no checkpoint".into() });
         };
-        if let Some(instance) = dispatcher.connected().filter(|_| !dispatcher.is_overlapping())
+        if let Some(instance) = dispatcher.connected()
+            && !dispatcher.is_overlapping()
             && entries.iter().any(|applied| matches!(applied.result, Some(ApplyResult::Applied(_))))
         {
             dispatcher.set_instance(Some(instance));
@@ -239,18 +242,28 @@ impl Checkpointer {
         };
         let count = self.state.journal.record(entries, &update, checkpoint)?;
         for Applied { entry, .. } in &entries[..count] {
-            entry.new_settings.iter().for_each(|new| *settings = Arc::clone(new));
-            entry.totals.iter().for_each(|new| *totals = Arc::clone(new));
-            entry.schedules.iter().for_each(|new| *schedules = Arc::clone(new));
-            entry.subscriptions.iter().for_each(|new| subscriptions.clone_from(new));
+            if let Some(new) = &entry.new_settings {
+                *settings = Arc::clone(new);
+            }
+            if let Some(new) = &entry.totals {
+                *totals = Arc::clone(new);
+            }
+            if let Some(new) = &entry.schedules {
+                *schedules = Arc::clone(new);
+            }
+            if let Some(new) = &entry.subscriptions {
+                subscriptions.clone_from(new);
+            }
         }
         let passed = self.replay_target.take_if(|target| Some(target.last.position) <= checkpoint.position());
-        Ok((count, mismatch.filter(|_| passed.is_some())))
+        let mismatch = if passed.is_some() { mismatch } else { None };
+        Ok((count, mismatch))
     }
 
     /// Publishes the entries that were recorded last, and wakes their waiters.
     pub(super) fn publish(&self, entries: Vec<Applied>) -> Result<(), Error> {
-        let (mut counts, mut resolved) = (self.status.lock().counts, Vec::with_capacity(entries.len()));
+        let mut counts = self.status.lock().counts;
+        let mut resolved = Vec::with_capacity(entries.len());
         for Applied { entry, result, .. } in entries {
             match &result {
                 Some(ApplyResult::Applied(outcome)) => {
@@ -300,8 +313,11 @@ impl Checkpointer {
         let next = next.unwrap_or(checkpoint.next());
         self.state.status.waiters.advance(Watermarks { next, kept: kept.from, floor: *floor }, resolved);
         let mut status = self.status.lock();
-        (status.incarnation, status.position, status.next) = (Some(incarnation.clone()), position, next);
-        status.digests = position.filter(|_| with_digest && settings.class.has_digest()).map(|at| Digests {
+        status.incarnation = Some(incarnation.clone());
+        status.position = position;
+        status.next = next;
+        let digest_at = if with_digest && settings.class.has_digest() { position } else { None };
+        status.digests = digest_at.map(|at| Digests {
             generation: settings.class.digest_generation,
             current: chain.at(at),
             compared: chain.compared.clone(),
@@ -350,7 +366,8 @@ impl Checkpointer {
         self.advance(Some(next), Vec::new(), true);
         let Some(Current { checkpoint, .. }) = &mut self.current else { return Ok(()) };
         if !checkpoint.reached && self.state.reached() {
-            (checkpoint.reached, checkpoint.rebuilding) = (true, false);
+            checkpoint.reached = true;
+            checkpoint.rebuilding = false;
             self.state.journal.save_checkpoint(checkpoint)?;
         }
         Ok(())

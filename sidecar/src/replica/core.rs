@@ -192,7 +192,7 @@ impl Core {
             Action::HaltAll(trouble) => self.halt(Stop::Shared(trouble.clone())),
             Action::Deliver if conditions.is_skipped(&first) => self.skip(first.position(), conditions),
             Action::Deliver => {
-                let batch = conditions.batch_limits.filter(|_| !self.has_batch_failed);
+                let batch = if self.has_batch_failed { None } else { conditions.batch_limits };
                 let commands = run::commands(&self.queue, self.log_time, batch, conditions);
                 self.effects.push_back(Effect::Deliver(commands));
             }
@@ -278,9 +278,11 @@ impl Core {
         self.overlap.removed(&entry);
         let mut applied = Applied::new(entry, (self.position, self.chain.clone()), delivery, is_retry);
         applied.is_overtaken = is_overtaken;
-        (self.position, self.log_time) = (Some(applied.entry.position()), applied.entry.log_time);
+        self.position = Some(applied.entry.position());
+        self.log_time = applied.entry.log_time;
         self.chain.clone_from(&applied.chain);
-        (self.is_state_checked, self.has_batch_failed) = (false, false);
+        self.is_state_checked = false;
+        self.has_batch_failed = false;
         self.follows_abort = applied.exchange().is_some_and(|(_, outcome)| outcome.is_aborted());
         self.unrecorded.push(applied);
     }

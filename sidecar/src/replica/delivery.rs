@@ -162,7 +162,9 @@ impl Dispatcher {
             self.allow_extra_attempt();
         }
         self.attempts.tally.rebuilds += 1;
-        self.attempts.batch.iter_mut().for_each(|batch| batch.received = false);
+        if let Some(batch) = &mut self.attempts.batch {
+            batch.received = false;
+        }
     }
 
     /// Allows one more attempt at the poison command if every failure was a rejection. Returns whether it
@@ -299,7 +301,9 @@ impl Dispatcher {
         self.attempts.tally.doubts += 1;
         if let Some(last) = intent.batch_end {
             self.attempts.batch = Some(FailedBatch { positions: intent.position..=last, received: true });
-            self.batch_size.iter_mut().for_each(BatchSize::halve);
+            if let Some(batch_size) = &mut self.batch_size {
+                batch_size.halve();
+            }
         }
         let poison =
             intent.batch_end.is_none() && self.attempts.fail(intent.position, intent.attempt, max_attempts);

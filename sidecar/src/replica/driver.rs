@@ -58,7 +58,9 @@ impl<'a> Driver<'a> {
     ///
     /// Commands with keys may still be running afterward. See [`Self::deliver_during`] and [`Self::drain`].
     pub(super) async fn apply(&mut self, entries: Vec<StoredEntry>) -> Result<(), Halt> {
-        self.context.dispatcher.handover.iter().for_each(|handover| handover.observe(&entries));
+        if let Some(handover) = &self.context.dispatcher.handover {
+            handover.observe(&entries);
+        }
         self.context.save_revisions()?;
         let mut entries = entries.into_iter().peekable();
         loop {
@@ -142,7 +144,7 @@ impl<'a> Driver<'a> {
         let is_in_doubt = state.in_doubt();
         // There are no checks during a replay. With keys, each would need a quiet point.
         let state_check_interval_ms =
-            observers.state_checks.interval_ms().filter(|_| !has_keys && state.reached());
+            if !has_keys && state.reached() { observers.state_checks.interval_ms() } else { None };
         let mut order = state.read_gate.order.lock();
         step(
             &mut self.core,
@@ -212,7 +214,9 @@ impl<'a> Driver<'a> {
         let Context { dispatcher, checkpointer, observers, .. } = &mut *self.context;
         let history_from = observers.snapshots.history_needed_from();
         let (count, mismatch) = checkpointer.record(self.core.unrecorded(), dispatcher, history_from)?;
-        mismatch.into_iter().for_each(|mismatch| observers.replay_check.report_mismatch(mismatch));
+        if let Some(mismatch) = mismatch {
+            observers.replay_check.report_mismatch(mismatch);
+        }
         self.core.recorded(count);
         Ok(())
     }

@@ -72,7 +72,7 @@ impl Export for ReplicaExport {
     fn logged_events(&self) -> LoggedEvents {
         let ledger = &self.values.subscriptions;
         let is_source = ledger.iter().any(|(_, active)| active.source == self.role.class);
-        let appended_by = self.events.subscriptions().state().last_read().filter(|_| is_source);
+        let appended_by = if is_source { self.events.subscriptions().state().last_read() } else { None };
         LoggedEvents { unsent_from: ledger.unsent_from(), appended_by }
     }
 
@@ -145,7 +145,8 @@ impl ReplicaExport {
                 }
             }
             if batch.next > next {
-                (next, progressed) = (batch.next, Instant::now());
+                next = batch.next;
+                progressed = Instant::now();
             } else if progressed.elapsed() > STALL_TIMEOUT {
                 return Err(Error::Failed(format!("the log returned nothing for {STALL_TIMEOUT:?}")));
             }

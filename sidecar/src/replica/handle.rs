@@ -240,7 +240,7 @@ impl Handle {
         let progress = self.state.status.progress();
         let is_healthy =
             is_intact && progress.application == ApplicationHealth::Healthy && progress.suspicion.is_none();
-        progress.position.filter(|_| supported && is_healthy && progress.state == State::Running)
+        if supported && is_healthy && progress.state == State::Running { progress.position } else { None }
     }
 
     /// Whether the replica is at work, but would be late for a snapshot round that began now.
@@ -278,8 +278,9 @@ impl Handle {
     /// The lag at this moment, even during a delivery. `None` unless the replica is running and knows the log's end.
     pub(crate) fn running_lag(&self) -> Option<Duration> {
         self.state.status.refresh();
-        self.with_progress(|progress| progress.lag_ms.filter(|_| progress.state == State::Running))
-            .map(Duration::from_millis)
+        let lag_ms = self
+            .with_progress(|progress| if progress.state == State::Running { progress.lag_ms } else { None });
+        lag_ms.map(Duration::from_millis)
     }
 
     /// When the replica last passed the note of a lagging agent of its class.

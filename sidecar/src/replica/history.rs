@@ -207,9 +207,13 @@ impl History {
 
     /// Forgets every digest, because a new generation begins. Statuses are still checked.
     pub(super) fn reset_digests(&mut self) {
-        self.commands.iter_mut().for_each(|command| command.digest = None);
+        for command in &mut self.commands {
+            command.digest = None;
+        }
         self.polls.clear();
-        (self.vote_due, self.is_outvoted, self.mismatch) = (None, false, None);
+        self.vote_due = None;
+        self.is_outvoted = false;
+        self.mismatch = None;
     }
 
     /// Compares a record from the log with this instance's results. `other` is its agent, unless that is this one.
@@ -235,7 +239,9 @@ impl History {
                 findings.extend(self.compare_status(self.index(*position), *status));
             }
         }
-        if let Some(digest) = record.digest.filter(|_| record.skips == skips) {
+        if let Some(digest) = record.digest
+            && record.skips == skips
+        {
             self.compare_digest(record, digest, other);
         }
         if record.first().is_some() {
@@ -341,7 +347,8 @@ impl History {
                 }
                 record.statuses.push((command.position, command.status));
             }
-            (record.last, record.digest) = (command.position, command.digest);
+            record.last = command.position;
+            record.digest = command.digest;
         }
         Some(record)
     }
@@ -364,7 +371,8 @@ impl History {
         for (position, status) in &record.corrections {
             self.early.appended(*position);
             if let Some(command) = self.command_mut(*position) {
-                (command.recorded, command.is_corrected) = (*status, true);
+                command.recorded = *status;
+                command.is_corrected = true;
             }
         }
         self.corrections_due = self.corrections_due && self.commands.iter().any(Applied::needs_correction);
@@ -372,7 +380,8 @@ impl History {
             self.is_writer = Some(true);
             self.cover(record);
             // A full record leaves a backlog that must not wait for another interval.
-            if let Some((_, since)) = self.unrecorded.as_mut().filter(|_| record.statuses.len() == MAX_ITEMS)
+            if let Some((_, since)) = self.unrecorded.as_mut()
+                && record.statuses.len() == MAX_ITEMS
             {
                 *since = since.checked_sub(RECORD_INTERVAL).unwrap_or(*since);
             }

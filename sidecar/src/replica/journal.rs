@@ -185,7 +185,9 @@ impl Journal {
         self.window.truncate(from)?;
         self.write(|batch| {
             let rows = self.store.rows.read();
-            rows.results(from..=Position(u64::MAX)).for_each(|(position, _)| batch.remove(position));
+            for (position, _) in rows.results(from..=Position(u64::MAX)) {
+                batch.remove(position);
+            }
             Ok(())
         })
     }
@@ -230,7 +232,9 @@ impl Journal {
     fn add_to_window(&self, rows: &[WindowRow]) -> Result<(), Error> {
         self.window.write(rows)?;
         let mut identities = self.identities.lock();
-        rows.iter().for_each(|row| identities.insert(&row.key, row.position));
+        for row in rows {
+            identities.insert(&row.key, row.position);
+        }
         Ok(())
     }
 

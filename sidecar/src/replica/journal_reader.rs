@@ -51,9 +51,9 @@ impl JournalReader {
 
     /// The status of that response, which the window keeps for longer.
     pub(crate) fn status(&self, position: Position) -> Result<Option<u16>, Error> {
-        match self.0.state().journal.status(position)?.filter(|_| position < self.next()) {
-            Some(status) => Ok(Some(status)),
-            None => Ok(self.outcome(position)?.map(|outcome| outcome.status)),
+        match self.0.state().journal.status(position)? {
+            Some(status) if position < self.next() => Ok(Some(status)),
+            _ => Ok(self.outcome(position)?.map(|outcome| outcome.status)),
         }
     }
 }

@@ -67,10 +67,18 @@ impl LogIndex {
     pub(crate) fn observe(&mut self, entry: &Decided) {
         let Some(latest) = &mut self.latest else { return };
         let state = &mut latest.state;
-        (latest.next, state.log_time, state.floor) = (entry.position().next(), entry.log_time, entry.floor);
-        entry.new_settings.iter().for_each(|settings| state.settings = Arc::clone(settings));
-        entry.schedules.iter().for_each(|schedules| state.schedules = Arc::clone(schedules));
-        entry.subscriptions.iter().for_each(|ledger| state.subscriptions = ledger.clone());
+        latest.next = entry.position().next();
+        state.log_time = entry.log_time;
+        state.floor = entry.floor;
+        if let Some(settings) = &entry.new_settings {
+            state.settings = Arc::clone(settings);
+        }
+        if let Some(schedules) = &entry.schedules {
+            state.schedules = Arc::clone(schedules);
+        }
+        if let Some(ledger) = &entry.subscriptions {
+            state.subscriptions = ledger.clone();
+        }
         self.unsampled_weight += weight(entry.body());
         if self.unsampled_weight >= STRIDE {
             self.unsampled_weight = 0;

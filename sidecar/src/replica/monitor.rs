@@ -66,7 +66,10 @@ impl Monitor {
         let Some(command) = held.as_ref().map(|held| held.place.position).or_else(|| self.blocked_at())
         else {
             *search = None;
-            self.checks.update(|checks| (checks.withheld, checks.skip) = (None, SkipFacts::default()));
+            self.checks.update(|checks| {
+                checks.withheld = None;
+                checks.skip = SkipFacts::default();
+            });
             return;
         };
         let asked = held.as_ref().map(|held| held.asked);
@@ -116,7 +119,10 @@ impl Monitor {
         is_finished: Option<bool>,
     ) -> Result<Option<Withheld>, Error> {
         let is_current = held == self.state.skips.borrow().withheld;
-        let Some((held, is_finished)) = held.zip(is_finished).filter(|_| is_current) else { return Ok(None) };
+        let Some((held, is_finished)) = held.zip(is_finished) else { return Ok(None) };
+        if !is_current {
+            return Ok(None);
+        }
         let position = held.place.position;
         let applied = is_finished || self.has_applied(held.place.position)?;
         let Status { delivery, catch_up, .. } = &*self.state.status.read();

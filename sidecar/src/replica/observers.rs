@@ -66,15 +66,21 @@ impl Observers {
     }
 
     pub(super) fn delivering(&mut self) {
-        self.all().for_each(Observer::delivering);
+        for observer in self.all() {
+            observer.delivering();
+        }
     }
 
     pub(super) fn overlapping(&mut self, last: Position) {
-        self.all().for_each(|observer| observer.overlapping(last));
+        for observer in self.all() {
+            observer.overlapping(last);
+        }
     }
 
     pub(super) fn finished_early(&mut self, entry: &Decided, outcome: &Outcome, is_live: bool) {
-        self.all().for_each(|observer| observer.finished_early(entry, outcome, is_live));
+        for observer in self.all() {
+            observer.finished_early(entry, outcome, is_live);
+        }
     }
 
     pub(super) fn applied(&mut self, applied: &Applied, is_live: bool) -> Result<(), Error> {
@@ -82,6 +88,8 @@ impl Observers {
     }
 
     pub(super) fn reset(&mut self, reset: Reset<'_>) {
-        self.all().for_each(|observer| observer.reset(reset));
+        for observer in self.all() {
+            observer.reset(reset);
+        }
     }
 }

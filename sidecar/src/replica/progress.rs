@@ -133,7 +133,7 @@ impl Progress {
     /// position.
     #[must_use]
     pub fn reported_digest(&self, sequence: u64) -> Option<&Digest> {
-        let here = self.digest.as_ref().filter(|_| self.caught_up());
+        let here = if self.caught_up() { self.digest.as_ref() } else { None };
         let compared = self.compared.as_ref();
         if sequence.is_multiple_of(2) { here.or(compared) } else { compared.or(here) }
     }

@@ -59,7 +59,9 @@ mod tests {
         assert_eq!(responses.fingerprints, [ok, ResponseFingerprint::NONE, ok]);
         assert_eq!(responses.requests, [(Position(3), "PUT /a".into()), (Position(5), "PUT /b".into())]);
 
-        (6..5000).for_each(|position| recent.push(Position(position), ok, String::new()));
+        for position in 6..5000 {
+            recent.push(Position(position), ok, String::new());
+        }
         let responses = recent.since(start).unwrap();
         assert_eq!((responses.fingerprints.len(), responses.requests.len()), (MAX_RESPONSES, MAX_REQUESTS));
         assert_eq!(responses.at(Position(4999)), Some(ok));

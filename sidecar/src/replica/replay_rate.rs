@@ -30,9 +30,12 @@ impl ReplayEstimator {
         let done = next.0.saturating_sub(self.from.0);
         let elapsed = now.saturating_duration_since(self.began);
         let left = target.map(|target| u128::from(target.0.saturating_sub(next.0)));
-        let remaining_ms = left
-            .filter(|_| done >= MIN_SAMPLE)
-            .map(|left| u64::try_from(elapsed.as_millis() * left / u128::from(done)).unwrap_or(u64::MAX));
+        let remaining_ms = match left {
+            Some(left) if done >= MIN_SAMPLE => {
+                Some(u64::try_from(elapsed.as_millis() * left / u128::from(done)).unwrap_or(u64::MAX))
+            }
+            _ => None,
+        };
         Rebuild { target: target.unwrap_or(next).max(next), position: next, remaining_ms }
     }
 }

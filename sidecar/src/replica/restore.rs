@@ -37,7 +37,10 @@ const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Claims the application's volume, if the pod has one.
 pub(super) fn claim_volume(context: &mut Context) -> Result<(), Halt> {
     let root = context.observers.snapshots.access.as_ref().and_then(|access| access.volume.as_ref());
-    let Some(root) = root.filter(|_| context.volume.is_none()) else { return Ok(()) };
+    let Some(root) = root else { return Ok(()) };
+    if context.volume.is_some() {
+        return Ok(());
+    }
     let owner = format!("{}/{}", context.config.engine, context.config.class);
     let claimed = Volume::claim(root, &owner, &context.config.pod);
     let volume = claimed.map_err(|error| Halt::Wait(diagnosis::volume_unusable(&error)))?;
@@ -131,11 +134,9 @@ impl Restorer {
             })
         };
         if context.with_handover(is_unread) == Some(true) {
-            context
-                .dispatcher
-                .handover
-                .iter()
-                .for_each(|handover| handover.change(|view| view.has_history = true));
+            if let Some(handover) = &context.dispatcher.handover {
+                handover.change(|view| view.has_history = true);
+            }
             return Err(Halt::Wait(diagnosis::restoring(None)));
         }
         candidates.retain(|Candidate { manifest, .. }| {
@@ -233,7 +234,10 @@ impl Restorer {
             .map(|other| other.manifest.id.position.next())
             .chain(origin(context).is_none().then_some(Position(0)))
             .collect();
-        for start in starts.into_iter().filter(|_| keeps_pod || is_marked) {
+        if !keeps_pod && !is_marked {
+            return Ok(());
+        }
+        for start in starts {
             if log_continues(&*context.log, start).await? {
                 self.failed_checks.push(snapshot.manifest.id.position);
                 let why = format!("it was restored from a snapshot that failed its check ({what})");

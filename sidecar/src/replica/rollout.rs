@@ -110,14 +110,19 @@ async fn try_to_join(
 }
 
 fn set_inactive(context: &Context, trouble: Option<Trouble>) {
-    context.halts.update(|halts| (halts.inactive, halts.waiting) = (trouble, None));
+    context.halts.update(|halts| {
+        halts.inactive = trouble;
+        halts.waiting = None;
+    });
 }
 
 /// Does this agent's part where the replica has stopped for a handover, and waits for its end.
 pub(super) async fn take_part(context: &mut Context, stop: &CancellationToken) -> Result<(), Halt> {
     let Some(handover) = context.dispatcher.handover.clone() else { return Ok(()) };
-    let (role, open) =
-        Some(handover.view()).map(|view| (view.role(), view.revisions.open.clone())).unwrap_or_default();
+    let (role, open) = {
+        let view = handover.view();
+        (view.role(), view.revisions.open.clone())
+    };
     let Some(open) = open else { return Ok(()) };
     context.save_revisions()?;
     let part = async {

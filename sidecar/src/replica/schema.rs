@@ -488,7 +488,9 @@ mod tests {
         assert_eq!(Checkpoint::decode(&checkpoint.encode().unwrap()), Some(checkpoint.clone()));
         checkpoint.last = Some(LastEntry { position: Position(1 << 40), mark });
         checkpoint.chain.mark_stride(None, Position(1 << 40));
-        (checkpoint.instance, checkpoint.reached, checkpoint.ended) = (Some(instance), true, 1 << 40);
+        checkpoint.instance = Some(instance);
+        checkpoint.reached = true;
+        checkpoint.ended = 1 << 40;
         let bytes = checkpoint.encode().unwrap();
         assert!(bytes.len() < 320, "{} bytes", bytes.len());
         assert_eq!(Checkpoint::decode(&bytes), Some(checkpoint));

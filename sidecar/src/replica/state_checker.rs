@@ -104,7 +104,9 @@ mod tests {
 
     fn hash_without(state: &str, ignored: &Ignored) -> Result<String, String> {
         let mut hasher = StateHasher::new(ignored);
-        state.as_bytes().chunks(1000).for_each(|chunk| hasher.write_all(chunk).unwrap());
+        for chunk in state.as_bytes().chunks(1000) {
+            hasher.write_all(chunk).unwrap();
+        }
         hasher.finish()
     }
 

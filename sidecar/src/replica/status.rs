@@ -52,7 +52,11 @@ impl Status {
 
     /// A command that an inactive agent failed before is another revision's now.
     fn poison(&self) -> Option<&Poison> {
-        self.delivery.poison.as_ref().filter(|_| self.halts.inactive.is_none() || self.halts.halted.is_some())
+        if self.halts.inactive.is_none() || self.halts.halted.is_some() {
+            self.delivery.poison.as_ref()
+        } else {
+            None
+        }
     }
 
     pub(super) fn halt(&self) -> Option<&Trouble> {
@@ -71,11 +75,10 @@ impl Status {
         let start_head = catch_up.start_head();
         let reached = catch_up.reached() && is_active;
         let unknown = halts.unknown.as_ref().map(|(trouble, _)| trouble);
-        let contradiction = findings.contradiction.as_ref().filter(|_| reached);
-        let rebuild = catch_up
-            .rebuild
-            .filter(|_| unknown.is_none() && is_active)
-            .map(|replay| replay.at(next, start_head, now));
+        let contradiction = if reached { findings.contradiction.as_ref() } else { None };
+        let replay = if unknown.is_none() && is_active { catch_up.rebuild } else { None };
+        let rebuild = replay.map(|replay| replay.at(next, start_head, now));
+        let log_end = if is_active { end.current } else { None };
         // The most fundamental problem comes first.
         let trouble =
             self.halt().or(unknown).or(contradiction).or(halts.inactive.as_ref()).or(halts.waiting.as_ref());
@@ -101,15 +104,12 @@ impl Status {
             start_head,
             reached,
             remaining_ms,
-            lag: end.current.filter(|_| is_active).map(|end| end.0.saturating_sub(next.0)),
-            lag_ms: end
-                .current
-                .filter(|_| is_active)
-                .and_then(|end| if next >= end { Some(0) } else { age() }),
+            lag: log_end.map(|end| end.0.saturating_sub(next.0)),
+            lag_ms: log_end.and_then(|end| if next >= end { Some(0) } else { age() }),
             digest: digests.map(|digests| digests.current.clone()),
             compared: digests.and_then(|digests| digests.compared.clone()),
             digest_generation,
-            state_hash: findings.state_hash.clone().filter(|_| is_active),
+            state_hash: if is_active { findings.state_hash.clone() } else { None },
             has_rules: log.settings.as_ref().is_some_and(|settings| !settings.class.rules.is_empty()),
             shared: matches!(halts.halted, Some(Halted::Shared(_))) && findings.contradiction.is_none(),
             trouble: trouble.cloned().or_else(|| rebuild.as_ref().map(diagnosis::rebuilding)),

@@ -77,7 +77,9 @@ impl Waiters {
                 Wait::Ready(resolution.clone())
             });
         }
-        if let Some((early, _)) = state.early.get(&position).filter(|_| until == Until::Resolved) {
+        if let Some((early, _)) = state.early.get(&position)
+            && until == Until::Resolved
+        {
             return Wait::Ready(early.clone());
         }
         if let Some(trouble) = &state.halted {
@@ -246,7 +248,9 @@ mod tests {
             }
         };
         let is_recent = |position| matches!(waiters.wait(Position(position), Until::Resolved), Wait::Ready(found) if found == applied(1));
-        (0..200).for_each(|n| waiters.advance(watermarks(n + 1), vec![(Position(n), applied(1))]));
+        for n in 0..200 {
+            waiters.advance(watermarks(n + 1), vec![(Position(n), applied(1))]);
+        }
         waiters.advance(watermarks(201), vec![(Position(200), applied(2000))]);
         assert_eq!([71, 72, 199, 200].map(is_recent), [false, true, true, false]);
         waiters.advance(watermarks(0), vec![]);

@@ -164,10 +164,9 @@ pub async fn run(
         let snapshotting = Box::pin(snapshots.run(
             // A snapshot cannot be stored before the events up to its position.
             || {
-                engine
-                    .replica
-                    .snapshot_position()
-                    .filter(|_| !agent.features().events.is_stalled() && !is_paused())
+                let position = engine.replica.snapshot_position()?;
+                let is_held = agent.features().events.is_stalled() || is_paused();
+                (!is_held).then_some(position)
             },
             || engine.replica.is_behind() && !is_paused(),
         ));
@@ -340,7 +339,9 @@ async fn apply_config_updates(
                 changed
             });
         }
-        if let Some(document) = document.filter(|_| configured.is_some()) {
+        if let Some(document) = document
+            && configured.is_some()
+        {
             // Send the cluster first: the replica checks ownership when the incarnation arrives. A
             // configuration without an incarnation has no reliable cluster yet.
             cluster.send_replace(document.cluster.clone());

@@ -46,7 +46,10 @@ impl LagCheck<'_> {
 
     /// The lag and its limit. `None` if this agent takes no part.
     fn lag(&self) -> Option<(Duration, Duration)> {
-        let max_lag = self.agent.features().max_lag().filter(|_| self.agent.phase() == Phase::Running)?;
+        let max_lag = self.agent.features().max_lag()?;
+        if self.agent.phase() != Phase::Running {
+            return None;
+        }
         Some((self.engine.replica.running_lag()?, max_lag))
     }
 

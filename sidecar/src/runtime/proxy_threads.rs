@@ -38,7 +38,9 @@ impl ProxyThreads {
 impl Drop for ProxyThreads {
     fn drop(&mut self) {
         // Dropping a runtime blocks, which a task must not do.
-        self.0.take().into_iter().for_each(Runtime::shutdown_background);
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
     }
 }
 

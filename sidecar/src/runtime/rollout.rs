@@ -81,9 +81,12 @@ pub(super) async fn leave(agent: &Agent) {
     let handover = agent.features().rollout.handover.get();
     let deadline = agent.shutdown().current().flush_deadline();
     let can_save = agent.features().rollout.is_used() && !agent.application_exited();
-    let Some((handover, deadline)) = handover.zip(deadline).filter(|_| can_save) else {
+    let Some((handover, deadline)) = handover.zip(deadline) else {
         return;
     };
+    if !can_save {
+        return;
+    }
     if timeout_at(deadline, Box::pin(handover.leave())).await.is_err() {
         tracing::warn!(
             "stopping before a final snapshot was stored and copied, so another revision may have to replay the last \

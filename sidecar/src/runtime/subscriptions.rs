@@ -79,7 +79,10 @@ pub(super) fn are_used(agent: &Agent) -> bool {
 /// Any class's backlog takes the whole timeout. Its sender may be stopping too, and needs the Raft quorum for its last record.
 pub(super) async fn flush(agent: &Agent) {
     agent.features().webhooks.stop();
-    let Some(engine) = agent.engine().filter(|_| are_used(agent)) else { return };
+    let Some(engine) = agent.engine() else { return };
+    if !are_used(agent) {
+        return;
+    }
     let subscriptions = agent.features().events.subscriptions();
     let is_flushed = || {
         let state = subscriptions.state();

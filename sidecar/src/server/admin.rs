@@ -84,7 +84,9 @@ async fn metrics(State(agent): State<Agent>) -> impl IntoResponse {
     let group = agent.member().and_then(LocalMember::log).map(|log| log.view());
     let text =
         agent.metrics().encode_with(&engine, &class, agent.progress().as_ref(), group.as_ref(), |registry| {
-            agent.engine().iter().for_each(|engine| register_in_flight(registry, &engine.replica));
+            if let Some(engine) = agent.engine() {
+                register_in_flight(registry, &engine.replica);
+            }
             agent.features().crdts.register_metrics(registry);
             agent.features().events.register_metrics(registry);
             register_subscriptions(registry, &agent.features().subscription_reports());

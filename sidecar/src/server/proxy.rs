@@ -265,8 +265,8 @@ impl Proxy {
         pending_request.responded();
         // A body may never end, and would keep commands from overlapping.
         drop(prefix);
-        if let Some(((method, uri), rules)) =
-            write.zip(missed_rules).filter(|_| response.status().is_success())
+        if let Some(((method, uri), rules)) = write.zip(missed_rules)
+            && response.status().is_success()
         {
             self.agent.features().traffic.unreplicated_write(&method, uri.path(), rules);
         }

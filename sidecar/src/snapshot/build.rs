@@ -73,8 +73,11 @@ impl Base {
         let newest = catalog.of(&capture.id.class).next_back()?;
         let needs_base = !(is_copied || has_whole_log && capture.export.history_start() == Position(0));
         let position = capture.id.position;
-        Self::choose(usable.clone().filter(|manifest| !catalog.is_rejected(manifest)), position, newest, keep)
-            .or_else(|| Self::choose(usable.filter(|_| needs_base), position, newest, keep))
+        let accepted = usable.clone().filter(|manifest| !catalog.is_rejected(manifest));
+        match Self::choose(accepted, position, newest, keep) {
+            None if needs_base => Self::choose(usable, position, newest, keep),
+            base => base,
+        }
     }
 }
 
@@ -156,8 +159,10 @@ async fn commands(
     if let Some(base) = base {
         let manifest @ Manifest { values: part, .. } = base.for_commands(capture.id.position);
         (segments, merged) = split_commands(manifest, capture.id.position);
-        for segment in segments.iter_mut().filter(|_| !base.shared) {
-            segment.part = copy(capture, &segment.part, store).await?;
+        if !base.shared {
+            for segment in &mut segments {
+                segment.part = copy(capture, &segment.part, store).await?;
+            }
         }
         for part in merged.iter().map(|segment| &segment.part).chain([part]) {
             fetch_or_mark(store, part, &capture.staging).await?;
@@ -255,7 +260,8 @@ impl SegmentWriter<'_> {
             }
         };
         open.out.record(&[record])?;
-        (open.last, open.records) = (position, open.records + 1);
+        open.last = position;
+        open.records += 1;
         if open.records == self.limit { self.close() } else { Ok(()) }
     }
 

@@ -51,7 +51,10 @@ impl Snapshots {
             found.sort_by_key(|snapshot| Reverse(snapshot.manifest.id.position));
             found.dedup_by(|later, first| later.manifest == first.manifest);
             found.sort_by_key(|snapshot| snapshot.is_rejected);
-            failure.filter(|_| found.is_empty()).map_or(Ok(found), Err)
+            match failure {
+                Some(error) if found.is_empty() => Err(error),
+                _ => Ok(found),
+            }
         })
         .await
     }

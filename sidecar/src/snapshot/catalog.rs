@@ -166,9 +166,10 @@ impl Catalog {
             self.trusted_of(class).rev().nth(keep.max(beyond.count() + 1) - 1).map(|first| first.id.position);
         let mut kept: Vec<&Manifest> =
             self.of(class).rev().filter(|manifest| Some(manifest.id.position) >= first).collect();
-        let (Some(&newest), Some(&oldest), None) = (kept.first(), kept.last(), &self.unsupported) else {
+        if self.unsupported.is_some() {
             return Vec::new();
-        };
+        }
+        let Some((&newest, &oldest)) = kept.first().zip(kept.last()) else { return Vec::new() };
         kept.extend(self.of(class).filter(|manifest| retained.contains(&manifest.id.position)));
         let parts = kept.iter().flat_map(|manifest| manifest.parts()).map(|part| part.name.clone());
         let manifests = kept.iter().map(|manifest| manifest.name());
@@ -200,7 +201,8 @@ pub(crate) fn trim_bound<'a>(
 ) -> Option<Position> {
     let oldest = |class: &String| {
         let of_class = snapshots.clone().filter(|manifest| manifest.id.class == *class);
-        of_class.clone().map(Manifest::needed_from).min().filter(|_| of_class.count() >= copies)
+        let needed_from = of_class.clone().map(Manifest::needed_from).min()?;
+        (of_class.count() >= copies).then_some(needed_from)
     };
     // `None` sorts first.
     classes.into_iter().map(oldest).min().flatten()

@@ -68,8 +68,8 @@ impl<'a> Compactor<'a> {
             });
         }
         let target = Sha256::digest(&request.target).first_chunk().copied();
-        self.commands
-            .push(Summary::Put { node, replaces: target.filter(|_| !path.split('/').any(may_be_index)) });
+        let replaces = if path.split('/').any(may_be_index) { None } else { target };
+        self.commands.push(Summary::Put { node, replaces });
     }
 
     /// Returns whether each command is kept, in order.
@@ -97,7 +97,9 @@ impl<'a> Compactor<'a> {
                 continue;
             }
             on[node] = index;
-            ancestors(node).for_each(|node| below[node] = index);
+            for node in ancestors(node) {
+                below[node] = index;
+            }
             replaced_by.extend(replaces.map(|target| (target, index)));
         }
         kept
@@ -155,7 +157,9 @@ mod tests {
         let rule = |path_prefix: &str, compact| CompactRule { path_prefix: path_prefix.into(), compact };
         let rules = [rule("/log", false), rule("/", true)];
         let mut compactor = Compactor::new(&rules);
-        commands.iter().for_each(|(command, succeeded)| compactor.push(command, *succeeded));
+        for (command, succeeded) in commands {
+            compactor.push(command, *succeeded);
+        }
         compactor.finish()
     }
 

@@ -251,7 +251,8 @@ pub(crate) fn take_mergeable<S>(
         if size > merged.saturating_mul(2) || merged.saturating_add(size) > limit {
             break;
         }
-        (merged, kept) = (merged + size, kept - 1);
+        merged += size;
+        kept -= 1;
     }
     segments.split_off(kept)
 }

@@ -74,7 +74,8 @@ impl Snapshots {
     }
 
     async fn is_trimmed_since(&self, start: Option<Position>) -> bool {
-        let (Some(start), Ok(log)) = (start, self.log()) else { return false };
+        let Some(start) = start else { return false };
+        let Ok(log) = self.log() else { return false };
         log.earliest().await.is_ok_and(|now| now > start)
     }
 }

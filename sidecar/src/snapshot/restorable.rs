@@ -40,7 +40,7 @@ impl Snapshots {
     /// The positions of the snapshots that retention keeps, among one class's `trusted` ones, oldest first.
     pub(crate) fn retained(&self, settings: &Settings, mut trusted: Vec<&Manifest>) -> Vec<Position> {
         // A snapshot on a member's volume is useless once that member has purged the entries after it.
-        let start = self.log_start().filter(|_| !settings.has_bucket()).unwrap_or_default();
+        let start = if settings.has_bucket() { Position(0) } else { self.log_start().unwrap_or_default() };
         trusted.retain(|manifest| manifest.first_read() >= start);
         settings.retention.map(|retention| retention.select(&trusted)).unwrap_or_default()
     }

@@ -118,10 +118,14 @@ impl Rounds {
                 }
             }
             Step::Working { round } => {
-                self.open.iter_mut().filter(|open| open.round == *round).for_each(|open| open.renewed = now);
+                for open in self.open.iter_mut().filter(|open| open.round == *round) {
+                    open.renewed = now;
+                }
             }
             Step::End { round, saved } => {
-                if let Some(open) = self.open.take_if(|open| open.round == *round).filter(|_| *saved) {
+                if let Some(open) = self.open.take_if(|open| open.round == *round)
+                    && *saved
+                {
                     self.unsaved.commands -= open.unsaved.commands;
                     self.unsaved.bytes -= open.unsaved.bytes;
                     self.unsaved.delivery_time -= open.unsaved.delivery_time;
@@ -180,7 +184,8 @@ impl Rounds {
         if waited < VOTE_TIMEOUT {
             return None;
         }
-        match late.map(|(_, (_, read))| *read).max().filter(|_| received == 1) {
+        let last_late_read = if received == 1 { late.map(|(_, (_, read))| *read).max() } else { None };
+        match last_late_read {
             Some(read) if read.elapsed() < LEASE && waited < BEHIND_TIMEOUT => None,
             Some(_) => Some(Err(Unconfirmed::Alone)),
             None if agreeing * 2 > received => Some(Ok(())),
@@ -344,7 +349,9 @@ mod tests {
         {
             let mut rounds = Rounds { own: Some((Position(2), Vote("x".into()))), ..Rounds::default() };
             vote(&mut rounds, "own", "x");
-            others.iter().enumerate().for_each(|(n, hash)| vote(&mut rounds, &n.to_string(), hash));
+            for (n, hash) in others.iter().enumerate() {
+                vote(&mut rounds, &n.to_string(), hash);
+            }
             assert_eq!(rounds.is_outvoted(), expected, "{others:?}");
         }
     }

@@ -106,7 +106,8 @@ impl Snapshots {
     }
 
     pub(super) async fn append_note(&self, content: Content) {
-        let (Some(Settings { class, agent, .. }), Ok(log)) = (self.settings(), self.log()) else { return };
+        let Some(Settings { class, agent, .. }) = self.settings() else { return };
+        let Ok(log) = self.log() else { return };
         if let Err(error) = log.append(&Note { agent, class, content }.entry()).await {
             // An unavailable log is reported elsewhere.
             tracing::info!(%error, "cannot append a note about snapshots");
@@ -154,7 +155,8 @@ impl Snapshots {
     }
 
     fn is_due(&self, position: Position, started: i64, volume_bytes: u64) -> bool {
-        let (Some(active), Some(catalog)) = (self.active(), self.catalog()) else { return false };
+        let Some(active) = self.active() else { return false };
+        let Some(catalog) = self.catalog() else { return false };
         let newest = catalog.trusted_of(&active.settings.class).next_back();
         let stored = newest.map(|newest| newest.id.position);
         let rounds = self.0.rounds.lock();

@@ -56,7 +56,10 @@ impl Snapshots {
 
     /// Uploads the snapshots that this member kept before S3 was configured, then deletes them.
     pub(super) async fn move_local_to_s3(&self) -> Result<(), Error> {
-        let (Some(_), Some(remote)) = (self.s3(), self.catalog()) else { return Ok(()) };
+        if self.s3().is_none() {
+            return Ok(());
+        }
+        let Some(remote) = self.catalog() else { return Ok(()) };
         let local = &*self.location()?.local;
         let catalog = Catalog::load(local, remote.lineage.clone()).await?;
         for manifest in catalog.snapshots.iter().filter(|manifest| !remote.snapshots.contains(manifest)) {

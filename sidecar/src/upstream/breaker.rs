@@ -81,7 +81,8 @@ impl Breaker {
         match success {
             None => counts.admitted = counts.admitted.saturating_sub(1),
             Some(true) => {
-                (counts.successes, counts.consecutive_failures) = (counts.successes.saturating_add(1), 0);
+                counts.successes = counts.successes.saturating_add(1);
+                counts.consecutive_failures = 0;
                 if state == State::HalfOpen && counts.successes >= self.settings.max_requests {
                     self.enter(State::Closed, now);
                 }
@@ -99,12 +100,14 @@ impl Breaker {
 
     fn enter(&mut self, state: State, now: Instant) {
         let lasts_ms = match state {
-            State::Closed => Some(self.settings.interval_ms).filter(|interval| *interval > 0),
+            State::Closed if self.settings.interval_ms == 0 => None,
+            State::Closed => Some(self.settings.interval_ms),
             State::Open => Some(self.settings.timeout_ms),
             State::HalfOpen => None,
         };
         self.expiry = lasts_ms.and_then(|lasts| now.checked_add(Duration::from_millis(lasts)));
-        (self.state, self.counts) = (state, Counts::default());
+        self.state = state;
+        self.counts = Counts::default();
         self.generation.0 += 1;
     }
 }
@@ -155,7 +158,9 @@ mod tests {
         let now = now + 10 * SECOND;
         let trials: Vec<_> = (0..9).filter_map(|_| breaker.admit(now).ok()).collect();
         assert_eq!((trials.len(), breaker.state(now)), (5, State::HalfOpen));
-        trials[..4].iter().for_each(|trial| breaker.record(*trial, Some(true), now));
+        for trial in &trials[..4] {
+            breaker.record(*trial, Some(true), now);
+        }
         assert_eq!((breaker.admit(now), breaker.state(now)), (Err(Duration::ZERO), State::HalfOpen));
         breaker.record(trials[4], None, now);
         assert_eq!(calls(&mut breaker, 1, true, now), State::Closed, "an inconclusive trial frees its slot");

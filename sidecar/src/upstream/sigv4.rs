@@ -56,7 +56,8 @@ impl Signer {
         parts.headers.remove("x-amz-security-token");
 
         let mut signed = HttpRequest::new(body.clone().into());
-        (*signed.method_mut(), *signed.uri_mut()) = (parts.method.clone(), parts.uri.clone());
+        *signed.method_mut() = parts.method.clone();
+        *signed.uri_mut() = parts.uri.clone();
         for (name, value) in &parts.headers {
             // AWS requires only these, and a gateway may change the others.
             if name == header::CONTENT_TYPE || name.as_str().starts_with("x-amz-") {

@@ -112,7 +112,8 @@ impl Connection {
             Ok(_) => true, // EOF or unsolicited data
         };
         let usable = !closed && !self.sender.is_closed() && idle_time < IDLE_TIMEOUT;
-        (self.last_used, self.found_open) = (Instant::now(), usable);
+        self.last_used = Instant::now();
+        self.found_open = usable;
         usable
     }
 
@@ -157,7 +158,9 @@ impl Connection {
 
     /// Marks the connection idle after a response has been read completely.
     pub(super) fn mark_idle(&mut self) {
-        (self.last_used, self.found_open, self.responded) = (Instant::now(), false, true);
+        self.last_used = Instant::now();
+        self.found_open = false;
+        self.responded = true;
     }
 }
 

@@ -78,9 +78,16 @@ impl HookClient {
         let Some(attribute) = command.extensions.get(name::ENTROPY) else { return Ok(None) };
         let (generator, entropy) = decode_entropy(attribute).ok_or(Missing)?;
         self.needed.fetch_max(generator, Ordering::Relaxed);
-        let value = self.installed.get().filter(|_| self.supports(generator)).and_then(|hook| {
-            sensitive(format!("{} {generator} {} {} {entropy}", hook.token(), place.position, place.log_time))
-        });
+        let Some(hook) = self.installed.get() else { return Err(Missing) };
+        if !self.supports(generator) {
+            return Err(Missing);
+        }
+        let value = sensitive(format!(
+            "{} {generator} {} {} {entropy}",
+            hook.token(),
+            place.position,
+            place.log_time
+        ));
         value.map(Some).ok_or(Missing)
     }
 

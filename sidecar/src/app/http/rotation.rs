@@ -31,7 +31,8 @@ impl Rotation {
     pub(super) fn configure(&mut self, settings: Settings) {
         let headers = &self.settings.deliver_headers;
         if *headers != settings.deliver_headers && !headers.is_empty() {
-            (self.other, self.is_swapped) = (Some(headers.clone()), false);
+            self.other = Some(headers.clone());
+            self.is_swapped = false;
         }
         self.settings = Arc::new(settings);
     }
@@ -39,7 +40,9 @@ impl Rotation {
     /// The settings for a sibling's next request.
     pub(super) fn select(&self, selection: &mut Selection) -> Arc<Settings> {
         let mut settings = Arc::clone(&self.settings);
-        if let Some(other) = self.other.as_ref().filter(|_| self.other == selection.retry_with) {
+        if let Some(other) = self.other.as_ref()
+            && self.other == selection.retry_with
+        {
             Arc::make_mut(&mut settings).deliver_headers.clone_from(other);
         }
         Arc::clone(selection.sent.insert(settings))

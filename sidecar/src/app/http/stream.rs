@@ -94,7 +94,10 @@ where
         let is_proposing = proposal.is_some() && decision.is_none();
         tokio::select! {
             biased;
-            found = &mut decided, if decision.is_none() => (decision, started) = (Some(found), Instant::now()),
+            found = &mut decided, if decision.is_none() => {
+                decision = Some(found);
+                started = Instant::now();
+            }
             // Never completes.
             _ = OptionFuture::from(proposal.as_mut()), if is_proposing => {}
             () = sleep_until(deadline), if !is_proposing => match (decision, position) {

@@ -33,7 +33,9 @@ impl TlsDetector {
         if self.is_plain.load(Ordering::Relaxed) || !self.is_suspected.load(Ordering::Relaxed) {
             return false;
         }
-        let (Ok(config), Ok(stream)) = (unverified(), connection::connect(port).await) else { return false };
+        let config = unverified();
+        let Ok(stream) = connection::connect(port).await else { return false };
+        let Ok(config) = config else { return false };
         let name = IpAddr::from(Ipv4Addr::LOCALHOST).into();
         let handshake = TlsConnector::from(Arc::new(config)).connect(name, stream);
         let is_tls = match timeout(HANDSHAKE_TIMEOUT, handshake).await {

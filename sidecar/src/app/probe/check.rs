@@ -35,7 +35,8 @@ async fn http_get(get: &HttpGet, ip: &str) -> Result<(), String> {
     for _ in 0..MAX_REDIRECTS {
         let response = get_once(get, host, &path).await?;
         let status = response.status();
-        let next = target(response.headers().get(LOCATION), get, host).filter(|_| is_redirect(status));
+        let next =
+            if is_redirect(status) { target(response.headers().get(LOCATION), get, host) } else { None };
         read(response).await?;
         match next {
             Some(next) => path = next,

@@ -30,7 +30,10 @@ impl FailureCounter {
 
     pub(super) fn record(&mut self, result: Result<(), String>) {
         match result {
-            Ok(()) => (self.failed, self.reported) = (0, 0),
+            Ok(()) => {
+                self.failed = 0;
+                self.reported = 0;
+            }
             Err(why) => {
                 self.failed = self.failed.saturating_add(1);
                 self.last_error = why;
@@ -45,7 +48,8 @@ impl FailureCounter {
             return Ok(());
         }
         if self.reported == REPORTED_FAILURES {
-            (self.failed, self.reported) = (0, 0);
+            self.failed = 0;
+            self.reported = 0;
             return Ok(());
         }
         self.reported += 1;
@@ -105,7 +109,9 @@ mod tests {
     #[test]
     fn the_failure_count_resets_for_the_next_instance() {
         let mut counter = FailureCounter::default();
-        (0..3).for_each(|_| fail(&mut counter));
+        for _ in 0..3 {
+            fail(&mut counter);
+        }
         for _ in 0..FAILURES {
             assert!(counter.report(&liveness()).is_err(), "the failure is repeated until the kubelet acts");
         }

@@ -162,10 +162,10 @@ impl AppendBatch {
             match outcome {
                 Outcome::Results(results) => self.respond(results),
                 Outcome::Unknown(why) => {
-                    return self
-                        .waiting
-                        .into_iter()
-                        .for_each(|w| _ = w.respond.send(Err(Error::Unknown(why.clone()))));
+                    for waiter in self.waiting {
+                        let _ = waiter.respond.send(Err(Error::Unknown(why.clone())));
+                    }
+                    return;
                 }
                 Outcome::NotOrdered(reason) => why = reason,
             }

@@ -75,7 +75,8 @@ impl Compaction {
             let settled = Box::pin(self.round(consumers())).await;
             full_since = self.renew_snapshots_if_full(full_since, consumers());
             sleep(RETRY_INTERVAL).await;
-            let delay = backoff.next().filter(|_| !settled).unwrap_or(IDLE_INTERVAL);
+            let retry_delay = backoff.next().unwrap_or(IDLE_INTERVAL);
+            let delay = if settled { IDLE_INTERVAL } else { retry_delay };
             tokio::select! {
                 () = sleep(delay) => {}
                 _ = saved.changed() => backoff = BACKOFF.build(),
@@ -108,7 +109,8 @@ impl Compaction {
 
     /// Returns whether there is nothing left to wait for.
     async fn round(&self, consumers: Consumers) -> bool {
-        let (Some(settings), view) = (self.snapshots.settings(), self.log.view()) else { return true };
+        let Some(settings) = self.snapshots.settings() else { return true };
+        let view = self.log.view();
         let is_local = settings.configured.s3.is_none();
         if let Some(position) = consumers.awaited.filter(|at| is_local && !self.snapshots.has(*at)) {
             Box::pin(self.fetch(&view, &settings.class, position)).await;
@@ -184,7 +186,10 @@ impl Compaction {
     async fn archived(&self, settings: &Settings) -> Archived {
         let genesis = &self.log.node.genesis;
         // A static group has no archive.
-        let s3 = self.snapshots.s3().filter(|_| settings.retention.is_some() && genesis.first.is_some())?;
+        if settings.retention.is_none() || genesis.first.is_none() {
+            return None;
+        }
+        let s3 = self.snapshots.s3()?;
         let opened = async { Archive::open(s3?, self.snapshots.staging()?.clone()).await }.await;
         let of_this_log = opened.map(|archive| archive.filter(|archive| archive.is_part_of(genesis)));
         Some(of_this_log.map(|archive| archive.map_or(0..0, |archive| archive.indexes())))
@@ -240,8 +245,8 @@ impl Compaction {
             client: self.client.clone(),
             target: Target { pod: member.agent, address: member.address },
         };
-        let saved = *self.snapshots.saved().borrow();
-        let inventory = peer.inventory(saved.filter(|_| is_local)).await?;
+        let saved = if is_local { *self.snapshots.saved().borrow() } else { None };
+        let inventory = peer.inventory(saved).await?;
         Some((other.id, (peer, inventory)))
     }
 
@@ -284,7 +289,10 @@ impl Compaction {
         let rejected: BTreeMap<_, _> =
             inventories.values().flat_map(|(_, inventory)| &inventory.rejected).collect();
         let mut retained = BTreeSet::new();
-        for class in settings.classes.iter().filter(|_| self.log.disk_warning().is_none()) {
+        for class in &settings.classes {
+            if self.log.disk_warning().is_some() {
+                continue;
+            }
             let of_class = manifests.iter().rev().copied().filter(|manifest| manifest.id.class == *class);
             let trusted = of_class
                 .filter(|manifest| catalog.is_trusted(manifest) && !rejected.contains_key(&manifest.name()));

@@ -166,7 +166,10 @@ impl Leadership {
     /// If the entry at `next` was purged, returns an entry that marks the gap, and the index after it.
     pub(crate) fn purged_gap(&self, next: u64) -> Option<(CommittedEntry, u64)> {
         let store = &self.node.store;
-        let last = store.snapshot()?.last_log_id.filter(|_| next < store.first())?;
+        let last = store.snapshot()?.last_log_id?;
+        if next >= store.first() {
+            return None;
+        }
         let marker = SnapshotEntry { class: String::new(), agent: String::new(), step: Step::Purged };
         let entry = CommittedEntry {
             position: self.node.position(last.index()),

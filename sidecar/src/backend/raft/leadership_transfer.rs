@@ -76,7 +76,9 @@ pub async fn on_disk_stall(node: &RaftNode, threshold: Duration) {
     loop {
         tokio::time::sleep(threshold / 2).await;
         let stalled = node.store.writing_for().filter(|time| *time >= threshold);
-        if let Some(time) = stalled.filter(|_| node.leader() == Leader::Me) {
+        if let Some(time) = stalled
+            && node.leader() == Leader::Me
+        {
             tracing::warn!(?time, "the leader's disk is stalled; transferring leadership");
             to_any(node, TRANSFER_TIMEOUT).await;
         }
@@ -94,7 +96,8 @@ pub async fn on_disk_full(node: &RaftNode) {
     loop {
         tokio::time::sleep(delay).await;
         if node.room.for_proposals().is_ok() {
-            (delay, backoff) = (TRANSFER_TIMEOUT, BACKOFF.build());
+            delay = TRANSFER_TIMEOUT;
+            backoff = BACKOFF.build();
         } else if node.leader() == Leader::Me {
             tracing::warn!("the leader's disk is full; transferring leadership");
             // Go round-robin by ID, or two full members could keep passing leadership back and forth.

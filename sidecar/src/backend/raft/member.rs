@@ -131,7 +131,9 @@ impl LocalMember {
     /// Fails if the member belongs to another incarnation or the disk cannot be written.
     pub async fn freeze(&self, incarnation: &Incarnation) -> Result<(), Error> {
         let current = self.genesis().map(|genesis| &genesis.incarnation);
-        if let Some(log) = self.log().filter(|_| current == Some(incarnation)) {
+        if let Some(log) = self.log()
+            && current == Some(incarnation)
+        {
             log.freeze().await?;
         }
         self.0.disk.record_frozen(incarnation).await

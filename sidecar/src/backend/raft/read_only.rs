@@ -175,7 +175,8 @@ impl Reader for ReadOnlyReader {
         let batch = self.batch().await;
         if let Err(error) = &batch {
             // The rest of the chunk is lost, so every later call must fail too.
-            (self.chunks, self.decoded.next) = (stream::repeat(Err(error.clone())).boxed(), self.next);
+            self.chunks = stream::repeat(Err(error.clone())).boxed();
+            self.decoded.next = self.next;
         }
         batch
     }

@@ -81,7 +81,10 @@ impl Sequencer {
         // Ingested proposals are checked by their sequence numbers instead.
         let are_records = records.iter().all(codec::is_record);
         let mut results = self.append_unchecked(records).await;
-        for result in results.iter_mut().filter(|_| are_records) {
+        if !are_records {
+            return results;
+        }
+        for result in &mut results {
             if matches!(result, ProposeResult::Ordered(index) if self.node.store.is_dropped(*index)) {
                 *result = ProposeResult::NoRoom(SEALED.into());
             }

@@ -71,7 +71,8 @@ pub async fn scan(node: &RaftNode, from: Option<Position>) -> Result<Scanned, Er
                 continue;
             };
             if let Body::Control(control) = record::decode(&record)
-                && let Some(found) = found(control, position).filter(|_| !node.store.is_dropped(index))
+                && let Some(found) = found(control, position)
+                && !node.store.is_dropped(index)
             {
                 return Ok(found);
             }

@@ -24,7 +24,9 @@ pub(crate) fn open(state: &Path) -> Result<Option<(LogId, ReadOnlyLog)>, log_sto
     }
     // The store exists, so it needs no new member ID.
     let store = OfflineStore::open(&folder, || 0)?;
-    let (Some(last), Some(genesis)) = (store.last(), store.genesis()?) else { return Ok(None) };
+    let last = store.last();
+    let Some(genesis) = store.genesis()? else { return Ok(None) };
+    let Some(last) = last else { return Ok(None) };
     let checkpoints = vec![store.checkpoint()];
     let end = last.index() + 1;
     let entries = StoredEntries { store: Arc::new(store), end };

@@ -57,8 +57,8 @@ impl ClassProgress {
 
     fn finish_before(&mut self, position: Position) {
         self.unfinished = position;
-        (self.calling, self.finished) =
-            (self.calling.split_off(&position), self.finished.split_off(&position));
+        self.calling = self.calling.split_off(&position);
+        self.finished = self.finished.split_off(&position);
     }
 }
 
@@ -166,9 +166,9 @@ impl OpenCalls {
                 self.deadline.get_or_insert_with(|| Instant::now() + WAIT_TIMEOUT);
                 sleep(POLL_INTERVAL).await;
             }
-            match self.sample.filter(|_| reached.is_none()) {
-                Some(sample) => self.read(command, sample.head).await?,
-                None => self.take_sample().await?,
+            match self.sample {
+                Some(sample) if reached.is_none() => self.read(command, sample.head).await?,
+                _ => self.take_sample().await?,
             }
         }
     }
@@ -210,7 +210,9 @@ impl OpenCalls {
             None => ExportReader::open(&*self.source.log, command).await?,
         };
         let entries = self.reader.insert(reader).read(head).await?;
-        entries.iter().for_each(|stored| self.observe(&stored.entry));
+        for stored in &entries {
+            self.observe(&stored.entry);
+        }
         Ok(())
     }
 

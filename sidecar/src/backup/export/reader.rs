@@ -29,7 +29,8 @@ impl ExportReader {
     pub(super) async fn read(&mut self, end: Position) -> Result<Vec<StoredEntry>, Error> {
         let batch = self.reader.next(READ_TIMEOUT).await.map_err(explain)?;
         if batch.next > self.next {
-            (self.next, self.stalled_since) = (batch.next, None);
+            self.next = batch.next;
+            self.stalled_since = None;
         } else if self.next < end
             && self.stalled_since.get_or_insert_with(Instant::now).elapsed() > STALL_TIMEOUT
         {

@@ -125,9 +125,9 @@ impl Selection {
             let log_time = entry.log_time;
             let is_record = matches!(&entry.body, Body::Command(record) if record.is_subscription_record());
             if position < self.start {
-                match self.ready.pop_front().filter(|_| is_record) {
-                    None => continue,
-                    record => return Ok(record),
+                match self.ready.pop_front() {
+                    Some(record) if is_record => return Ok(Some(record)),
+                    _ => continue,
                 }
             }
             self.is_past_end |= position >= self.margin.start || !is_within(self.until, position, log_time);
@@ -191,7 +191,8 @@ impl Selection {
                 self.trailer.last
             )));
         }
-        (self.is_past_end, self.trailer.unfinished) = (true, Some(command));
+        self.is_past_end = true;
+        self.trailer.unfinished = Some(command);
         Ok(())
     }
 
@@ -210,7 +211,8 @@ impl Selection {
         let Entry { position, log_time, body } = &mut stored.entry;
         let note = Note::of_any_class(body);
         if let Some(Note { class, content: Content::History(record), .. }) = &note
-            && let Some(recorded) = self.recorded.get_mut(class).filter(|_| record.first().is_some())
+            && let Some(recorded) = self.recorded.get_mut(class)
+            && record.first().is_some()
         {
             *recorded = Some(record.last).max(*recorded);
         }
@@ -222,7 +224,8 @@ impl Selection {
             *body = Body::Control(control);
             return Some(stored);
         }
-        (self.trailer.last, self.trailer.time) = (*position, self.trailer.time.max(*log_time));
+        self.trailer.last = *position;
+        self.trailer.time = self.trailer.time.max(*log_time);
         match body {
             Body::Control(Control::Settings(settings)) => self.adopt(settings),
             // An older sidecar that imports the export would deliver it as an attribute.
@@ -264,7 +267,8 @@ fn limit_to(mut note: Note, last: Position) -> Option<Note> {
             record.statuses.retain(|(first, _)| *first <= last);
             record.corrections.retain(|(position, _)| *position <= last);
             if record.last > last {
-                (record.last, record.digest) = (last, None);
+                record.last = last;
+                record.digest = None;
             }
             record.digest.is_some() || !record.statuses.is_empty() || !record.corrections.is_empty()
         }

@@ -74,7 +74,11 @@ impl Chain {
             bytes.split_last_chunk().filter(|(content, _)| content.len() >= PREFIX_BYTES)?;
         let kinds = [Kind::Header, Kind::Section, Kind::Data, Kind::End, Kind::Abort];
         let kind = kinds.into_iter().find(|kind| *kind as u8 == content[0])?;
-        *self = Some(self.after(content)).filter(|next| next.0 == *checksum)?;
+        let next = self.after(content);
+        if next.0 != *checksum {
+            return None;
+        }
+        *self = next;
         Some(Frame { kind, bytes: bytes.clone() })
     }
 }
@@ -124,8 +128,11 @@ impl<R: Read> FrameReader<R> {
             || Error::Invalid(format!("the export is damaged after byte {start}; use another copy"));
         self.fill(&mut prefix)?;
         let [_, length @ ..] = prefix;
-        let length = Some(u32::from_be_bytes(length) as usize).filter(|length| *length <= MAX_PAYLOAD);
-        let mut bytes = vec![0; PREFIX_BYTES + length.ok_or_else(damaged)? + CHECKSUM_BYTES];
+        let length = u32::from_be_bytes(length) as usize;
+        if length > MAX_PAYLOAD {
+            return Err(damaged());
+        }
+        let mut bytes = vec![0; PREFIX_BYTES + length + CHECKSUM_BYTES];
         bytes[..PREFIX_BYTES].copy_from_slice(&prefix);
         self.fill(&mut bytes[PREFIX_BYTES..])?;
         let frame = self.chain.accept(&bytes.into()).ok_or_else(damaged)?;

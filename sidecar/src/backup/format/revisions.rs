@@ -172,11 +172,8 @@ impl Timeline {
         let ranges = self.activations.iter().zip(ends).filter_map(|(activation, end)| {
             let first = activation.first.max(self.start);
             let last = end.min(last);
-            activation.revision.clone().filter(|_| first <= last).map(|revision| RevisionRange {
-                revision,
-                first,
-                last,
-            })
+            let revision = activation.revision.clone()?;
+            (first <= last).then_some(RevisionRange { revision, first, last })
         });
         let active = self.activations.iter().rfind(|activation| activation.first <= last);
         ClassRevisions {

@@ -44,8 +44,10 @@ pub fn inspect(from: impl Read, visit: impl FnMut(Entry)) -> Result<Summary, Err
 }
 
 pub(crate) fn read_header(frames: &mut FrameReader<impl Read>) -> Result<(Header, Frame), Error> {
-    let frame = Some(frames.next()?).filter(|frame| frame.kind == Kind::Header);
-    let frame = frame.ok_or_else(|| Error::malformed("it has no header"))?;
+    let frame = frames.next()?;
+    if frame.kind != Kind::Header {
+        return Err(Error::malformed("it has no header"));
+    }
     let header: Header = frame.json()?;
     header.validate()?;
     Ok((header, frame))
@@ -162,9 +164,10 @@ pub(crate) fn copy_record(from: &mut impl BufRead, to: &mut impl io::Write) -> i
     }
     let mut length = [0; 4];
     from.read_exact(&mut length)?;
-    let length = Some(u32::from_be_bytes(length).into())
-        .filter(|length| *length <= MAX_RECORD_BYTES)
-        .ok_or_else(too_large)?;
+    let length = u64::from(u32::from_be_bytes(length));
+    if length > MAX_RECORD_BYTES {
+        return Err(too_large());
+    }
     match io::copy(&mut from.take(length), to)? == length {
         true => Ok(true),
         false => Err(io::Error::other("a record is incomplete")),

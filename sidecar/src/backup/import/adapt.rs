@@ -45,7 +45,8 @@ impl Adapter {
     }
 
     pub(super) fn settings(&self, settings: &mut Settings) {
-        (settings.engine, settings.cluster) = (self.own.engine.clone(), self.own.cluster.clone());
+        settings.engine = self.own.engine.clone();
+        settings.cluster = self.own.cluster.clone();
         let classes = std::mem::take(&mut settings.classes);
         settings.classes = classes.into_iter().map(|(name, class)| (self.class(&name), class)).collect();
         for subscription in
@@ -79,9 +80,13 @@ impl Adapter {
     pub(super) fn seed_settings(&self, log_time: i64) -> (StoredEntry, Settings) {
         let mut settings = self.own.clone();
         // Schedules and subscriptions start with the engine, and the seed's requests must not be void.
-        settings.classes.values_mut().for_each(|class| class.extensions.subscriptions.clear());
-        settings
-            .change_engine_settings(|engine| (engine.schedules, engine.read_only) = (BTreeMap::new(), false));
+        for class in settings.classes.values_mut() {
+            class.extensions.subscriptions.clear();
+        }
+        settings.change_engine_settings(|engine| {
+            engine.schedules = BTreeMap::new();
+            engine.read_only = false;
+        });
         self.settings(&mut settings);
         let entry = Entry {
             position: Position(0),
@@ -94,8 +99,11 @@ impl Adapter {
 
 /// Whether the adapter needs the classes at the export's end. Otherwise those at its start do.
 pub(super) fn needs_final_classes(header: &Header, engine_settings: &Settings) -> bool {
-    let initial = header.history().filter(|_| !renames_by_initial_classes(header, engine_settings.level()));
-    initial
+    if renames_by_initial_classes(header, engine_settings.level()) {
+        return false;
+    }
+    header
+        .history()
         .is_some_and(|history| engine_settings.classes.keys().any(|class| !history.classes.contains(class)))
 }
 

@@ -58,14 +58,16 @@ impl Cursor {
         while entries.len() < BATCH && bytes < BATCH_BYTES {
             let Some(record) = self.open.as_mut().map(PartReader::record).transpose()?.flatten() else {
                 let Some(first) = sections.get(self.section) else { break };
-                (self.open, self.section) = (Some(open_section(staging, *first)?), self.section + 1);
+                self.open = Some(open_section(staging, *first)?);
+                self.section += 1;
                 continue;
             };
             let length = record.len();
             let mut stored = entry::decode(record.into())?;
             if stored.entry.position >= self.next {
                 adapter.entry(&mut stored.entry.body);
-                (self.next, bytes) = (stored.entry.position.next(), bytes + length);
+                self.next = stored.entry.position.next();
+                bytes += length;
                 entries.push(stored);
             }
         }

@@ -114,8 +114,8 @@ impl Scan<'_> {
                 self.observe(stored.entry).await?;
             }
             self.next = Some(next);
-            if let Some(settings) =
-                self.settings.as_ref().filter(|_| end.is_some_and(|end| next >= end) || self.is_ended())
+            if let Some(settings) = self.settings.as_ref()
+                && (end.is_some_and(|end| next >= end) || self.is_ended())
             {
                 self.update(|progress| {
                     progress.classes.replace(settings.classes.keys().cloned().collect()).is_none()
@@ -138,7 +138,8 @@ impl Scan<'_> {
                 let added = settings.classes.into_keys().find(|class| !first.classes.contains_key(class));
                 let level = first.level();
                 self.update(|progress| {
-                    (progress.level, progress.added_class) = (level, added);
+                    progress.level = level;
+                    progress.added_class = added;
                     true
                 });
                 return Ok(());
@@ -168,8 +169,8 @@ impl Scan<'_> {
         }
         self.update(|progress| {
             progress.export = self.unpacked.as_ref().map(|unpacked| (unpacked.id, unpacked.frames));
-            (progress.writer, progress.is_ended) =
-                (record.source.map(|writer| (writer, Instant::now())), self.is_ended());
+            progress.writer = record.source.map(|writer| (writer, Instant::now()));
+            progress.is_ended = self.is_ended();
             true
         });
         Ok(())

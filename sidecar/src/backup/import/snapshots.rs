@@ -92,7 +92,8 @@ fn adapt_all(
     // The log starts after the snapshot, so every other class needs an empty one.
     let mut state = Some(state.clone());
     for class in adapter.own.classes.keys() {
-        let state = state.take_if(|_| seeded.as_ref().is_none_or(|seeded| seeded == class));
+        let is_seeded = seeded.as_ref().is_none_or(|seeded| seeded == class);
+        let state = if is_seeded { state.take() } else { None };
         let manifest = Manifest {
             revisions: None,
             events: LoggedEvents::default(),

@@ -157,6 +157,11 @@ impl Shared {
 
     /// The last failure, until the import is complete.
     pub(super) fn failure(&self) -> Option<String> {
-        self.failure.lock().clone().filter(|_| matches!(*self.state.borrow(), State::Scanning(_)))
+        let failure = self.failure.lock();
+        if failure.is_some() && matches!(*self.state.borrow(), State::Scanning(_)) {
+            failure.clone()
+        } else {
+            None
+        }
     }
 }

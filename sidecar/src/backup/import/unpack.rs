@@ -85,7 +85,10 @@ impl Unpacked {
                 };
                 self.file = Some(File::create(self.staging.path(&name)).await?);
             }
-            (Kind::End, _) => (self.end, self.file) = (Some((frame.json()?, position)), None),
+            (Kind::End, _) => {
+                self.end = Some((frame.json()?, position));
+                self.file = None;
+            }
             (Kind::Header | Kind::Data | Kind::Abort, _) => {
                 return Err(Error::malformed("its frames are out of order"));
             }

@@ -78,9 +78,9 @@ pub(super) async fn run(
             verify_rest(frames, &header, |frame| runtime.block_on(upload.append(frame)), find_added)?;
         let exported = summary.final_classes();
         check(&exported, &added)?;
-        engine_classes
-            .iter()
-            .try_for_each(|classes| summary.check_revisions(classes, shared.accepted_replay()))?;
+        if let Some(classes) = &engine_classes {
+            summary.check_revisions(classes, shared.accepted_replay())?;
+        }
         if is_old
             && engine_classes.iter().any(|classes| initial.renamed(classes) != exported.renamed(classes))
         {
@@ -149,8 +149,9 @@ impl Upload<'_> {
             if timeout(POLL_INTERVAL, states.changed()).await.is_ok() {
                 changed = Instant::now();
             }
-            if let Some(failure) =
-                self.shared.failure().filter(|_| !is_current && changed.elapsed() > YIELD_DELAY)
+            if let Some(failure) = self.shared.failure()
+                && !is_current
+                && changed.elapsed() > YIELD_DELAY
             {
                 return Err(Error::Unavailable(failure));
             }

@@ -48,9 +48,9 @@ impl CloudEvent {
 
 /// Returns `None` for a header that is too long and cannot be cut.
 fn within(header: &Header, limit: usize) -> Option<Header> {
-    let (Some(attribute), Ok(value)) =
-        (header.name.strip_prefix(RECORD_PREFIX), str::from_utf8(&header.value))
-    else {
+    let attribute = header.name.strip_prefix(RECORD_PREFIX);
+    let text = str::from_utf8(&header.value).ok();
+    let Some((attribute, value)) = attribute.zip(text) else {
         let is_dropped = header.name == TRACESTATE && header.value.len() > limit;
         return (!is_dropped).then(|| header.clone());
     };

@@ -149,7 +149,8 @@ impl Appender<'_> {
         let State { pending, quorum, .. } = &*state;
         let is_fit = (facts.can_vote || pending.is_full()) && !facts.is_wrong;
         let lowest = self.open(&state).map(|(_, active)| active).min_by_key(|active| active.cursor);
-        let (Some(lowest), Some(confirmed)) = (lowest, state.confirmed()) else { return Vec::new() };
+        let Some(lowest) = lowest else { return Vec::new() };
+        let Some(confirmed) = state.confirmed() else { return Vec::new() };
         if !is_fit || !(takes_over || quorum.is_appender(&lowest.appender)) {
             return Vec::new();
         }

@@ -106,7 +106,9 @@ impl Controls {
         all.push(listed);
         all.drain(..all.len().saturating_sub(MAX_LISTED));
         let undetailed = all.len().saturating_sub(MAX_DETAILED);
-        all[..undetailed].iter_mut().for_each(|listed| listed.event.details = None);
+        for listed in &mut all[..undetailed] {
+            listed.event.details = None;
+        }
     }
 
     /// The listed events that `numbers` select, or why they cannot be sent again. No numbers select all.

@@ -101,7 +101,8 @@ impl Ledger {
 
     pub(crate) fn rename_classes(&mut self, rename: impl Fn(&str) -> String) {
         for active in Arc::make_mut(&mut self.0).values_mut() {
-            (active.source, active.class) = (rename(&active.source), active.class.as_deref().map(&rename));
+            active.source = rename(&active.source);
+            active.class = active.class.as_deref().map(&rename);
         }
     }
 
@@ -138,8 +139,11 @@ impl Ledger {
 
     /// A subscription keeps its progress for as long as it keeps its name and its classes.
     fn adopt(&self, settings: &Settings, position: Position) -> Self {
+        if settings.level() < SUBSCRIPTIONS_LEVEL {
+            return Self(Arc::default());
+        }
         let mut adopted = BTreeMap::new();
-        for (source, class) in settings.classes.iter().filter(|_| settings.level() >= SUBSCRIPTIONS_LEVEL) {
+        for (source, class) in &settings.classes {
             for (name, wanted) in &class.extensions.subscriptions {
                 let kept =
                     self.get(name).filter(|active| active.source == *source && active.class == wanted.class);

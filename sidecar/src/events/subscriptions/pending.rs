@@ -79,7 +79,9 @@ impl Pending {
 
     /// Stops waiting for another agent's events.
     pub(super) fn accept_redeliveries(&mut self) {
-        self.queues.values_mut().for_each(|queue| queue.redelivered.clear());
+        for queue in self.queues.values_mut() {
+            queue.redelivered.clear();
+        }
     }
 
     /// Keeps only the events of these subscriptions, from their cursors on.

@@ -58,14 +58,16 @@ impl Quorum {
         self.elect(&agent, ballot);
         if !is_own {
             let peer = self.peers.entry(agent).or_default();
-            (peer.round, peer.is_voter) = (self.round, ballot.vote.is_some());
+            peer.round = self.round;
+            peer.is_voter = ballot.vote.is_some();
             peer.ahead.retain(|earlier| ballot.vote.is_some_and(|vote| earlier.next < vote.next));
             peer.ahead.truncate(MAX_VOTES - 1);
             peer.ahead.extend(ballot.vote);
             peer.agreed = peer.agreed.min(ballot.vote.unwrap_or_default().next);
             self.is_asked |= ballot.asks;
         } else if self.round == 0 || log_time.abs_diff(self.round_time) >= ROUND_MS {
-            (self.round, self.round_time) = (self.round + 1, log_time);
+            self.round += 1;
+            self.round_time = log_time;
             self.peers.retain(|_, peer| self.round - peer.round < ABSENT_ROUNDS);
             self.sender.take_if(|sender| *sender != self.agent && !self.peers.contains_key(sender));
         }
@@ -75,7 +77,9 @@ impl Quorum {
     fn elect(&mut self, agent: &str, Ballot { term, sends, .. }: Ballot) {
         // The winner may have appended further ballots of the earlier term before it read its claim.
         if term > self.term || term == self.term && !sends && self.sender.as_deref() == Some(agent) {
-            (self.term, self.term_round, self.sender) = (term, self.round, None);
+            self.term = term;
+            self.term_round = self.round;
+            self.sender = None;
         }
         if sends && term == self.term {
             // A rival this late joined while the sender was cut off, and never read its claim.
@@ -97,7 +101,9 @@ impl Quorum {
 
     /// Forgets every agreement, because the replica starts over.
     pub(super) fn reset(&mut self) {
-        self.peers.values_mut().for_each(|peer| peer.agreed = Position(0));
+        for peer in self.peers.values_mut() {
+            peer.agreed = Position(0);
+        }
     }
 
     /// The position before which a majority has the digest of this replica, whose next position is `next`.

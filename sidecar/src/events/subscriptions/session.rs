@@ -133,16 +133,18 @@ impl Session<'_> {
             self.subscriptions.0.send_if_modified(|state| {
                 let has_work = work.is_some();
                 if work != progress.0 || !state.quorum.has_sender() {
-                    (progress, due) = ((work, state.quorum.round), due.min(cast + BALLOT_INTERVAL));
+                    progress = (work, state.quorum.round);
+                    due = due.min(cast + BALLOT_INTERVAL);
                 }
                 let is_stalled = state.quorum.round - progress.1 >= STALLED_ROUNDS;
                 let asks = is_urgent(state) || has_work && Instant::now() >= due;
                 let replies =
                     std::mem::take(&mut state.quorum.is_asked) && cast.elapsed() >= BALLOT_INTERVAL / 2;
                 if asks || replies {
-                    let vote = state.pending.vote_at(state.pending.next).filter(|_| can_vote);
-                    (voted, cast, spacing) =
-                        (vote.unwrap_or_default().next, Instant::now(), BALLOT_SPACING * state.quorum.size());
+                    let vote = if can_vote { state.pending.vote_at(state.pending.next) } else { None };
+                    voted = vote.unwrap_or_default().next;
+                    cast = Instant::now();
+                    spacing = BALLOT_SPACING * state.quorum.size();
                     due = cast + if is_stalled { STALLED_INTERVAL } else { BALLOT_INTERVAL };
                     let content = Content::Ballot(state.ballot(vote, asks));
                     note = Some(Note { agent: self.agent.into(), class: state.class.clone(), content });

@@ -51,8 +51,10 @@ impl State {
     /// Forgets what was read ahead of the replica if the log has entered another epoch.
     pub(crate) fn set_log(&mut self, class: &str, log: &Incarnation) {
         if self.log.as_ref() != Some(log) {
-            (self.class, self.log) = (class.to_owned(), Some(log.clone()));
-            (self.ledger, self.next) = (self.applied.clone(), self.pending.next);
+            self.class = class.to_owned();
+            self.log = Some(log.clone());
+            self.ledger = self.applied.clone();
+            self.next = self.pending.next;
             self.digests_reset_at = self.digests_reset_at.min(self.next);
             self.discard_appended();
         }

@@ -217,8 +217,8 @@ impl Decided {
 
     /// What the entry adds to the deduplication window.
     pub(crate) fn window_row(&self) -> Option<(IdentityKey, Fingerprint)> {
-        let (_, key, fingerprint) = self.input.identity.as_ref().filter(|_| self.is_delivered())?;
-        Some((*key, *fingerprint))
+        let (_, key, fingerprint) = self.input.identity.as_ref()?;
+        self.is_delivered().then_some((*key, *fingerprint))
     }
 
     /// The settings in effect after the entry.
@@ -404,7 +404,8 @@ impl Decider {
             Ok(Some(Fired { schedules, identity, command })) => {
                 let key = IdentityKey::of_scheduled(&identity);
                 *slot = Some((identity, key, command.fingerprint()));
-                (*active, *record) = (Arc::new(schedules), command);
+                *active = Arc::new(schedules);
+                *record = command;
                 Action::Deliver
             }
             Ok(None) => Action::Pass,

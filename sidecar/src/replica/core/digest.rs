@@ -108,7 +108,9 @@ mod tests {
 
     #[test]
     fn the_digest_covers_the_outcome_the_status_or_nothing_as_configured() {
-        let (a, b, c) = ([(0, 200, "a")], [(0, 200, "b")], [(0, 201, "a")]);
+        let a = [(0, 200, "a")];
+        let b = [(0, 200, "b")];
+        let c = [(0, 201, "a")];
         assert_ne!(chain(DigestOf::Outcome, &a), chain(DigestOf::Outcome, &b));
         assert_eq!(chain(DigestOf::Status, &a), chain(DigestOf::Status, &b));
         assert_ne!(chain(DigestOf::Status, &a), chain(DigestOf::Status, &c));

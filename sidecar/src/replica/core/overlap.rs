@@ -47,7 +47,9 @@ fn needs_quiet_point(entry: &Decided, conditions: &Conditions<'_>) -> bool {
 impl Core {
     /// Adds the results that an earlier pass got from the same application instance, beyond its checkpoint.
     pub(crate) fn with_early_results(mut self, results: Vec<EarlyResult>) -> Self {
-        results.into_iter().for_each(|result| self.overlap.add_result(result));
+        for result in results {
+            self.overlap.add_result(result);
+        }
         self
     }
 
@@ -104,7 +106,8 @@ impl Core {
     /// The oldest entry that waits for anything but its own key.
     pub(crate) fn oldest_waiting(&self) -> Option<&Decided> {
         let waiting = self.overlap.ready.values().next().or(self.queue.get(self.overlap.scheduled));
-        waiting.or(self.queue.back().filter(|_| !self.has_capacity())).map(Arc::as_ref)
+        let last_if_full = if self.has_capacity() { None } else { self.queue.back() };
+        waiting.or(last_if_full).map(Arc::as_ref)
     }
 
     /// The part of a step that needs no quiet point. Returns `false` if the first entry needs one, and has it.

@@ -85,7 +85,9 @@ pub(super) fn commands(
 ) -> Vec<Arc<Decided>> {
     let mut batch = Vec::new();
     let mut bytes = 0;
-    if let Some(limits) = limits.filter(|_| !conditions.is_in_doubt) {
+    if let Some(limits) = limits
+        && !conditions.is_in_doubt
+    {
         for entry in queue.iter().take_while(|entry| conditions.may_share_run(log_time, entry)) {
             let Some(command) = entry.command() else { continue };
             bytes += command.payload.len();

@@ -59,7 +59,10 @@ impl ActiveSchedules {
             })?;
         let is_next = |active: &&ActiveSchedule| active.last == previous && previous < due && due <= log_time;
         let schedule = settings.schedules().find(|(candidate, _)| **candidate == name);
-        let (Some(active), Some((_, schedule))) = (self.0.get(&name).filter(is_next), schedule) else {
+        let Some(active) = self.0.get(&name).filter(is_next) else {
+            return Ok(None);
+        };
+        let Some((_, schedule)) = schedule else {
             return Ok(None);
         };
         if let Some(error) = schedule.request_error() {

@@ -132,7 +132,9 @@ fn adopt_settings(settings: &Settings, position: Position, context: Context<'_>)
                 let before = context.settings.classes.get(name).map_or(0, |before| before.digest_generation);
                 class.digest_generation = class.digest_generation.max(before);
             }
-            context.shared.origin.iter().for_each(|origin| adopted.set_origin(origin.clone()));
+            if let Some(origin) = &context.shared.origin {
+                adopted.set_origin(origin.clone());
+            }
             Action::Settings(adopted)
         }
     }

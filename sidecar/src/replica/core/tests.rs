@@ -82,7 +82,9 @@ impl Fixture {
             replay_target: None,
             emitted: Vec::new(),
         };
-        entries.into_iter().for_each(|stored| fixture.append(stored));
+        for stored in entries {
+            fixture.append(stored);
+        }
         fixture
     }
 
@@ -161,7 +163,9 @@ fn a_command_is_emitted_only_after_it_is_delivered_and_recorded() {
 fn entries_appended_during_a_delivery_are_deduplicated_against_it_and_share_a_write() {
     let mut fixture = Fixture::new([command(0, 1)]);
     assert_eq!(fixture.step(), ["deliver [0]"]);
-    [command(1, 1), barrier(2), command(3, 2)].into_iter().for_each(|stored| fixture.append(stored));
+    for stored in [command(1, 1), barrier(2), command(3, 2)] {
+        fixture.append(stored);
+    }
     assert_eq!(fixture.respond(1), ["record", "emit [0]"]);
     assert_eq!(fixture.step(), ["record", "emit [1, 2]"]);
     assert_eq!(fixture.emitted[1].1, Some(ApplyResult::Duplicate(Position(0))));
@@ -233,7 +237,9 @@ fn results_and_digests_do_not_depend_on_batches_or_on_when_entries_arrive() {
         let mut entries = entries();
         while fixture.emitted.len() < 300 {
             let effects = fixture.step();
-            entries.by_ref().take(ahead).for_each(|stored| fixture.append(stored));
+            for stored in entries.by_ref().take(ahead) {
+                fixture.append(stored);
+            }
             if let Some(positions) = effects.first().and_then(|effect| effect.strip_prefix("deliver")) {
                 fixture.respond(positions.split(',').count().div_ceil(2));
             }

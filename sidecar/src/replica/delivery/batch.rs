@@ -8,7 +8,6 @@ use tokio_util::sync::CancellationToken;
 use super::Dispatcher;
 use crate::app::classify::{applied_prefix, precedes_batch};
 use crate::app::{BatchResponse, Delivery, DeliveryError, Outcome};
-use crate::replica::batch_size::BatchSize;
 use crate::replica::core::policy::RetryPolicy;
 use crate::replica::halt::Halt;
 use crate::replica::schema::DeliveryIntent;
@@ -23,9 +22,12 @@ impl Dispatcher {
         stop: &CancellationToken,
     ) -> Result<Vec<Outcome>, Halt> {
         let [first, .., last] = batch else { return Ok(Vec::new()) };
-        let Some(instance) = self.connect(stop).await?.filter(|_| self.may_deliver(batch)) else {
+        let Some(instance) = self.connect(stop).await? else {
             return Ok(Vec::new());
         };
+        if !self.may_deliver(batch) {
+            return Ok(Vec::new());
+        }
         let position = first.place.position;
         let batch_end = Some(last.place.position);
         let intent =
@@ -35,7 +37,9 @@ impl Dispatcher {
         let took = sent.elapsed();
         self.set_working(false);
         if let Ok(BatchResponse::Rejected(Outcome { status: 413, .. })) = response {
-            self.batch_size.iter_mut().for_each(BatchSize::halve);
+            if let Some(batch_size) = &mut self.batch_size {
+                batch_size.halve();
+            }
         }
         match self.applied(batch.len(), response, policy, took) {
             Ok(outcomes) if outcomes.is_empty() => {

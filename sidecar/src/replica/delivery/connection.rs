@@ -45,7 +45,8 @@ impl Connection {
 
     pub(super) async fn close(&mut self) {
         self.app.disconnect().await;
-        (self.instance, self.first) = (None, None);
+        self.instance = None;
+        self.first = None;
     }
 
     pub(super) async fn open(&mut self, stop: &CancellationToken) -> Result<Peer, Halt> {

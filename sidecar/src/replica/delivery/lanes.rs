@@ -75,8 +75,8 @@ impl Dispatcher {
     pub(crate) fn open_lane(&mut self, entry: &Decided) -> Option<Lane> {
         let command = entry.command()?;
         let mut lane = self.take_lane()?;
-        (lane.is_idempotent, lane.rejections) =
-            (RetryPolicy::of(command, &entry.settings.class).idempotent, 0);
+        lane.is_idempotent = RetryPolicy::of(command, &entry.settings.class).idempotent;
+        lane.rejections = 0;
         lane.dispatcher.lane = Some(entry.position());
         if lane.dispatcher.lineage != self.lineage {
             lane.dispatcher.lineage.clone_from(&self.lineage);
@@ -109,8 +109,9 @@ impl Dispatcher {
             return;
         }
         if matches!(ended, Ended::Returned(_)) {
-            (0..lane.rejections)
-                .for_each(|_| self.attempts.reject(entry.position(), entry.settings.class.max_attempts));
+            for _ in 0..lane.rejections {
+                self.attempts.reject(entry.position(), entry.settings.class.max_attempts);
+            }
         }
         self.lanes.open -= 1;
         self.lanes.unrepeatable -= usize::from(!lane.is_idempotent);
@@ -121,7 +122,9 @@ impl Dispatcher {
     /// Takes note that the journal has the results of the closed lanes.
     pub(crate) fn clear_ended_lanes(&mut self) {
         let mut status = self.status.lock();
-        self.lanes.ended.drain(..).for_each(|position| _ = status.lanes.remove(&position));
+        for position in self.lanes.ended.drain(..) {
+            status.lanes.remove(&position);
+        }
     }
 
     /// Ends the delivery intent once no lane runs. It is in doubt unless all of them were closed.
@@ -182,7 +185,8 @@ impl Lane {
                 }
                 Decision::AwaitUpstream(failure) => {
                     dispatcher.status.update(|status| status.retries += 1);
-                    (upstream_failures, command.refused_since) = (upstream_failures + 1, None);
+                    upstream_failures += 1;
+                    command.refused_since = None;
                     if let Some(call) = command.calls.as_ref().zip(Some(&failure)) {
                         dispatcher
                             .wait_for_upstream(delivery, call, (upstream_failures, command.since), stop)

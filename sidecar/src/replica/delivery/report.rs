@@ -59,7 +59,7 @@ impl Dispatcher {
     /// known not to have been applied.
     pub(super) fn may_deliver(&self, deliveries: &[Delivery<'_>]) -> bool {
         let is_allowed = !deliveries.iter().any(|delivery| self.is_held(delivery.place.position));
-        let ends = deliveries.first().zip(deliveries.last()).filter(|_| is_allowed);
+        let ends = if is_allowed { deliveries.first().zip(deliveries.last()) } else { None };
         self.status.lock().in_flight = ends.map(|(first, last)| first.place.position..=last.place.position);
         is_allowed
     }

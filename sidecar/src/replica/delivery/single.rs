@@ -105,7 +105,8 @@ impl Dispatcher {
                 Decision::AwaitUpstream(failure) => {
                     // The attempt says nothing about the command, so it does not use up an extra attempt either.
                     self.extra_attempt |= poison;
-                    (upstream_failures, command.refused_since) = (upstream_failures + 1, None);
+                    upstream_failures += 1;
+                    command.refused_since = None;
                     self.record_retry(&intent, policy, Counted::No).await?;
                     self.return_to_lane(&command)?;
                     if let Some(call) = command.calls.as_ref().zip(Some(&failure)) {
@@ -255,7 +256,7 @@ impl Dispatcher {
         };
         // A 401, or a 503 that does not count, says nothing about this command.
         let is_refusal = counted || matches!(response, Ok(Outcome { status: 408 | 429, .. }));
-        *refused_since = refused_since.or(Some(sent)).filter(|_| is_refusal);
+        *refused_since = if is_refusal { refused_since.or(Some(sent)) } else { None };
         let is_overdue = refused_since.is_some_and(|start| start.elapsed() >= overdue_after);
         // An application that responds is alive. Every agent may get the same rejection, so keep serving reads.
         self.set_problem(Some(match response {

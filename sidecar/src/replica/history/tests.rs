@@ -29,8 +29,10 @@ async fn one_agent_appends_one_small_record_a_second_and_none_while_idle() {
     let mut records = Vec::new();
     for position in 1..=2000 {
         tokio::time::advance(Duration::from_millis(10)).await;
-        for agent in agents.iter_mut().filter(|_| position <= 1000) {
-            agent.push((Position(position), 200, 7), true, String::new);
+        if position <= 1000 {
+            for agent in &mut agents {
+                agent.push((Position(position), 200, 7), true, String::new);
+            }
         }
         for writer in 0..2 {
             let Some(record) = agents[writer].due(Schedule::default()) else { continue };

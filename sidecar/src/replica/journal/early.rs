@@ -47,6 +47,8 @@ impl Journal {
 
     pub(super) fn remove_markers(&self, batch: &mut Batch, last: Position) {
         let rows = self.store.rows.read();
-        rows.markers().take_while(|at| *at <= last).for_each(|at| batch.remove(Key::marker(at)));
+        for at in rows.markers().take_while(|at| *at <= last) {
+            batch.remove(Key::marker(at));
+        }
     }
 }

@@ -88,7 +88,8 @@ impl IntentFile {
         bytes[..8].copy_from_slice(&sum.to_be_bytes());
         let slot = (number % 2) * SLOT_BYTES as u64;
         self.file.write_all_at(&bytes, slot).map_err(|error| failed(error.to_string()))?;
-        (written.number, written.buffer) = (number, bytes);
+        written.number = number;
+        written.buffer = bytes;
         Ok(())
     }
 

@@ -60,8 +60,12 @@ impl Journal {
             if count > 0 && expires_results {
                 break;
             }
-            (count, checkpoint.kept, checkpoint.floor) = (count + 1, kept, entry.floor);
-            result.iter().for_each(|result| batch.insert(entry.position(), result));
+            count += 1;
+            checkpoint.kept = kept;
+            checkpoint.floor = entry.floor;
+            if let Some(result) = &result {
+                batch.insert(entry.position(), result);
+            }
             put_log_state(&mut batch, applied, update)?;
             if expires_results {
                 self.expire_results(&mut batch, &mut checkpoint.kept, entry.position(), bounds);
@@ -74,7 +78,8 @@ impl Journal {
             put_subscriptions(&mut batch, ledger, entries[0].entry.position())?;
         }
         let Some(last) = entries[..count].last() else { return Ok(0) };
-        (checkpoint.last, checkpoint.log_time) = (Some(last.entry.last()), last.entry.log_time);
+        checkpoint.last = Some(last.entry.last());
+        checkpoint.log_time = last.entry.log_time;
         let needed_from = update.history_from.map_or(checkpoint.floor, |needed| needed.min(checkpoint.floor));
         checkpoint.swept = checkpoint.swept.max(needed_from);
         checkpoint.chain.clone_from(&last.chain);

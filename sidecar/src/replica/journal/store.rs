@@ -52,7 +52,9 @@ impl From<&str> for Key {
     /// Only the first 16 bytes count.
     fn from(name: &str) -> Self {
         let mut bytes = [0; 16];
-        bytes.iter_mut().zip(name.bytes()).for_each(|(slot, byte)| *slot = byte);
+        for (slot, byte) in bytes.iter_mut().zip(name.bytes()) {
+            *slot = byte;
+        }
         Self(u128::from_be_bytes(bytes))
     }
 }

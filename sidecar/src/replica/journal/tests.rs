@@ -128,7 +128,9 @@ fn results_beyond_the_limits_are_deleted() {
     let folder = tempfile::tempdir().unwrap();
     let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
     let mut checkpoint = new_checkpoint();
-    (0..100).for_each(|n| record_void(&journal, &mut checkpoint, n, BOUNDS));
+    for n in 0..100 {
+        record_void(&journal, &mut checkpoint, n, BOUNDS);
+    }
     assert_eq!(results(&journal).len(), 5);
     assert_eq!(checkpoint.kept, Retained { from: Position(95), count: 5, bytes: 15 });
     record_void(&journal, &mut checkpoint, 100, Dedup { outcome_bytes: 7, ..BOUNDS });
@@ -141,7 +143,9 @@ fn the_record_of_a_skip_never_expires() {
     let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
     let mut checkpoint = new_checkpoint();
     record(&journal, &mut checkpoint, 0, ApplyResult::Skipped, BOUNDS);
-    (1..100).for_each(|n| record_void(&journal, &mut checkpoint, n, BOUNDS));
+    for n in 1..100 {
+        record_void(&journal, &mut checkpoint, n, BOUNDS);
+    }
     let result = |n| journal.result(Position(n)).unwrap();
     assert_eq!((result(0), result(1)), (Some(ApplyResult::Skipped), None));
     assert_eq!((results(&journal).len(), checkpoint.kept.count), (6, 5));
@@ -153,10 +157,14 @@ fn a_smaller_window_applies_at_once() {
     let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
     let mut checkpoint = new_checkpoint();
     let wide = Dedup { window: 1000, ..BOUNDS };
-    (0..200).for_each(|n| record_void(&journal, &mut checkpoint, n, wide));
+    for n in 0..200 {
+        record_void(&journal, &mut checkpoint, n, wide);
+    }
     record_void(&journal, &mut checkpoint, 200, BOUNDS);
     assert_eq!((checkpoint.floor, checkpoint.swept), (Position(190), Position(190)));
-    (201..204).for_each(|n| record_void(&journal, &mut checkpoint, n, wide));
+    for n in 201..204 {
+        record_void(&journal, &mut checkpoint, n, wide);
+    }
     assert_eq!(
         (checkpoint.floor, checkpoint.swept),
         (Position(190), Position(190)),
@@ -394,7 +402,9 @@ fn stored_identities_are_found_after_a_restart() {
     };
     let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
     let mut checkpoint = new_checkpoint();
-    (0..200).for_each(|n| apply(&journal, &mut checkpoint, n));
+    for n in 0..200 {
+        apply(&journal, &mut checkpoint, n);
+    }
     assert!(!journal.may_contain(&identity_key(1000)));
     drop(journal);
     let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
@@ -447,7 +457,9 @@ fn an_early_result_outlasts_expiry_and_a_rebuild_removes_only_its_marker() {
     let mut checkpoint = new_checkpoint();
     let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
     journal.record_early([early(30)].into_iter()).unwrap();
-    (0..20).for_each(|n| record_void(&journal, &mut checkpoint, n, BOUNDS));
+    for n in 0..20 {
+        record_void(&journal, &mut checkpoint, n, BOUNDS);
+    }
     assert_eq!(journal.early_results().unwrap(), [early(30)]);
     journal.reset(None, &Attempts::default()).unwrap();
     assert!(journal.early_results().unwrap().is_empty());

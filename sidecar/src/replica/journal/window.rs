@@ -82,8 +82,9 @@ impl WindowRow {
 
     fn from_slot(position: Position, slot: &[u8; SLOT_BYTES]) -> Option<Self> {
         let (row, rest) = slot.split_last_chunk::<{ RESPONSE_BYTES + 1 }>()?;
-        let ((row, [.., WITH_FLAGS]) | ([row @ .., _], [.., WITHOUT_FLAGS])) = (row, rest) else {
-            return None;
+        let row = match (row, rest) {
+            (row, [.., WITH_FLAGS]) | ([row @ .., _], [.., WITHOUT_FLAGS]) => row,
+            _ => return None,
         };
         Some(Self { response: decode_response(rest), ..Self::decode(position, row)? })
     }
@@ -275,7 +276,8 @@ mod tests {
         #[test]
         fn the_window_behaves_like_an_ordered_map(steps in vec((0..8_u8, position(), position()), 0..16)) {
             let folder = tempfile::tempdir().unwrap();
-            let (mut window, mut model) = (Window::create(folder.path()).unwrap(), BTreeMap::new());
+            let mut window = Window::create(folder.path()).unwrap();
+            let mut model = BTreeMap::new();
             for (step, at, other) in steps {
                 match step {
                     0 => window = Window::open(folder.path()).unwrap(),
@@ -299,7 +301,8 @@ mod tests {
                         model.extend(rows.into_iter().map(|row| (row.position, row)));
                     }
                 }
-                let (range, mut found) = (at.min(other)..=at.max(other), Vec::new());
+                let range = at.min(other)..=at.max(other);
+                let mut found = Vec::new();
                 let collect = |row| {
                     found.push(row);
                     Ok::<_, Error>(())

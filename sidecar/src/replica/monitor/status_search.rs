@@ -91,7 +91,9 @@ impl StatusSearch {
                 None => log.read(self.next).await?,
             };
             let batch = self.reader.insert(reader).next(READ_TIMEOUT).await?;
-            batch.entries.iter().for_each(|stored| self.observe(&stored.entry));
+            for stored in &batch.entries {
+                self.observe(&stored.entry);
+            }
             self.next = self.next.max(batch.next);
             tokio::task::yield_now().await;
         }

@@ -19,9 +19,15 @@ impl Observer for LogStatePublisher {
     fn applied(&mut self, Applied { entry, note, .. }: &Applied, _is_live: bool) -> Result<(), Error> {
         let mut facts = self.0.lock();
         facts.index.lock().observe(entry);
-        entry.totals.iter().for_each(|totals| facts.totals = Arc::clone(totals));
-        entry.schedules.iter().for_each(|schedules| _ = facts.schedules.send_replace(Arc::clone(schedules)));
-        entry.new_settings.iter().for_each(|settings| facts.set_settings(settings));
+        if let Some(totals) = &entry.totals {
+            facts.totals = Arc::clone(totals);
+        }
+        if let Some(schedules) = &entry.schedules {
+            facts.schedules.send_replace(Arc::clone(schedules));
+        }
+        if let Some(settings) = &entry.new_settings {
+            facts.set_settings(settings);
+        }
         // This agent's own notes count too. Its reply withdraws them.
         if let Some(Note { content: Content::KeepsUp(false), .. }) = note {
             facts.lag_note_passed = Some(Instant::now());
@@ -38,6 +44,8 @@ impl Observer for LogStatePublisher {
         facts
             .schedules
             .send_replace(current.map(|current| Arc::clone(&current.schedules)).unwrap_or_default());
-        current.iter().for_each(|current| facts.set_settings(&current.settings));
+        if let Some(current) = current {
+            facts.set_settings(&current.settings);
+        }
     }
 }

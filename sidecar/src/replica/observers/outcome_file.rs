@@ -35,7 +35,9 @@ pub(crate) struct OutcomeFile {
 
 impl Observer for OutcomeFile {
     fn delivering(&mut self) {
-        if let Some((backtest, _)) = self.backtest.as_ref().filter(|_| self.file.is_none()) {
+        if let Some((backtest, _)) = self.backtest.as_ref()
+            && self.file.is_none()
+        {
             // The first write tries again, and reports the error.
             self.file = File::create(&backtest.file).ok();
         }
@@ -76,7 +78,8 @@ impl Observer for OutcomeFile {
 fn write_whole(outcomes: &Path, outcome: Option<&Outcome>) -> io::Result<()> {
     let whole = outcome.map(|outcome| {
         let mut whole = WholeOutcome::default();
-        (whole.status, whole.body) = (outcome.status, outcome.body.to_vec());
+        whole.status = outcome.status;
+        whole.body = outcome.body.to_vec();
         whole.headers = outcome.headers.iter().map(|(name, value)| (name.clone(), value.to_vec())).collect();
         whole.omitted_bytes = outcome.omitted.map(|omitted| omitted.bytes);
         whole

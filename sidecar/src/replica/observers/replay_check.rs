@@ -58,7 +58,10 @@ pub(crate) struct ReplayCheck {
 
 impl Observer for ReplayCheck {
     fn finished_early(&mut self, entry: &Decided, outcome: &Outcome, is_live: bool) {
-        let Some(command) = entry.command().filter(|_| is_live) else { return };
+        let Some(command) = entry.command() else { return };
+        if !is_live {
+            return;
+        }
         let is_compared = entry.settings.class.treatment(command).digest != DigestOf::None;
         self.history
             .write()
@@ -68,7 +71,9 @@ impl Observer for ReplayCheck {
     fn applied(&mut self, applied: &Applied, is_live: bool) -> Result<(), Error> {
         let entry = &applied.entry;
         let position = applied.entry.position();
-        entry.new_settings.iter().for_each(|settings| self.settings = Some(Arc::clone(settings)));
+        if let Some(settings) = &entry.new_settings {
+            self.settings = Some(Arc::clone(settings));
+        }
         if let Some(note) = &applied.note {
             self.track_absence(position, &note.content);
         }
@@ -112,7 +117,8 @@ impl Observer for ReplayCheck {
             return;
         }
         (self.contradictions, self.compacted_snapshot, self.restore_mismatch) = Default::default();
-        (self.last_delivered, self.last_uncompared) = (None, None);
+        self.last_delivered = None;
+        self.last_uncompared = None;
         self.absent_since = None;
         (self.start_head, *self.history.write(), *self.history.recent.lock()) = Default::default();
         self.findings.update(|findings| findings.contradiction = None);
@@ -150,7 +156,9 @@ impl ReplayCheck {
     pub(crate) fn resume(&mut self, contradictions: Vec<Contradiction>, mismatch: Option<DigestMismatch>) {
         self.contradictions = contradictions;
         self.findings.update(|findings| findings.contradiction = self.contradiction());
-        mismatch.into_iter().for_each(|mismatch| self.report_mismatch(mismatch));
+        if let Some(mismatch) = mismatch {
+            self.report_mismatch(mismatch);
+        }
     }
 
     /// Whether an administrator has accepted any difference at `position`.
@@ -199,7 +207,7 @@ impl ReplayCheck {
 
     /// Compares a history record with this replica's results.
     fn compare(&mut self, record: &HistoryRecord, agent: &str, skips: usize) -> Result<(), Error> {
-        let other = Some(agent).filter(|agent| *agent != self.agent);
+        let other = (agent != self.agent).then_some(agent);
         let findings = self.history.write().observe(record, other, skips);
         if findings.is_empty() {
             return Ok(());
@@ -330,7 +338,9 @@ impl ReplayCheck {
             self.store.save_mismatch(None)?;
             self.withdraw_mismatch();
         }
-        if let Some(position) = found.filter(|_| self.reported_mismatch.is_none()) {
+        if let Some(position) = found
+            && self.reported_mismatch.is_none()
+        {
             self.store.save_mismatch(Some(DigestMismatch { position }))?;
             self.report_mismatch(DigestMismatch { position });
             self.reported_mismatch = Some(ReportedMismatch { position, in_log: true });

@@ -64,7 +64,9 @@ impl Observer for SnapshotRounds {
             }
             Body::Command(command) => snapshots.count(command.payload.len(), took),
             body if Note::is_in(body) => {
-                note.iter().for_each(|note| snapshots.observe_note(note, entry.log_time, is_live));
+                if let Some(note) = note {
+                    snapshots.observe_note(note, entry.log_time, is_live);
+                }
             }
             Body::Void(_) | Body::Control(Control::Barrier(_)) => snapshots.count(0, took),
             Body::Control(Control::Snapshot(step)) => {
@@ -79,7 +81,8 @@ impl Observer for SnapshotRounds {
     }
 
     fn reset(&mut self, reset: Reset<'_>) {
-        (self.delivery_started, self.last_overlapping) = (None, None);
+        self.delivery_started = None;
+        self.last_overlapping = None;
         if let (Some(access), Reset::Empty | Reset::Restored(_)) = (&self.access, reset) {
             access.snapshots.restarts_from(reset.current().and_then(|current| current.checkpoint.position()));
         }

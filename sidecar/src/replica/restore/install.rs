@@ -157,7 +157,9 @@ impl Installation<'_> {
             AppState::Commands { segments } => {
                 release_empty_volume(self.context).await?;
                 let replayed = self.replay(segments, values).await;
-                self.context.observers.streams.streams.iter().for_each(|streams| streams.follow_log());
+                if let Some(streams) = &self.context.observers.streams.streams {
+                    streams.follow_log();
+                }
                 return replayed;
             }
         }
@@ -196,11 +198,9 @@ impl Installation<'_> {
                 if !remaining.take(stored.position) {
                     continue;
                 }
-                observers
-                    .streams
-                    .streams
-                    .iter()
-                    .for_each(|streams| streams.follow_snapshot(stored.stream_stop));
+                if let Some(streams) = &observers.streams.streams {
+                    streams.follow_snapshot(stored.stream_stop);
+                }
                 let (delivery, policy) = restore::delivery(&stored, self.lineage, &settings);
                 let mut recording = stored.recording();
                 // A command with responses may predate `concurrency`, and have made its calls without marks.
@@ -208,7 +208,9 @@ impl Installation<'_> {
                     settings.class.extensions.concurrency.is_some() && stored.calls.responses.is_empty();
                 let outcome = dispatcher.deliver(&delivery, policy, recording, self.stop).await?;
                 // Until this is recorded, the open delivery intent marks the instance.
-                if let Some(instance) = dispatcher.connected().filter(|_| state.recorded().life.is_none()) {
+                if let Some(instance) = dispatcher.connected()
+                    && state.recorded().life.is_none()
+                {
                     dispatcher.mark_partly_restored(instance)?;
                 }
                 if !observers.replay_check.is_accepted(stored.position) {
@@ -236,7 +238,10 @@ impl Installation<'_> {
                 })
         });
         let is_comparable = !is_contradicted && is_foreign != Some(true);
-        let Some(expected) = values.state_hash.as_ref().filter(|_| is_comparable) else { return Ok(()) };
+        let Some(expected) = values.state_hash.as_ref() else { return Ok(()) };
+        if !is_comparable {
+            return Ok(());
+        }
         while context.observers.state_checks.path().as_ref() == Some(&expected.path)
             && !context.observers.replay_check.is_accepted(expected.position)
         {

@@ -38,12 +38,18 @@ pub(super) async fn begin(
     };
     let after = handover.view().revisions.changed;
     // Do not pause the class for a snapshot that cannot be fetched.
-    let (Ok(_), Some(voters)) = (snapshots.candidates().await, handover.roll_call().await) else {
+    let is_store_readable = snapshots.candidates().await.is_ok();
+    let Some(voters) = handover.roll_call().await else { return Ok(false) };
+    if !is_store_readable {
         return Ok(false);
+    }
+    let wanted = {
+        let view = handover.view();
+        if view.revisions.admits(&view.own.revision) {
+            return Ok(false);
+        }
+        view.wanted().map(|generation| (view.own.revision.clone(), generation))
     };
-    let wanted = Some(handover.view())
-        .filter(|view| !view.revisions.admits(&view.own.revision))
-        .and_then(|view| Some((view.own.revision.clone(), view.wanted()?)));
     let Some(wanted) = wanted else { return Ok(false) };
     let Some(begin) = handover.begin(after, Some(wanted), &voters).await else { return Ok(false) };
     tracing::info!(%begin, voters = voters.len(), "a handover to this agent began");
@@ -153,7 +159,9 @@ pub(super) async fn finish_replay(
     activate(context, handover, begin, stop).await?;
     if context.checkpointer.position() == Some(begin) {
         // Later agents then need not repeat this replay.
-        context.observers.snapshots.access.iter().for_each(|access| access.snapshots.want(begin));
+        if let Some(access) = &context.observers.snapshots.access {
+            access.snapshots.want(begin);
+        }
     }
     Ok(())
 }

@@ -20,7 +20,9 @@ pub(super) async fn stop(context: &mut Context, handover: &Handover, begin: Posi
     }
     let part = async {
         let contradiction = context.observers.replay_check.contradiction();
-        if let Some(round) = Round::at_checkpoint(context).filter(|_| contradiction.is_none()) {
+        if let Some(round) = Round::at_checkpoint(context)
+            && contradiction.is_none()
+        {
             Box::pin(vote_and_save(round, handover, begin)).await;
         }
         std::future::pending::<()>().await;

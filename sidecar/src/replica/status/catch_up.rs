@@ -79,7 +79,10 @@ impl CatchUp {
     }
 
     pub(crate) fn start_rebuild(&mut self, earlier_position: Option<Position>) {
-        (self.position, self.next, self.digests, self.head) = (None, Position(0), None, StartHead::Unknown);
+        self.position = None;
+        self.next = Position(0);
+        self.digests = None;
+        self.head = StartHead::Unknown;
         self.rebuild = Some(ReplayEstimator::new(Position(0), Instant::now()));
         self.earlier_position = earlier_position;
     }

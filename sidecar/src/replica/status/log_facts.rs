@@ -26,6 +26,7 @@ pub(crate) struct LogFacts {
 
 impl LogFacts {
     pub(crate) fn set_settings(&mut self, settings: &Arc<ActiveSettings>) {
-        (self.level, self.settings) = (self.level.max(settings.log.level()), Some(Arc::clone(settings)));
+        self.level = self.level.max(settings.log.level());
+        self.settings = Some(Arc::clone(settings));
     }
 }

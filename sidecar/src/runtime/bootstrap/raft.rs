@@ -193,8 +193,8 @@ async fn run_member(
             agent.shutdown().hand_over();
         }
         tracing::info!(handed = transferred, "the local member is stepping down for shutdown");
-        if let Some(deadline) =
-            agent.shutdown().current().votes_until().filter(|_| member.needs_replacement())
+        if let Some(deadline) = agent.shutdown().current().votes_until()
+            && member.needs_replacement()
         {
             // Wait for a replacement voter, unless the next pod inherits this disk.
             let released = async {
@@ -221,7 +221,9 @@ async fn run_member(
 /// snapshot.
 async fn keep_quorum(agent: &Agent) {
     let has_handovers = !agent.features().extensions().extensions.rollouts.is_empty();
-    if let Some(deadline) = agent.shutdown().current().votes_until().filter(|_| has_handovers) {
+    if let Some(deadline) = agent.shutdown().current().votes_until()
+        && has_handovers
+    {
         let _ = timeout_at(deadline, agent.shutdown().terminated()).await;
     }
 }

@@ -62,7 +62,8 @@ async fn plan(agent: &Agent, source: Source, request: backup::Request) -> Result
     let local = agent.member().and_then(|member| member.log());
     let first = agent.features().extensions().import.first_position.filter(|first| *first > Position(0));
     let is_importing = first.is_some() && agent.progress().and_then(|progress| progress.position) <= first;
-    let (Some(local), Some(s3), false) = (local, snapshots.s3(), is_importing) else {
+    let stores = if is_importing { None } else { local.zip(snapshots.s3()) };
+    let Some((local, s3)) = stores else {
         return Box::pin(Export::plan(source, request)).await;
     };
     let area = snapshots.staging()?;

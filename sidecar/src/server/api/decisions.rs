@@ -78,8 +78,11 @@ pub(super) async fn stream(
         _slot: slot,
     };
     // Send an initial event id, so that a client that reconnects before its first event misses nothing.
-    let initial_id =
-        next.0.checked_sub(1).filter(|_| format == StreamFormat::Events && start == StartPosition::Now);
+    let initial_id = if format == StreamFormat::Events && start == StartPosition::Now {
+        next.0.checked_sub(1)
+    } else {
+        None
+    };
     let initial_id = initial_id.map(|last| Ok(Bytes::from(format!("id: {last}\n\n"))));
     let chunks = futures::stream::unfold(stream, |mut stream| async {
         stream.next().await.map(|chunk| (chunk, stream))

@@ -67,7 +67,9 @@ impl Caller<'_> {
         let parent = self.command.traceparent.as_deref();
         let state = self.command.tracestate.as_deref();
         let mut span = features.tracing.start("enrich", SpanKind::Client, parent, state);
-        span.iter_mut().for_each(|span| span.set("decree.upstream", || name.to_owned()));
+        if let Some(span) = &mut span {
+            span.set("decree.upstream", || name.to_owned());
+        }
         let traceparent = span.as_ref().map(|span| span.traceparent());
         let request = self.request(traceparent.as_deref().or(parent), state);
         let result = async { self.read(features.upstreams.send(name, target, request).await?).await }.await;

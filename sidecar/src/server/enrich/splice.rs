@@ -230,7 +230,9 @@ mod tests {
             let result = inserted(format!("{body:#}"), &["/a/b", "/a/é", "/b"]);
             prop_assert_eq!(result.is_err(), body["a"].is_string());
             if let Ok(text) = result {
-                (body["a"]["b"], body["a"]["é"], body["b"]) = (json!(7), json!(7), json!(7));
+                body["a"]["b"] = json!(7);
+                body["a"]["é"] = json!(7);
+                body["b"] = json!(7);
                 prop_assert_eq!(serde_json::from_str::<Value>(&text).unwrap(), body);
             }
         }

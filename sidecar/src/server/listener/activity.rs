@@ -58,7 +58,8 @@ struct State {
 
 impl State {
     fn enter(&mut self, phase: Phase) {
-        (self.phase, self.since) = (phase, Instant::now());
+        self.phase = phase;
+        self.since = Instant::now();
     }
 }
 

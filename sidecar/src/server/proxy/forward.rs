@@ -120,7 +120,9 @@ pub(super) async fn exchange<C: Connect + Clone + Send + Sync + 'static>(
     Some(await_response(client.request(request), sent).await?.map(|mut response| {
         let switched = response.headers().get(header::UPGRADE).cloned();
         hop_by_hop::strip(response.headers_mut());
-        if let Some(protocol) = switched.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
+        if let Some(protocol) = switched
+            && response.status() == StatusCode::SWITCHING_PROTOCOLS
+        {
             upgrade::announce(response.headers_mut(), protocol);
         }
         response
@@ -131,7 +133,8 @@ pub(super) async fn exchange<C: Connect + Clone + Send + Sync + 'static>(
 pub(super) fn request(authority: &Authority, mut parts: Parts, body: Body) -> Result<Request<Body>, Problem> {
     let upgrade = upgrade::offer(&parts);
     let mut uri = parts.uri.into_parts();
-    (uri.scheme, uri.authority) = (Some(Scheme::HTTP), Some(authority.clone()));
+    uri.scheme = Some(Scheme::HTTP);
+    uri.authority = Some(authority.clone());
     parts.uri = Uri::from_parts(uri)
         .map_err(|_| Problem::bad_request("the request target is not a valid path and query"))?;
     parts.version = if is_grpc(&parts) { Version::HTTP_2 } else { Version::HTTP_11 };

@@ -160,7 +160,9 @@ impl Proxy {
             }
         };
         let unfinished = result.as_ref().err().and_then(|failure| unfinished(failure, is_retry));
-        if let Some(accepted) = unfinished.filter(|_| self.relay.takes(parts)) {
+        if let Some(accepted) = unfinished
+            && self.relay.takes(parts)
+        {
             return Box::pin(self.relay.write(parts.clone(), buffered, accepted)).await;
         }
         let response = respond(result.map_err(proposal_problem)?);

@@ -59,7 +59,9 @@ impl Export for Replica {
     }
 
     fn commands(&self, _: Option<&[u8]>, _: Visitor<'_, StoredCommand>) -> Result<(), Error> {
-        self.pruned.iter().for_each(|path| std::fs::remove_file(path).unwrap());
+        for path in &self.pruned {
+            std::fs::remove_file(path).unwrap();
+        }
         if self.fails { Err(Error::failed("unreadable")) } else { Ok(()) }
     }
 }
@@ -76,7 +78,8 @@ impl Agent {
         let agent =
             Self { snapshots: Snapshots::default(), log: MemoryLog::new(), folder: TempDir::new().unwrap() };
         let mut settings = Settings::new(EngineName { namespace: "n".into(), name: "e".into() });
-        (settings.class, settings.configured.keep) = ("a".into(), 2);
+        settings.class = "a".into();
+        settings.configured.keep = 2;
         settings.retention = Some(Retention::from_millis(u64::MAX));
         agent.snapshots.locate(agent.folder.path(), None);
         agent.snapshots.attach(Arc::new(agent.log.clone()));

@@ -47,8 +47,8 @@ pub(crate) fn check(from: impl Read) -> io::Result<()> {
         let kind = entry.header().entry_type();
         let is_plain = path.components().all(|component| matches!(component, Component::Normal(_)));
         // Every entry follows its directory, so none can be reached through a link.
-        let parent = path.parent().filter(|parent| is_plain && folder.starts_with(parent));
-        let Some(parent) = parent.filter(|_| !path.starts_with(MARKER)) else {
+        let is_allowed = is_plain && !path.starts_with(MARKER);
+        let Some(parent) = path.parent().filter(|parent| is_allowed && folder.starts_with(parent)) else {
             return Err(invalid(format!("the path {path:?} leaves the volume")));
         };
         folder = match kind {

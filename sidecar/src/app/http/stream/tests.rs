@@ -92,7 +92,9 @@ fn events_are_counted_with_any_line_ending_and_chunk_size() {
     for size in 1..text.len() {
         for (headers, expected) in [(event_stream(), 3), (HeaderMap::new(), 7)] {
             let mut counter = EventCounter::new(&headers);
-            text.chunks(size).for_each(|chunk| _ = counter.feed(chunk, None));
+            for chunk in text.chunks(size) {
+                counter.feed(chunk, None);
+            }
             assert_eq!(counter.events, expected, "chunks of {size}");
         }
     }

@@ -84,19 +84,23 @@ struct FallbackReader {
 impl Reader for FallbackReader {
     async fn next(&mut self, wait: Duration) -> Result<Batch, Error> {
         if self.archive_end.is_some_and(|end| self.next >= end || self.log.is_local(self.next)) {
-            (self.reader, self.archive_end) = (self.log.local.read(self.next).await?, None);
+            self.reader = self.log.local.read(self.next).await?;
+            self.archive_end = None;
         }
         let mut batch = match self.reader.next(wait).await {
             Err(trimmed @ Error::Trimmed { .. }) if self.archive_end.is_none() => {
                 let archive = self.log.archive().await?.filter(|archive| archive.end() > self.next);
                 let archive = archive.ok_or(trimmed)?;
-                (self.reader, self.archive_end) = (archive.read(self.next).await?, Some(archive.end()));
+                self.reader = archive.read(self.next).await?;
+                self.archive_end = Some(archive.end());
                 self.reader.next(wait).await?
             }
             batch => batch?,
         };
         self.next = batch.next;
-        batch.end = batch.end.filter(|_| self.archive_end.is_none());
+        if self.archive_end.is_some() {
+            batch.end = None;
+        }
         Ok(batch)
     }
 

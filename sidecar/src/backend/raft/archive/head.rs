@@ -109,9 +109,9 @@ impl Head {
         if from.is_some() && !is_continued && !self.retained.segments.is_empty() {
             tracing::warn!("the log in S3 has a gap, so the history before it can no longer be exported");
         }
-        match from.filter(|_| is_continued) {
-            Some(from) => self.retained.keep_from(from),
-            None => self.retained = Retained::default(),
+        match from {
+            Some(from) if is_continued => self.retained.keep_from(from),
+            _ => self.retained = Retained::default(),
         }
     }
 

@@ -52,9 +52,13 @@ pub(crate) async fn restore(
     genesis: &Genesis,
     member: Member,
 ) -> Result<bool, Error> {
-    let (Some(s3), Some(wire_genesis), Some((end, _))) =
-        (snapshots.s3(), genesis.to_wire(), ancestor::last(&genesis.ancestors))
-    else {
+    let Some(s3) = snapshots.s3() else {
+        return Ok(false);
+    };
+    let Some(wire_genesis) = genesis.to_wire() else {
+        return Ok(false);
+    };
+    let Some((end, _)) = ancestor::last(&genesis.ancestors) else {
         return Ok(false);
     };
     let s3 = s3?;

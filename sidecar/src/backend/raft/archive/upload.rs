@@ -89,7 +89,8 @@ impl Uploader<'_> {
     /// Replaces small retained segments with one. The next upload deletes them.
     pub(super) async fn merge_retained(&self) -> Result<(), Error> {
         let (mut head, version) = self.claim().await?;
-        let (Some(range), Some(newest)) = (head.retained.mergeable(), head.last()) else { return Ok(()) };
+        let Some(range) = head.retained.mergeable() else { return Ok(()) };
+        let Some(newest) = head.last() else { return Ok(()) };
         let staging = self.staging.create()?;
         let mut parts = Vec::new();
         for index in range.clone() {
@@ -210,7 +211,8 @@ impl Uploader<'_> {
             if entries.first().is_none_or(|first| first.log_id.index() != next) {
                 return Err(Error::failed("the log was purged during the upload"));
             }
-            (next, last) = (next + entries.len() as u64, entries.last().map(|entry| log_id(entry.log_id)));
+            next = next + entries.len() as u64;
+            last = entries.last().map(|entry| log_id(entry.log_id));
             (out, bytes) = blocking(move || {
                 for entry in entries {
                     let encoded = log_store::encode_entry(&entry).map_err(Error::failed)?;

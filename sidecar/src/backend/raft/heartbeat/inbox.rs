@@ -28,8 +28,9 @@ impl HeartbeatStore {
     pub fn insert(&self, heartbeat: Heartbeat) {
         let mut heartbeats = self.0.lock();
         let oldest = heartbeats.iter().min_by_key(|(_, (_, at))| *at).map(|(pod, _)| pod.clone());
-        if let Some(oldest) =
-            oldest.filter(|_| heartbeats.len() >= MAX_PODS && !heartbeats.contains_key(&heartbeat.pod))
+        if let Some(oldest) = oldest
+            && heartbeats.len() >= MAX_PODS
+            && !heartbeats.contains_key(&heartbeat.pod)
         {
             heartbeats.remove(&oldest);
         }

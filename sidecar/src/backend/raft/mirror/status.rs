@@ -29,7 +29,8 @@ impl MirrorStatus {
     /// Records publish progress and clears any stall. `None` means that this member stopped publishing.
     pub fn set_published(&self, index: Option<u64>) {
         let mut state = self.0.lock();
-        (state.published, state.stalled) = (index, None);
+        state.published = index;
+        state.stalled = None;
     }
 
     /// Records ingest progress. `None` means that this member stopped ingesting.

@@ -144,7 +144,8 @@ pub(super) fn name(certificate: &CertificateDer<'_>) -> Option<Caller> {
     let operator = |name: &str| name.parse::<Operator>().map(Caller::Operator).ok();
     let mut names = certificate.valid_uri_names().filter_map(|name| peer(name).or_else(|| operator(name)));
     // A certificate with more than one identity is ambiguous.
-    names.next().filter(|_| names.next().is_none())
+    let name = names.next()?;
+    names.next().is_none().then_some(name)
 }
 
 fn reason(error: &rustls::Error) -> Reason {

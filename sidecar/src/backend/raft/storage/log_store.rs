@@ -120,7 +120,7 @@ impl Store {
             writes,
             membership_changes: 0,
             topic_changes: 0,
-            undeleted: Some(first).filter(|first| *first > 0),
+            undeleted: (first > 0).then_some(first),
             synced,
             queue: queued,
         };
@@ -242,7 +242,9 @@ impl Store {
     ) {
         let needs_flush = self.shared.update(|state| {
             state.apply(last);
-            kinds.into_iter().for_each(|(index, kind)| state.track(index, kind));
+            for (index, kind) in kinds {
+                state.track(index, kind);
+            }
             if let Some(membership) = membership {
                 state.membership = membership;
                 state.membership_changes += 1;
@@ -434,7 +436,11 @@ impl RaftLogStorage<TypeConfig> for Store {
         for entry in &entries {
             rows.push((entry.log_id.index(), schema::encode(entry)?));
         }
-        self.shared.update(|state| entries.into_iter().for_each(|entry| state.push(entry)));
+        self.shared.update(|state| {
+            for entry in entries {
+                state.push(entry);
+            }
+        });
         let queued = self.queue.send(Write::Append(rows, flushed)).await;
         queued.map_err(|_| Error { attempt: "write", detail: "the writer thread has stopped".into() }.into())
     }

@@ -31,7 +31,8 @@ pub(crate) struct Checkpoint {
 impl Prefix {
     /// Extends the prefix by the next entry.
     pub(crate) fn absorb(&mut self, entry: &Entry) {
-        let (EntryPayload::Normal(proposal), index) = (&entry.payload, entry.log_id.index()) else { return };
+        let EntryPayload::Normal(proposal) = &entry.payload else { return };
+        let index = entry.log_id.index();
         let Ok(kind) = codec::kind(&proposal.record) else { return };
         let is_record = kind == Kind::Record;
         let is_visible = self.topics.apply(index, kind);

@@ -59,7 +59,9 @@ impl StateMachine {
             self.store.set_applied(last, membership, kinds);
         }
         // Respond last, so that a caller can read the entry that it appended.
-        responders.into_iter().for_each(|responder| responder.send(()));
+        for responder in responders {
+            responder.send(());
+        }
     }
 }
 
@@ -163,7 +165,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         while let entries = self.store.read(next..end, FOLD_BYTES).await?
             && let Some(read) = entries.last()
         {
-            entries.iter().for_each(|entry| prefix.absorb(entry));
+            for entry in &entries {
+                prefix.absorb(entry);
+            }
             next = read.log_id.index() + 1;
         }
         // The leader's snapshot may have been installed in the meantime.

@@ -210,7 +210,9 @@ mod tests {
         BoxStream<'static, Result<AppendResult, &'static str>>,
     ) {
         let (sender, requests) = mpsc::unbounded();
-        initial.iter().for_each(|request| sender.unbounded_send(request.clone()).unwrap());
+        for request in initial {
+            sender.unbounded_send(request.clone()).unwrap();
+        }
         let follower = Follower::default();
         let shared = follower.clone();
         let responses = responses(requests, move |_| {

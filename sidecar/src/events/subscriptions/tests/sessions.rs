@@ -217,7 +217,9 @@ async fn idle_agents_move_the_cursor_for_one_that_has_forgotten_its_commands() {
 async fn one_agent_replays_the_events_that_every_sidecar_has_lost() {
     let mut engine = Engine::with_endpoint(&[]).await;
     let cause = engine.propose().await;
-    (0..3).for_each(|_| engine.add_agent(1, cause.next()));
+    for _ in 0..3 {
+        engine.add_agent(1, cause.next());
+    }
     wait(25).await;
     engine.agents.retain(|agent| !agent.subscriptions.state().wants_rebuild());
     assert_eq!(engine.agents.len(), 2);

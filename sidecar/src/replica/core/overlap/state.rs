@@ -57,7 +57,8 @@ impl Overlap {
 
     /// Forgets the entry that has left the front of the queue.
     pub(crate) fn removed(&mut self, entry: &Decided) {
-        (self.scheduled, self.bytes) = (self.scheduled.saturating_sub(1), self.bytes - size(entry));
+        self.scheduled = self.scheduled.saturating_sub(1);
+        self.bytes -= size(entry);
         if self.ready.remove(&entry.position()).is_some() {
             self.returned.remove(&entry.position());
             self.release_key(entry);
@@ -68,7 +69,9 @@ impl Overlap {
         self.scheduled += 1;
         if let Action::Duplicate(of) = entry.action {
             self.duplicates.push((entry.position(), of));
-        } else if let Some(key) = entry.key.filter(|_| !self.finished.contains_key(&entry.position())) {
+        } else if let Some(key) = entry.key
+            && !self.finished.contains_key(&entry.position())
+        {
             let commands = self.keys.entry(key).or_default();
             if commands.is_empty() {
                 self.ready.insert(entry.position(), Arc::clone(entry));
@@ -88,8 +91,8 @@ impl Overlap {
     }
 
     pub(super) fn add_result(&mut self, result: EarlyResult) {
-        (self.bytes, self.furthest) =
-            (self.bytes + result.outcome.size(), self.furthest.max(result.entry.position));
+        self.bytes += result.outcome.size();
+        self.furthest = self.furthest.max(result.entry.position);
         self.finished.insert(result.entry.position, result);
     }
 
@@ -102,7 +105,8 @@ impl Overlap {
             .concurrency
             .as_ref()
             .map_or(0, |concurrency| concurrency.limit as usize);
-        let (Some(from), mut started) = (conditions.overlap_from, Vec::new()) else { return Vec::new() };
+        let Some(from) = conditions.overlap_from else { return Vec::new() };
+        let mut started = Vec::new();
         while self.running < limit
             && let Some(next) = self.ready.first_entry()
         {
@@ -119,7 +123,8 @@ impl Overlap {
             {
                 break;
             }
-            (self.running, self.furthest) = (self.running + 1, self.furthest.max(position));
+            self.running += 1;
+            self.furthest = self.furthest.max(position);
             started.push(next.remove());
         }
         started

@@ -83,7 +83,9 @@ impl Fixture {
         };
         fixture.append(settings(0, Some(limit)));
         assert_eq!(fixture.step(), ["record [0]"]);
-        entries.into_iter().for_each(|stored| fixture.append(stored));
+        for stored in entries {
+            fixture.append(stored);
+        }
         fixture
     }
 
@@ -354,13 +356,16 @@ fn results_and_digests_equal_those_of_a_serial_delivery_for_any_order_of_respons
         let mut serial = Fixture::new(4, log.clone());
         let mut fixture = Fixture::new(4, []);
         serial.skips.skipped.push(skip(random(100)));
-        (serial.overlap_from, fixture.skips) = (None, serial.skips.clone());
+        serial.overlap_from = None;
+        fixture.skips = serial.skips.clone();
         while !serial.step().is_empty() {}
         assert_eq!((serial.emitted.len(), serial.early.len()), (100, 0));
 
         let mut log = log.into_iter();
         while fixture.emitted.len() < serial.emitted.len() {
-            log.by_ref().take(1 + random(4) as usize).for_each(|stored| fixture.append(stored));
+            for stored in log.by_ref().take(1 + random(4) as usize) {
+                fixture.append(stored);
+            }
             for position in fixture.running.clone().into_keys() {
                 match random(40) {
                     0 => _ = fixture.give_back(position),

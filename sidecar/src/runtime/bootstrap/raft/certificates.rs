@@ -83,8 +83,10 @@ impl Certificates {
                 self.check_ca_bundle(config);
             }
             self.check_age(SystemTime::now());
-            let issuer = credentials.issuer.as_ref().filter(|_| credentials.identity.is_none());
-            if let Some(issuer) = issuer.filter(|_| Instant::now() >= self.due) {
+            let issuer = if credentials.identity.is_none() { credentials.issuer.as_ref() } else { None };
+            if let Some(issuer) = issuer
+                && Instant::now() >= self.due
+            {
                 tokio::select! {
                     biased;
                     () = stop.cancelled() => return,
@@ -138,12 +140,14 @@ impl Certificates {
             return;
         }
         self.ca_bundle = ca_bundle.cloned();
-        let (Some(ca_bundle), Some(issued)) = (ca_bundle, &self.issued) else { return };
+        let Some(ca_bundle) = ca_bundle else { return };
+        let Some(issued) = &self.issued else { return };
         let material = Material { authorities: ca_bundle.clone(), ..issued.material.clone() };
         let read = Identity::read(&material, scope(config), &self.agent.pod().name);
         if read.map_or(true, |identity| identity.verify(SystemTime::now()).is_err()) {
             tracing::warn!("the peer CA bundle changed; requesting a new certificate");
-            (self.due, self.backoff) = (Instant::now(), None);
+            self.due = Instant::now();
+            self.backoff = None;
         }
     }
 
@@ -151,7 +155,9 @@ impl Certificates {
     /// stops during suspend and ignores clock steps.
     fn check_age(&mut self, now: SystemTime) {
         // After a failed request, the backoff decides when to retry.
-        if let Some(issued) = self.issued.as_ref().filter(|_| self.backoff.is_none()) {
+        if let Some(issued) = self.issued.as_ref()
+            && self.backoff.is_none()
+        {
             self.due = self.due.min(Instant::now() + issued.due(now));
         }
     }
@@ -160,7 +166,8 @@ impl Certificates {
         match issue(issuer, &self.token).await {
             Ok((material, after)) => {
                 let issued = CachedCertificate::new(material, after, SystemTime::now());
-                (self.backoff, self.due) = (None, Instant::now() + after);
+                self.backoff = None;
+                self.due = Instant::now() + after;
                 if let Err(error) = certificate_cache::store(&self.folder, &issued).await {
                     tracing::warn!(%error, "cannot cache the certificate; a restart will need a new one");
                 }

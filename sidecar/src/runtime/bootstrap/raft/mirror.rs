@@ -97,7 +97,10 @@ pub(super) fn connection(agent: &Agent, state: &State) -> Option<Connection> {
 /// Resolves the configured topics for the group's current epoch.
 pub(super) fn configured_topics(agent: &Agent, state: &State, genesis: &Genesis) -> Topics {
     let Some(config) = &state.current else { return Topics::default() };
-    let (Some(connection), Some(group)) = (connection(agent, state), &config.group) else {
+    let Some(connection) = connection(agent, state) else {
+        return Topics::default();
+    };
+    let Some(group) = &config.group else {
         return Topics::default();
     };
     let engine = &config.engine;

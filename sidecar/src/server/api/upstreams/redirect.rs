@@ -30,7 +30,8 @@ pub(super) async fn follow(
     for _ in 0..=MAX_REDIRECTS {
         let mut response = destination.send_to(&name, uri, request.clone().map(Body::from)).await?;
         let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
-        let Some(value) = response.headers().get(header::LOCATION).filter(|_| is_redirect) else {
+        let target = if is_redirect { response.headers().get(header::LOCATION) } else { None };
+        let Some(value) = target else {
             upstreams.retain(|(name, _)| command.records(name));
             location::rewrite(response.headers_mut(), &upstreams, &name, &url);
             return Ok(response);
@@ -42,7 +43,8 @@ pub(super) async fn follow(
             Error::Failed(format!("it redirected to {}; add that URL to spec.upstreams", truncate(&origin)))
         })?;
         adapt(&mut request, response.status(), next.origin() == url.origin());
-        (name, uri) = (owner.to_owned(), next.as_str().parse().map_err(|_| invalid())?);
+        name = owner.to_owned();
+        uri = next.as_str().parse().map_err(|_| invalid())?;
         url = next;
     }
     Err(Error::Failed(format!("it redirected more than {MAX_REDIRECTS} times")))
@@ -56,7 +58,8 @@ fn adapt(request: &mut Request<Bytes>, status: StatusCode, is_same_origin: bool)
         _ => false,
     };
     if becomes_get {
-        (*request.method_mut(), *request.body_mut()) = (Method::GET, Bytes::new());
+        *request.method_mut() = Method::GET;
+        *request.body_mut() = Bytes::new();
     }
     let is_dropped = |name: &&HeaderName| match name.as_str().starts_with("content-") {
         true => becomes_get,

@@ -79,7 +79,10 @@ impl State {
     fn record(&mut self, started: Instant, result: Result<KeySet, String>) {
         self.attempted = Some(started);
         match result {
-            Ok(keys) => (self.keys, self.error) = (Some((started, Arc::new(keys))), None),
+            Ok(keys) => {
+                self.keys = Some((started, Arc::new(keys)));
+                self.error = None;
+            }
             Err(error) => {
                 if self.error.as_ref() != Some(&error) {
                     tracing::warn!(%error, "cannot fetch the keys for replicate.authorize.jwt");

@@ -44,7 +44,8 @@ impl<'a> Token<'a> {
     pub(super) fn verify(&self, keys: &KeySet, settings: &Jwt) -> Result<String, Refusal> {
         crypto::install();
         let mut validation = Validation::new(self.header.alg);
-        (validation.leeway, validation.validate_nbf) = (CLOCK_SKEW_SECONDS, true);
+        validation.leeway = CLOCK_SKEW_SECONDS;
+        validation.validate_nbf = true;
         // The library skips a claim that is absent or has the wrong type, unless it is required.
         validation.set_required_spec_claims(&["iss", "sub", "aud", "exp"]);
         validation.set_issuer(&[&keys.issuer]);

@@ -104,7 +104,9 @@ impl KafkaDecisions {
         let mut range_reader = RangeReader::open(&self.topic, from, to)?;
         let mut tail = Tail::default();
         while let Some(records) = range_reader.next().await? {
-            records.iter().for_each(|record| tail.observe(&self.genesis, record));
+            for record in &records {
+                tail.observe(&self.genesis, record);
+            }
         }
         Ok((tail, range_reader.position()))
     }
@@ -258,7 +260,8 @@ impl KafkaWriter {
         let first = self.mirror.write(records).await.map_err(from_kafka_error)?;
         // At-least-once publishing needs no check: entries that a stale broker missed are just written again.
         let exactly_once = matches!(self.decisions.guarantee, Guarantee::ExactlyOnce(_));
-        if let Some(first) = first.filter(|_| exactly_once)
+        if let Some(first) = first
+            && exactly_once
             && let Err(error) = self.verify_tail(first).await
         {
             // If the abort fails, the next writer aborts the transaction.
@@ -286,7 +289,9 @@ impl Writer for KafkaWriter {
         let fork = genesis.ancestors.iter().filter_map(|ancestor| ancestor.fork).max();
         let is_inherited =
             entries.first().is_some_and(|entry| fork.is_some_and(|fork| entry.position <= fork));
-        if let Some(CommittedEntry { position, term, .. }) = entries.last().filter(|_| is_inherited) {
+        if let Some(CommittedEntry { position, term, .. }) = entries.last()
+            && is_inherited
+        {
             // Repeat the end markers, so that an earlier incarnation that finds its own entry at the end of
             // the topic also sees that it has ended.
             records.extend(self.decisions.end_markers(EntryLocation { position: *position, term: *term }));

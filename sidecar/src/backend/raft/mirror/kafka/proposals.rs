@@ -84,7 +84,9 @@ impl KafkaProposalSource {
         let next = i64::try_from(next).unwrap_or(i64::MAX);
         self.count_deleted(next, watermarks.low);
         check_not_truncated(name, next, watermarks.high)?;
-        if let Some(expected) = topics.last(id).filter(|_| next > watermarks.low) {
+        if let Some(expected) = topics.last(id)
+            && next > watermarks.low
+        {
             let found =
                 read_one(connection, name, next - 1, REQUEST_TIMEOUT).await.map_err(from_kafka_error)?;
             // Compaction may have removed the record.
@@ -106,7 +108,7 @@ impl ProposalSource for KafkaProposalSource {
         let reader = Reader::open(connection, settings).map_err(from_kafka_error)?;
         let lost = self.lost.clone();
         let measured = self.measured.clone();
-        let not_before_ms = self.not_before_ms.filter(|_| topics.next(&id).is_none());
+        let not_before_ms = if topics.next(&id).is_none() { self.not_before_ms } else { None };
         Ok(Box::new(KafkaProposals { reader, id, lost, measured, not_before_ms }))
     }
 }

@@ -43,7 +43,8 @@ impl RangeReader {
                 Err(error) => return Err(from_kafka_error(error)),
             }
             if self.position() > at {
-                (at, deadline) = (self.position(), Instant::now() + IDLE_TIMEOUT);
+                at = self.position();
+                deadline = Instant::now() + IDLE_TIMEOUT;
             } else if Instant::now() >= deadline {
                 let Self { topic, end, .. } = self;
                 let why = format!("reading topic {topic} stalled at offset {at} of {end}");

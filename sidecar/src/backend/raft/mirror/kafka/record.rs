@@ -84,7 +84,7 @@ fn is_settings(headers: &[Header]) -> bool {
 fn control_kind(headers: &[Header]) -> Option<&str> {
     let event_type =
         last(headers, &format!("{RECORD_PREFIX}{}", name::TYPE))?.strip_prefix(TYPE_CONTROL_PREFIX);
-    event_type.filter(|_| last(headers, header::PROPOSAL).is_none())
+    if last(headers, header::PROPOSAL).is_none() { event_type } else { None }
 }
 
 /// The `ce_source` of the records that a group originates.

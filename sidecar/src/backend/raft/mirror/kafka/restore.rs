@@ -202,16 +202,18 @@ mod tests {
         let unavailable = || Err::<(), _>(Error::Away("refused".into()));
         let mut failures = 0;
         for _ in 0..2 {
-            (1..MAX_ATTEMPTS)
-                .for_each(|_| assert_eq!(retry_if_unavailable(unavailable(), &mut failures), Ok(None)));
+            for _ in 1..MAX_ATTEMPTS {
+                assert_eq!(retry_if_unavailable(unavailable(), &mut failures), Ok(None));
+            }
             assert_eq!(
                 retry_if_unavailable(Ok(()), &mut failures),
                 Ok(Some(())),
                 "a successful read resets the count"
             );
         }
-        (1..MAX_ATTEMPTS)
-            .for_each(|_| assert_eq!(retry_if_unavailable(unavailable(), &mut failures), Ok(None)));
+        for _ in 1..MAX_ATTEMPTS {
+            assert_eq!(retry_if_unavailable(unavailable(), &mut failures), Ok(None));
+        }
         assert_eq!(retry_if_unavailable(unavailable(), &mut failures), Err(Error::Away("refused".into())));
         let inconsistent = Err::<(), _>(Error::Odd("another group's topic".into()));
         assert_eq!(

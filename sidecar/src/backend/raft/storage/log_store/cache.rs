@@ -168,7 +168,9 @@ mod tests {
     #[test]
     fn unflushed_entries_stay_cached_and_flushed_ones_are_evicted() {
         let mut tail = Tail::new(5);
-        (5..15).for_each(|index| tail.push(entry(index, CACHE_BYTES / 4)));
+        for index in 5..15 {
+            tail.push(entry(index, CACHE_BYTES / 4));
+        }
         assert_eq!((tail.start(), tail.next()), (5, 15));
         tail.flushed(8);
         assert_eq!(tail.start(), 8);
@@ -181,7 +183,9 @@ mod tests {
     #[test]
     fn unflushed_bytes_track_flushes_truncations_and_purges() {
         let mut tail = Tail::new(0);
-        (0..10).for_each(|index| tail.push(entry(index, 100)));
+        for index in 0..10 {
+            tail.push(entry(index, 100));
+        }
         let each = size(&entry(0, 100));
         assert_eq!(tail.unflushed(), 10 * each);
         tail.flushed(4);
@@ -200,7 +204,9 @@ mod tests {
     #[test]
     fn truncating_and_purging_move_the_cache_bounds() {
         let mut tail = Tail::new(0);
-        (0..10).for_each(|index| tail.push(entry(index, 1)));
+        for index in 0..10 {
+            tail.push(entry(index, 1));
+        }
         tail.flushed(10);
         tail.truncate(7);
         tail.flushed(10);

@@ -25,7 +25,10 @@ impl Store {
     }
 
     pub(crate) async fn save_snapshot(&self, meta: SnapshotMeta, prefix: Prefix) -> Result<(), Error> {
-        self.shared.update(|state| (state.snapshot, state.prefix) = (Some(meta.clone()), prefix.clone()));
+        self.shared.update(|state| {
+            state.snapshot = Some(meta.clone());
+            state.prefix = prefix.clone();
+        });
         self.write(|done| Write::Snapshot(Box::new((meta, prefix)), done)).await
     }
 
@@ -56,11 +59,14 @@ impl Store {
     pub(crate) fn skip_to(&self, meta: &SnapshotMeta, prefix: Prefix) {
         self.shared.update(|state| {
             state.apply(meta.last_log_id);
-            (state.membership, state.topics) = (meta.last_membership.clone(), prefix.topics);
+            state.membership = meta.last_membership.clone();
+            state.topics = prefix.topics;
             state.membership_changes += 1;
             state.topic_changes += 1;
             // Only published entries are ever purged.
-            state.unpublished.iter_mut().for_each(|unpublished| unpublished.clear());
+            if let Some(unpublished) = &mut state.unpublished {
+                unpublished.clear();
+            }
         });
     }
 }

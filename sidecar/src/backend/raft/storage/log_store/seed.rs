@@ -151,7 +151,9 @@ impl OfflineStore {
         batch.put(row::PREFIX, &prefix)?;
         self.writes = count_write(&mut batch, self.writes)?;
         batch.commit()?;
-        (self.last, self.topics, self.prefix) = (Some(last), Some(prefix.topics.clone()), prefix);
+        self.last = Some(last);
+        self.topics = Some(prefix.topics.clone());
+        self.prefix = prefix;
         self.counter.set(self.writes).map_err(Error::io("write"))
     }
 
@@ -194,7 +196,8 @@ impl OfflineStore {
         }
         self.writes = count_write(&mut batch, self.writes)?;
         batch.commit()?;
-        (self.last, self.topics) = (last, topics);
+        self.last = last;
+        self.topics = topics;
         self.counter.set(self.writes).map_err(Error::io("write"))
     }
 
@@ -227,9 +230,13 @@ impl OfflineStore {
                 }
             }
             // With an empty log, start as an uninitialized member.
-            None => [row::VOTE, row::COMMITTED, row::APPLIED, row::MEMBERSHIPS, row::TOPICS, row::SNAPSHOT]
-                .into_iter()
-                .for_each(|key| batch.remove(key)),
+            None => {
+                for key in
+                    [row::VOTE, row::COMMITTED, row::APPLIED, row::MEMBERSHIPS, row::TOPICS, row::SNAPSHOT]
+                {
+                    batch.remove(key);
+                }
+            }
         }
         let writes = count_write(&mut batch, self.writes)?;
         batch.commit()?;

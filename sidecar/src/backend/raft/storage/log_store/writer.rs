@@ -164,7 +164,9 @@ impl Writer {
                 self.shared.fail(error);
                 tracing::error!(%error, "cannot write the Raft log; this member is stopping");
             }
-            callbacks.into_iter().for_each(|callback| callback.send(result.clone()));
+            for callback in callbacks {
+                callback.send(result.clone());
+            }
         }
     }
 
@@ -186,7 +188,8 @@ impl Writer {
         if let Some(vote) = &group.vote {
             batch.put(row::VOTE, vote)?;
         }
-        let genesis = group.genesis.take().filter(|_| self.shared.genesis.get().is_none());
+        let requested = group.genesis.take();
+        let genesis = if self.shared.genesis.get().is_none() { requested } else { None };
         if let Some(genesis) = &genesis {
             batch.put(row::GENESIS, genesis)?;
         }
@@ -207,10 +210,13 @@ impl Writer {
         batch.commit()?;
         self.synced.observe(started.elapsed().as_secs_f64());
         self.writes += 1;
-        (self.membership_changes, self.topic_changes) = (memberships, topics);
+        self.membership_changes = memberships;
+        self.topic_changes = topics;
         self.counter.set(self.writes).map_err(Error::io("write"))?;
         let published = genesis.as_ref().is_some_and(|genesis| genesis.durability == Durability::Published);
-        genesis.into_iter().for_each(|genesis| _ = self.shared.genesis.set(genesis));
+        if let Some(genesis) = genesis {
+            let _ = self.shared.genesis.set(genesis);
+        }
         self.shared.update(|state| {
             if published {
                 state.unpublished.get_or_insert_default();
@@ -234,7 +240,8 @@ impl Writer {
         let state = self.shared.state();
         // Entries with a pending truncation do not count as durable.
         let settled = state.pending_truncations == group.truncations;
-        let next = group.next.filter(|_| settled).unwrap_or(state.tail.on_disk()).max(state.first());
+        let written = if settled { group.next } else { None };
+        let next = written.unwrap_or(state.tail.on_disk()).max(state.first());
         let on_disk = |id: Option<LogId>| id.is_some_and(|id| id.index() < next);
         if on_disk(state.committed) {
             batch.put(row::COMMITTED, &state.committed)?;
