@@ -17,9 +17,10 @@ use futures::future::join_all;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::signals::{Reloads, signaled_with};
-use crate::source::Source;
+use crate::client::source::Source;
+use crate::manifest::portable;
 use crate::ui;
+use crate::util::signals::{Reloads, signaled_with};
 
 mod agent;
 mod certificates;
@@ -84,7 +85,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
         StateDir::open(&options, &spec, export.as_ref().map(|export| &export.summary), &mut ports)?;
     spec.notices.extend(state.start_run(&options.skip)?);
     spec.rename(&state.saved.id, &state.saved.engine, &state.saved.class);
-    state.save_spec(&crate::export::spec::portable(&spec.engine.spec))?;
+    state.save_spec(&portable::spec(&spec.engine.spec))?;
     subscriptions::pause(&mut spec, &state.saved);
     // The path of a Unix socket is limited to 108 bytes, which the state directory may exceed.
     let sockets = tempfile::Builder::new()

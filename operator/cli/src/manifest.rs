@@ -9,16 +9,21 @@ use kube::core::{CustomResourceExt, ObjectMeta};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::method;
+use crate::util::method;
 
 #[cfg(not(decree_quickstart))]
 mod cel;
 pub(crate) mod dialect;
 mod pasted;
+pub(crate) mod portable;
+#[cfg(not(decree_quickstart))]
+pub(crate) mod production;
 mod read;
 mod schema;
 #[cfg(any(test, decree_quickstart))]
 mod without_cel;
+#[cfg(not(decree_quickstart))]
+pub(crate) mod workload;
 
 #[cfg(decree_quickstart)]
 use without_cel as cel;

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use super::ports::Ports;
 use super::state::StateDir;
-use crate::sidecar::Connection;
+use crate::client::sidecar::Connection;
 
 /// The revision of a spare. It is never wanted.
 const NO_REVISION: &str = "none";

@@ -12,7 +12,7 @@ use super::agent::Agent;
 use super::configuration::Launch;
 use super::console;
 use super::router::Router;
-use crate::sidecar::status::Status;
+use crate::client::sidecar::status::Status;
 
 /// Each agent's status, or `None` if its sidecar does not respond. Only agents of the active revision count as ready.
 pub(super) type Statuses = Vec<Option<Status>>;

@@ -35,7 +35,7 @@ use super::program::Program;
 use super::spec::LocalSpec;
 use super::state::{Saved, remove_dir, write};
 use super::upstream::LocalUpstream;
-use crate::sidecar::entry::Entry;
+use crate::client::sidecar::entry::Entry;
 
 /// The CA certificate, the agent's certificate and its key.
 const IDENTITY_FILES: [&str; 3] = ["peers-ca.crt", "peer.crt", "peer.key"];

@@ -8,7 +8,7 @@ use std::sync::{LazyLock, Mutex, OnceLock};
 use regex::Regex;
 use serde_json::{Map, Value};
 
-use crate::output;
+use crate::util::output;
 
 const OWN_NAME: &str = "decree";
 /// ANSI colors, chosen by an agent's number.

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::agent::Agent;
 use super::class::{Class, Statuses};
 use super::progress::Progress;
-use crate::sidecar::status::Status;
+use crate::client::sidecar::status::Status;
 
 /// Adds them to the unaffected classes. The caller limits the time.
 pub(super) async fn find(

@@ -15,8 +15,8 @@ use super::class::{Class, Statuses, latest_report};
 use super::configuration::Configuration;
 use super::console::announce;
 use super::state::StateDir;
-use crate::sidecar::status::Status;
-use crate::signals::Reloads;
+use crate::client::sidecar::status::Status;
+use crate::util::signals::Reloads;
 
 mod final_snapshot;
 mod replace;

@@ -11,8 +11,8 @@ use decree_sidecar::backup::{self, SnapshotSummary, Summary};
 use decree_wire::entry::Entry;
 use tokio::time::{Instant, sleep};
 
-use crate::input::Input;
-use crate::sidecar::{Connection, status_code};
+use crate::client::sidecar::{Connection, status_code};
+use crate::util::input::Input;
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long failed uploads are repeated.

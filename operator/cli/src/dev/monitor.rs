@@ -16,8 +16,8 @@ use super::progress::Progress;
 use super::state::StateDir;
 use super::upstream::LocalUpstream;
 use super::{credentials, filtered, hook, runtime, settings};
-use crate::sidecar::Connection;
-use crate::sidecar::status::Status;
+use crate::client::sidecar::Connection;
+use crate::client::sidecar::status::Status;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use decree_wire::position::Position;
 use decree_wire::snapshot::SnapshotReport;
 use serde::{Deserialize, Serialize};
 
-use crate::sidecar::status::Status;
+use crate::client::sidecar::status::Status;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -19,7 +19,7 @@ use super::configuration::Launch;
 use super::process::{self, Process, TERMINATION_GRACE};
 use super::state::remove_dir;
 use super::{console, hook, ports};
-use crate::sidecar::{Connection, status_code};
+use crate::client::sidecar::{Connection, status_code};
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const MIN_BACKOFF: Duration = Duration::from_millis(250);

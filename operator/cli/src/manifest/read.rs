@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_yaml::Value as Yaml;
 
 use super::pasted;
-use crate::input;
+use crate::util::input;
 
 /// Replaces each directory with the manifests directly in it.
 pub(super) fn files(paths: &[PathBuf]) -> Result<Vec<PathBuf>> {

@@ -23,7 +23,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
-use crate::html;
+use crate::render::html;
 
 /// Further clients wait to be accepted.
 const MAX_CONNECTIONS: usize = 32;

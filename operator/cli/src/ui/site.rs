@@ -17,7 +17,7 @@ use super::route::{Parameters, View};
 use super::server::Pages;
 use super::views::layout::{self, Content};
 use super::views::{command, commands, divergence, engine, engines, events};
-use crate::source::{Engine, Source, is_not_found};
+use crate::client::source::{Engine, Source, is_not_found};
 
 const MAX_CONCURRENT_VIEWS: usize = 2;
 /// Longer than a request to a sidecar may take, so that its error is the one shown.

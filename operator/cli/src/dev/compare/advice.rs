@@ -7,9 +7,9 @@ use decree_sidecar::mask;
 use decree_wire::hook::Runtime;
 use regex::Regex;
 
-use crate::compare::difference::{Difference, Place, with_wildcards};
-use crate::compare::response::Response;
 use crate::dev::hook;
+use crate::render::compare::difference::{Difference, Place, with_wildcards};
+use crate::render::compare::response::Response;
 
 /// More fields than this are hardly noise.
 const MAX_IGNORED_FIELDS: usize = 8;

@@ -17,13 +17,13 @@ use tokio::time::{sleep, timeout};
 
 use super::advice::Source;
 use super::report::{Finding, Reports, Subject};
-use crate::compare::difference::{Place, between};
-use crate::compare::response::Response;
+use crate::client::sidecar::entry::Entry;
+use crate::client::sidecar::{Connection, status_code};
 use crate::dev::agent::Agent;
 use crate::dev::class::Statuses;
 use crate::dev::configuration::Launch;
-use crate::sidecar::entry::Entry;
-use crate::sidecar::{Connection, status_code};
+use crate::render::compare::difference::{Place, between};
+use crate::render::compare::response::Response;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The log can end with an entry of Raft's own, which the stream leaves out.

@@ -12,10 +12,10 @@ use tokio::time::{Instant, timeout};
 use super::advice::Source;
 use super::report::{Reports, Subject};
 use super::sample::{self, Sample, Sampler};
-use crate::compare::difference::Place;
 use crate::dev::agent::Agent;
 use crate::dev::class::Statuses;
-use crate::output::excerpt;
+use crate::render::compare::difference::Place;
+use crate::util::output::excerpt;
 
 /// More than the front has connections, each of which adds one read at a time.
 const QUEUE_CAPACITY: usize = 512;

@@ -11,10 +11,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::report::Reports;
 use super::{commands, state};
+use crate::client::sidecar::status::Status;
 use crate::dev::agent::Agent;
 use crate::dev::class::{Class, Statuses};
 use crate::dev::console::announce;
-use crate::sidecar::status::Status;
 
 /// How long the replay may stand still, in addition to the time that the application may take to start.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);

@@ -9,12 +9,12 @@ use decree_wire::settings::ClassSettings;
 
 use super::advice::{Hook, Source, advise, may_depend_on_order, suggests_shared_state};
 use super::swap::{Swap, WRONG_KEY};
-use crate::compare::difference::{Difference, Place, with_wildcards};
-use crate::compare::response::{Response, excerpts, hide_credentials};
 use crate::dev::agent::Agent;
 use crate::dev::console::announce;
 use crate::dev::runtime;
-use crate::output::excerpt;
+use crate::render::compare::difference::{Difference, Place, with_wildcards};
+use crate::render::compare::response::{Response, excerpts, hide_credentials};
+use crate::util::output::excerpt;
 
 /// Limits on the reports of divergence, and on the other messages, in one run.
 const MAX_REPORTS: usize = 20;

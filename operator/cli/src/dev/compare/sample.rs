@@ -19,10 +19,10 @@ use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::report::Finding;
-use crate::compare::difference::{Difference, Place, between};
-use crate::compare::response::Response;
 use crate::dev::agent::Agent;
 use crate::dev::class::Statuses;
+use crate::render::compare::difference::{Difference, Place, between};
+use crate::render::compare::response::Response;
 
 pub(in crate::dev) const MAX_RESPONSE_BYTES: usize = 8 << 20;
 /// A copy that takes longer to catch up is left out.

@@ -13,11 +13,11 @@ use tokio::time::timeout;
 use super::advice::Source;
 use super::report::{Reports, Subject};
 use super::sample::{self, Sample, Sampler};
-use crate::compare::difference::{Place, between};
 use crate::dev::agent::Agent;
 use crate::dev::class::Statuses;
 use crate::dev::console::announce;
-use crate::output::excerpt;
+use crate::render::compare::difference::{Place, between};
+use crate::util::output::excerpt;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const PLACE_LENGTH: usize = 80;

@@ -8,8 +8,8 @@ use std::path::Path;
 use decree_wire::document::backtest::CommandOutcome;
 use serde::Serialize;
 
-use crate::compare::response::hide_credentials;
-use crate::output::excerpt;
+use crate::render::compare::response::hide_credentials;
+use crate::util::output::excerpt;
 
 pub(crate) const WRONG_KEY: &str = "The key is probably wrong: commands with different keys must share no state, such \
     as a counter or an auto-increment ID. Give such commands the same key, or none.";

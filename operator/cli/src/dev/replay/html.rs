@@ -3,8 +3,8 @@
 use maud::{Markup, html};
 
 use super::report::{Detail, Finding, Origin, Reference, Report};
-use crate::html::comparison::side_by_side;
-use crate::html::{Tone, badge, card, empty, fact, notice, standalone, table};
+use crate::render::html::comparison::side_by_side;
+use crate::render::html::{Tone, badge, card, empty, fact, notice, standalone, table};
 
 pub(super) fn render(report: &Report) -> String {
     let reference = match report.against {
@@ -71,7 +71,7 @@ mod tests {
     use decree_wire::document::backtest::CommandOutcome;
 
     use super::*;
-    use crate::compare::response::Response;
+    use crate::render::compare::response::Response;
 
     #[test]
     fn a_report_compares_one_example_of_each_kind_and_refers_to_no_other_file() {

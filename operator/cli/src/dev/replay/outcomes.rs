@@ -11,8 +11,8 @@ use decree_wire::position::Position;
 
 use super::report::{Origin, Reference, Report};
 use super::subject::Subject;
-use crate::compare::response::Response;
 use crate::dev::import::Export;
+use crate::render::compare::response::Response;
 
 /// After this many commands, signals and the children's output get a turn.
 const YIELD_INTERVAL: u64 = 1000;

@@ -20,9 +20,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::report::{Origin, Report};
 use super::subject::Subject;
-use crate::compare::response::Response;
-use crate::input::Input;
-use crate::requests;
+use crate::render::compare::response::Response;
+use crate::util::input::Input;
+use crate::util::requests;
 
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 

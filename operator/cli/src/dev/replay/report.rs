@@ -7,10 +7,10 @@ use decree_wire::document::backtest::{ABORTED_BODY, CommandOutcome};
 use decree_wire::position::Position;
 use serde::Serialize;
 
-use crate::compare::difference::{Place, between, with_wildcards};
-use crate::compare::response::{Response, excerpts, hide_credentials};
 use crate::dev::compare::swap::{Swap, WRONG_KEY};
-use crate::output::{excerpt, table};
+use crate::render::compare::difference::{Place, between, with_wildcards};
+use crate::render::compare::response::{Response, excerpts, hide_credentials};
+use crate::util::output::{excerpt, table};
 
 /// Further combinations of a route and a kind are counted together.
 const MAX_COUNTS: usize = 1000;

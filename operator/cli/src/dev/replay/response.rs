@@ -23,7 +23,7 @@ use crate::dev::import::Export;
 use crate::dev::ports::Ports;
 use crate::dev::program::Program;
 use crate::dev::spec::LocalSpec;
-use crate::signals::signaled;
+use crate::util::signals::signaled;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 

@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use crate::client::sidecar::status::Status;
 use crate::dev::agent::Agent;
 use crate::dev::configuration::{Configuration, Launch};
 use crate::dev::import::Export;
@@ -23,7 +24,6 @@ use crate::dev::spec::LocalSpec;
 use crate::dev::state::StateDir;
 use crate::dev::supervisor::Supervisor;
 use crate::dev::{hook, runtime};
-use crate::sidecar::status::Status;
 
 /// The log's identity. Seeds derive from it, so both programs need the same one.
 const LOG_ID: &str = "replay";

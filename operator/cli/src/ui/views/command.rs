@@ -11,8 +11,8 @@ use maud::{Markup, html};
 use super::labels::{agreement, outcome, request_line, time};
 use super::layout::Content;
 use super::{divergence, message};
-use crate::html::{Tone, badge, fact, prose, status_badge};
-use crate::source::{ClassResponses, Explanation};
+use crate::client::source::{ClassResponses, Explanation};
+use crate::render::html::{Tone, badge, fact, prose, status_badge};
 use crate::ui::route::command_link;
 
 /// A command this recent may still get outcomes and events.

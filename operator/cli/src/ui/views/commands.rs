@@ -7,9 +7,9 @@ use maud::{Markup, html};
 
 use super::labels::{outcome, request_line, time};
 use super::layout::Content;
-use crate::html::{badge, empty, prose, table};
-use crate::output::excerpt;
+use crate::render::html::{badge, empty, prose, table};
 use crate::ui::route::{Parameters, View, command_link};
+use crate::util::output::excerpt;
 
 const ID_LENGTH: usize = 36;
 /// Each filter's parameter, label, input type and placeholder.

@@ -7,9 +7,9 @@ use maud::{Markup, html};
 use super::labels::{request_line, time};
 use super::layout::Content;
 use super::message;
-use crate::html::comparison::side_by_side;
-use crate::html::{Tone, card, empty, fact, notice};
-use crate::source::{ClassResponses, Divergence, Engine, Explanation};
+use crate::client::source::{ClassResponses, Divergence, Engine, Explanation};
+use crate::render::html::comparison::side_by_side;
+use crate::render::html::{Tone, card, empty, fact, notice};
 use crate::ui::route::command_link;
 
 pub(in crate::ui) fn render(engine: &Engine, divergence: Option<&Divergence>) -> Content {

@@ -6,11 +6,11 @@ use maud::{Markup, html};
 use super::labels::time;
 use super::layout::Content;
 use super::{health, log_picture, plot};
-use crate::html::{Tone, badge, card, empty, fact, table};
-use crate::output::size;
-use crate::source::Engine;
+use crate::client::source::Engine;
+use crate::render::html::{Tone, badge, card, empty, fact, table};
 use crate::ui::history::History;
 use crate::ui::route::events_link;
+use crate::util::output::size;
 
 pub(in crate::ui) fn render(engine: &Engine, history: &History) -> Content {
     let body = html! {

@@ -8,8 +8,8 @@ use maud::html;
 
 use super::health;
 use super::layout::Content;
-use crate::html::{Tone, empty, notice};
-use crate::source::Engine;
+use crate::client::source::Engine;
+use crate::render::html::{Tone, empty, notice};
 use crate::ui::route::{Parameters, View};
 
 /// Every agent of a listed engine is queried.

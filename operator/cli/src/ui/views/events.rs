@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use super::labels::time;
 use super::layout::Content;
-use crate::html::{Tone, badge, card, notice, prose, table};
+use crate::render::html::{Tone, badge, card, notice, prose, table};
 use crate::ui::route::command_link;
 
 const COLUMNS: [&str; 7] = ["Event", "Cause", "ID", "Type", "State", "Refused", "Response"];

@@ -4,11 +4,11 @@ use decree_operator::model::subscriptions;
 use maud::{Markup, html};
 
 use super::labels::{agreement, time};
-use crate::finding::Level;
-use crate::html::{Tone, badge, fact, prose};
-use crate::output::size;
-use crate::source::Engine;
+use crate::client::source::Engine;
+use crate::render::finding::Level;
+use crate::render::html::{Tone, badge, fact, prose};
 use crate::ui::route::View;
+use crate::util::output::size;
 
 pub(super) fn badges(engine: &Engine) -> Markup {
     let has = |level: Level| engine.findings.iter().any(|finding| finding.level == level);

@@ -5,8 +5,8 @@ use decree_sidecar::inspect::CommandResult;
 use jiff::Timestamp;
 use maud::{Markup, html};
 
-use crate::html::{Tone, badge};
-use crate::output::excerpt;
+use crate::render::html::{Tone, badge};
+use crate::util::output::excerpt;
 
 const REQUEST_LENGTH: usize = 160;
 

@@ -4,7 +4,7 @@ use decree_wire::position::EngineName;
 use http::StatusCode;
 use maud::{Markup, html};
 
-use crate::html::{document, empty, logo};
+use crate::render::html::{document, empty, logo};
 use crate::ui::route::View;
 
 const TABS: [(View, &str); 3] =

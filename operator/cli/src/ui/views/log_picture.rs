@@ -2,8 +2,8 @@
 
 use maud::{Markup, html};
 
-use crate::html::{Tone, badge};
-use crate::source::{Agent, Engine};
+use crate::client::source::{Agent, Engine};
+use crate::render::html::{Tone, badge};
 use crate::ui::history::History;
 
 /// The picture covers twice the largest lag, and at least this many entries. On the whole log, no lag would show.

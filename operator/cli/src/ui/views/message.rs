@@ -3,9 +3,9 @@
 use decree_sidecar::inspect::{Answer, Payload, Response};
 use maud::{Markup, html};
 
-use crate::html::body::formatted;
-use crate::html::{fact, table};
-use crate::output::size;
+use crate::render::html::body::formatted;
+use crate::render::html::{fact, table};
+use crate::util::output::size;
 
 /// A collapsed table of names and values.
 pub(super) fn pairs(title: &str, items: &[(String, String)]) -> Markup {

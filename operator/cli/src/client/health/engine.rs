@@ -1,0 +1,363 @@
+//! Checks one engine: its conditions, and what can be seen directly even while the operator is down.
+
+use anyhow::Result;
+use decree_crds::{ConsensusGroup, DecisionEngine, labels};
+use decree_operator::model::{credentials, feature_files, subscriptions};
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::ResourceExt;
+
+use super::finding::{Finding, Level, manual};
+use super::pod::{blocked_restore, crash};
+use crate::client::agents::{self, Agent};
+use crate::client::cluster::{Cluster, engine_conditions, group_conditions, recovery_offer, refusal_code};
+
+/// Conditions under which the engine still works. Every other one is a failure, including those of a newer operator.
+const WARNINGS: [&str; 41] = [
+    "AcceptRefused",
+    "AdminCredentialsShared",
+    "BelowVoters",
+    "BrokerQuotaNotSet",
+    "Bypassed",
+    "Changing",
+    "ConditionalWritesUnsupported",
+    "CredentialsDropped",
+    "Deleting",
+    "DrainsBlocked",
+    "DurabilityFixed",
+    "HandoverFailed",
+    "ImportPending",
+    "IsolationMissing",
+    "LogEphemeral",
+    "OtherDisruptionBudget",
+    "Paused",
+    "PodsOutdated",
+    "PreForkServer",
+    "PreStopMissing",
+    "ProtocolLevelPending",
+    "Recovered",
+    "RecoverTooEarly",
+    "RecoverUnknown",
+    "ReplicationDrift",
+    "ResetRefused",
+    "RevisionUnknown",
+    "ScheduleSuspect",
+    "SetsNotReclaimed",
+    "SidecarsOutdated",
+    "SkipRefused",
+    "SnapshotDamaged",
+    "SnapshotRejected",
+    "SnapshotsMoving",
+    "SnapshotsRetained",
+    "StateCheckFailed",
+    "StreamStopped",
+    "VersionBehindLog",
+    "VersionPending",
+    "VolumeNearlyFull",
+    "WaitingForCall",
+];
+
+/// What a group without pods reports even if it will resume.
+const IDLE_REASONS: [&str; 4] = ["NoLeader", "QuorumLost", "GroupNotReady", "Changing"];
+
+/// `failed_creates` are the findings about controllers that cannot create the engine's pods.
+pub(crate) async fn check(
+    cluster: &Cluster,
+    engine: &DecisionEngine,
+    failed_creates: Vec<Finding>,
+) -> Result<Vec<Finding>> {
+    let group = cluster.group(engine).await?;
+    let agents = agents::list(cluster, engine).await?;
+    let subject = Subject { namespace: engine.namespace().unwrap_or_default(), name: engine.name_any() };
+    let mut findings = missing_secrets(cluster, engine, &subject).await?;
+    findings.extend(subject.diagnose(engine, group.as_ref(), &agents, !failed_creates.is_empty()));
+    Ok([failed_creates, distinct(findings)].concat())
+}
+
+/// The findings that need no further requests.
+pub(crate) fn findings(
+    engine: &DecisionEngine,
+    group: Option<&ConsensusGroup>,
+    agents: &[Agent],
+) -> Vec<Finding> {
+    let subject = Subject { namespace: engine.namespace().unwrap_or_default(), name: engine.name_any() };
+    distinct(subject.diagnose(engine, group, agents, false))
+}
+
+/// Keeps the first finding about each cause, which is the most specific.
+fn distinct(mut findings: Vec<Finding>) -> Vec<Finding> {
+    let mut reasons = std::collections::BTreeSet::new();
+    findings.retain(|finding| finding.reason.as_ref().is_none_or(|reason| reasons.insert(reason.clone())));
+    findings
+}
+
+async fn missing_secrets(
+    cluster: &Cluster,
+    engine: &DecisionEngine,
+    subject: &Subject,
+) -> Result<Vec<Finding>> {
+    let api = cluster.api::<Secret>(&subject.namespace);
+    let mut missing = Vec::new();
+    for name in credentials::names(&engine.spec).union(&feature_files::secret_names(&engine.spec)) {
+        match cluster.call(api.get_metadata_opt(name)).await {
+            // The operator's conditions cover this too.
+            Err(error) if refusal_code(&error) == Some(403) => break,
+            found => missing.extend(found?.is_none().then(|| name.clone())),
+        }
+    }
+    let Some(first) = missing.first() else { return Ok(Vec::new()) };
+    let message = format!("The spec references Secrets that do not exist: {}.", missing.join(", "));
+    let fix = format!(
+        "Create them, for example with `kubectl -n {} create secret generic {first} ...`.",
+        subject.namespace
+    );
+    Ok(vec![Finding::failure("SecretMissing", message, fix)])
+}
+
+/// The finding for a started group without pods, unless the operator knows that it cannot resume by itself.
+fn scaled_to_zero(group: &ConsensusGroup) -> Option<Finding> {
+    let quorum = group_conditions(group).iter().find(|condition| condition.type_ == "Quorum")?;
+    let outlook = match quorum.reason.as_str() {
+        _ if recovery_offer(group).is_some() => return None,
+        "NoLeader" => "The group resumes from its volumes.",
+        "QuorumLost" => {
+            "The group resumes from S3 or its decisions topic if the first new pod finds the whole log there."
+        }
+        _ => return None,
+    };
+    let message = format!("The engine has no agents. {outlook}");
+    Some(Finding::warning("ScaledToZero", message, "Scale the workload up when you need the engine."))
+}
+
+fn remove(findings: &mut Vec<Finding>, reasons: &[&str]) {
+    findings.retain(|finding| finding.reason.as_deref().is_none_or(|reason| !reasons.contains(&reason)));
+}
+
+struct Subject {
+    namespace: String,
+    name: String,
+}
+
+impl Subject {
+    /// No I/O. `is_blocked` is whether a controller cannot create pods.
+    fn diagnose(
+        &self,
+        engine: &DecisionEngine,
+        group: Option<&ConsensusGroup>,
+        agents: &[Agent],
+        is_blocked: bool,
+    ) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        if engine.status.as_ref().and_then(|status| status.observed_generation) != engine.metadata.generation
+        {
+            let message = "The operator has not processed the engine's latest spec.";
+            findings.push(Finding::warning(
+                "NotReconciled",
+                message,
+                "If this lasts, make sure that the operator runs and watches this namespace.",
+            ));
+        }
+        findings.extend(self.uninjected(agents));
+        findings.extend(self.halted(agents));
+        let of_group = group.map_or(&[][..], group_conditions);
+        for condition in of_group.iter().chain(engine_conditions(engine)) {
+            findings.extend(self.condition(condition, group, agents.is_empty()));
+        }
+        findings.extend(agents.iter().find_map(|agent| blocked_restore(&agent.pod)));
+        findings.extend(self.readiness(agents));
+        if is_blocked {
+            // These advise a restart, after which the pod would not come back.
+            remove(&mut findings, &["PodsOutdated", "SidecarsOutdated", "ProtocolLevelPending"]);
+        } else if agents.iter().all(|agent| agent.pod.metadata.deletion_timestamp.is_some())
+            && let Some(finding) = group.and_then(scaled_to_zero)
+        {
+            remove(&mut findings, &IDLE_REASONS);
+            remove(&mut findings, &["NoAgents"]);
+            findings.push(finding);
+        }
+        findings
+    }
+
+    fn uninjected(&self, agents: &[Agent]) -> Option<Finding> {
+        let names =
+            agents.iter().filter(|agent| !agents::is_injected(&agent.pod)).map(|agent| agent.name.as_str());
+        let names: Vec<_> = names.collect();
+        let fix = format!(
+            "Put the label {} in the pod template, then run `kubectl -n {} delete pod {}`.",
+            labels::ENGINE,
+            self.namespace,
+            names.first()?
+        );
+        let message =
+            format!("These pods have no sidecar, so they receive no commands: {}.", names.join(", "));
+        Some(Finding::failure("BareAgents", message, fix))
+    }
+
+    fn halted(&self, agents: &[Agent]) -> Option<Finding> {
+        let halted: Vec<_> = (agents.iter())
+            .filter_map(|agent| Some((agent.name.as_str(), agent.status.as_ref().ok()?)))
+            .filter(|(_, status)| status.halted().is_some())
+            .collect();
+        let (first, status) = halted.first()?;
+        let trouble = status.halted()?.trouble.as_ref()?;
+        let Self { namespace, name } = self;
+        let names: Vec<_> = halted.iter().map(|(name, _)| *name).collect();
+        let message = format!(
+            "These agents have stopped applying the log: {}. {first}: {}",
+            names.join(", "),
+            trouble.message
+        );
+        let fix = match status.blocked_at() {
+            Some(_) => format!(
+                "Fix the application (see `kubectl -n {namespace} logs {first}`), or run `decree skip {name} -n {namespace}`."
+            ),
+            None => manual(&trouble.reason),
+        };
+        Some(Finding::failure("AgentHalted", message, fix))
+    }
+
+    fn condition(
+        &self,
+        condition: &Condition,
+        group: Option<&ConsensusGroup>,
+        is_idle: bool,
+    ) -> Option<Finding> {
+        let Condition { type_, status, reason, message, .. } = condition;
+        let Self { namespace, name } = self;
+        // It is false while the operator waits for the agents, which already refuse writes.
+        if type_ == "ReadOnly" {
+            let fix = format!(
+                "To accept writes again, run `kubectl -n {namespace} patch decisionengine {name} --type merge -p \
+                 '{{\"spec\":{{\"readOnly\":false}}}}'`."
+            );
+            return Some(Finding::warning(reason, message, fix));
+        }
+        if type_ == subscriptions::CONDITION {
+            let is_blocked = [subscriptions::BACKLOG_FULL, subscriptions::STALLED].contains(&reason.as_str());
+            let level = if is_blocked { Level::Failure } else { Level::Warning };
+            return (status != "True")
+                .then(|| Finding { level, ..Finding::failure(type_, message, manual(type_)) });
+        }
+        let is_problem = match type_.as_str() {
+            // These repeat other conditions.
+            "Stalled" | "Reconciling" => false,
+            "Ready" => status != "True" && reason == "Provisioning",
+            // `QuorumLost` has its own condition, and a group without pods is reported with their readiness.
+            "Quorum" => status != "True" && reason != "QuorumLost" && !(is_idle && reason == "NoMembers"),
+            _ => status == "True",
+        };
+        let fix = match group.and_then(recovery_offer) {
+            Some(offer) if offer == message => {
+                format!(
+                    "Restore the members' disks, or accept the loss with `decree recover {name} -n {namespace}`."
+                )
+            }
+            _ => manual(reason),
+        };
+        let level = if WARNINGS.contains(&reason.as_str()) { Level::Warning } else { Level::Failure };
+        is_problem.then(|| Finding { level, ..Finding::failure(reason, message, fix) })
+    }
+
+    fn readiness(&self, agents: &[Agent]) -> Vec<Finding> {
+        let Self { namespace, name } = self;
+        let is_current = |agent: &&Agent| {
+            agents::is_injected(&agent.pod) && agent.pod.metadata.deletion_timestamp.is_none()
+        };
+        let (ready, unready): (Vec<_>, Vec<_>) =
+            agents.iter().filter(is_current).partition(|agent| agents::is_ready(&agent.pod));
+        let summary = format!("{} of {} agents are ready.", ready.len(), ready.len() + unready.len());
+        let readiness = match unready.first() {
+            None if ready.is_empty() => {
+                let fix = format!(
+                    "Start pods with the label {}={name}. If they are rejected, `kubectl -n {namespace} get events` says why.",
+                    labels::ENGINE
+                );
+                Finding::warning("NoAgents", "The engine has no agents.", fix)
+            }
+            None => Finding::ok(summary),
+            Some(Agent { name, pod, status }) => {
+                let (cause, fix) = match status.as_ref().ok().and_then(|status| status.unready.first()) {
+                    Some(trouble) => (trouble.message.clone(), manual(&trouble.reason)),
+                    None => crash(pod).unwrap_or_else(|| {
+                        (
+                            agents::waiting_reason(pod).to_owned(),
+                            format!("Find the cause with `kubectl -n {namespace} describe pod {name}`."),
+                        )
+                    }),
+                };
+                let level = if ready.is_empty() { Level::Failure } else { Level::Warning };
+                Finding {
+                    level,
+                    ..Finding::failure("AgentsNotReady", format!("{summary} {name}: {cause}"), fix)
+                }
+            }
+        };
+        let unresponsive = ready.iter().find_map(|agent| Some((&agent.name, agent.status.as_ref().err()?)));
+        let unresponsive = unresponsive.map(|(pod, why)| {
+            Finding::warning("NotChecked", format!("Cannot query pod {pod}: {why}"), manual("NotChecked"))
+        });
+        [readiness].into_iter().chain(unresponsive).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    fn condition(type_: &str, status: &str, reason: &str, message: &str) -> Value {
+        json!({
+            "type": type_, "status": status, "reason": reason, "message": message,
+            "lastTransitionTime": "2026-01-01T00:00:00Z",
+        })
+    }
+
+    /// The levels and reasons for an engine without pods. Its conditions and its group's are treated alike.
+    fn diagnosed(conditions: &[Value], is_blocked: bool) -> Vec<String> {
+        let engine = DecisionEngine::new("tally", from_value(json!({"agents": []})).unwrap());
+        let mut group = ConsensusGroup::new("tally", Default::default());
+        group.status =
+            from_value(json!({"conditions": conditions, "genesis": {"incarnation": "one"}})).unwrap();
+        let subject = Subject { namespace: "shop".into(), name: "tally".into() };
+        let findings = subject.diagnose(&engine, Some(&group), &[], is_blocked);
+        findings
+            .into_iter()
+            .map(|finding| format!("{:?} {}", finding.level, finding.reason.unwrap()))
+            .collect()
+    }
+
+    #[test]
+    fn scaling_to_zero_fails_only_if_the_log_is_lost_or_pods_cannot_be_created() {
+        let on_volumes = [condition("Quorum", "False", "NoLeader", "")];
+        assert_eq!(diagnosed(&on_volumes, false), ["Warning ScaledToZero"]);
+        assert_eq!(diagnosed(&on_volumes, true), ["Failure NoLeader", "Warning NoAgents"]);
+        let lost = |message: &str| {
+            [
+                condition("Quorum", "False", "QuorumLost", message),
+                condition("QuorumLost", "True", "QuorumLost", message),
+                condition("GroupNotReady", "True", "GroupNotReady", message),
+            ]
+        };
+        assert_eq!(diagnosed(&lost("It resumes by itself."), false), ["Warning ScaledToZero"]);
+        assert_eq!(diagnosed(&lost("decree.dev/recover=one --overwrite"), false)[0], "Failure QuorumLost");
+    }
+
+    #[test]
+    fn subscriptions_fail_the_check_only_while_they_are_blocked() {
+        for (status, reason, first) in [
+            ("True", "Active", "Warning NoAgents"),
+            ("False", "Paused", "Warning Subscriptions"),
+            ("False", "Stalled", "Failure Subscriptions"),
+        ] {
+            assert_eq!(diagnosed(&[condition("Subscriptions", status, reason, "")], false)[0], first);
+        }
+    }
+
+    #[test]
+    fn no_restart_is_advised_while_pods_cannot_be_created() {
+        let outdated = [condition("PodsOutdated", "True", "PodsOutdated", "Restart these pods.")];
+        assert_eq!(diagnosed(&outdated, false), ["Warning PodsOutdated", "Warning NoAgents"]);
+        assert_eq!(diagnosed(&outdated, true), ["Warning NoAgents"]);
+    }
+}

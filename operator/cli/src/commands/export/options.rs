@@ -1,0 +1,111 @@
+//! The command line of `decree export`.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use clap::ArgGroup;
+use decree_sidecar::backup::Point;
+use decree_wire::document::snapshots::S3;
+use http::{HeaderValue, Uri};
+
+use super::seed::Seed;
+use crate::util::object_name;
+use crate::util::time::point;
+
+// clap ignores `requires` if the required argument conflicts with another one, so these are listed as conflicts.
+const SEEDS: [&str; 3] = ["from_files", "from_state", "from_requests"];
+const LOCAL_SOURCES: [&str; 4] = ["state_dir", "from_files", "from_state", "from_requests"];
+
+#[derive(Debug, clap::Args)]
+#[command(group(ArgGroup::new("source").required(true).arg("engine").args(LOCAL_SOURCES)))]
+pub(crate) struct Options {
+    /// The DecisionEngine's name
+    #[arg(value_parser = object_name::name)]
+    engine: Option<String>,
+    /// The file to write, or - for standard output
+    #[arg(short, long, value_name = "FILE")]
+    pub(super) output: PathBuf,
+    /// The last position or time to include [default: the log's end]
+    #[arg(long, value_name = "POSITION|TIME", value_parser = point, conflicts_with_all = SEEDS)]
+    pub(super) until: Option<Point>,
+    /// Include the commands back to this point [default: back to the newest snapshots]
+    #[arg(long, value_name = "POSITION|TIME|earliest", value_parser = start, conflicts_with_all = SEEDS)]
+    pub(super) since: Option<Point>,
+    /// Export from the state directory of a running or stopped `decree dev`
+    #[arg(long, value_name = "DIR")]
+    state_dir: Option<PathBuf>,
+    /// Export a Raft engine from its bucket, without a cluster. Credentials come from the AWS_* variables or a profile
+    #[arg(long, value_name = "s3://BUCKET[/PREFIX]", value_parser = bucket, conflicts_with_all = LOCAL_SOURCES)]
+    bucket: Option<S3>,
+    /// The URL of an S3-compatible server [default: Amazon S3]
+    #[arg(long, value_name = "URL", value_parser = endpoint, requires = "bucket", conflicts_with_all = LOCAL_SOURCES)]
+    endpoint: Option<String>,
+    /// The bucket's region [default: $AWS_REGION, the profile's, or us-east-1]
+    #[arg(long, requires = "bucket", conflicts_with_all = LOCAL_SOURCES)]
+    region: Option<String>,
+    /// Build the export from an application's files, for snapshot.volume
+    #[arg(long, value_name = "DIR")]
+    from_files: Option<PathBuf>,
+    /// Build the export from an application's saved state, for snapshot.http
+    #[arg(long, value_name = "FILE")]
+    from_state: Option<PathBuf>,
+    /// The content type of that state [default: application/json for a .json file]
+    #[arg(long, value_name = "TYPE", value_parser = content_type)]
+    #[arg(conflicts_with_all = ["engine", "state_dir", "from_files", "from_requests"])]
+    content_type: Option<String>,
+    /// Build the export from requests in JSON Lines
+    #[arg(long, value_name = "FILE")]
+    from_requests: Option<PathBuf>,
+    /// The class that gets the files or the state [default: the only one]
+    #[arg(long, value_parser = object_name::name, conflicts_with_all = ["engine", "state_dir"])]
+    pub(super) class: Option<String>,
+}
+
+pub(super) enum Source {
+    Engine(String),
+    /// The engine's name and its bucket.
+    Bucket(String, Box<S3>),
+    StateDir(PathBuf),
+    Seed(Seed),
+}
+
+impl Options {
+    pub(super) fn source(&self) -> Result<Source> {
+        let engine = self.engine.clone().map(|name| match self.bucket.clone() {
+            Some(s3) => {
+                let endpoint = self.endpoint.clone();
+                let region = self.region.clone();
+                Source::Bucket(name, Box::new(S3 { endpoint, region, ..s3 }))
+            }
+            None => Source::Engine(name),
+        });
+        let seed = (self.from_files.clone().map(Seed::Files))
+            .or(self.from_state.clone().map(|path| Seed::State(path, self.content_type.clone())))
+            .or(self.from_requests.clone().map(Seed::Requests));
+        let local = self.state_dir.clone().map(Source::StateDir).or(seed.map(Source::Seed));
+        engine.or(local).context("name an engine or another source")
+    }
+}
+
+fn start(text: &str) -> Result<Point, String> {
+    point(if text == "earliest" { "0" } else { text })
+}
+
+fn bucket(text: &str) -> Result<S3, &'static str> {
+    let path = text.strip_prefix("s3://").unwrap_or_default();
+    let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
+    let is_name = !bucket.is_empty()
+        && bucket.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+    let s3 = S3 { bucket: bucket.to_owned(), prefix: prefix.trim_matches('/').to_owned(), ..S3::default() };
+    is_name.then_some(s3).ok_or("expected s3://BUCKET or s3://BUCKET/PREFIX")
+}
+
+fn endpoint(text: &str) -> Result<String, &'static str> {
+    let is_url = text.parse::<Uri>().is_ok_and(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
+    is_url.then(|| text.to_owned()).ok_or("expected http://HOST[:PORT] or https://HOST[:PORT]")
+}
+
+fn content_type(text: &str) -> Result<String, &'static str> {
+    let is_type = text.contains('/') && text.is_ascii() && HeaderValue::from_str(text).is_ok();
+    is_type.then(|| text.to_owned()).ok_or("expected a media type, such as application/json")
+}

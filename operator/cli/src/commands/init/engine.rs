@@ -1,0 +1,129 @@
+//! Builds the engine, its group and its writer's ServiceAccount.
+
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+
+use super::application::Application;
+use super::input::{Input, remove};
+use super::options::Options;
+use crate::dev::deployed;
+use crate::manifest::workload::{items, text};
+use crate::manifest::{API_VERSION, ENGINE, GROUP, Object};
+
+/// Returns the engine, and the objects that it needs and the manifests lack.
+pub(super) fn build(
+    input: &Input,
+    application: &Application,
+    service: Option<String>,
+    options: &Options,
+    notes: &mut Vec<String>,
+) -> Result<(Object, Vec<Object>)> {
+    let mut engine = object(API_VERSION, ENGINE, &input.name);
+    if input.engine.is_null() {
+        ensure!(
+            !options.replicate.is_empty(),
+            "pass the requests that change state, as in --replicate 'PUT,DELETE /v1/'"
+        );
+        // The class has the name that `decree dev` gives it.
+        engine.value["spec"] = json!({"consensusGroup": {"name": input.name}, "agents": [{"class": "app"}]});
+    } else {
+        ensure!(options.replicate.is_empty(), "the manifests already have an engine. Leave out --replicate.");
+        engine.value.clone_from(&input.engine);
+    }
+    let spec = &mut engine.value["spec"];
+    notes.extend(deployed::apply(&options.replicate, &options.fields, spec)?);
+    if items(&spec["upstreams"]).is_empty() {
+        remove(spec, "", &["upstreams"]);
+    }
+    spec["restrictLocalApi"] = json!(true);
+    set_default(&mut spec["snapshots"], json!({}));
+    set_default(&mut spec["sidecar"]["volume"], json!({"name": "decree"}));
+    let mut group = object(API_VERSION, GROUP, text(&spec["consensusGroup"]["name"]));
+    group.value["spec"] = json!({"voters": 3});
+
+    let class = &mut spec["agents"][0];
+    describe(application, &mut class["app"], notes);
+    let mut related = vec![group];
+    if class["apply"].is_object() {
+        // Not isolated, because clients may use the same port. The production checks report that.
+        ensure!(options.writer.is_empty(), "--writer needs a class with replicate, and this one has apply");
+    } else {
+        class["replicate"]["isolate"] = json!(true);
+        if let Some(name) = service {
+            class["replicate"]["service"] = json!({"name": name, "port": 80});
+        }
+        related.extend(authorize(input, &options.writer, &mut class["replicate"]["authorize"], notes));
+    }
+    related.retain(|new| input.others.iter().all(|old| (old.kind(), old.name()) != (new.kind(), new.name())));
+    drop_nulls(spec);
+    Ok((engine, related))
+}
+
+fn describe(application: &Application, app: &mut Value, notes: &mut Vec<String>) {
+    let container = text(&application.container["name"]);
+    let port = application.port;
+    app["container"] = json!(container);
+    app["port"] = json!(port);
+    notes.push(format!("Check that container {container} serves its HTTP API on port {port}."));
+    if let Some(path) = application.health_path() {
+        set_default(&mut app["health"], json!({"path": path}));
+    } else if app["health"].is_null() {
+        notes.push(
+            "No probe gives a health path, so delivery starts when the port opens. Consider app.health.path."
+                .into(),
+        );
+    }
+}
+
+/// Allows `writers`. Without any, keeps an existing check or returns a new ServiceAccount.
+fn authorize(
+    input: &Input,
+    writers: &[String],
+    field: &mut Value,
+    notes: &mut Vec<String>,
+) -> Option<Object> {
+    if writers.is_empty() && field.is_object() {
+        return None;
+    }
+    let default = [format!("{}-writer", input.name)];
+    let allowed = if writers.is_empty() { default.as_slice() } else { writers };
+    let audience = format!("{}.{}", input.name, input.namespace);
+    let mut subjects = Vec::new();
+    for writer in allowed {
+        let (namespace, name) = writer.split_once('/').unwrap_or((input.namespace.as_str(), writer.as_str()));
+        subjects.push(format!("system:serviceaccount:{namespace}:{name}"));
+        notes.push(format!("Writes need a bearer token, as from `kubectl -n {namespace} create token {name} --audience {audience}`."));
+    }
+    *field = json!({"jwt": {"audiences": [audience], "subjects": subjects}});
+    writers.is_empty().then(|| object("v1", "ServiceAccount", &default[0]))
+}
+
+fn object(api_version: &str, kind: &str, name: &str) -> Object {
+    Object {
+        source: String::new(),
+        value: json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": name}}),
+    }
+}
+
+pub(super) fn set_default(field: &mut Value, value: Value) {
+    if field.is_null() {
+        *field = value;
+    }
+}
+
+fn drop_nulls(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|_, field| !field.is_null());
+            for field in fields.values_mut() {
+                drop_nulls(field);
+            }
+        }
+        Value::Array(list) => {
+            for item in list {
+                drop_nulls(item);
+            }
+        }
+        _ => {}
+    }
+}

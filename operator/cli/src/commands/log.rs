@@ -1,0 +1,227 @@
+//! `decree log`: prints an engine's commands, read through one of its sidecars or from an export.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use decree_sidecar::inspect::{Query, Row};
+use decree_wire::position::Position;
+use tokio::time::{Instant, sleep, timeout};
+
+mod filter;
+
+use crate::client::sidecar::entry::Entry;
+use crate::client::sidecar::status_code;
+use crate::client::source::{self, Engine, Source, Target};
+use crate::util::object_name;
+use crate::util::output::{self, Output, excerpt};
+use filter::Filter;
+
+/// The log can end in entries that no reader sees. This much silence there means that the end is reached.
+const END_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for an entry that is known to exist.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// With `--follow`: how long to look for another agent, and how often.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(120);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+/// With `--follow`, an idle stream is reopened, in case its agent is cut off from the log.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// With `--follow` and a filter: the interval between queries.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Selected commands that are at most this many positions apart are read from one stream.
+const MAX_GAP: u64 = 5000;
+const ID_LENGTH: usize = 64;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    /// The DecisionEngine's name [default: the `decree dev` in this directory]
+    #[arg(value_parser = object_name::name, conflicts_with_all = source::LOCAL)]
+    engine: Option<String>,
+    #[command(flatten)]
+    source: source::Options,
+    /// The first position [default: the earliest that the log still has]
+    #[arg(long, value_name = "POSITION")]
+    from: Option<u64>,
+    /// Keep printing new commands
+    #[arg(short, long, conflicts_with = "export")]
+    follow: bool,
+    /// Also print Decree's own entries
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    filter: Filter,
+    #[command(flatten)]
+    output: Output,
+}
+
+struct Reader<'a> {
+    options: &'a Options,
+    next: Option<u64>,
+    /// When a stream was last open.
+    connected: Option<Instant>,
+}
+
+enum End {
+    Done,
+    Idle,
+}
+
+pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
+    let (source, name) = Source::select(&options.source, target, options.engine.as_deref()).await?;
+    let mut reader = Reader { options, next: options.from, connected: None };
+    loop {
+        let result = match source.engine(&name).await {
+            Ok(engine) => Box::pin(reader.read(&engine)).await,
+            Err(error) if reader.connected.is_none() => return Err(error),
+            Err(error) => Err(error),
+        };
+        match result {
+            Ok(End::Done) => return Ok(()),
+            Ok(End::Idle) => {}
+            Err(error) => {
+                let is_final = status_code(&error).is_some_and(|status| status < 500 && status != 429);
+                let is_recent =
+                    reader.connected.is_some_and(|connected| connected.elapsed() < RECONNECT_TIMEOUT);
+                if !options.follow || is_final || !is_recent {
+                    return Err(with_advice(error).context("cannot read the log"));
+                }
+                sleep(RECONNECT_DELAY).await;
+            }
+        }
+    }
+}
+
+/// Says what to do about a position that the log does not have.
+fn with_advice(error: anyhow::Error) -> anyhow::Error {
+    match status_code(&error) {
+        Some(410 | 416) => anyhow!("{error}. Run without --from to start at the earliest position."),
+        _ => error,
+    }
+}
+
+impl Reader<'_> {
+    async fn read(&mut self, engine: &Engine) -> Result<End> {
+        match (self.options.filter.query(self.next), &engine.export) {
+            (Some(query), _) => Box::pin(self.read_pages(engine, query)).await,
+            (None, Some(export)) => {
+                let positions = Position(self.next.unwrap_or_default())..export.summary().last.next();
+                engine.entries(positions, |entry| self.print(engine, entry)).await.map(|()| End::Done)
+            }
+            (None, None) => Box::pin(self.read_stream(engine)).await,
+        }
+    }
+
+    /// Lets the source select the commands, and prints their entries.
+    async fn read_pages(&mut self, engine: &Engine, mut query: Query) -> Result<End> {
+        let started = Instant::now();
+        loop {
+            let page = engine.page(&query).await?;
+            self.connected = Some(Instant::now());
+            if !self.print_rows(engine, &page.commands).await? {
+                return Ok(End::Done);
+            }
+            let next = Some(page.next.unwrap_or(page.head));
+            let is_stuck = page.next.is_some() && next <= query.from;
+            ensure!(!is_stuck, "the search makes no progress. {}", page.notes.join(" "));
+            query.from = query.from.max(next);
+            self.next = query.from.map(|position| position.0);
+            match (self.options.follow, page.next) {
+                (false, None) => {
+                    for note in &page.notes {
+                        output::note(&format!("note: {note}"));
+                    }
+                    return Ok(End::Done);
+                }
+                // A busy log would otherwise never end.
+                (false, Some(_)) => query.before = query.before.or(Some(page.head)),
+                (true, None) if started.elapsed() > IDLE_TIMEOUT => return Ok(End::Idle),
+                (true, None) => sleep(POLL_INTERVAL).await,
+                (true, Some(_)) => {}
+            }
+        }
+    }
+
+    /// Returns `false` if nobody reads the output.
+    async fn print_rows(&mut self, engine: &Engine, rows: &[Row]) -> Result<bool> {
+        let mut is_read = true;
+        for run in rows.chunk_by(|one, next| one.position.0.abs_diff(next.position.0) <= MAX_GAP) {
+            if !is_read {
+                break;
+            }
+            let Some((first, last)) = run.first().zip(run.last()) else { break };
+            let print = |entry: &Entry| {
+                let is_selected = run.binary_search_by_key(&entry.position, |row| row.position.0).is_ok();
+                is_read = !is_selected || self.print(engine, entry);
+                is_read
+            };
+            engine.entries(first.position..last.position.next(), print).await?;
+        }
+        Ok(is_read)
+    }
+
+    async fn read_stream(&mut self, engine: &Engine) -> Result<End> {
+        let (agent, status) = engine.furthest()?;
+        // The replica of an agent that is not active does not follow the log.
+        let head = match &status.replica {
+            Some(replica) if status.is_active() => replica.head,
+            _ => None,
+        };
+        let mut entries = agent.connect().await?.entries(self.next).await?;
+        while self.options.follow || head.is_none() || self.next < head {
+            let is_behind = status.furthest().is_some_and(|position| self.next <= Some(position));
+            let limit = match (self.options.follow, is_behind) {
+                (true, _) => IDLE_TIMEOUT,
+                (false, true) => READ_TIMEOUT,
+                (false, false) => END_TIMEOUT,
+            };
+            let entry = timeout(limit, entries.next()).await;
+            self.connected = Some(Instant::now());
+            let Ok(entry) = entry else {
+                ensure!(
+                    self.options.follow || !is_behind,
+                    "pod {} sent no entry within {limit:?}",
+                    agent.name
+                );
+                return Ok(if self.options.follow { End::Idle } else { End::Done });
+            };
+            let entry = entry.with_context(|| format!("pod {}", agent.name))?;
+            if !self.print(engine, &entry) {
+                break;
+            }
+        }
+        Ok(End::Done)
+    }
+
+    /// Returns `false` if nobody reads the output.
+    fn print(&mut self, engine: &Engine, entry: &Entry) -> bool {
+        self.next = Some(entry.position + 1);
+        if entry.is_control() && !self.options.all {
+            return true;
+        }
+        if self.options.output.is_json() {
+            return output::json_line(&entry.json);
+        }
+        let id = excerpt(entry.id.as_deref().unwrap_or("-"), ID_LENGTH);
+        let skipped = if engine.skipped.contains(&entry.position) { "(skipped) " } else { "" };
+        output::line(&format!("{:>6}  {}  {id}  {skipped}{}", entry.position, entry.time, entry.describe()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::sidecar::Problem;
+
+    #[test]
+    fn advice_about_a_missing_position_uses_the_commands_syntax() {
+        let shown = |status: u16, detail: &str| {
+            format!("{:#}", with_advice(Problem { status, detail: detail.to_owned() }.into()))
+        };
+        let advice = "Run without --from to start at the earliest position.";
+        assert_eq!(
+            shown(410, "trimmed; starts at 9; use from=earliest"),
+            format!("trimmed; starts at 9. {advice}")
+        );
+        assert_eq!(shown(416, "past the end; use from=now"), format!("past the end. {advice}"));
+        assert_eq!(shown(503, "unreachable"), "unreachable");
+    }
+}

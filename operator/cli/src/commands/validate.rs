@@ -1,0 +1,128 @@
+//! `decree validate`: checks manifests without a cluster.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Result, ensure};
+use decree_crds::engine::schedules::Schedule;
+use decree_wire::schedule::Timetable;
+use jiff::Timestamp;
+use serde::Serialize;
+
+use crate::manifest::{self, ENGINE, GROUP, Object, production};
+use crate::render::finding::{Finding, Level};
+use crate::util::output::Output;
+
+const SHOWN_DUE_TIMES: usize = 3;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    /// Manifests: files, directories, or - for standard input
+    #[arg(short, long, required = true, num_args = 1.., value_name = "FILE")]
+    filename: Vec<PathBuf>,
+    /// Also run the production checks. Include the workloads, Services and NetworkPolicies
+    #[arg(long)]
+    production: bool,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(Serialize)]
+struct Report<'a> {
+    valid: bool,
+    objects: Vec<Verdict<'a>>,
+}
+
+#[derive(Serialize)]
+struct Verdict<'a> {
+    file: &'a str,
+    kind: &'a str,
+    name: &'a str,
+    errors: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    schedules: Vec<Upcoming>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    findings: Vec<Finding>,
+}
+
+/// A schedule's next due times, in its own zone.
+#[derive(Serialize)]
+struct Upcoming {
+    name: String,
+    /// In RFC 3339 format.
+    next: Vec<String>,
+    #[serde(skip)]
+    readable: Vec<String>,
+}
+
+pub(crate) fn run(options: &Options) -> Result<ExitCode> {
+    let all = if options.production {
+        manifest::load_all(&options.filename)?
+    } else {
+        manifest::load(&options.filename)?
+    };
+    let related = options.production.then_some(all.as_slice());
+    let objects: Vec<_> =
+        all.iter().filter(|object| object.is_decree()).map(|object| verdict(object, related)).collect();
+    ensure!(!objects.is_empty(), "the manifests contain no {ENGINE} or {GROUP}");
+    ensure!(
+        !options.production || objects.iter().any(|object| object.kind == ENGINE),
+        "the manifests contain no {ENGINE}"
+    );
+    let report = Report {
+        valid: objects.iter().all(|object| object.errors.is_empty() && passes(&object.findings)),
+        objects,
+    };
+    options.output.print(&report, |report| report.objects.iter().map(describe).collect());
+    Ok(if report.valid { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn passes(findings: &[Finding]) -> bool {
+    findings.iter().all(|finding| finding.level != Level::Failure)
+}
+
+/// With `related`, includes the production checks.
+fn verdict<'a>(object: &'a Object, related: Option<&[Object]>) -> Verdict<'a> {
+    let engine = (object.kind() == ENGINE).then(|| object.engine()).and_then(Result::ok);
+    let findings = engine.as_ref().zip(related).map(|(engine, related)| production::check(engine, related));
+    let spec = engine.map(|engine| engine.spec);
+    Verdict {
+        findings: findings.unwrap_or_default(),
+        file: &object.source,
+        kind: object.kind(),
+        name: object.name(),
+        errors: if spec.is_some() { Vec::new() } else { object.errors() },
+        warnings: spec.iter().flat_map(manifest::warnings).collect(),
+        schedules: spec.iter().flat_map(|spec| &spec.schedules).filter_map(upcoming).collect(),
+    }
+}
+
+fn upcoming(schedule: &Schedule) -> Option<Upcoming> {
+    let timetable = Timetable::new(&schedule.cron, schedule.time_zone.as_deref());
+    let times = timetable.parse().ok().filter(|times| !times.is_empty())?;
+    let first = times.first_after(Timestamp::now().as_millisecond());
+    let [next, readable] = ["%FT%T%:z", "%a %F %T %Z"].map(|format| {
+        let due = std::iter::successors(first, |time| times.first_after(*time));
+        due.take(SHOWN_DUE_TIMES).filter_map(|time| times.format(time, format)).collect()
+    });
+    Some(Upcoming { name: schedule.name.clone(), next, readable })
+}
+
+fn describe(Verdict { file, kind, name, errors, warnings, schedules, findings }: &Verdict<'_>) -> String {
+    let verdict = match (errors.is_empty(), passes(findings)) {
+        (true, true) => "valid",
+        (true, false) => "not ready for production",
+        (false, _) => "invalid",
+    };
+    let mut lines = vec![format!("{file}: {kind} {name} is {verdict}")];
+    lines.extend_from_slice(errors);
+    lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
+    for Upcoming { name, readable, .. } in schedules {
+        lines.push(format!("schedule {name} is next due: {}", readable.join(", ")));
+    }
+    let mut parts = vec![lines.join("\n  ")];
+    parts.extend(findings.iter().map(Finding::to_string));
+    parts.join("\n") + "\n"
+}

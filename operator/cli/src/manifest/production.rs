@@ -1,0 +1,91 @@
+//! The production checks of `decree validate`, `decree check` and `decree init`. No I/O.
+//!
+//! Each reason has a row in `docs/how-to/production.md`.
+
+use decree_crds::DecisionEngine;
+use k8s_openapi::api::apps::v1::Deployment;
+use kube::ResourceExt;
+use serde_json::json;
+
+mod budget;
+mod class;
+mod network;
+mod pods;
+mod spec;
+#[cfg(test)]
+mod tests;
+
+use crate::manifest::Object;
+use crate::manifest::workload::{items, text};
+use crate::render::finding::{Finding, Level};
+use class::Class;
+
+/// On an engine: the reasons, separated by commas, whose findings are accepted.
+const ACCEPT: &str = "decree.dev/accept-findings";
+
+/// Checks an engine, with its group, workloads, autoscalers, budgets, Services and NetworkPolicies among `objects`.
+pub(crate) fn check(engine: &DecisionEngine, objects: &[Object]) -> Vec<Finding> {
+    let objects: Vec<&Object> =
+        objects.iter().filter(|object| object.may_be_in(engine.metadata.namespace.as_deref())).collect();
+    let classes: Vec<_> = engine.spec.agents.iter().map(|agent| Class::of(engine, agent, &objects)).collect();
+    let mut findings = spec::check(&engine.spec);
+    findings.extend(pods::check(&engine.spec, &classes, &objects));
+    findings.extend(classes.iter().flat_map(|class| network::check(&engine.spec, class, &objects)));
+
+    let accepted = engine.annotations().get(ACCEPT).map_or("", String::as_str);
+    for finding in &mut findings {
+        if accepted.split(',').any(|reason| Some(reason.trim()) == finding.reason.as_deref()) {
+            finding.level = Level::Ok;
+            finding.fix = None;
+            finding.message = format!("Accepted in {ACCEPT}.");
+        }
+    }
+    findings.sort_by_key(|finding| finding.level != Level::Failure);
+    findings
+}
+
+/// Checks the operator's Deployment.
+pub(crate) fn check_operator(deployment: &Deployment) -> Vec<Finding> {
+    let spec = deployment.spec.as_ref();
+    let mut findings = Vec::new();
+    if spec.and_then(|spec| spec.replicas).unwrap_or(1) < 2 {
+        findings.push(Finding::failure(
+            "OperatorNotRedundant",
+            "The operator has fewer than two replicas. No agent can be created while it is down.",
+            "Set the Helm value replicas to 2.",
+        ));
+    }
+    if spec.and_then(|spec| spec.template.spec.as_ref()?.priority_class_name.as_ref()).is_none() {
+        findings.push(Finding::warning(
+            "OperatorPreemptible",
+            "The operator has no priority class, so a full cluster may not run it.",
+            "Set the Helm value priorityClassName, for example to system-cluster-critical.",
+        ));
+    }
+    findings
+}
+
+/// Checks the NetworkPolicies and PrometheusRules in the operator's namespace. These are warnings, because other
+/// tools can replace both.
+pub(crate) fn check_operator_namespace(deployment: &Deployment, objects: &[Object]) -> Vec<Finding> {
+    let labels = deployment.spec.as_ref().and_then(|spec| spec.template.metadata.as_ref()?.labels.as_ref());
+    let labels = json!(labels);
+    let mut findings = Vec::new();
+    if !objects.iter().any(|object| network::restricts(object, network::INGRESS, &labels)) {
+        findings.push(Finding::warning(
+            "OperatorExposed",
+            "No NetworkPolicy selects the operator, so any pod can reach its webhook and its metrics.",
+            "Add one that admits the traffic in docs/how-to/install.md#network-access.",
+        ));
+    }
+    let groups = objects.iter().flat_map(|object| items(&object.value["spec"]["groups"]));
+    let mut rules = groups.flat_map(|group| items(&group["rules"]));
+    if !rules.any(|rule| text(&rule["alert"]).starts_with("Decree")) {
+        findings.push(Finding::warning(
+            "NoAlerts",
+            "The operator's namespace has no PrometheusRule with Decree's alerts, so a halt may go unnoticed.",
+            "Set the Helm value prometheusRule.enabled to true, unless you load the alerts in another way.",
+        ));
+    }
+    findings
+}

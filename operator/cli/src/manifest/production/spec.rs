@@ -1,0 +1,145 @@
+//! The checks that need only an engine's spec.
+
+use decree_crds::DecisionEngineSpec;
+use decree_crds::engine::agents::{Agent, Digest, LocalRoutes};
+
+use crate::render::finding::Finding;
+
+pub(super) fn check(spec: &DecisionEngineSpec) -> Vec<Finding> {
+    let classes = spec.agents.iter().flat_map(class);
+    let local_api = (!spec.restrict_local_api).then(|| {
+        Finding::failure(
+            "LocalApiUnrestricted",
+            "One forged request from the application can export the whole log, or write without authorize.",
+            "Set spec.restrictLocalApi to true.",
+        )
+    });
+    classes.chain(local_api).chain(durability(spec)).chain(connections(spec)).collect()
+}
+
+fn class(agent: &Agent) -> Vec<Finding> {
+    let name = &agent.class;
+    let mut findings = Vec::new();
+    if agent.replicate.as_ref().is_some_and(|replicate| replicate.authorize.is_none()) {
+        let fix = "Set replicate.authorize, for example to {jwt: {audiences: [ENGINE], subjects: \
+                   [\"system:serviceaccount:NAMESPACE:NAME\"]}}.";
+        let message = format!("Anyone who can reach a pod of class {name} can change every replica.");
+        findings.push(Finding::failure("WritersUnauthenticated", message, fix));
+        if agent.app.deliver_headers.is_some() {
+            let message = format!(
+                "Class {name} has deliverHeaders without authorize, so anonymous writes get the application's credentials."
+            );
+            findings.push(Finding::failure("DeliverHeadersUnprotected", message, fix));
+        }
+    }
+    let is_needed = |routes: &LocalRoutes| *routes == LocalRoutes::Commands && agent.apply.is_some();
+    if !agent.local_api.iter().flatten().all(is_needed) {
+        findings.push(Finding::warning(
+            "LocalApiOpened",
+            format!(
+                "localApi lets a forged request from class {name} read the log or write without authorize."
+            ),
+            "Remove localApi, unless the application uses those routes.",
+        ));
+    }
+    if agent.app.state_check.is_none() {
+        findings.push(Finding::failure(
+            "NoStateCheck",
+            format!("Class {name} has no state check, so a replica can lose or change its state unnoticed."),
+            "Set app.stateCheck.path to a path that returns the whole state or its checksum.",
+        ));
+    }
+    if matches!(agent.digest, Digest::None) {
+        findings.push(Finding::warning(
+            "NoDigest",
+            format!("Class {name} compares no responses, so replicas can decide differently unnoticed."),
+            "Remove digest: None, and list the fields that vary in digestIgnore.",
+        ));
+    }
+    findings
+}
+
+fn durability(spec: &DecisionEngineSpec) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if let Some(kafka) = &spec.kafka
+        && (kafka.replication_factor < 3
+            || kafka.topic.config.get("min.insync.replicas").is_some_and(|count| count == "1"))
+    {
+        findings.push(Finding::failure(
+            "TopicUnderReplicated",
+            "Losing one broker can stop writes or lose acknowledged commands.",
+            "Set spec.kafka.replicationFactor to 3, and min.insync.replicas to 2. Reassign an existing topic's replicas.",
+        ));
+    }
+    let Some(snapshots) = &spec.snapshots else {
+        findings.push(Finding::failure(
+            "NoSnapshots",
+            "Snapshots are off, so the log grows without limit and every new pod replays all of it.",
+            "Set spec.snapshots. With Raft, {} is enough. Kafka and Pulsar need spec.snapshots.s3.",
+        ));
+        return findings;
+    };
+    if snapshots.s3.is_none() {
+        findings.push(Finding::warning(
+            "SnapshotsInCluster",
+            "The snapshots are only on the pods' volumes, and are lost with them.",
+            "Set spec.snapshots.s3, or schedule exports as in docs/how-to/backup.md.",
+        ));
+    }
+    if snapshots.retain.is_none() {
+        findings.push(Finding::warning(
+            "NoRetention",
+            "Only the newest snapshots are kept, so the state before a bad write may be gone when you notice it.",
+            "Set spec.snapshots.retain, for example to 168h, and provide the space.",
+        ));
+    }
+    findings
+}
+
+fn connections(spec: &DecisionEngineSpec) -> Vec<Finding> {
+    // The field, and whether it has TLS, credentials, and none of the operator's.
+    let mut services = Vec::new();
+    if let Some(kafka) = &spec.kafka {
+        let has_login =
+            kafka.sasl.is_some() || kafka.tls.as_ref().is_some_and(|tls| tls.client_secret.is_some());
+        services.push(("kafka", kafka.tls.is_some(), has_login, kafka.admin.is_some()));
+    }
+    if let Some(pulsar) = &spec.pulsar {
+        let has_tls = pulsar.service_url.starts_with("pulsar+ssl:") && pulsar.admin_url.starts_with("https:");
+        services.push(("pulsar", has_tls, pulsar.token.is_some(), pulsar.admin_token.is_some()));
+    }
+    if let Some(redis) = spec.conflict_free.as_ref().map(|settings| &settings.redis) {
+        let has_login =
+            redis.secret.is_some() || redis.tls.as_ref().is_some_and(|tls| tls.client_secret.is_some());
+        services.push(("conflictFree.redis", redis.url.starts_with("rediss:"), has_login, true));
+    }
+    if let Some(endpoint) =
+        spec.snapshots.as_ref().and_then(|snapshots| snapshots.s3.as_ref()?.endpoint.as_ref())
+    {
+        services.push(("snapshots.s3", endpoint.starts_with("https:"), true, true));
+    }
+    let mut findings = Vec::new();
+    for (field, has_tls, has_login, is_separate) in services {
+        if !has_tls {
+            findings.push(Finding::failure(
+                "ConnectionUnencrypted",
+                format!("spec.{field} uses no TLS, so its data can be read and changed on the network."),
+                "Set tls for Kafka. Otherwise use URLs with https://, rediss:// or pulsar+ssl://.",
+            ));
+        }
+        if !has_login {
+            findings.push(Finding::failure(
+                "ConnectionUnauthenticated",
+                format!("spec.{field} has no credentials, so anyone who reaches that service can write to the engine."),
+                "Require a login there, and set sasl for Kafka, token for Pulsar or secret for Redis.",
+            ));
+        } else if !is_separate {
+            findings.push(Finding::failure(
+                "NoAdminCredentials",
+                format!("The agents share the operator's credentials in spec.{field}, so any pod can manage the log's topic."),
+                "Give the operator its own, in spec.kafka.admin or spec.pulsar.adminToken.",
+            ));
+        }
+    }
+    findings
+}

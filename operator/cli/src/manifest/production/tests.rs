@@ -1,0 +1,140 @@
+//! Provokes each finding by changing manifests that have none.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::apps::v1::Deployment;
+use serde_json::{Value, json};
+
+use super::{check, check_operator, check_operator_namespace};
+use crate::manifest::Object;
+use crate::render::finding::Level;
+
+const GUIDE: &str = include_str!("../../../../../docs/how-to/production.md");
+/// `class` and `container` are inserted into `engine` and `pods`. The policy and the budget select other pods.
+const SOUND: &str = "
+class:
+  class: a
+  app: {port: 80, stateCheck: {path: /}}
+  replicate: {rules: [{methods: [PUT], pathPrefix: /}], isolate: true, authorize: {path: /auth}}
+engine:
+  apiVersion: decree.dev/v1alpha1
+  kind: DecisionEngine
+  metadata: {name: e, namespace: shop}
+  spec:
+    consensusGroup: {name: g}
+    restrictLocalApi: true
+    sidecar: {volume: {name: log}}
+    snapshots: {retain: 1h, s3: {bucket: b}}
+group: {kind: ConsensusGroup, metadata: {name: g}}
+container: {image: 'a:1', ports: [{name: http, containerPort: 80}]}
+pods:
+  kind: StatefulSet
+  metadata: {name: p}
+  spec:
+    replicas: 3
+    volumeClaimTemplates: [{metadata: {name: log}}]
+    template:
+      metadata: {labels: {decree.dev/engine: e}}
+      spec: {topologySpreadConstraints: [{maxSkew: 1}], volumes: [{name: data, nfs: {}}, {name: tmp, emptyDir: {}}]}
+service: {kind: Service, spec: {selector: {decree.dev/class: a}, ports: [{port: 80, targetPort: http}]}}
+policy: {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, spec: {podSelector: {matchLabels: {a: b}}}}
+budget: {kind: PodDisruptionBudget, spec: {selector: {matchLabels: {a: b}}, minAvailable: 1}}
+operator: {spec: {replicas: 2, template: {metadata: {labels: {app: o}}, spec: {priorityClassName: high}}}}
+operatorPolicy: {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, spec: {podSelector: {matchLabels: {app: o}}}}
+alerts: {kind: PrometheusRule, spec: {groups: [{rules: [{alert: DecreeAgentHalted}]}]}}
+";
+/// The expected reasons, and a merge patch.
+const CASES: &str = "
+| {}
+WritersUnauthenticated | {class: {replicate: {authorize: null}}}
+WritersUnauthenticated DeliverHeadersUnprotected | {class: {replicate: {authorize: null}, app: {deliverHeaders: {secret: {name: s}}}}}
+| {class: {app: {deliverHeaders: {secret: {name: s}}}}}
+LocalApiUnrestricted | {engine: {spec: {restrictLocalApi: false}}}
+LocalApiOpened | {class: {localApi: [Commands]}}
+ProcessesShared | {pods: {spec: {template: {spec: {shareProcessNamespace: true}}}}}
+NoStateCheck | {class: {app: {stateCheck: null}}}
+NoDigest | {class: {digest: None}}
+NoSnapshots | {engine: {spec: {snapshots: null}}}
+| {engine: {spec: {snapshots: null}, metadata: {annotations: {decree.dev/accept-findings: 'NoDigest, NoSnapshots'}}}}
+SnapshotsInCluster NoRetention | {engine: {spec: {snapshots: {s3: null, retain: null}}}}
+TopicUnderReplicated | {engine: {spec: {kafka: {KAFKA, admin: {}, replicationFactor: 2}}}}
+TopicUnderReplicated | {engine: {spec: {kafka: {KAFKA, admin: {}, topic: {config: {min.insync.replicas: '1'}}}}}}
+NoAdminCredentials | {engine: {spec: {kafka: {KAFKA}}}}
+ConnectionUnencrypted ConnectionUnauthenticated | {engine: {spec: {kafka: {bootstrapServers: [k]}}}}
+ConnectionUnencrypted ConnectionUnauthenticated | {engine: {spec: {pulsar: {serviceUrl: 'pulsar+ssl://p', adminUrl: 'http://p'}}}}
+ConnectionUnencrypted ConnectionUnauthenticated | {engine: {spec: {conflictFree: {redis: {url: 'redis://r'}}}}}
+ConnectionUnencrypted | {engine: {spec: {snapshots: {s3: {endpoint: 'http://s'}}}}}
+ManifestMissing | {group: null}
+ManifestMissing | {pods: {metadata: {namespace: other}}}
+TooFewVoters | {group: {spec: {voters: 1}}}
+TooFewVoters | {pods: {spec: {replicas: 2}}}
+TooFewReplicas TooFewVoters | {scaler: {kind: HorizontalPodAutoscaler, spec: {scaleTargetRef: {kind: StatefulSet, name: p}}}}
+LogEphemeral | {engine: {spec: {sidecar: {volume: null}}}}
+LogEphemeral | {engine: {spec: {sidecar: {volume: {name: tmp}}}}}
+| {engine: {spec: {sidecar: {volume: null}, kafka: {KAFKA, admin: {}}}}, group: {spec: {publish: {}}}}
+LogEphemeral | {engine: {spec: {sidecar: {volume: null}, kafka: {KAFKA, admin: {}}}}, group: {spec: {publish: {}, durability: Quorum}}}
+NotSpread | {pods: {spec: {template: {spec: {topologySpreadConstraints: []}}}}}
+ImageNotPinned | {container: {image: 'registry:5000/a'}}
+StateOutlivesPod | {container: {volumeMounts: [{name: data}, {name: tmp}]}}
+| {container: {volumeMounts: [{name: data}]}, class: {app: {scratch: [data]}}}
+AppPortExposed | {class: {replicate: {isolate: false}}}
+AppPortExposed | {policy: {spec: {podSelector: null, ingress: [{}]}}}
+AppPortExposed | {policy: {spec: {podSelector: null, ingress: [{ports: [{port: 1, endPort: 9000}]}]}}}
+| {class: {replicate: {isolate: false}}, policy: {spec: {podSelector: null, ingress: [{ports: [{port: http}, {port: 7073}]}]}}}
+PeersBlocked | {policy: {spec: {podSelector: null}}}
+PeersBlocked | {policy: {spec: {podSelector: null, policyTypes: [Egress]}}}
+PeersBlocked | {policy: {spec: {podSelector: null, ingress: [{ports: [{port: 7073}]}], egress: [{ports: [{port: 53}]}]}}}
+| {policy: {spec: {podSelector: null, policyTypes: [Egress], egress: [{ports: [{port: 7073}]}]}}}
+QuorumUnprotected | {budget: {spec: {selector: {matchLabels: null}}}}
+QuorumUnprotected | {budget: {spec: {selector: {matchLabels: null}, minAvailable: null, maxUnavailable: 50%}}}
+| {budget: {spec: {selector: {matchLabels: null}, minAvailable: 50%}}}
+| {budget: {spec: {selector: {matchLabels: null}, minAvailable: 3}}, group: {spec: {voters: 5}}, pods: {spec: {replicas: 5}}}
+ApplyEndpointExposed | {class: {replicate: null, apply: {path: /}}}
+| {class: {replicate: null, apply: {path: /, isolate: true}}}
+ApplyEndpointExposed PeersBlocked | {class: {replicate: null, apply: {path: /}}, policy: {spec: {podSelector: null, ingress: [{ports: [{port: http}]}]}}}
+Bypassed | {service: {spec: {ports: [{port: 80}]}}}
+OperatorNotRedundant OperatorPreemptible OperatorExposed | {operator: {spec: null}}
+OperatorExposed NoAlerts | {operatorPolicy: null, alerts: {spec: {groups: [{rules: [{alert: Other}]}]}}}
+";
+
+fn merge(target: &mut Value, patch: &Value) {
+    let (Some(fields), Some(changes)) = (target.as_object_mut(), patch.as_object()) else {
+        return target.clone_from(patch);
+    };
+    for (key, change) in changes {
+        merge(fields.entry(key).or_insert(Value::Null), change);
+    }
+    fields.retain(|_, value| !value.is_null());
+}
+
+#[test]
+fn each_finding_is_provoked_and_has_its_row_in_the_guide() {
+    let mut rows = BTreeSet::new();
+    for (expected, patch) in CASES.lines().filter_map(|line| line.split_once('|')) {
+        let patch = patch.replace("KAFKA", "bootstrapServers: [k], tls: {clientSecret: {name: s}}");
+        let mut all: Value = serde_yaml::from_str(SOUND).unwrap();
+        merge(&mut all, &serde_yaml::from_str::<Value>(&patch).unwrap());
+        all["engine"]["spec"]["agents"] = json!([all["class"]]);
+        all["pods"]["spec"]["template"]["spec"]["containers"] = json!([all["container"]]);
+        let values = all.as_object().unwrap().values().cloned();
+        let objects: Vec<_> = values.map(|value| Object { source: String::new(), value }).collect();
+
+        let mut findings = check(&serde_json::from_value(all["engine"].clone()).unwrap(), &objects);
+        let operator: Deployment = serde_json::from_value(all["operator"].clone()).unwrap();
+        findings.extend(check_operator(&operator));
+        findings.extend(check_operator_namespace(&operator, &objects));
+        findings.retain(|finding| finding.level != Level::Ok);
+        let reasons: Vec<_> = findings.iter().map(|finding| finding.reason.as_deref().unwrap()).collect();
+        assert_eq!(reasons.join(" "), expected.trim(), "{patch}");
+        rows.extend(
+            findings
+                .iter()
+                .zip(reasons)
+                .map(|(finding, reason)| format!("| `{reason}` | {:?} |", finding.level)),
+        );
+    }
+    for row in &rows {
+        assert!(GUIDE.contains(row), "{row}");
+    }
+    assert_eq!(GUIDE.matches("| Failure |").count() + GUIDE.matches("| Warning |").count(), rows.len());
+}

@@ -1,0 +1,5 @@
+//! What several commands show: findings, the differences between responses, and HTML. No I/O.
+
+pub(crate) mod compare;
+pub(crate) mod finding;
+pub(crate) mod html;
