@@ -1,36 +1,5 @@
-//! The `decree` command, which also works as `kubectl decree`.
-//!
-//! | Module | Role |
-//! | --- | --- |
-//! | `util` | Arguments, input files, the terminal and signals |
-//! | `render` | Findings, the differences between responses, and HTML |
-//! | `manifest` | Reads and validates manifests, and runs the production checks |
-//! | `client` | Reads from sidecars, clusters and exports |
-//! | `ui` | The web page |
-//! | `dev` | `decree dev` and `decree replay`, which run agents on this machine |
-//! | `commands` | The command line and the other subcommands |
-//!
-//! Each module uses only those listed before it.
+//! The `decree` binary. Its code is in the library, which Cargo can compile while it still optimizes the sidecar.
 
-// The quickstart leaves out the subcommands that need kube, and with them some callers of the shared modules.
-#![cfg_attr(decree_quickstart, allow(dead_code))]
-
-// See `decree_crds::without_kube`.
-#[cfg(decree_quickstart)]
-extern crate decree_crds as k8s_openapi;
-#[cfg(decree_quickstart)]
-extern crate decree_crds as kube;
-
-use std::process::ExitCode;
-
-mod client;
-mod commands;
-mod dev;
-mod manifest;
-mod render;
-mod ui;
-mod util;
-
-fn main() -> ExitCode {
-    commands::main()
+fn main() -> std::process::ExitCode {
+    decree_cli::main()
 }
