@@ -3,13 +3,6 @@
 //! `cargo bench -p decree-e2e --bench explain` runs `decree dev` on loopback. Pass `-- --decree PATH` for another binary,
 //! which is the sidecar too.
 
-#[path = "export/application.rs"]
-mod application;
-#[path = "export/dev_arguments.rs"]
-mod dev_arguments;
-#[path = "group/rounds.rs"]
-#[allow(dead_code)] // only the check of the disk is used here
-mod rounds;
 #[path = "../../operator/cli/examples/quickstart/session.rs"]
 #[allow(dead_code)] // the quickstart uses the rest
 mod session;
@@ -20,6 +13,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::{Parser, value_parser};
+use decree_bench::counter;
+use decree_bench::dev_arguments::DevArguments;
 use decree_e2e::client::{Client, Request};
 use decree_wire::attributes::header::POSITION;
 use serde_json::json;
@@ -44,13 +39,13 @@ struct Arguments {
     #[arg(long, default_value_t = 1)]
     agents: u8,
     #[command(flatten)]
-    dev: dev_arguments::DevArguments,
+    dev: DevArguments,
 }
 
 fn main() -> Result<()> {
     let Arguments { commands, agents, dev } = Arguments::parse();
     if let Some(port) = dev.serve {
-        return application::serve(port, Path::new("."));
+        return counter::serve(port, Path::new("."));
     }
     let decree = dev.prepare()?;
     let state = tempfile::tempdir()?;

@@ -3,13 +3,6 @@
 //! `cargo bench -p decree-e2e --bench export` runs `decree dev` with one agent on loopback, and needs up to eight times
 //! the largest state on disk. Pass `-- --decree PATH` for another binary, which is the sidecar too.
 
-#[path = "export/application.rs"]
-mod application;
-#[path = "export/dev_arguments.rs"]
-mod dev_arguments;
-#[path = "group/rounds.rs"]
-#[allow(dead_code)] // only the check of the disk is used here
-mod rounds;
 #[path = "../../operator/cli/examples/quickstart/session.rs"]
 #[allow(dead_code)] // the quickstart uses the rest
 mod session;
@@ -24,6 +17,8 @@ use anyhow::{Context, Result, anyhow, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Parser;
+use decree_bench::counter;
+use decree_bench::dev_arguments::DevArguments;
 use decree_e2e::client::{Client, Request};
 use decree_e2e::install;
 use decree_e2e::util::{usage, wait};
@@ -48,7 +43,7 @@ struct Arguments {
     #[arg(long, default_value_t = 100)]
     log_mib: usize,
     #[command(flatten)]
-    dev: dev_arguments::DevArguments,
+    dev: DevArguments,
     /// The application's directory
     #[arg(long, hide = true, default_value = ".")]
     directory: PathBuf,
@@ -57,7 +52,7 @@ struct Arguments {
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     if let Some(port) = arguments.dev.serve {
-        return application::serve(port, &arguments.directory);
+        return counter::serve(port, &arguments.directory);
     }
     let decree = arguments.dev.prepare()?;
     println!("| Data | Work | Time | Peak memory of `decree` | Peak memory of the sidecar |");

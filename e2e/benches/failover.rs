@@ -5,20 +5,15 @@
 //! fault ten times, and prints the time to the next response through another pod. Pass `-- --times 3` for
 //! fewer repetitions, or `--bed NAME` to use another test cluster and leave it running.
 
-#[path = "order/numbers.rs"]
-#[allow(dead_code)] // `median` is not used here
-mod numbers;
-
 use std::time::Duration;
 
 use anyhow::Result;
 use clap::Parser;
+use decree_bench::numbers::{ms, percentile};
 use decree_e2e::faults::failover::FailoverFault;
 use decree_e2e::fixtures::manifests;
 use decree_e2e::parts::progress::Progress;
 use decree_e2e::{Namespace, TestCluster, install};
-
-use numbers::{ms, percentile};
 
 /// Test cluster used without `--bed`.
 const DEFAULT_CLUSTER: &str = "failover";

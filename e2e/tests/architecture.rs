@@ -15,7 +15,7 @@ use architecture::imports::{self, Edges};
 use architecture::tree;
 
 /// Each crate's name, its folder and the workspace crates that it may depend on.
-const CRATES: [(&str, &str, &[&str]); 14] = [
+const CRATES: [(&str, &str, &[&str]); 15] = [
     ("decree-wire", "crds/wire", &[]),
     ("decree-no-schema", "crds/no-schema", &[]),
     ("decree-crds", "crds", &["decree-wire", "decree-no-schema"]),
@@ -37,7 +37,12 @@ const CRATES: [(&str, &str, &[&str]); 14] = [
     ),
     ("decree-simulation", "e2e/simulation", &["decree-wire", "decree-operator", "decree-sidecar"]),
     ("decree-start", "e2e/start", &[]),
-    ("decree-e2e", "e2e", &["decree-start", "decree-wire", "decree-crds", "decree-kafka", "decree-pulsar"]),
+    ("decree-bench", "e2e/benches/support", &["decree-wire", "decree-e2e"]),
+    (
+        "decree-e2e",
+        "e2e",
+        &["decree-start", "decree-wire", "decree-crds", "decree-kafka", "decree-pulsar", "decree-bench"],
+    ),
 ];
 
 fn root() -> PathBuf {

@@ -9,6 +9,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
+use decree_bench::agents::{Agents, Programs};
+use decree_bench::http::HttpConnection;
+use decree_bench::numbers::{median, percentile};
+use decree_bench::rounds::{MEMBERS, PAYLOAD, ROUNDS, Round, repeat_for, run_clients};
+use decree_bench::sidecars::Group;
 use decree_e2e::parts::Parts;
 use decree_e2e::util::usage::Usage;
 use decree_wire::settings::CONCURRENCY_LEVEL;
@@ -19,13 +24,8 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::task::block_in_place;
 
-use crate::agents::{Agents, Programs};
 use crate::etcd;
-use crate::http::HttpConnection;
-use crate::numbers::{median, percentile};
-use crate::rounds::{MEMBERS, PAYLOAD, ROUNDS, Round, repeat_for, run_clients};
 use crate::servers::Server;
-use crate::sidecars::Group;
 
 /// Writes overwrite this many keys in turn, so that the state does not grow.
 const KEYS: usize = 1000;

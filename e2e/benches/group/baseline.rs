@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use decree_bench::rounds::{MEMBERS, PAYLOAD, Round, repeat_for, run_clients};
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -18,8 +19,6 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
-
-use crate::rounds::{MEMBERS, PAYLOAD, Round, repeat_for, run_clients};
 
 /// Maximum batch size, larger than any client count.
 const MAX_BATCH: usize = 1024;

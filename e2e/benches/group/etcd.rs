@@ -8,13 +8,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{BufMut, Bytes, BytesMut};
+use decree_bench::ports::free_address;
+use decree_bench::rounds::{MEMBERS, PAYLOAD, Round, repeat_for, run_clients};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
-
-use crate::ports::free_address;
-use crate::rounds::{MEMBERS, PAYLOAD, Round, repeat_for, run_clients};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const PUT_TIMEOUT: Duration = Duration::from_secs(20);

@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use decree_bench::numbers::{median, ms, percentile};
+use decree_bench::ports::free_address;
+use decree_bench::receiver::{self, Busy};
+use decree_bench::rounds::{MEMBERS, ROUNDS, Round};
+use decree_bench::sidecars::Group;
 use serde_json::{Value, json};
-
-use crate::numbers::{median, ms, percentile};
-use crate::ports::free_address;
-use crate::receiver::{self, Busy};
-use crate::rounds::{MEMBERS, Round};
-use crate::sidecars::Group;
 
 /// More rounds than the other tables, because the cost of tracing is close to the noise.
 const ROUNDS: u32 = 9;
@@ -57,7 +56,7 @@ pub(crate) async fn run(sidecar: &Path, seconds: Duration, clients: &[usize]) ->
     println!("\nmedians of {ROUNDS} alternating rounds; a proposal's response waits until it is applied");
     println!("clients | {:<24} |     p50  per second  × proposals", "work");
     // As a command, an increment is an ordinary payload.
-    let round = seconds / crate::rounds::ROUNDS;
+    let round = seconds / ROUNDS;
     let increment = Bytes::from_static(br#"{"add":1}"#);
     for &clients in clients {
         let mut rows =

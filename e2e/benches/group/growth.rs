@@ -4,12 +4,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
+use decree_bench::numbers::median;
+use decree_bench::rounds::{MEMBERS, PAYLOAD, ROUNDS};
+use decree_bench::sidecars::Group;
 use decree_e2e::util::usage::Usage;
 
 use crate::applied::{json_payload, rate};
-use crate::numbers::median;
-use crate::rounds::{MEMBERS, PAYLOAD, ROUNDS};
-use crate::sidecars::Group;
 
 const CLIENTS: usize = 64;
 

@@ -6,11 +6,10 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use decree_bench::agents::{Process, opa_command};
+use decree_bench::ports::free_address;
 use decree_e2e::util::wait;
 use tempfile::TempDir;
-
-use crate::agents::{Process, opa_command};
-use crate::ports::free_address;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 

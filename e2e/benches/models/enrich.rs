@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use anyhow::Result;
 use bytes::Bytes;
+use decree_bench::numbers::{median, ms, percentile};
+use decree_bench::rounds::{MEMBERS, PAYLOAD, ROUNDS, Round};
+use decree_bench::sidecars::Group;
 use serde_json::{Value, json};
 
 use crate::model::Model;
-use crate::numbers::{median, ms, percentile};
-use crate::rounds::{MEMBERS, PAYLOAD, ROUNDS, Round};
-use crate::sidecars::Group;
 
 pub(crate) async fn run(sidecar: &Path, model: &Model, seconds: Duration, clients: &[usize]) -> Result<()> {
     let generate = json!([{"into": "/id", "generate": "UUID"}, {"into": "/time", "generate": "Time"}]);

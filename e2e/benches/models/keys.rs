@@ -8,22 +8,20 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use decree_bench::http::HttpConnection;
+use decree_bench::numbers::{median, ms, percentile};
+use decree_bench::rounds::{MEMBERS, ROUNDS, run_clients};
+use decree_bench::server;
+use decree_bench::sidecars::Group;
 use decree_wire::settings::CONCURRENCY_LEVEL;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::http::request::Builder;
-use hyper::service::service_fn;
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
 use serde_json::json;
-use tokio::net::TcpListener;
 use tokio::time::sleep;
 
-use crate::http::HttpConnection;
 use crate::model::Model;
-use crate::numbers::{median, ms, percentile};
-use crate::rounds::{MEMBERS, ROUNDS, run_clients};
-use crate::sidecars::Group;
 
 const CONVERSATIONS: usize = 64;
 const MODEL_TIME: Duration = Duration::from_secs(1);
@@ -137,19 +135,7 @@ async fn start(sidecar: &Path, model: &Model) -> Result<(Group, Vec<SocketAddr>)
 }
 
 async fn serve(upstream: Upstream) -> Result<SocketAddr> {
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let address = listener.local_addr()?;
-    tokio::spawn(async move {
-        while let Ok((stream, _)) = listener.accept().await {
-            let upstream = Arc::clone(&upstream);
-            let _ = stream.set_nodelay(true);
-            let service = service_fn(move |request| apply(upstream.get().copied(), request));
-            tokio::spawn(
-                hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service),
-            );
-        }
-    });
-    Ok(address)
+    server::start(move |request| apply(upstream.get().copied(), request)).await
 }
 
 async fn apply(upstream: Option<SocketAddr>, request: Request<Incoming>) -> Result<Response<Full<Bytes>>> {

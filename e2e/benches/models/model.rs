@@ -5,13 +5,11 @@ use std::time::Duration;
 
 use anyhow::Result;
 use bytes::Bytes;
+use decree_bench::server;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper::service::service_fn;
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
-use tokio::net::TcpListener;
 
 /// Listens on loopback until the process exits.
 pub(crate) struct Model {
@@ -21,18 +19,7 @@ pub(crate) struct Model {
 
 impl Model {
     pub(crate) async fn start(delay: Duration) -> Result<Self> {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let address = listener.local_addr()?;
-        tokio::spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
-                let _ = stream.set_nodelay(true);
-                let service = service_fn(move |request| respond(request, delay));
-                tokio::spawn(
-                    hyper::server::conn::http1::Builder::new()
-                        .serve_connection(TokioIo::new(stream), service),
-                );
-            }
-        });
+        let address = server::start(move |request| respond(request, delay)).await?;
         Ok(Self { address, delay })
     }
 
@@ -42,7 +29,7 @@ impl Model {
     }
 }
 
-async fn respond(request: Request<Incoming>, delay: Duration) -> hyper::Result<Response<Full<Bytes>>> {
+async fn respond(request: Request<Incoming>, delay: Duration) -> Result<Response<Full<Bytes>>> {
     request.into_body().collect().await?;
     tokio::time::sleep(delay).await;
     Ok(Response::new(Full::from(r#"{"score":0.25}"#)))

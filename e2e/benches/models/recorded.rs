@@ -8,21 +8,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use decree_bench::http::HttpConnection;
+use decree_bench::numbers::{ms, percentile};
+use decree_bench::rounds::{MEMBERS, PAYLOAD, ROUNDS};
+use decree_bench::server;
+use decree_bench::sidecars::Group;
 use decree_wire::settings::RECORDING_LEVEL;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper::service::service_fn;
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
 use serde_json::json;
-use tokio::net::TcpListener;
 use tokio::sync::Mutex;
 
-use crate::http::HttpConnection;
 use crate::model::Model;
-use crate::numbers::{ms, percentile};
-use crate::rounds::{MEMBERS, PAYLOAD, ROUNDS};
-use crate::sidecars::Group;
 
 const CLIENTS: [usize; 2] = [1, 64];
 
@@ -90,19 +88,7 @@ async fn start(sidecar: &Path, model: &Model, records: bool) -> Result<(Group, V
 }
 
 async fn serve(application: Shared) -> Result<SocketAddr> {
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let address = listener.local_addr()?;
-    tokio::spawn(async move {
-        while let Ok((stream, _)) = listener.accept().await {
-            let application = Arc::clone(&application);
-            let _ = stream.set_nodelay(true);
-            let service = service_fn(move |request| apply(Arc::clone(&application), request));
-            tokio::spawn(
-                hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service),
-            );
-        }
-    });
-    Ok(address)
+    server::start(move |request| apply(Arc::clone(&application), request)).await
 }
 
 async fn apply(application: Shared, request: Request<Incoming>) -> Result<Response<Full<Bytes>>> {

@@ -9,6 +9,8 @@ use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use decree_bench::http::HttpConnection;
+use decree_bench::ports::free_address;
 use decree_e2e::client::Client;
 use decree_e2e::cluster::pulsar::{ADMIN_URL, SERVICE_URL};
 use decree_e2e::util::wait;
@@ -18,9 +20,6 @@ use decree_wire::control::Control;
 use decree_wire::record::{Record, encode_control};
 use decree_wire::settings::EVENTS_LEVEL;
 use serde_json::{Value, json};
-
-use crate::http::HttpConnection;
-use crate::ports::free_address;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);

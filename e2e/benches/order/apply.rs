@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use anyhow::Result;
 use bytes::Bytes;
+use decree_bench::http::HttpConnection;
+use decree_bench::numbers::ms;
+use decree_bench::receiver::{self, Arrivals, Busy};
 use decree_e2e::util::usage::Usage;
 use rdkafka::producer::FutureProducer;
 use tokio::sync::mpsc;
 
 use crate::agent::{Agent, Engine};
-use crate::http::HttpConnection;
 use crate::kafka_baseline;
 use crate::load::{PAYLOAD, Row, Tally, offer};
-use crate::numbers::ms;
-use crate::receiver::{self, Arrivals, Busy};
 
 const AGENTS: usize = 3;
 const RATES: [usize; 9] = [500, 1000, 1500, 2000, 3000, 4000, 6000, 8000, 12_000];

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
+use decree_bench::http::HttpConnection;
+use decree_bench::receiver::{self, Busy};
 use decree_e2e::client::Client;
 use http_body_util::Full;
 
 use crate::agent::{Agent, Engine};
-use crate::http::HttpConnection;
 use crate::propose::{PAYLOAD, ROUNDS, Round, Samples, run_clients};
-use crate::receiver::{self, Busy};
 
 const AGENTS: usize = 3;
 const CLIENTS: usize = 64;

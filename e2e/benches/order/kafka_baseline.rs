@@ -3,13 +3,13 @@
 use std::time::Instant;
 
 use anyhow::{Context, Result};
+use decree_bench::receiver::{Arrivals, record_arrival};
 use rdkafka::consumer::{Consumer, StreamConsumer};
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use tokio::sync::mpsc;
 
 use crate::load::{PAYLOAD, Tally};
-use crate::receiver::{Arrivals, record_arrival};
 
 /// A librdkafka producer with the sidecar's settings.
 pub(crate) fn producer(brokers: &str) -> Result<FutureProducer> {

@@ -6,11 +6,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use decree_bench::numbers::percentile;
+use decree_bench::receiver::Arrivals;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-
-use crate::numbers::percentile;
-use crate::receiver::Arrivals;
 
 pub(crate) const PAYLOAD: usize = 200;
 /// Replicas that have not caught up this long after the last command count as behind.

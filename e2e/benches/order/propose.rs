@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use decree_bench::builds::Build;
+use decree_bench::http::HttpConnection;
+use decree_bench::numbers::{median, ms, percentile};
+use decree_bench::receiver::{self, Busy};
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use tokio::task::block_in_place;
 
 use crate::agent::{Agent, Engine};
-use crate::builds::Build;
-use crate::http::HttpConnection;
-use crate::numbers::{median, ms, percentile};
-use crate::receiver::{self, Busy};
 use crate::{http_baseline, kafka_baseline};
 
 pub(crate) const CLIENTS: [usize; 3] = [1, 64, 256];

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use decree_bench::receiver::{self, Busy};
 use decree_e2e::cluster::pulsar::SERVICE_URL;
 use pulsar::{Producer, ProducerOptions, Pulsar, TokioExecutor};
 use tokio::sync::Mutex;
 
 use crate::agent::{Agent, Engine};
 use crate::propose::{CLIENTS, PAYLOAD, ROUNDS, Round, Samples, propose, run_clients};
-use crate::receiver::{self, Busy};
 
 /// Time for the broker's JIT compiler, for each of the two systems.
 const WARMUP: Duration = Duration::from_secs(15);

@@ -9,16 +9,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use decree_bench::agents::{Agents, Programs};
+use decree_bench::http::HttpConnection;
+use decree_bench::rounds::{MEMBERS, PAYLOAD, ensure_on_disk};
 use decree_e2e::client::Client;
 use decree_e2e::util::usage::{self, Usage};
 use http_body_util::Full;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::runtime::Runtime;
-
-use crate::agents::{Agents, Programs};
-use crate::http::HttpConnection;
-use crate::rounds::{MEMBERS, PAYLOAD, ensure_on_disk};
 
 const CLIENTS: usize = 64;
 const KEY: &str = "/v1/data/key";

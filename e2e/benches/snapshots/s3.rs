@@ -5,13 +5,12 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Result, ensure};
+use decree_bench::agents::{Process, TIMEOUT, free_port};
 use decree_e2e::client::{Client, Request};
 use decree_e2e::fixtures::s3::{ACCESS_KEY, SERVER_ARGUMENTS};
 use decree_e2e::util::wait;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-
-use crate::agents::{Process, TIMEOUT, free_port};
 
 pub(crate) struct S3Server {
     _process: Process,

@@ -7,13 +7,13 @@ use decree_e2e::parts::progress::Progress;
 use decree_e2e::{TestCluster, install};
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct DevArguments {
+pub struct DevArguments {
     /// Use this decree binary instead of building one
     #[arg(long)]
     decree: Option<PathBuf>,
     /// Run as the application, on this port
     #[arg(long, hide = true)]
-    pub(crate) serve: Option<u16>,
+    pub serve: Option<u16>,
     /// Passed by Cargo to every benchmark
     #[arg(long, hide = true)]
     bench: bool,
@@ -21,7 +21,7 @@ pub(crate) struct DevArguments {
 
 impl DevArguments {
     /// Checks the temporary directory, and returns the `decree` to measure.
-    pub(crate) fn prepare(self) -> Result<PathBuf> {
+    pub fn prepare(self) -> Result<PathBuf> {
         crate::rounds::ensure_on_disk(&std::env::temp_dir())?;
         if let Some(decree) = self.decree {
             return Ok(decree);

@@ -5,38 +5,17 @@
 //! Pass `-- --seconds 3` for shorter measurements, or `-- --sidecar PATH` for another binary.
 //! `-- --keys` measures concurrent conversations, and quick commands beside a slow one, instead.
 
-#[path = "group/ca.rs"]
-mod ca;
-#[path = "group/config.rs"]
-mod config;
-#[path = "models/enrich.rs"]
 mod enrich;
-#[path = "order/http.rs"]
-mod http;
-#[path = "models/keys.rs"]
 mod keys;
-#[path = "models/model.rs"]
 mod model;
-#[path = "order/numbers.rs"]
-mod numbers;
-#[path = "group/ports.rs"]
-mod ports;
-#[path = "order/receiver.rs"]
-mod receiver;
-#[path = "models/recorded.rs"]
 mod recorded;
-#[path = "group/rounds.rs"]
-#[allow(dead_code)] // resource usage is not reported here
-mod rounds;
-#[path = "group/sidecars.rs"]
-#[allow(dead_code)] // rounds that only order are not used here
-mod sidecars;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
 use clap::Parser;
+use decree_bench::rounds;
 use decree_e2e::parts::progress::Progress;
 use decree_e2e::{TestCluster, install};
 

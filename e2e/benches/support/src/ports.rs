@@ -11,7 +11,7 @@ const RANGE: Range<u16> = 10_000..20_000;
 /// Reserves a TCP port until the benchmark exits. Binding port 0 instead could return the same one twice.
 ///
 /// As in `decree dev`, holding the UDP port of the same number keeps later calls and other runs away.
-pub(crate) fn free_address() -> Result<SocketAddr> {
+pub fn free_address() -> Result<SocketAddr> {
     let reserve = |port| {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let reservation = UdpSocket::bind(address).ok()?;

@@ -3,14 +3,8 @@
 //! `cargo bench -p decree-e2e --bench handover` runs `decree dev` with three agents on loopback, and sends it SIGHUP.
 //! Pass `-- --decree PATH` for another binary, which is the sidecar too.
 
-#[path = "handover/application.rs"]
 mod application;
-#[path = "export/dev_arguments.rs"]
-mod dev_arguments;
-#[path = "group/rounds.rs"]
-#[allow(dead_code)] // only the check of the disk is used here
-mod rounds;
-#[path = "../../operator/cli/examples/quickstart/session.rs"]
+#[path = "../../../operator/cli/examples/quickstart/session.rs"]
 #[allow(dead_code)] // the quickstart uses the rest
 mod session;
 
@@ -20,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
+use decree_bench::dev_arguments::DevArguments;
 use decree_e2e::client::{self, Client, Request};
 use decree_wire::rollout::RolloutReport;
 use rustix::process::{Pid, Signal, kill_process};
@@ -43,7 +38,7 @@ struct Arguments {
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     times: u32,
     #[command(flatten)]
-    dev: dev_arguments::DevArguments,
+    dev: DevArguments,
 }
 
 fn main() -> Result<()> {

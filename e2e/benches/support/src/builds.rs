@@ -7,7 +7,7 @@ use decree_e2e::parts::progress::Progress;
 use decree_e2e::{TestCluster, install};
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct BuildArguments {
+pub struct BuildArguments {
     /// Use this sidecar binary instead of building one
     #[arg(long)]
     sidecar: Option<PathBuf>,
@@ -18,14 +18,14 @@ pub(crate) struct BuildArguments {
 
 /// A sidecar binary, and its name in the results.
 #[derive(Debug)]
-pub(crate) struct Build {
-    pub(crate) name: String,
-    pub(crate) sidecar: PathBuf,
+pub struct Build {
+    pub name: String,
+    pub sidecar: PathBuf,
 }
 
 impl BuildArguments {
     /// Compiles what is missing. Returns the build under test, followed by those of `--beside`.
-    pub(crate) fn resolve(&self, cluster: &TestCluster, progress: &Progress) -> Result<Vec<Build>> {
+    pub fn resolve(&self, cluster: &TestCluster, progress: &Progress) -> Result<Vec<Build>> {
         let sidecar = match &self.sidecar {
             Some(sidecar) => sidecar.clone(),
             None => install::build_release(cluster, &["decree-sidecar"], progress)?.join("decree-sidecar"),

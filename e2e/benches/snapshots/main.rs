@@ -6,25 +6,7 @@
 //!
 //! `-- --history` measures writes and rebuilds as an engine ages instead. Add `--beside b4f0fd5` to compare builds.
 
-#[path = "snapshots/agents.rs"]
-mod agents;
-#[path = "order/builds.rs"]
-mod builds;
-#[path = "group/ca.rs"]
-mod ca;
-#[path = "group/config.rs"]
-mod config;
-#[path = "snapshots/history.rs"]
 mod history;
-#[path = "order/http.rs"]
-#[allow(dead_code)] // shared with other benchmarks
-mod http;
-#[path = "group/ports.rs"]
-mod ports;
-#[path = "group/rounds.rs"]
-#[allow(dead_code)] // shared with other benchmarks
-mod rounds;
-#[path = "snapshots/s3.rs"]
 mod s3;
 
 use std::fs::File;
@@ -34,6 +16,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
 use clap::Parser;
+use decree_bench::agents::{Agents, Programs, TIMEOUT};
+use decree_bench::builds::BuildArguments;
 use decree_e2e::TestCluster;
 use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Request};
@@ -41,8 +25,6 @@ use decree_e2e::parts::progress::Progress;
 use decree_e2e::util::usage;
 use serde_json::{Value, json};
 
-use agents::{Agents, Programs, TIMEOUT};
-use builds::BuildArguments;
 use s3::S3Server;
 
 const KEYS: usize = 1000;

@@ -17,19 +17,20 @@ use crate::ca::CertificateAuthority;
 use crate::config::{config, install, peer, pod};
 use crate::ports::free_address;
 
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(600);
+pub const TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const LISTENERS: [&str; 4] = ["api", "health", "replicate", "peers"];
 
-pub(crate) struct Programs {
+#[derive(Debug)]
+pub struct Programs {
     /// The name of the sidecar's build.
-    pub(crate) name: String,
-    pub(crate) sidecar: PathBuf,
-    pub(crate) opa: PathBuf,
+    pub name: String,
+    pub sidecar: PathBuf,
+    pub opa: PathBuf,
 }
 
 impl Programs {
-    pub(crate) fn of_each(builds: Vec<Build>, opa: &Path) -> Vec<Self> {
+    pub fn of_each(builds: Vec<Build>, opa: &Path) -> Vec<Self> {
         builds
             .into_iter()
             .map(|Build { name, sidecar }| Self { name, sidecar, opa: opa.to_owned() })
@@ -38,7 +39,8 @@ impl Programs {
 }
 
 /// A child process that is killed on drop.
-pub(crate) struct Process(pub(crate) Child);
+#[derive(Debug)]
+pub struct Process(pub Child);
 
 impl Drop for Process {
     fn drop(&mut self) {
@@ -47,7 +49,8 @@ impl Drop for Process {
     }
 }
 
-pub(crate) struct Agents<'a> {
+#[derive(Debug)]
+pub struct Agents<'a> {
     programs: &'a Programs,
     all: Vec<Agent>,
     has_volume: bool,
@@ -56,6 +59,7 @@ pub(crate) struct Agents<'a> {
     pods: usize,
 }
 
+#[derive(Debug)]
 struct Agent {
     /// The sidecar and the application.
     processes: Vec<Process>,
@@ -63,11 +67,11 @@ struct Agent {
     ports: Vec<u16>,
 }
 
-pub(crate) fn free_port() -> Result<u16> {
+pub fn free_port() -> Result<u16> {
     Ok(free_address()?.port())
 }
 
-pub(crate) fn opa_command(program: &Path, port: u16) -> Command {
+pub fn opa_command(program: &Path, port: u16) -> Command {
     let mut opa = Command::new(program);
     opa.args(["run", "--server", "--skip-version-check", "--log-level=error"]);
     opa.arg(format!("--addr=127.0.0.1:{port}")).stderr(Stdio::null());
@@ -76,12 +80,12 @@ pub(crate) fn opa_command(program: &Path, port: u16) -> Command {
 
 impl<'a> Agents<'a> {
     /// `snapshots` is that section of the sidecar configuration, or null.
-    pub(crate) fn start(programs: &'a Programs, count: usize, snapshots: Value) -> Result<Self> {
+    pub fn start(programs: &'a Programs, count: usize, snapshots: Value) -> Result<Self> {
         Self::start_with(programs, count, snapshots, |_| {})
     }
 
     /// Like [`Self::start`], and lets `edit` change the log's settings.
-    pub(crate) fn start_with(
+    pub fn start_with(
         programs: &'a Programs,
         count: usize,
         snapshots: Value,
@@ -137,7 +141,7 @@ impl<'a> Agents<'a> {
 
     /// Starts a new pod in place of agent `n`, and returns the time until it is ready. Its disk is empty, unless it
     /// has the only copy of the log. `observe` gets each status of the starting agent.
-    pub(crate) fn replace(&mut self, n: usize, observe: impl Fn(&Value)) -> Result<Duration> {
+    pub fn replace(&mut self, n: usize, observe: impl Fn(&Value)) -> Result<Duration> {
         self.all[n].processes.clear();
         if self.count() > 1 {
             std::fs::remove_dir_all(self.directory(n).join("state"))?;
@@ -154,8 +158,7 @@ impl<'a> Agents<'a> {
     }
 
     /// Kills agent `n`'s application with SIGKILL, and starts an empty one.
-    #[allow(dead_code)] // only the snapshot benchmark uses it
-    pub(crate) fn restart_application(&mut self, n: usize) -> Result<()> {
+    pub fn restart_application(&mut self, n: usize) -> Result<()> {
         let agent = &mut self.all[n];
         agent.processes.truncate(1);
         agent.processes.push(Process(opa_command(&self.programs.opa, agent.ports[4]).spawn()?));
@@ -171,40 +174,40 @@ impl<'a> Agents<'a> {
     }
 
     /// Waits until the agent's `/status` satisfies `holds`.
-    pub(crate) fn wait(&self, n: usize, what: &str, holds: impl Fn(&Value) -> bool) -> Result<()> {
+    pub fn wait(&self, n: usize, what: &str, holds: impl Fn(&Value) -> bool) -> Result<()> {
         wait::until_every(POLL_INTERVAL, what, TIMEOUT, || Ok(holds(&self.status(n)?).then_some(())))
     }
 
-    pub(crate) fn status(&self, n: usize) -> Result<Value> {
+    pub fn status(&self, n: usize) -> Result<Value> {
         Client::new(format!("http://127.0.0.1:{}", self.all[n].ports[1])).get_json("/status")
     }
 
-    pub(crate) fn follower(&self) -> Result<usize> {
+    pub fn follower(&self) -> Result<usize> {
         self.with_role("Follower")
     }
 
-    pub(crate) fn with_role(&self, role: &str) -> Result<usize> {
+    pub fn with_role(&self, role: &str) -> Result<usize> {
         let has_role = |n: &usize| self.status(*n).is_ok_and(|status| status["group"]["role"] == role);
         (0..self.count()).rfind(has_role).with_context(|| format!("find a member with the role {role}"))
     }
 
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.all.len()
     }
 
-    pub(crate) fn proxy_address(&self, n: usize) -> SocketAddr {
+    pub fn proxy_address(&self, n: usize) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], self.all[n].ports[2]))
     }
 
-    pub(crate) fn sidecar_pid(&self, n: usize) -> u32 {
+    pub fn sidecar_pid(&self, n: usize) -> u32 {
         self.all[n].processes[0].0.id()
     }
 
-    pub(crate) fn directory(&self, n: usize) -> PathBuf {
+    pub fn directory(&self, n: usize) -> PathBuf {
         self.directory.path().join(n.to_string())
     }
 
-    pub(crate) fn volume(&self, n: usize) -> PathBuf {
+    pub fn volume(&self, n: usize) -> PathBuf {
         self.directory(n).join("volume")
     }
 }

@@ -3,21 +3,8 @@
 //! `cargo bench -p decree-e2e --bench subscriptions` runs four engines with `decree dev` on loopback, and loads them in
 //! turn. Pass `-- --decree PATH` for another binary, which is the sidecar too.
 
-#[path = "export/dev_arguments.rs"]
-mod dev_arguments;
-#[path = "subscriptions/engine.rs"]
 mod engine;
-#[path = "order/http.rs"]
-#[allow(dead_code)] // commands that are only ordered are not used here
-mod http;
-#[path = "order/numbers.rs"]
-mod numbers;
-#[path = "order/receiver.rs"]
-mod receiver;
-#[path = "group/rounds.rs"]
-#[allow(dead_code)] // the clients here also record when each response arrived
-mod rounds;
-#[path = "../../operator/cli/examples/quickstart/session.rs"]
+#[path = "../../../operator/cli/examples/quickstart/session.rs"]
 #[allow(dead_code)] // the quickstart uses the rest
 mod session;
 
@@ -27,16 +14,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Parser;
+use decree_bench::dev_arguments::DevArguments;
+use decree_bench::http::HttpConnection;
+use decree_bench::numbers::{median, ms, percentile};
+use decree_bench::receiver::{self, Arrivals, Busy};
+use decree_bench::rounds::{PAYLOAD, ROUNDS};
 use http_body_util::Full;
 use hyper::Request;
 use tokio::runtime::Runtime;
 use tokio::time::sleep;
 
 use engine::{Engine, Setup};
-use http::HttpConnection;
-use numbers::{median, ms, percentile};
-use receiver::{Arrivals, Busy};
-use rounds::{PAYLOAD, ROUNDS};
 
 /// The delay before the next command at light load, and after a 429.
 const PACE: Duration = Duration::from_millis(10);
@@ -62,7 +50,7 @@ struct Arguments {
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..))]
     clients: u16,
     #[command(flatten)]
-    dev: dev_arguments::DevArguments,
+    dev: DevArguments,
 }
 
 #[derive(Default)]

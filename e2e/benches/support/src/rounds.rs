@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use decree_e2e::util::usage::Usage;
 
-pub(crate) const MEMBERS: usize = 3;
+pub const MEMBERS: usize = 3;
 /// The systems alternate for this many rounds, to even out variations in machine load.
-pub(crate) const ROUNDS: u32 = 3;
-pub(crate) const PAYLOAD: usize = 200;
+pub const ROUNDS: u32 = 3;
+pub const PAYLOAD: usize = 200;
 
 /// Rejects a tmpfs data directory, where fdatasync is free and the results would be meaningless.
-pub(crate) fn ensure_on_disk(directory: &Path) -> Result<()> {
+pub fn ensure_on_disk(directory: &Path) -> Result<()> {
     let found = rustix::fs::statfs(directory).with_context(|| format!("statfs {}", directory.display()))?;
     let in_memory = found.f_type == 0x0102_1994; // TMPFS_MAGIC of statfs(2)
     ensure!(
@@ -24,17 +24,18 @@ pub(crate) fn ensure_on_disk(directory: &Path) -> Result<()> {
 }
 
 /// Result of one round for one system.
-pub(crate) struct Round {
-    pub(crate) latencies: Vec<Duration>,
-    pub(crate) seconds: f64,
+#[derive(Debug)]
+pub struct Round {
+    pub latencies: Vec<Duration>,
+    pub seconds: f64,
     /// Memory of the largest process in MB, and total CPU in cores.
-    pub(crate) usage: (f64, f64),
+    pub usage: (f64, f64),
     /// Extra time until all replicas had applied everything.
-    pub(crate) settled: Duration,
+    pub settled: Duration,
 }
 
 /// Runs all clients concurrently and measures the members' resource usage.
-pub(crate) async fn run_clients<F>(pids: &[u32], round: Duration, clients: Vec<F>) -> Result<Round>
+pub async fn run_clients<F>(pids: &[u32], round: Duration, clients: Vec<F>) -> Result<Round>
 where
     F: Future<Output = Result<Vec<Duration>>> + Send + 'static,
 {
@@ -50,7 +51,7 @@ where
 }
 
 /// Repeats a request until the round ends, and returns the latencies.
-pub(crate) async fn repeat_for<F>(round: Duration, mut request: impl FnMut() -> F) -> Result<Vec<Duration>>
+pub async fn repeat_for<F>(round: Duration, mut request: impl FnMut() -> F) -> Result<Vec<Duration>>
 where
     F: Future<Output = Result<()>>,
 {

@@ -24,7 +24,8 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The sidecar processes, killed on drop.
-pub(crate) struct Group {
+#[derive(Debug)]
+pub struct Group {
     children: Vec<Child>,
     _directory: tempfile::TempDir,
     /// Listener addresses, leader first.
@@ -32,7 +33,7 @@ pub(crate) struct Group {
     busy: Busy,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 struct Endpoints {
     /// The order in which the member was configured.
     number: usize,
@@ -53,16 +54,12 @@ impl Drop for Group {
 
 impl Group {
     /// `features` has the optional features of the sidecar configuration, or is null.
-    pub(crate) async fn start(sidecar: &Path, features: &Value) -> Result<Self> {
+    pub async fn start(sidecar: &Path, features: &Value) -> Result<Self> {
         Self::start_with(sidecar, MEMBERS, |config| with_features(config, features)).await
     }
 
     /// Starts `count` members, whose sidecar configuration is changed by `edit`.
-    pub(crate) async fn start_with(
-        sidecar: &Path,
-        count: usize,
-        edit: impl Fn(Value) -> Value,
-    ) -> Result<Self> {
+    pub async fn start_with(sidecar: &Path, count: usize, edit: impl Fn(Value) -> Value) -> Result<Self> {
         let directory = tempfile::tempdir()?;
         let authority = CertificateAuthority::new()?;
         let endpoint = |number| {
@@ -150,20 +147,20 @@ impl Group {
     }
 
     /// Runs a round with the applications blocked on their first command, so that delivery uses no CPU.
-    pub(crate) async fn round_unapplied(&self, clients: usize, round: Duration) -> Result<Round> {
+    pub async fn round_unapplied(&self, clients: usize, round: Duration) -> Result<Round> {
         let busy = self.busy.write().await;
         let round = self.ordered(clients, round).await?;
         drop(busy);
         Ok(Round { settled: self.settle().await?, ..round })
     }
 
-    pub(crate) async fn round(&self, clients: usize, round: Duration) -> Result<Round> {
+    pub async fn round(&self, clients: usize, round: Duration) -> Result<Round> {
         let round = self.ordered(clients, round).await?;
         Ok(Round { settled: self.settle().await?, ..round })
     }
 
     /// Posts `body` to `path` and waits for status 200.
-    pub(crate) async fn round_posting(
+    pub async fn round_posting(
         &self,
         path: &'static str,
         body: &Bytes,
@@ -191,18 +188,17 @@ impl Group {
     }
 
     /// The address of the local API of the member that was configured as `number`.
-    #[allow(dead_code)] // only the model benchmark uses it
-    pub(crate) fn api(&self, number: usize) -> Option<SocketAddr> {
+    pub fn api(&self, number: usize) -> Option<SocketAddr> {
         self.endpoints.iter().find(|endpoints| endpoints.number == number).map(|endpoints| endpoints.api)
     }
 
     /// The process IDs of the leader and of a follower.
-    pub(crate) fn leader_and_follower(&self) -> [u32; 2] {
+    pub fn leader_and_follower(&self) -> [u32; 2] {
         [0, 1].map(|n| self.children[n].id())
     }
 
     /// The resident memory of the largest sidecar.
-    pub(crate) fn resident_mb(&self) -> Result<f64> {
+    pub fn resident_mb(&self) -> Result<f64> {
         let largest = self
             .children
             .iter()
@@ -235,7 +231,7 @@ impl Group {
 }
 
 /// Sends proposals to these endpoints and expects the status `expected`.
-pub(crate) async fn proposed(
+pub async fn proposed(
     endpoints: &[SocketAddr],
     pids: &[u32],
     expected: u16,

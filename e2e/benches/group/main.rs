@@ -10,52 +10,27 @@
 //! `-- --applied keys` measures the writes and their replay with and without a key for each document.
 //! `-- --growth` measures ten times the agents and ten times the payload.
 
-#[path = "snapshots/agents.rs"]
-mod agents;
-#[path = "group/applied.rs"]
 mod applied;
-#[path = "group/baseline.rs"]
 mod baseline;
-#[path = "order/builds.rs"]
-mod builds;
-#[path = "group/ca.rs"]
-mod ca;
-#[path = "group/config.rs"]
-mod config;
-#[path = "group/etcd.rs"]
 mod etcd;
-#[path = "group/features.rs"]
 mod features;
-#[path = "group/growth.rs"]
 mod growth;
-#[path = "order/http.rs"]
-mod http;
-#[path = "order/numbers.rs"]
-mod numbers;
-#[path = "group/ports.rs"]
-mod ports;
-#[path = "order/receiver.rs"]
-mod receiver;
-#[path = "group/rounds.rs"]
-mod rounds;
-#[path = "group/servers.rs"]
 mod servers;
-#[path = "group/sidecars.rs"]
-mod sidecars;
 
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Parser;
+use decree_bench::agents;
+use decree_bench::builds::BuildArguments;
+use decree_bench::numbers::{median, ms, percentile};
+use decree_bench::receiver::{self, Busy};
+use decree_bench::rounds::{MEMBERS, PAYLOAD, ROUNDS, Round, ensure_on_disk};
+use decree_bench::sidecars;
 use decree_e2e::TestCluster;
 use decree_e2e::parts::Parts;
 use decree_e2e::parts::progress::Progress;
-
-use builds::BuildArguments;
-use numbers::{median, ms, percentile};
-use receiver::Busy;
-use rounds::{MEMBERS, PAYLOAD, ROUNDS, Round, ensure_on_disk};
 
 /// Used only to locate parts and binaries. No test cluster is started.
 const CLUSTER_NAME: &str = "bench";

@@ -8,7 +8,7 @@ use serde_json::json;
 use tiny_http::{Method, Response, Server};
 
 /// Counts each POST. Any other request gets the count and the path of the application's `directory`.
-pub(crate) fn serve(port: u16, directory: &Path) -> Result<()> {
+pub fn serve(port: u16, directory: &Path) -> Result<()> {
     let server = Server::http(("127.0.0.1", port)).map_err(|error| anyhow!("listen on {port}: {error}"))?;
     let mut commands = 0_u64;
     for mut request in server.incoming_requests() {

@@ -10,43 +10,24 @@
 //! `-- --events` measures the cost of events instead, and `-- --pulsar` the proposal latency on Pulsar.
 //! `-- --beside 768797b,b4f0fd5` prints only the first table, with a row for each build.
 
-#[path = "order/agent.rs"]
 mod agent;
-#[path = "order/apply.rs"]
 mod apply;
-#[path = "order/builds.rs"]
-mod builds;
-#[path = "order/events.rs"]
 mod events;
-#[path = "order/http.rs"]
-mod http;
-#[path = "order/http_baseline.rs"]
 mod http_baseline;
-#[path = "order/kafka_baseline.rs"]
 mod kafka_baseline;
-#[path = "order/load.rs"]
 mod load;
-#[path = "order/numbers.rs"]
-mod numbers;
-#[path = "group/ports.rs"]
-mod ports;
-#[path = "order/propose.rs"]
 mod propose;
-#[path = "order/pulsar.rs"]
 mod pulsar;
-#[path = "order/receiver.rs"]
-mod receiver;
 
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Parser;
+use decree_bench::builds::{Build, BuildArguments};
 use decree_e2e::TestCluster;
 use decree_e2e::cluster::BROKERS;
 use decree_e2e::cluster::pulsar::Tuning;
 use decree_e2e::parts::progress::Progress;
-
-use builds::{Build, BuildArguments};
 
 /// Test cluster for benchmarks. It runs only brokers, so that Kubernetes does not compete for CPU.
 const CLUSTER_NAME: &str = "bench";

@@ -21,16 +21,16 @@ use tokio::sync::RwLock;
 const BATCH: &str = "application/cloudevents-batch+json";
 
 /// Arrival time per command number.
-pub(crate) type Arrivals = Arc<Mutex<Vec<Option<Instant>>>>;
+pub type Arrivals = Arc<Mutex<Vec<Option<Instant>>>>;
 /// Holding the write lock blocks the responses of all applications that share it.
-pub(crate) type Busy = Arc<RwLock<()>>;
+pub type Busy = Arc<RwLock<()>>;
 
 /// Listens on an ephemeral port until the process exits.
-pub(crate) async fn start(busy: Busy) -> Result<(SocketAddr, Arrivals)> {
+pub async fn start(busy: Busy) -> Result<(SocketAddr, Arrivals)> {
     start_on(0, busy).await
 }
 
-pub(crate) async fn start_on(port: u16, busy: Busy) -> Result<(SocketAddr, Arrivals)> {
+pub async fn start_on(port: u16, busy: Busy) -> Result<(SocketAddr, Arrivals)> {
     let listener = TcpListener::bind(("127.0.0.1", port)).await?;
     let address = listener.local_addr()?;
     let arrivals = Arrivals::default();
@@ -73,7 +73,7 @@ async fn handle(
 }
 
 /// Records the arrival of command `id`.
-pub(crate) fn record_arrival(arrivals: &Arrivals, id: usize, now: Instant) {
+pub fn record_arrival(arrivals: &Arrivals, id: usize, now: Instant) {
     let mut arrivals = arrivals.lock();
     if arrivals.len() <= id {
         arrivals.resize(id + 1, None);

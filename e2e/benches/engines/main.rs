@@ -5,11 +5,8 @@
 //! operator, and prints three tables. Pass `-- --engines 100` for fewer engines, or `--bed NAME` to use
 //! another test cluster and leave it running.
 
-#[path = "engines/admission.rs"]
 mod admission;
-#[path = "engines/idle.rs"]
 mod idle;
-#[path = "engines/isolation.rs"]
 mod isolation;
 
 use std::time::Duration;

@@ -15,12 +15,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A persistent connection.
 #[derive(Debug)]
-pub(crate) struct HttpConnection {
+pub struct HttpConnection {
     connection: SendRequest<Full<Bytes>>,
 }
 
 impl HttpConnection {
-    pub(crate) async fn connect(to: SocketAddr) -> Result<Self> {
+    pub async fn connect(to: SocketAddr) -> Result<Self> {
         let stream = TcpStream::connect(to).await.with_context(|| format!("connect to {to}"))?;
         stream.set_nodelay(true)?;
         let (connection, driver) = handshake(TokioIo::new(stream)).await?;
@@ -28,12 +28,12 @@ impl HttpConnection {
         Ok(Self { connection })
     }
 
-    pub(crate) async fn get(&mut self, path: &str) -> Result<u16> {
+    pub async fn get(&mut self, path: &str) -> Result<u16> {
         self.send(hyper::Request::get(path).header(HOST, "bench").body(Full::default())?).await
     }
 
     /// Proposes a command and waits until it is ordered and durable.
-    pub(crate) async fn propose(&mut self, id: &str, payload: Bytes) -> Result<u16> {
+    pub async fn propose(&mut self, id: &str, payload: Bytes) -> Result<u16> {
         let request = hyper::Request::post("/v1/commands")
             .header(HOST, "bench")
             .header("ce-id", id)
@@ -43,7 +43,7 @@ impl HttpConnection {
         self.send(request).await
     }
 
-    pub(crate) async fn send(&mut self, request: hyper::Request<Full<Bytes>>) -> Result<u16> {
+    pub async fn send(&mut self, request: hyper::Request<Full<Bytes>>) -> Result<u16> {
         let exchange = async {
             self.connection.ready().await?;
             let response = self.connection.send_request(request).await?;

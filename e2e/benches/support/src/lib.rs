@@ -1,0 +1,15 @@
+//! What the benchmarks in `e2e/benches` share: sidecars and applications on loopback, timed clients and statistics.
+
+pub mod agents;
+pub mod builds;
+mod ca;
+mod config;
+pub mod counter;
+pub mod dev_arguments;
+pub mod http;
+pub mod numbers;
+pub mod ports;
+pub mod receiver;
+pub mod rounds;
+pub mod server;
+pub mod sidecars;
