@@ -11,3 +11,4 @@ pub mod port_forward;
 pub mod s3;
 pub mod servers;
 pub mod tunnel;
+mod workloads;

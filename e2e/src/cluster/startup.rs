@@ -2,10 +2,10 @@
 
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::thread::{Scope, ScopedJoinHandle};
+use std::thread::Scope;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use rustix::fs::{FlockOperation, flock};
 use serde_json::{Value, json};
 
@@ -16,6 +16,7 @@ use crate::cluster::{
 };
 use crate::cluster::{api, control_plane, dns, kafka, kube_proxy, network, node, process, teardown};
 use crate::parts::progress::Progress;
+use crate::util::threads::join;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -222,7 +223,7 @@ impl TestCluster {
             control_plane::start_controllers(self)?;
             dns::start(self)?;
             for (node, runtime) in (1..=NODES).zip(runtimes) {
-                joined(runtime)?;
+                join(runtime)??;
                 node::start_kubelet(self, node)?;
             }
             kube_proxy::start(self, "switch", &node_name(1))?;
@@ -234,7 +235,7 @@ impl TestCluster {
             wait_until_ready(scope, self)?;
             let Some(brokers) = brokers else { return Ok(()) };
             self.apply(&broker_services())?;
-            joined(brokers)
+            join(brokers)?
         })?;
         fs::write(self.ready_file(), "").context("mark the test cluster as ready")
     }
@@ -244,10 +245,6 @@ fn start_runtime(cluster: &TestCluster, node: usize) -> Result<()> {
     node::start_runtime(cluster, node)?;
     let pause = Image::of_binary(node::PAUSE_IMAGE, &cluster.parts.pause.join("pause"))?;
     images::load_on(cluster, &pause, &[node])
-}
-
-fn joined<T>(thread: ScopedJoinHandle<'_, Result<T>>) -> Result<T> {
-    thread.join().map_err(|_| anyhow!("a test cluster startup thread panicked"))?
 }
 
 /// Waits for the nodes, every kube-proxy, and DNS.
@@ -267,7 +264,7 @@ fn wait_until_ready<'scope>(scope: &'scope Scope<'scope, '_>, cluster: &'scope T
         })?;
     }
     process::wait_ready(cluster, &["coredns"], READY_TIMEOUT, || dns::is_ready(cluster))?;
-    joined(nodes)
+    join(nodes)?
 }
 
 fn ready_nodes(nodes: &Value) -> usize {

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use decree_wire::pod::CONTAINER;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -12,6 +12,7 @@ use crate::client::{Client, Request};
 use crate::faults::node_of;
 use crate::fixtures::agents::Agent;
 use crate::fixtures::namespace::Namespace;
+use crate::util::threads::{join, stop_after};
 use crate::util::wait;
 
 /// Timeout after which a client retries with the same id.
@@ -74,12 +75,8 @@ impl Namespace {
         let (took, clients) = std::thread::scope(|scope| {
             let clients: Vec<_> =
                 others.iter().map(|other| scope.spawn(|| send_commands(other, &stop, &timings))).collect();
-            let took = self.inject_fault(engine, &target, fault, &timings);
-            stop.store(true, Ordering::SeqCst);
-            let clients: Result<Vec<()>> = clients
-                .into_iter()
-                .map(|client| client.join().map_err(|_| anyhow!("a client panicked"))?)
-                .collect();
+            let took = stop_after(&stop, || self.inject_fault(engine, &target, fault, &timings));
+            let clients: Result<Vec<()>> = clients.into_iter().map(|client| join(client)?).collect();
             (took, clients)
         });
         let failover = Failover { took: took?, pod };

@@ -1,6 +1,7 @@
 //! Polls a condition until a deadline, and reports the last observation on timeout.
 
 use std::fmt::Display;
+use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
@@ -28,6 +29,19 @@ pub fn until_every<T>(
     condition: impl FnMut() -> Result<Option<T>>,
 ) -> Result<T> {
     poll(|_| interval, what, timeout, condition)
+}
+
+/// Like [`until`], but fails at the first error. `Continue` holds the observation to report on timeout.
+pub fn until_or_fail<T>(
+    what: impl Display,
+    timeout: Duration,
+    mut condition: impl FnMut() -> Result<ControlFlow<T, String>>,
+) -> Result<T> {
+    until(what, timeout, || match condition() {
+        Ok(ControlFlow::Break(value)) => Ok(Some(Ok(value))),
+        Ok(ControlFlow::Continue(seen)) => bail!("{seen}"),
+        Err(error) => Ok(Some(Err(error))),
+    })?
 }
 
 fn poll<T>(

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use decree_wire::pod::{CONTAINER, port};
 use serde_json::{Value, json};
 
@@ -13,6 +13,7 @@ use crate::cluster::TestCluster;
 use crate::fixtures::agents::Agent;
 use crate::fixtures::manifests;
 use crate::fixtures::namespace::Namespace;
+use crate::util::threads::join;
 use crate::util::wait;
 
 /// Produces `count` values, waiting for each acknowledgment.
@@ -145,7 +146,7 @@ impl<'a> KafkaPipeline<'a> {
                 let now = &group["status"]["genesis"];
                 Ok((now["incarnation"] != epoch && now["asked"] != 0).then_some(()))
             })?;
-            producer.join().map_err(|_| anyhow!("the producer panicked"))?
+            join(producer)?
         })?;
         self.ensure_descends_from(&epoch)?;
         Ok(acknowledged)

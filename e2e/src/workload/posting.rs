@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, ensure};
 use serde_json::json;
 
 use crate::checkers::fold::Fold;
 use crate::client::history::ClientResult;
 use crate::client::{Client, Request};
 use crate::fixtures::agents::Agent;
+use crate::util::threads::{join, stop_after};
 use crate::util::wait;
 
 /// Configuration of the workload.
@@ -58,11 +59,10 @@ impl Posting<'_> {
             let clients: Vec<_> = (0..self.clients)
                 .map(|client| scope.spawn(move || self.post_until(stop, client, tally)))
                 .collect();
-            let done = work(tally);
-            stop.store(true, Ordering::SeqCst);
+            let done = stop_after(stop, || work(tally));
             let mut all = Posted::default();
             for client in clients {
-                all.append(client.join().map_err(|_| anyhow!("a client panicked"))?);
+                all.append(join(client)?);
             }
             Ok((done?, all))
         })

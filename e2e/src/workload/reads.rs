@@ -3,9 +3,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, ensure};
 
 use crate::client::{Client, Request};
+use crate::util::threads::stop_after;
 
 /// The pause between the first client's reads. Later ones pause longer, so that no two replicas get the same reads.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -29,10 +30,7 @@ pub fn during_reads<T>(clients: &[Client], path: &str, work: impl FnOnce() -> Re
             .zip(clients)
             .map(|(number, client)| scope.spawn(move || read(client, PAUSE * number)))
             .collect();
-        // The scope waits for the readers, so they must also stop after a panic.
-        let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
-        is_done.store(true, Ordering::Relaxed);
-        let value = result.map_err(|_| anyhow!("the work panicked"))??;
+        let value = stop_after(&is_done, work)?;
         ensure!(
             readers.into_iter().all(|reader| reader.join().unwrap_or(false)),
             "GET {path} never succeeded"

@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use decree_e2e::fixtures::manifests;
 use decree_e2e::install::{self, NAMESPACE, RELEASE};
 use decree_e2e::parts::progress::Progress;
+use decree_e2e::util::threads::{join, stop_after};
 use decree_e2e::{Namespace, TestCluster};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -102,7 +103,7 @@ fn applying_an_engine_twice_changes_nothing() -> Result<()> {
         // This change triggers a reconcile but is not part of the sidecar configuration, so the Secret must
         // stay the same.
         let patch = r#"{"spec":{"failureDetection":{"suspectAfter":4}}}"#;
-        namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "-p", patch])?;
+        namespace.patch_engine(ENGINE, patch)?;
         namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
         let reconciled = owned(namespace, &objects[..1])?;
         ensure!(
@@ -136,10 +137,8 @@ fn running_agents_survive_an_upgrade_an_uninstall_and_a_reinstall() -> Result<()
     let _guard = INSTALLATION.lock();
     let cluster = TestCluster::of_test()?;
     cluster.in_namespace("kept", |namespace| {
-        namespace.apply(&manifests::recorder_engine(&cluster, ENGINE).to_string())?;
-        let first = namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
-        namespace.apply(&manifests::recorders(ENGINE, 1, &[]).to_string())?;
-        let agents = namespace.wait_agents(ENGINE, 1, Duration::from_secs(120))?;
+        let first = namespace.start_recorder_engine(ENGINE, TIMEOUT)?;
+        let agents = namespace.start_recorders(ENGINE, 1)?;
         let restart_counts = |namespace: &Namespace| -> Result<Value> {
             let pod = namespace.get_json("pod", &agents[0].pod)?;
             let restarts = |kind: &str| pod["status"][kind][0]["restartCount"].clone();
@@ -194,9 +193,8 @@ fn with_admission_load<T>(namespace: &Namespace, work: impl FnOnce() -> Result<T
             }
             Ok(())
         });
-        let done = work();
-        stop.store(true, Ordering::Relaxed);
-        client.join().map_err(|_| anyhow!("a client panicked"))??;
+        let done = stop_after(&stop, work);
+        join(client)??;
         done
     })
 }
@@ -225,7 +223,7 @@ fn without_an_operator(cluster: &TestCluster, namespace: &Namespace) -> Result<(
     cluster.kubectl(&["delete", "namespace", other.name(), "--timeout=60s"])?;
     namespace.get_json("decisionengine", ENGINE)?;
     namespace.get_json("secret", &format!("decree-{ENGINE}"))?;
-    namespace.kubectl(&["scale", &format!("deployment/{ENGINE}"), "--replicas=2"])?;
+    namespace.scale(&format!("deployment/{ENGINE}"), 2)?;
     namespace.wait("a pod without a sidecar", TIMEOUT, || {
         let pods = namespace.list_json("pods", &format!("decree.dev/engine={ENGINE}"))?;
         Ok((pods.len() == 2).then_some(()))
@@ -282,7 +280,7 @@ fn remove_plainly_and_release_finalizers(cluster: &TestCluster) -> Result<()> {
         });
         // Otherwise the namespace would never terminate.
         let patch = r#"{"metadata":{"finalizers":null}}"#;
-        namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "-p", patch])?;
+        namespace.patch_engine(ENGINE, patch)?;
         let remaining = finalizers(&result?);
         ensure!(
             finalizers(&with_finalizer) == json!(["example.com/other", "decree.dev/topics"]),
@@ -296,10 +294,8 @@ fn remove_plainly_and_release_finalizers(cluster: &TestCluster) -> Result<()> {
 /// Checks that an engine is provisioned and a pod becomes its agent.
 fn ensure_working(cluster: &TestCluster, prefix: &str) -> Result<()> {
     cluster.in_namespace(prefix, |namespace| {
-        namespace.apply(&manifests::recorder_engine(cluster, ENGINE).to_string())?;
-        namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
-        namespace.apply(&manifests::recorders(ENGINE, 1, &[]).to_string())?;
-        namespace.wait_agents(ENGINE, 1, Duration::from_secs(120)).map(drop)
+        namespace.start_recorder_engine(ENGINE, TIMEOUT)?;
+        namespace.start_recorders(ENGINE, 1).map(drop)
     })
 }
 

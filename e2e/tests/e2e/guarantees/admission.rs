@@ -17,8 +17,7 @@ fn a_restricted_namespace_admits_an_injected_pod() -> Result<()> {
         let label = "pod-security.kubernetes.io/enforce=restricted";
         namespace.cluster().kubectl(&["label", "namespace", namespace.name(), label])?;
         namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
-        namespace.apply(&manifests::recorders(ENGINE, 1, &[]).to_string())?;
-        let agents = namespace.wait_agents(ENGINE, 1, Duration::from_secs(120))?;
+        let agents = namespace.start_recorders(ENGINE, 1)?;
 
         let pod = namespace.get_json("pod", &agents[0].pod)?;
         let default = &pod["metadata"]["annotations"]["kubectl.kubernetes.io/default-container"];

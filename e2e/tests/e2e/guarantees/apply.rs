@@ -9,6 +9,7 @@ use decree_e2e::client::{Client, Reply, Request};
 use decree_e2e::fixtures::agents::ensure_same_commands_once;
 use decree_e2e::fixtures::manifests;
 use decree_e2e::fixtures::port_forward::Forward;
+use decree_e2e::util::threads::join;
 use decree_e2e::{Namespace, TestCluster};
 use decree_wire::pod::port;
 use serde_json::Value;
@@ -24,8 +25,7 @@ const SHARED: usize = 20;
 fn every_pod_applies_each_command_once_in_the_same_order() -> Result<()> {
     TestCluster::of_test()?.in_namespace("apply", |namespace| {
         namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
-        namespace.apply(&manifests::recorders(ENGINE, 3, &[]).to_string())?;
-        let agents = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;
+        let agents = namespace.start_recorders(ENGINE, 3)?;
         let forwards = agents
             .iter()
             .map(|agent| namespace.forward(&agent.pod, port::API))
@@ -74,9 +74,7 @@ fn propose_from_all(apis: &[Client]) -> Result<()> {
         let propose = &propose;
         let threads: Vec<_> =
             (0..2 * apis.len()).map(|proposer| scope.spawn(move || propose(proposer))).collect();
-        threads
-            .into_iter()
-            .try_for_each(|thread| thread.join().map_err(|_| anyhow!("a proposer panicked"))?)
+        threads.into_iter().try_for_each(|thread| join(thread)?)
     })
 }
 

@@ -71,7 +71,7 @@ fn a_namespace_terminates_while_kafka_is_unreachable() -> Result<()> {
         namespace.apply(&engine(&cluster, "Delete").to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
         let patch = json!({"spec": {"kafka": {"bootstrapServers": [UNREACHABLE_BROKER]}}}).to_string();
-        namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "-p", &patch])?;
+        namespace.patch_engine(ENGINE, &patch)?;
         namespace.wait_engine_reason(ENGINE, "KafkaUnreachable", TIMEOUT)?;
         cluster.kubectl(&["delete", "namespace", namespace.name(), "--wait=false"])?;
         println!("{}", namespace.wait_engine_reason(ENGINE, "Deleting", TIMEOUT)?);
@@ -86,8 +86,7 @@ fn a_namespace_terminates_while_kafka_is_unreachable() -> Result<()> {
 #[ignore = "needs a cluster: cargo verify"]
 fn a_paused_engine_is_not_reconciled_and_has_the_paused_condition() -> Result<()> {
     TestCluster::of_test()?.in_namespace("paused", |namespace| {
-        namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
-        namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
+        namespace.start_recorder_engine(ENGINE, TIMEOUT)?;
         namespace.kubectl(&["annotate", "decisionengine", ENGINE, "decree.dev/paused=true"])?;
         let paused = namespace.wait_engine(ENGINE, "Paused", "True", TIMEOUT)?;
         ensure!(
@@ -97,7 +96,7 @@ fn a_paused_engine_is_not_reconciled_and_has_the_paused_condition() -> Result<()
         );
         namespace.kubectl(&["delete", "secret", &format!("decree-{ENGINE}")])?;
         let patch = r#"{"spec":{"failureDetection":{"suspectAfter":5}}}"#;
-        namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "-p", patch])?;
+        namespace.patch_engine(ENGINE, patch)?;
         std::thread::sleep(Duration::from_secs(5));
         let secrets = namespace.list_json("secret", "app.kubernetes.io/managed-by=decree")?;
         ensure!(secrets.is_empty(), "the paused engine was reconciled");

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Request};
 use decree_e2e::cluster::images::{self, Image};
 use decree_e2e::fixtures::agents::Agent;
@@ -112,9 +111,8 @@ fn start(namespace: &Namespace) -> Result<(Client, Vec<Agent>)> {
 fn write(service: &Client, method: &'static str, path: &str, id: &str) -> Result<Value> {
     let headers = vec![("content-type", "application/json".to_owned())];
     let request = Request { method, path: path.into(), id: Some(id.into()), headers, body: "{}".into() };
-    let outcome = service.send_with_retries(&request, TIMEOUT);
-    ensure!(outcome.result() == ClientResult::Acknowledged, "{method} {path}: {:?}", outcome.last);
-    Ok(serde_json::from_str(&outcome.last?.body)?)
+    let reply = service.send_acknowledged(&request, TIMEOUT)?;
+    Ok(serde_json::from_str(&reply.body)?)
 }
 
 /// Returns the IDs that the application generated.

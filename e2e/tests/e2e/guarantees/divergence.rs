@@ -47,7 +47,7 @@ fn a_counter_that_two_keys_share_is_reported_as_a_wrong_key() -> Result<()> {
         };
 
         let position = increment(&format!("/increment?second-in={}", slow.pod), "ann")?.position()?;
-        let direct = Client::new(format!("http://{}:{COUNTER_PORT}", slow.address));
+        let direct = slow.application(COUNTER_PORT);
         namespace.wait("the slow pod to hold the command", TIMEOUT, || {
             Ok((direct.get_json("/health")?["holding"] == 1).then_some(()))
         })?;
@@ -88,7 +88,7 @@ fn run(namespace: &Namespace, backend: Backend) -> Result<()> {
     namespace.cluster().shell(message.split('`').nth(1).context("find the command")?)?;
     expect_agreement(namespace, &agents)?;
 
-    let direct = Client::new(format!("http://{}:{OPA_PORT}", agents[1].address));
+    let direct = agents[1].application(OPA_PORT);
     ensure!(direct.send(&request("PUT", "/v1/data/stray", JSON))?.status == 204);
     let rebuilt = namespace.wait("the replacement of the damaged pod", TIMEOUT, || {
         let now = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;

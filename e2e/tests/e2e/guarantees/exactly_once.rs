@@ -11,13 +11,13 @@ mod watch;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use decree_e2e::checkers::fold::Fold;
 use decree_e2e::client::history::ClientResult;
 use decree_e2e::fixtures::agents::{Agent, is_serving};
-use decree_e2e::fixtures::manifests::ENGINE_LABEL;
 use decree_e2e::test_run::short_or_long;
 use decree_e2e::util::random::{SeededRng, seed};
+use decree_e2e::util::threads::join;
 use decree_e2e::{Namespace, TestCluster};
 use serde_json::Value;
 
@@ -106,8 +106,7 @@ fn run_with_faults(application: Application, snapshots: bool) -> Result<Vec<InDo
             let first = if snapshots { post_until_snapshot(namespace, &load) } else { Ok(0) };
             let faults = first.and_then(|first| injector.run(fault_counts, &load, first..POSTS));
             load.stop();
-            let posted =
-                clients.into_iter().map(|client| client.join().map_err(|_| anyhow!("a client panicked")));
+            let posted = clients.into_iter().map(join);
             let posted = posted.collect::<Result<Vec<_>>>();
             let run =
                 faults.and_then(|faults| Ok((faults, posted?.into_iter().flatten().collect::<Vec<_>>())));
@@ -143,7 +142,7 @@ fn post_until_snapshot(namespace: &Namespace, load: &Load<'_>) -> Result<usize> 
 /// A pod's `Ready` condition lags behind a fault, so a pod that has it may yet be restarted or replaced.
 fn wait_recovered(namespace: &Namespace) -> Result<(Vec<Agent>, Value)> {
     namespace.wait("all agents to recover", RECOVERY_TIMEOUT, || {
-        let pods = namespace.list_json("pods", &format!("{ENGINE_LABEL}={ENGINE}"))?;
+        let pods = namespace.agent_pods(ENGINE)?;
         let serving = pods.iter().filter(|pod| is_serving(pod)).count();
         ensure!(serving == AGENTS && pods.len() == AGENTS, "{serving} of {} pods serve", pods.len());
         let agents = pods.iter().map(Agent::of_pod).collect::<Result<Vec<_>>>()?;

@@ -10,6 +10,7 @@ use decree_e2e::client::history::{Change, ClientResult, History, ObservedState};
 use decree_e2e::client::{Client, Request};
 use decree_e2e::fixtures::agents::{Agent, status_of};
 use decree_e2e::fixtures::manifests;
+use decree_e2e::util::threads::{join, stop_after};
 use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
 
@@ -69,12 +70,12 @@ fn membership_follows_a_rollout_and_scaling_without_losing_commands() -> Result<
         let history = under_load(&service, "rollout", |progress| {
             let before = namespace.wait_agents(ENGINE, VOTERS, GROUP_TIMEOUT)?;
             let gone: BTreeSet<String> = before.into_iter().map(|agent| agent.pod).collect();
-            namespace.kubectl(&["rollout", "restart", &deployment])?;
-            namespace.kubectl(&["rollout", "status", &deployment, "--timeout=300s"])?;
+            namespace.restart(&deployment)?;
+            namespace.wait_rollout(&deployment)?;
             wait_healthy(namespace, VOTERS, &gone)?;
             progress.wait(20)?;
             for pods in [5, VOTERS, 1, VOTERS] {
-                namespace.kubectl(&["scale", &deployment, &format!("--replicas={pods}")])?;
+                namespace.scale(&deployment, pods)?;
                 namespace.wait_agents(ENGINE, pods, GROUP_TIMEOUT)?;
                 wait_healthy(namespace, pods, &gone)?;
                 progress.wait(20)?;
@@ -107,7 +108,7 @@ fn try_commit_while_applications_block(
     round: usize,
 ) -> Result<(History, Result<()>)> {
     let leader = leader(namespace)?;
-    let application = Client::new(format!("http://{}:{}", leader.address, manifests::COUNTER_PORT));
+    let application = leader.application(manifests::COUNTER_PORT);
     let is_delaying = || Ok::<_, anyhow::Error>(application.get_json("/health")?["holding"] == 1);
     let group = || Ok::<_, anyhow::Error>(leader.status()?["group"].take());
     let until = SystemTime::now() + RESPONSE_DELAY;
@@ -137,7 +138,7 @@ fn try_commit_while_applications_block(
         });
         let mut history = History::default();
         for (token, thread) in posted {
-            let result = thread.join().map_err(|_| anyhow!("a client panicked"))?;
+            let result = join(thread)?;
             history.record(Change::Append { token }, result);
         }
         Ok((history, observed))
@@ -261,10 +262,8 @@ pub(super) fn with_load(
     let (work_result, written) = std::thread::scope(|scope| {
         let write = &write;
         let threads: Vec<_> = (0..CLIENTS).map(|client| scope.spawn(move || write(client))).collect();
-        let work_result = work(&progress);
-        stop.store(true, Ordering::SeqCst);
-        let written =
-            threads.into_iter().map(|thread| thread.join().map_err(|_| anyhow!("a client panicked")));
+        let work_result = stop_after(&stop, || work(&progress));
+        let written = threads.into_iter().map(join);
         (work_result, written.collect::<Result<Vec<_>>>())
     });
     let mut history = History::default();
@@ -282,7 +281,7 @@ pub(super) fn with_load(
 
 /// The tokens in an agent's application, in order.
 pub(super) fn tokens(agent: &Agent) -> Result<Vec<String>> {
-    let application = Client::new(format!("http://{}:{}", agent.address, manifests::COUNTER_PORT));
+    let application = agent.application(manifests::COUNTER_PORT);
     let tokens: Vec<Value> = serde_json::from_value(application.get_json("/tokens")?)?;
     Ok(tokens.iter().filter_map(|token| token.as_str().map(str::to_owned)).collect())
 }

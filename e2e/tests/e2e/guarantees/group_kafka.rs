@@ -4,9 +4,10 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, ensure};
 use decree_e2e::TestCluster;
 use decree_e2e::checkers::cloud_events::event_types;
+use decree_e2e::util::threads::join;
 use decree_e2e::workload::kafka_pipeline::KafkaPipeline;
 
 const ENGINE: &str = "mirrored";
@@ -27,7 +28,7 @@ fn a_python_client_proposes_and_reads_while_leaders_are_killed() -> Result<()> {
                 std::thread::sleep(Duration::from_secs(5));
                 println!("killed the sidecar of {}", namespace.kill_leader(ENGINE, GROUP_TIMEOUT)?);
             }
-            producer.join().map_err(|_| anyhow!("the producer panicked"))?
+            join(producer)?
         })?;
         pipeline.verify(&[])?;
         pipeline.recreate()?;

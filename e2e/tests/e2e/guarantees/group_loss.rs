@@ -236,8 +236,7 @@ fn ids(group: &Value) -> BTreeSet<String> {
 }
 
 fn scale(namespace: &Namespace, pods: usize) -> Result<()> {
-    let replicas = format!("--replicas={pods}");
-    namespace.kubectl(&["scale", &format!("statefulset/{ENGINE}"), &replicas]).map(drop)
+    namespace.scale(&format!("statefulset/{ENGINE}"), pods)
 }
 
 fn ensure_no_voter_removed(namespace: &Namespace) -> Result<()> {
@@ -249,7 +248,7 @@ fn ensure_no_voter_removed(namespace: &Namespace) -> Result<()> {
 }
 
 fn pods(namespace: &Namespace) -> Result<Vec<String>> {
-    let pods = namespace.list_json("pods", &format!("{}={ENGINE}", manifests::ENGINE_LABEL))?;
+    let pods = namespace.agent_pods(ENGINE)?;
     Ok(pods.iter().filter_map(|pod| pod["metadata"]["name"].as_str().map(str::to_owned)).collect())
 }
 
@@ -281,7 +280,7 @@ fn ensure_no_recovery(namespace: &Namespace, epoch: &str) -> Result<()> {
     std::thread::sleep(QUIET_PERIOD);
     let group = namespace.wait_group_condition(ENGINE, "QuorumLost", DETECTION_TIMEOUT)?;
     ensure!(incarnation(&group)? == epoch, "a new epoch has started: {}", group["status"]["genesis"]);
-    let ready = namespace.list_json("pods", &format!("{}={ENGINE}", manifests::ENGINE_LABEL))?;
+    let ready = namespace.agent_pods(ENGINE)?;
     let ready = ready.iter().filter(|pod| decree_e2e::fixtures::agents::is_serving(pod)).count();
     ensure!(ready == 0, "{ready} pods are ready");
     Ok(())

@@ -15,12 +15,13 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use decree_e2e::client::{Client, Request};
 use decree_e2e::cluster::images;
 use decree_e2e::fixtures::agents::Agent;
 use decree_e2e::fixtures::manifests;
 use decree_e2e::test_run::short_or_long;
+use decree_e2e::util::threads::join;
 use decree_e2e::util::usage::peak_resident_kib;
 use decree_e2e::{Image, Namespace, TestCluster, install};
 use decree_wire::pod::{CONTAINER, port};
@@ -56,7 +57,7 @@ fn a_group_tolerates_a_full_disk_clock_skew_unauthorized_peers_and_garbage() -> 
         let service = std::thread::scope(|scope| {
             let full = scope.spawn(|| ensure_rejects_while_disk_is_full(namespace, OTHER));
             let service = start(namespace);
-            full.join().map_err(|_| anyhow!("the test of a full disk panicked"))??;
+            join(full)??;
             service
         })?;
         let member = leader(namespace)?;
@@ -96,7 +97,7 @@ fn replace_another(namespace: &Namespace, member: &Agent, image: &str) -> Result
     })?;
 
     let patch = json!({"spec": {"sidecar": {"image": image}}}).to_string();
-    namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "-p", &patch])?;
+    namespace.patch_engine(ENGINE, &patch)?;
     // Once this is reported, new pods get the new image.
     namespace.wait_engine_reason(ENGINE, "PodsOutdated", TIMEOUT)?;
     namespace.delete_pod(&replaced.pod)?;

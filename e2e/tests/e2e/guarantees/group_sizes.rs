@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Request};
 use decree_e2e::fixtures::agents::{Agent, status_of};
 use decree_e2e::fixtures::manifests;
@@ -31,8 +30,8 @@ fn an_ordered_stateful_set_forms_a_group_and_survives_a_rolling_restart() -> Res
         post(&service, &mut posted)?;
         let before = uids(namespace)?;
         let set = format!("statefulset/{ENGINE}");
-        namespace.kubectl(&["rollout", "restart", &set])?;
-        namespace.kubectl(&["rollout", "status", &set, "--timeout=300s"])?;
+        namespace.restart(&set)?;
+        namespace.wait_rollout(&set)?;
         namespace.wait_group(ENGINE, VOTERS, VOTERS, GROUP_TIMEOUT)?;
         let after = uids(namespace)?;
         ensure!(
@@ -101,8 +100,7 @@ fn post(service: &Client, posted: &mut Vec<String>) -> Result<()> {
     for _ in 0..POSTS {
         let token = format!("token-{}", posted.len());
         let request = Request::post_token("/increment", &token);
-        let outcome = service.send_with_retries(&request, TIMEOUT);
-        ensure!(outcome.result() == ClientResult::Acknowledged, "{token}: {:?}", outcome.last);
+        service.send_acknowledged(&request, TIMEOUT)?;
         posted.push(token);
     }
     Ok(())

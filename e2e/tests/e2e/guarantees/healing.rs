@@ -62,8 +62,7 @@ fn a_topic_with_two_partitions_is_reported_until_it_is_deleted() -> Result<()> {
 #[ignore = "needs a cluster: cargo verify"]
 fn changed_topic_settings_are_reverted() -> Result<()> {
     TestCluster::of_test()?.in_namespace("drift", |namespace| {
-        namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
-        namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
+        namespace.start_recorder_engine(ENGINE, TIMEOUT)?;
         let topic = namespace.log_topic(ENGINE);
         let configs = |arguments: &[&str]| {
             let entity = ["--entity-type", "topics", "--entity-name", topic.as_str()];

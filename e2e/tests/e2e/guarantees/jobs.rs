@@ -14,8 +14,7 @@ const COMMANDS: usize = 3;
 #[ignore = "needs a cluster: cargo verify"]
 fn a_job_with_a_sidecar_completes() -> Result<()> {
     TestCluster::of_test()?.in_namespace("jobs", |namespace| {
-        namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
-        namespace.wait_engine(ENGINE, "Ready", "True", Duration::from_secs(60))?;
+        namespace.start_recorder_engine(ENGINE, Duration::from_secs(60))?;
         let topic = namespace.log_topic(ENGINE);
         let lines: String = (0..COMMANDS).map(|number| format!("{{\"number\":{number}}}\n")).collect();
         namespace.cluster().kafka_tool("kafka-console-producer", &["--topic", &topic], Some(&lines))?;

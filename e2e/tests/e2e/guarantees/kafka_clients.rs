@@ -20,8 +20,7 @@ const QUEUED_COMMANDS: usize = 5;
 fn plain_kafka_clients_produce_commands_consume_the_log_and_see_the_lag() -> Result<()> {
     TestCluster::of_test()?.in_namespace("kafka", |namespace| {
         namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
-        namespace.apply(&manifests::recorders(ENGINE, 1, &[]).to_string())?;
-        let agents = namespace.wait_agents(ENGINE, 1, Duration::from_secs(120))?;
+        let agents = namespace.start_recorders(ENGINE, 1)?;
         let agent = &agents[0];
         let topic = namespace.log_topic(ENGINE);
 
@@ -63,8 +62,7 @@ fn plain_kafka_clients_produce_commands_consume_the_log_and_see_the_lag() -> Res
 fn the_cloudevents_sdk_reads_every_record_that_decree_writes() -> Result<()> {
     TestCluster::of_test()?.in_namespace("sdk", |namespace| {
         namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
-        namespace.apply(&manifests::recorders(ENGINE, 1, &[]).to_string())?;
-        let agents = namespace.wait_agents(ENGINE, 1, Duration::from_secs(120))?;
+        let agents = namespace.start_recorders(ENGINE, 1)?;
         let api = namespace.forward(&agents[0].pod, port::API)?;
         for path in ["/v1/commands", "/v1/barrier"] {
             let request =

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use decree_e2e::client::history::{Change, ClientResult, History, ObservedState};
 use decree_e2e::client::{Client, Request};
 use decree_e2e::util::random::SeededRng;
@@ -21,8 +21,7 @@ const POLICY: &str =
 pub(crate) fn prepare(service: &Client) -> Result<()> {
     for (path, body) in [("/v1/data/tokens", "[]"), ("/v1/policies/decide", POLICY)] {
         let request = put(path, body, "prepare");
-        let outcome = service.send_with_retries(&request, TIMEOUT);
-        ensure!(outcome.result() == ClientResult::Acknowledged, "PUT {path}: {:?}", outcome.last);
+        service.send_acknowledged(&request, TIMEOUT)?;
     }
     Ok(())
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use decree_e2e::checkers::fold::{self, Fold};
 use decree_e2e::fixtures::agents::{Agent, message_of};
-use decree_e2e::fixtures::manifests;
 use decree_e2e::{Namespace, TestCluster};
 use decree_wire::pod::CONTAINER;
 use serde_json::{Value, json};
@@ -30,7 +29,7 @@ fn a_deleted_topic_is_reported_as_lost_and_not_recreated_without_approval() -> R
 
         // Any spec change triggers a reconcile, which must not recreate the topic.
         let patch = r#"{"spec":{"failureDetection":{"suspectAfter":4}}}"#;
-        namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "-p", patch])?;
+        namespace.patch_engine(ENGINE, patch)?;
         namespace.wait("the change to be observed", TIMEOUT, || {
             let engine = namespace.get_json("decisionengine", ENGINE)?;
             Ok((engine["status"]["observedGeneration"] == engine["metadata"]["generation"]).then_some(()))
@@ -127,7 +126,7 @@ fn a_log_trimmed_past_an_agent_halts_only_that_agent() -> Result<()> {
         ensure_prefix(behind, &complete, kept)?;
 
         // A new pod needs the start of the log.
-        namespace.kubectl(&["scale", &format!("deployment/{ENGINE}"), "--replicas=3"])?;
+        namespace.scale(&format!("deployment/{ENGINE}"), 3)?;
         let fresh = fresh_agent(namespace, &agents)?;
         println!("{}: {}", fresh.pod, wait_problem(namespace, &fresh, "LogTrimmed")?);
         ensure!(fresh.recorded()?.is_empty(), "{} started in the middle of the log", fresh.pod);
@@ -137,10 +136,8 @@ fn a_log_trimmed_past_an_agent_halts_only_that_agent() -> Result<()> {
 
 /// Starts an engine with two recorders and waits until they have applied the first commands.
 fn start(namespace: &Namespace) -> Result<(Log<'_>, Vec<Agent>)> {
-    namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
-    namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
-    namespace.apply(&manifests::recorders(ENGINE, 2, &[]).to_string())?;
-    let agents = namespace.wait_agents(ENGINE, 2, Duration::from_secs(120))?;
+    namespace.start_recorder_engine(ENGINE, TIMEOUT)?;
+    let agents = namespace.start_recorders(ENGINE, 2)?;
     let mut log =
         Log { cluster: namespace.cluster(), topic: namespace.log_topic(ENGINE), commands: Vec::new() };
     log.produce("before", ORIGINAL_COMMANDS)?;

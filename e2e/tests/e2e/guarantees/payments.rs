@@ -29,7 +29,7 @@ fn the_example_decides_pays_learns_and_gains_a_class() -> Result<()> {
             Payments::new(namespace.service_client(ENGINE)?, namespace.service_client("learner")?);
         payments.check_decisions()?;
         payments.check_expiry()?;
-        namespace.kubectl(&["scale", "deployment/anomaly", "--replicas=0"])?;
+        namespace.scale("deployment/anomaly", 0)?;
         payments.check_without_anomaly_model()?;
 
         namespace.kubectl(&[
@@ -37,7 +37,7 @@ fn the_example_decides_pays_learns_and_gains_a_class() -> Result<()> {
             "--filename",
             &write_audit_manifest(&example)?.display().to_string(),
         ])?;
-        namespace.kubectl(&["scale", "deployment/audit", "--replicas=1"])?;
+        namespace.scale("deployment/audit", 1)?;
         namespace.wait_agents(ENGINE, 6, TIMEOUT)?;
         payments.check_audit(&namespace.service_client("audit")?)?;
         payments.check_payouts(&namespace.service_client("payouts")?, 0)?;

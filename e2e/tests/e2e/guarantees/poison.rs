@@ -4,11 +4,12 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use decree_e2e::checkers::fold::Fold;
 use decree_e2e::client::{Client, Reply, Request};
 use decree_e2e::fixtures::agents::{Agent, status_of};
 use decree_e2e::fixtures::manifests;
+use decree_e2e::util::threads::join;
 use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
 
@@ -40,9 +41,9 @@ fn a_poison_command_halts_all_agents_until_it_is_skipped() -> Result<()> {
                 Ok((Fold::of_topic(namespace.cluster(), &topic)?.times("poison") == 1).then_some(()))
             })?;
             produce_later_commands(namespace, &topic)?;
-            let reply = proposer.join().map_err(|_| anyhow!("a client panicked"))?;
+            let reply = join(proposer)?;
             ensure!(reply.as_ref().is_ok_and(is_retryable), "the poison command returned {reply:?}");
-            halted.join().map_err(|_| anyhow!("the thread that polls the engine panicked"))?
+            join(halted)?
         })?;
         let pods = wait_all_crashed(namespace, ATTEMPTS)?;
 
@@ -149,7 +150,7 @@ fn a_poison_command_that_causes_evictions_halts_all_agents_until_the_application
             // The connection breaks if the agent that handles the request is evicted.
             let reply = slow_client.send(&Request::post_token("/die", "poison"));
             ensure!(reply.as_ref().map_or(true, is_retryable), "the poison command returned {reply:?}");
-            halted.join().map_err(|_| anyhow!("the thread that polls the engine panicked"))?
+            join(halted)?
         })?;
         wait_all_crashed(namespace, 1)?;
         let position = position_of(&Fold::of_topic(namespace.cluster(), &topic)?, "poison")?;

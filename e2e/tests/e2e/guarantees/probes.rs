@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use decree_e2e::client::{Client, Request};
+use anyhow::{Result, ensure};
+use decree_e2e::client::Request;
 use decree_e2e::fixtures::agents::ensure_same_commands_once;
 use decree_e2e::fixtures::manifests;
+use decree_e2e::fixtures::namespace::restart_count;
 use decree_e2e::{Namespace, TestCluster};
 use decree_wire::pod::{CONTAINER, port};
 use serde_json::{Value, json};
@@ -52,7 +53,7 @@ fn a_user_service_with_a_named_port_routes_through_the_sidecar() -> Result<()> {
                 let ports = [&container[probe]["httpGet"]["port"], &container[probe]["tcpSocket"]["port"]];
                 ensure!(ports.contains(&&json!(manifests::OPA_PORT)), "{probe}: {}", container[probe]);
             }
-            ensure!(restarts(&pod, "opa")? == 0, "a probe failed: {}", pod["status"]);
+            ensure!(restart_count(&pod, "opa")? == 0, "a probe failed: {}", pod["status"]);
         }
         println!("{CHANGES} changes through a Service with targetPort http are in every pod");
         Ok(())
@@ -78,7 +79,7 @@ fn a_failing_liveness_probe_restarts_the_application_and_replay_rebuilds_it() ->
         }
 
         let unhealthy = &agents[0];
-        let application = Client::new(format!("http://{}:{}", unhealthy.address, manifests::RECORDER_PORT));
+        let application = unhealthy.application(manifests::RECORDER_PORT);
         let reply = application.send(&change("POST", "/sicken".to_owned(), 0))?;
         ensure!(reply.status == 200, "{reply:?}");
         wait_restarted(namespace, &unhealthy.pod)?;
@@ -93,7 +94,7 @@ fn a_failing_liveness_probe_restarts_the_application_and_replay_rebuilds_it() ->
         let recorded = ensure_same_commands_once(&agents)?;
         ensure!(recorded.len() == CHANGES, "{} commands were recorded", recorded.len());
         let pod = namespace.get_json("pod", &unhealthy.pod)?;
-        ensure!(restarts(&pod, CONTAINER)? == 0, "the sidecar was restarted as well: {}", pod["status"]);
+        ensure!(restart_count(&pod, CONTAINER)? == 0, "the sidecar was restarted as well: {}", pod["status"]);
         Ok(())
     })
 }
@@ -101,19 +102,9 @@ fn a_failing_liveness_probe_restarts_the_application_and_replay_rebuilds_it() ->
 fn wait_restarted(namespace: &Namespace, pod: &str) -> Result<()> {
     namespace.wait("the application to be restarted", Duration::from_secs(120), || {
         let pod = namespace.get_json("pod", pod)?;
-        ensure!(restarts(&pod, "recorder")? > 0, "{}", pod["status"]["containerStatuses"]);
+        ensure!(restart_count(&pod, "recorder")? > 0, "{}", pod["status"]["containerStatuses"]);
         Ok(Some(()))
     })
-}
-
-fn restarts(pod: &Value, container: &str) -> Result<u64> {
-    let status = &pod["status"];
-    let all = [&status["containerStatuses"], &status["initContainerStatuses"]];
-    let mut all = all.into_iter().filter_map(Value::as_array).flatten();
-    let found = all.find(|each| each["name"] == container);
-    found
-        .and_then(|each| each["restartCount"].as_u64())
-        .with_context(|| format!("find {container} in {status}"))
 }
 
 fn user_service() -> Value {

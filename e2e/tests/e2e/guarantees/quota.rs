@@ -7,10 +7,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use decree_e2e::client::Request;
 use decree_e2e::fixtures::agents::Agent;
 use decree_e2e::fixtures::manifests;
+use decree_e2e::util::threads::{join, stop_after};
 use decree_e2e::{Namespace, TestCluster, install};
 use serde_json::{Value, json};
 
@@ -124,10 +125,9 @@ fn flood_first_agent(namespace: &Namespace, agents: &[Agent]) -> Result<()> {
             scope.spawn(|| propose_steadily(&agents[1..], &flood.stop)),
             scope.spawn(|| ensure_no_suspects(namespace, &flood.stop)),
         ];
-        let result = reject_then_throttle(namespace, &agents[0], &flood);
-        flood.stop.store(true, Relaxed);
+        let result = stop_after(&flood.stop, || reject_then_throttle(namespace, &agents[0], &flood));
         for thread in threads {
-            thread.join().map_err(|_| anyhow!("a thread panicked"))??;
+            join(thread)??;
         }
         result
     })
@@ -197,7 +197,7 @@ fn status(namespace: &Namespace) -> Result<Value> {
 
 fn set_quota(namespace: &Namespace, quota: &Value) -> Result<()> {
     let patch = json!({"spec": {"quota": quota}}).to_string();
-    namespace.kubectl(&["patch", "decisionengine", ENGINE, "--type=merge", "--patch", &patch]).map(drop)
+    namespace.patch_engine(ENGINE, &patch)
 }
 
 fn client_id(namespace: &Namespace, pod: &str) -> String {

@@ -1,5 +1,6 @@
 //! A request that the application always rejects with 429 does not block the engine permanently.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -7,6 +8,7 @@ use decree_e2e::TestCluster;
 use decree_e2e::client::{Client, Reply, Request};
 use decree_e2e::fixtures::agents::Agent;
 use decree_e2e::fixtures::manifests;
+use decree_e2e::util::wait;
 use serde_json::json;
 
 const ENGINE: &str = "tally";
@@ -58,14 +60,13 @@ fn post(proxy: &Client, path: &str, id: &str) -> Result<Reply> {
 
 /// Repeats a refused command until it is reported as skipped. Every agent must serve reads all the while.
 fn expect_skip(agents: &[Agent], id: &str) -> Result<()> {
-    let deadline = std::time::Instant::now() + TIMEOUT;
-    loop {
+    wait::until_or_fail("the command to be skipped", TIMEOUT, || {
         agents.iter().try_for_each(|agent| agent.replicated().get_json("/count").map(drop))?;
         let reply = post(&agents[0].replicated(), "/refuse/forever", id)?;
-        if reply.status == 422 {
-            return Ok(());
-        }
-        ensure!(std::time::Instant::now() < deadline, "the command was not skipped: {reply:?}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+        Ok(if reply.status == 422 {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(format!("{reply:?}"))
+        })
+    })
 }

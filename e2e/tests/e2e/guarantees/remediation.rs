@@ -123,8 +123,7 @@ fn services_that_bypass_the_log_and_outdated_pods_are_reported() -> Result<()> {
 fn pods_without_a_sidecar_are_found_and_replaced() -> Result<()> {
     TestCluster::of_test()?.in_namespace("uninjected", |namespace| {
         let label = format!("{}={ENGINE}", manifests::ENGINE_LABEL);
-        namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
-        namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
+        namespace.start_recorder_engine(ENGINE, TIMEOUT)?;
         let mut deployment = manifests::recorders(ENGINE, 1, &[]);
         unlabelled(&mut deployment["spec"]["template"]);
         let mut ownerless = manifests::recorder_pod(ENGINE);

@@ -4,12 +4,13 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use decree_e2e::client::history::{ClientResult, History};
 use decree_e2e::client::{Client, Request};
 use decree_e2e::fixtures::agents::Agent;
 use decree_e2e::fixtures::manifests;
 use decree_e2e::util::random::{SeededRng, seed};
+use decree_e2e::util::threads::join;
 use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
 
@@ -72,9 +73,6 @@ fn change_while_a_pod_is_deleted(
         namespace.wait("the first changes", Duration::from_secs(120), enough)?;
         namespace.kubectl(&["delete", "pod", victim, "--wait=false"])?;
         println!("deleted {victim} after {} changes", done.load(Ordering::SeqCst));
-        let join = |thread: std::thread::ScopedJoinHandle<'_, Writer>| {
-            thread.join().map_err(|_| anyhow!("a client panicked"))
-        };
         threads.into_iter().map(join).collect::<Result<Vec<Writer>>>()
     })?;
     let mut history = History::default();

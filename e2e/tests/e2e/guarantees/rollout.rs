@@ -3,10 +3,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, ensure};
 use decree_e2e::TestCluster;
 use decree_e2e::client::history::{ClientResult, History};
 use decree_e2e::fixtures::manifests;
+use decree_e2e::util::threads::join;
 
 use super::load::{self, Writer};
 
@@ -44,10 +45,7 @@ fn a_rollout_under_load_loses_nothing() -> Result<()> {
                 .kubectl(&["rollout", "restart", &deployment])
                 .and_then(|_| namespace.kubectl(&["rollout", "status", &deployment, "--timeout=240s"]));
             stop.store(true, Ordering::SeqCst);
-            let writers: Result<Vec<_>> = threads
-                .into_iter()
-                .map(|thread| thread.join().map_err(|_| anyhow!("a client panicked")))
-                .collect();
+            let writers: Result<Vec<_>> = threads.into_iter().map(join).collect();
             (rolled_out, writers)
         });
         rolled_out?;

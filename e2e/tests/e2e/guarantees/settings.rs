@@ -26,8 +26,7 @@ fn changing_the_digest_mode_appends_a_settings_entry() -> Result<()> {
         namespace.apply(&engine.to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
         let first = wait_settings_position(namespace, -1)?;
-        namespace.apply(&manifests::recorders(ENGINE, 1, &[]).to_string())?;
-        namespace.wait_agents(ENGINE, 1, Duration::from_secs(120))?;
+        namespace.start_recorders(ENGINE, 1)?;
         for digest in ["Status", "None"] {
             let before = wait_settings_position(namespace, -1)?;
             engine["spec"]["agents"][0]["digest"] = json!(digest);

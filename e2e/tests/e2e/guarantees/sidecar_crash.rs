@@ -4,10 +4,12 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Result, ensure};
 use decree_e2e::client::{Client, Request};
 use decree_e2e::fixtures::agents::{Agent, ensure_same_commands_once};
 use decree_e2e::fixtures::manifests;
+use decree_e2e::fixtures::namespace::restart_count;
+use decree_e2e::util::threads::{join, stop_after};
 use decree_e2e::{Namespace, TestCluster};
 use decree_wire::pod::{CONTAINER, port};
 use serde_json::Value;
@@ -32,9 +34,8 @@ fn a_killed_sidecar_resumes_without_repeating_a_command() -> Result<()> {
         let stop = AtomicBool::new(false);
         let (kills, proposed) = std::thread::scope(|scope| {
             let load = scope.spawn(|| propose_until(&stop, &forward.client()));
-            let kills = kill_repeatedly(namespace, &agents[0]);
-            stop.store(true, Ordering::SeqCst);
-            (kills, load.join().map_err(|_| anyhow!("the proposer panicked")))
+            let kills = stop_after(&stop, || kill_repeatedly(namespace, &agents[0]));
+            (kills, join(load))
         });
         let resumed = kills?;
         let proposed = proposed??;
@@ -56,7 +57,7 @@ fn an_in_doubt_delivery_is_never_repeated_to_the_same_application_instance() -> 
         let lines = "{\"hold_ms\":30000}\n{\"after\":\"it\"}\n";
         namespace.cluster().kafka_tool("kafka-console-producer", &["--topic", &topic], Some(lines))?;
 
-        let application = Client::new(format!("http://{}:{}", killed.address, manifests::RECORDER_PORT));
+        let application = killed.application(manifests::RECORDER_PORT);
         let get_health = || application.get_json("/healthz");
         namespace.wait("a delivery in flight", TIMEOUT, || {
             let health = get_health()?;
@@ -76,7 +77,7 @@ fn an_in_doubt_delivery_is_never_repeated_to_the_same_application_instance() -> 
         let mut max_deliveries = 0;
         namespace.wait("the kubelet to restart the application", Duration::from_secs(120), || {
             let health = get_health();
-            if restarts(namespace, &killed.pod, "containerStatuses", RECORDER)? > 0 {
+            if restart_count(&namespace.get_json("pod", &killed.pod)?, RECORDER)? > 0 {
                 return Ok(Some(()));
             }
             max_deliveries = max_deliveries.max(health?["begun"].as_u64().unwrap_or(u64::MAX));
@@ -98,8 +99,7 @@ fn an_in_doubt_delivery_is_never_repeated_to_the_same_application_instance() -> 
 
 fn two_agents(namespace: &Namespace) -> Result<Vec<Agent>> {
     namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
-    namespace.apply(&manifests::recorders(ENGINE, 2, &[]).to_string())?;
-    namespace.wait_agents(ENGINE, 2, Duration::from_secs(120))
+    namespace.start_recorders(ENGINE, 2)
 }
 
 fn propose_until(stop: &AtomicBool, api: &Client) -> Result<usize> {
@@ -158,14 +158,5 @@ fn rebuilds(agent: &Agent) -> Result<Value> {
 }
 
 fn sidecar_restarts(namespace: &Namespace, agent: &Agent) -> Result<u64> {
-    restarts(namespace, &agent.pod, "initContainerStatuses", CONTAINER)
-}
-
-fn restarts(namespace: &Namespace, pod: &str, kind: &str, container: &str) -> Result<u64> {
-    let pod = namespace.get_json("pod", pod)?;
-    let mut statuses = pod["status"][kind].as_array().into_iter().flatten();
-    let status = statuses.find(|status| status["name"] == container);
-    status
-        .and_then(|status| status["restartCount"].as_u64())
-        .with_context(|| format!("find {container}'s restarts"))
+    restart_count(&namespace.get_json("pod", &agent.pod)?, CONTAINER)
 }

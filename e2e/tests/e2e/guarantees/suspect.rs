@@ -19,8 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(45);
 fn an_agent_is_suspect_until_its_heartbeats_resume() -> Result<()> {
     TestCluster::of_test()?.in_namespace("suspect", |namespace| {
         namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
-        namespace.apply(&manifests::recorders(ENGINE, 2, &[]).to_string())?;
-        let agents = namespace.wait_agents(ENGINE, 2, Duration::from_secs(120))?;
+        let agents = namespace.start_recorders(ENGINE, 2)?;
         wait_suspects(namespace, 0, Duration::from_secs(60))?;
 
         let silent = &agents[0].pod;

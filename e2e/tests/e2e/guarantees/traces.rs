@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use decree_e2e::client::{Client, Request};
 use decree_e2e::fixtures::guides::Backend;
-use decree_e2e::fixtures::manifests;
 use decree_e2e::fixtures::servers::JAEGER_QUERY_PORT;
 use decree_e2e::{Namespace, TestCluster};
 use serde_json::Value;
@@ -31,8 +30,7 @@ fn a_trace_spans_all_agents_with_kafka() -> Result<()> {
 fn trace_a_command(namespace: &Namespace, backend: Backend) -> Result<()> {
     let jaeger = Client::new(format!("http://{}:{JAEGER_QUERY_PORT}", namespace.start_jaeger()?));
     namespace.apply_example(GUIDE, backend)?;
-    namespace.apply(&manifests::recorders(ENGINE, 3, &[]).to_string())?;
-    let agents = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
+    let agents = namespace.start_recorders(ENGINE, 3)?;
     let request = |id: &str| Request {
         method: "POST",
         path: "/decisions".into(),

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use decree_e2e::TestCluster;
 use decree_e2e::client::Request;
 use decree_e2e::fixtures::guides::Backend;
-use decree_e2e::fixtures::manifests::{self, RECORDER_PORT};
+use decree_e2e::fixtures::manifests::RECORDER_PORT;
 use decree_wire::pod::port;
 
 const GUIDE: &str = include_str!("../../../../docs/how-to/circuit-breakers.md");
@@ -21,8 +21,7 @@ fn a_breaker_opens_and_closes_with_its_upstream() -> Result<()> {
             || namespace.start_server("ml", &namespace.cluster().image("recorder"), &[], RECORDER_PORT);
         start_upstream()?;
         namespace.apply_example(GUIDE, Backend::Kafka)?;
-        namespace.apply(&manifests::recorders(ENGINE, 1, &[]).to_string())?;
-        let agent = namespace.wait_agents(ENGINE, 1, TIMEOUT)?.remove(0);
+        let agent = namespace.start_recorders(ENGINE, 1)?.remove(0);
         let forward = namespace.forward(&agent.pod, port::API)?;
         let call = |method, path: &str| {
             let path = format!("/v1/upstreams/ml-model{path}");

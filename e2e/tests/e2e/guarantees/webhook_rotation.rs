@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use decree_e2e::fixtures::manifests;
 use decree_e2e::install::{NAMESPACE, RELEASE, authority, webhook_bundle};
+use decree_e2e::util::threads::{join, stop_after};
 use decree_e2e::{Namespace, TestCluster};
 use decree_wire::pod::CONTAINER;
 use serde_json::Value;
@@ -22,8 +23,7 @@ const AFTER: Duration = Duration::from_secs(10);
 fn no_admission_fails_during_a_ca_rotation() -> Result<()> {
     TestCluster::of_test()?.in_namespace("rotation", |namespace| {
         let cluster = namespace.cluster();
-        namespace.apply(&manifests::recorder_engine(cluster, ENGINE).to_string())?;
-        namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
+        namespace.start_recorder_engine(ENGINE, TIMEOUT)?;
         let before = authority(cluster, "webhook-tls")?;
         ensure!(webhook_bundle(cluster)?.contains(&before), "the API server does not trust the active CA");
 
@@ -32,10 +32,9 @@ fn no_admission_fails_during_a_ca_rotation() -> Result<()> {
         std::thread::scope(|scope| {
             let clients: Vec<_> =
                 (0..CLIENTS).map(|_| scope.spawn(|| create_pods(namespace, &stop, &admitted))).collect();
-            let rotated = rotate(namespace, &before);
-            stop.store(true, Ordering::Relaxed);
+            let rotated = stop_after(&stop, || rotate(namespace, &before));
             for client in clients {
-                client.join().map_err(|_| anyhow::anyhow!("a client panicked"))??;
+                join(client)??;
             }
             let (announced, activated) = rotated?;
             println!(

@@ -8,12 +8,12 @@ mod outage;
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use decree_e2e::checkers::fold::Fold;
-use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Request};
 use decree_e2e::cluster::BROKERS;
 use decree_e2e::fixtures::{manifests, s3};
+use decree_e2e::util::threads::join;
 use decree_e2e::workload::posting::{Posting, Tally};
 use decree_e2e::{Namespace, TestCluster};
 use decree_kafka::{Admin, Connection, Error};
@@ -50,8 +50,7 @@ fn broker_outages_lose_and_duplicate_no_command() -> Result<()> {
         engine["spec"]["snapshots"] = s3::snapshots(100);
         namespace.apply(&engine.to_string())?;
         namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
-        namespace.apply(&manifests::recorders(ENGINE, 3, &[]).to_string())?;
-        let agents = namespace.wait_agents(ENGINE, 3, Duration::from_secs(120))?;
+        let agents = namespace.start_recorders(ENGINE, 3)?;
         let service = format!("http://{}", namespace.service_address(ENGINE)?);
         let service = Client::with_timeout(service, RESPONSE_TIMEOUT);
 
@@ -150,13 +149,12 @@ fn kill_second_broker(cluster: &TestCluster, lost: usize, service: &Client, tall
     std::thread::scope(|scope| {
         let probes: Vec<_> =
             (0..PROBES).map(|number| scope.spawn(move || ensure_retryable_error(service, number))).collect();
-        probes.into_iter().try_for_each(|probe| probe.join().map_err(|_| anyhow!("a client panicked"))?)
+        probes.into_iter().try_for_each(|probe| join(probe)?)
     })?;
     cluster.start_brokers()?;
     let start = Instant::now();
     for number in 0..PROBES {
-        let outcome = service.send_with_retries(&probe(number), TIMEOUT);
-        ensure!(outcome.result() == ClientResult::Acknowledged, "repeated: {:?}", outcome.last);
+        service.send_acknowledged(&probe(number), TIMEOUT)?;
     }
     tally.wait_more(PROGRESS_COMMANDS, TIMEOUT)?;
     println!(

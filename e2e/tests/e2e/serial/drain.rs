@@ -4,12 +4,13 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use decree_e2e::Namespace;
 use decree_e2e::checkers::fold::Fold;
 use decree_e2e::cluster::NODES;
 use decree_e2e::fixtures::agents::is_serving;
 use decree_e2e::fixtures::manifests;
+use decree_e2e::util::threads::join;
 use decree_e2e::workload::posting::Posting;
 
 use super::repair;
@@ -86,7 +87,7 @@ fn drain_and_watch(namespace: &Namespace) -> Result<usize> {
             "--timeout=180s",
         ]);
         stop.store(true, Ordering::SeqCst);
-        let fewest = watch.join().map_err(|_| anyhow!("the thread that polls the pods panicked"))?;
+        let fewest = join(watch)?;
         println!("{}", drained.with_context(|| format!("drain {DRAINED}"))?.trim());
         fewest
     })

@@ -5,11 +5,10 @@
 
 mod commands;
 
-use std::thread::ScopedJoinHandle;
-
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use decree_e2e::test_run::short_or_long;
 use decree_e2e::util::random::{SeededRng, seed};
+use decree_e2e::util::threads::join;
 use decree_e2e::workload::kafka_pipeline::KafkaPipeline;
 
 use super::group_faults::injector::{AGENTS, Injector, Target};
@@ -40,9 +39,9 @@ fn random_faults_lose_no_proposal_and_repeat_no_decision() -> Result<()> {
             // Inject every kind of fault, even on a slow machine.
             let should_continue = |faults: usize| faults < kinds || !producer.is_finished();
             let faults = injector.run(should_continue, |_| commands.wait_more(RESPONSES));
-            let produced = joined(producer);
+            let produced = join(producer).flatten();
             commands.stop();
-            let acknowledged = joined(http_client)?;
+            let acknowledged = join(http_client)??;
             println!("{}", injector.summary());
             faults?;
             produced.map(|()| acknowledged)
@@ -50,8 +49,4 @@ fn random_faults_lose_no_proposal_and_repeat_no_decision() -> Result<()> {
         TARGET.wait_recovered(namespace)?;
         pipeline.verify(&acknowledged)
     })
-}
-
-fn joined<T>(thread: ScopedJoinHandle<'_, Result<T>>) -> Result<T> {
-    thread.join().map_err(|_| anyhow!("a client panicked"))?
 }

@@ -10,9 +10,10 @@ mod invariants;
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use decree_e2e::test_run::short_or_long;
 use decree_e2e::util::random::{SeededRng, seed};
+use decree_e2e::util::threads::join;
 
 use super::repair;
 use application::Application;
@@ -81,7 +82,7 @@ fn under_load<T>(loads: &[Load<'_>], work: impl FnOnce() -> Result<T>) -> Result
         for clients in clients {
             let mut all = Vec::new();
             for client in clients {
-                all.extend(client.join().map_err(|_| anyhow!("a client panicked"))?);
+                all.extend(join(client)?);
             }
             observations.push(all);
         }

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Request};
 use decree_e2e::fixtures::agents::status_of;
 use decree_e2e::fixtures::manifests;
@@ -41,7 +40,7 @@ fn a_group_lost_during_an_operator_outage_does_not_bootstrap_again() -> Result<(
         let cluster = namespace.cluster();
         let replicas = scale_operator(cluster, 0)?;
         let restarted = restart_sidecars(namespace).and_then(|()| increment(&service, "b"));
-        let pods = namespace.list_json("pods", &format!("{}={ENGINE}", manifests::ENGINE_LABEL))?;
+        let pods = namespace.agent_pods(ENGINE)?;
         let names: BTreeSet<String> =
             pods.iter().filter_map(|pod| pod["metadata"]["name"].as_str().map(str::to_owned)).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
@@ -57,7 +56,7 @@ fn a_group_lost_during_an_operator_outage_does_not_bootstrap_again() -> Result<(
             Ok(Some(group))
         })?;
         namespace.wait("the replacement pods to run", TIMEOUT, || {
-            let pods = namespace.list_json("pods", &format!("{}={ENGINE}", manifests::ENGINE_LABEL))?;
+            let pods = namespace.agent_pods(ENGINE)?;
             let running = pods.iter().filter(|pod| pod["status"]["phase"] == "Running").count();
             ensure!(running == 3, "{running} are running");
             Ok(Some(()))
@@ -96,9 +95,8 @@ fn wait_bootstrap(namespace: &Namespace) -> Result<String> {
 /// Sends an increment and returns its position.
 fn increment(service: &Client, id: &str) -> Result<u64> {
     let request = Request::post_token("/increment", id);
-    let outcome = service.send_with_retries(&request, TIMEOUT);
-    ensure!(outcome.result() == ClientResult::Acknowledged, "{id} was not acknowledged: {:?}", outcome.last);
-    let position = outcome.last?.header("decree-position").and_then(|text| text.parse().ok());
+    let reply = service.send_acknowledged(&request, TIMEOUT)?;
+    let position = reply.header("decree-position").and_then(|text| text.parse().ok());
     position.with_context(|| format!("find the position of {id}"))
 }
 

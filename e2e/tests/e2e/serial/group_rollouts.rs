@@ -92,7 +92,7 @@ fn roll(namespace: &Namespace, rng: &mut SeededRng, number: u64, tally: &Tally) 
     let deployment = format!("deployment/{ENGINE}");
     tally.wait_more(PROGRESS_COMMANDS, Duration::from_secs(60))?;
     let started = std::time::Instant::now();
-    namespace.kubectl(&["rollout", "restart", &deployment])?;
+    namespace.restart(&deployment)?;
     std::thread::sleep(Duration::from_millis(rng.below(KILL_WINDOW_MS)));
     let lost = if number % 2 == 1 {
         operator::kill(cluster)?;
@@ -100,7 +100,7 @@ fn roll(namespace: &Namespace, rng: &mut SeededRng, number: u64, tally: &Tally) 
     } else {
         Some(operator::lose_leader(cluster)?)
     };
-    namespace.kubectl(&["rollout", "status", &deployment, "--timeout=300s"])?;
+    namespace.wait_rollout(&deployment)?;
     namespace.wait_group(ENGINE, AGENTS, AGENTS, GROUP_TIMEOUT)?;
     let what = match lost {
         None => "all operators were killed".to_owned(),
@@ -133,7 +133,7 @@ fn drain(namespace: &Namespace, tally: &Tally) -> Result<()> {
 }
 
 fn ensure_applied_once(agent: &Agent, posted: &Posted) -> Result<()> {
-    let application = Client::new(format!("http://{}:{}", agent.address, manifests::COUNTER_PORT));
+    let application = agent.application(manifests::COUNTER_PORT);
     let bodies: Vec<String> = serde_json::from_value(application.get_json("/tokens")?)?;
     let token = |body: &String| {
         let body: Value = serde_json::from_str(body).with_context(|| format!("parse {body:?}"))?;

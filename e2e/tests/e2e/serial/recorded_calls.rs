@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use decree_e2e::Namespace;
 use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Request};
@@ -13,6 +13,7 @@ use decree_e2e::fixtures::agents::Agent;
 use decree_e2e::fixtures::guides::{self, Backend};
 use decree_e2e::fixtures::manifests;
 use decree_e2e::parts::Parts;
+use decree_e2e::util::threads::join;
 use serde_json::{Value, json};
 
 use super::{brokers, repair};
@@ -175,7 +176,7 @@ fn ask(namespace: &Namespace, model: &Client, id: &str, fault: impl FnOnce() -> 
             model.get_json("/release")?;
             Ok(client.is_finished().then_some(()))
         })?;
-        injected.and(client.join().map_err(|_| anyhow!("the client panicked")))
+        injected.and(join(client))
     })?;
     ensure!(outcome.result() == ClientResult::Acknowledged, "{:?}", outcome.last);
     outcome.last?.json()

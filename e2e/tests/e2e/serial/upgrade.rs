@@ -105,7 +105,7 @@ fn upgrade(namespace: &Namespace, tallies: [&Tally; 2]) -> Result<()> {
     });
     let patch = json!({"spec": {"conflictFree": conflict_free, "snapshots": s3::snapshots(100)}}).to_string();
     for engine in ENGINES {
-        namespace.kubectl(&["patch", "decisionengine", engine, "--type=merge", "--patch", &patch])?;
+        namespace.patch_engine(engine, &patch)?;
     }
     for engine in ENGINES {
         run_mixed_versions(namespace, engine)?;
@@ -117,10 +117,10 @@ fn upgrade(namespace: &Namespace, tallies: [&Tally; 2]) -> Result<()> {
         for agent in agents {
             ensure!(totals(&agent)?.is_empty(), "{} received totals too early", agent.pod);
         }
-        namespace.kubectl(&["rollout", "restart", &format!("deployment/{engine}")])?;
+        namespace.restart(&format!("deployment/{engine}"))?;
     }
     for engine in ENGINES {
-        namespace.kubectl(&["rollout", "status", &format!("deployment/{engine}"), "--timeout=300s"])?;
+        namespace.wait_rollout(&format!("deployment/{engine}"))?;
         let agents = wait_levels(namespace, engine, [PROTOCOL_LEVEL; 3])?;
         namespace.wait("the totals in every application", TIMEOUT, || {
             ensure!(log_level(namespace, engine)? == SNAPSHOT_LEVEL, "the log is not at the snapshot level");
@@ -148,7 +148,7 @@ fn upgrade_with_snapshots(namespace: &Namespace, tallies: [&Tally; 2], level: u3
         let mut snapshots = s3::snapshots(100);
         snapshots["trimLog"] = json!(engine == "kafka");
         let patch = json!({"spec": {"snapshots": snapshots}}).to_string();
-        namespace.kubectl(&["patch", "decisionengine", engine, "--type=merge", "--patch", &patch])?;
+        namespace.patch_engine(engine, &patch)?;
     }
     let member = namespace.wait_agents("raft", 3, TIMEOUT)?.remove(0);
     namespace.wait("both logs to be trimmed", TIMEOUT, || {
@@ -165,10 +165,10 @@ fn upgrade_with_snapshots(namespace: &Namespace, tallies: [&Tally; 2], level: u3
     }
     more_commands()?;
     for engine in ENGINES {
-        namespace.kubectl(&["rollout", "restart", &format!("deployment/{engine}")])?;
+        namespace.restart(&format!("deployment/{engine}"))?;
     }
     for engine in ENGINES {
-        namespace.kubectl(&["rollout", "status", &format!("deployment/{engine}"), "--timeout=300s"])?;
+        namespace.wait_rollout(&format!("deployment/{engine}"))?;
         wait_levels(namespace, engine, [PROTOCOL_LEVEL; 3])?;
         ensure!(log_level(namespace, engine)? == SNAPSHOT_LEVEL, "the upgrade raised the log's level");
         let object = namespace.get_json("decisionengine", engine)?;

@@ -27,8 +27,7 @@ const ATTEMPTS: usize = 5;
 #[ignore = "needs a cluster: cargo verify"]
 fn no_labelled_pod_runs_without_a_sidecar() -> Result<()> {
     repair::in_namespace("outage", |namespace| {
-        namespace.apply(&manifests::recorder_engine(namespace.cluster(), ENGINE).to_string())?;
-        namespace.wait_engine(ENGINE, "Ready", "True", TIMEOUT)?;
+        namespace.start_recorder_engine(ENGINE, TIMEOUT)?;
         for attempt in 1..=ATTEMPTS {
             let name = format!("{ENGINE}-{attempt}");
             scale_up_while_killing_the_operator(namespace, &name)?;
@@ -55,8 +54,7 @@ fn scale_up_while_killing_the_operator(namespace: &Namespace, name: &str) -> Res
 
     // Resolve the processes first, because all pods are created within a second.
     let operators = operator::processes(namespace.cluster())?;
-    let replicas = format!("--replicas={PODS}");
-    namespace.kubectl(&["scale", &format!("deployment/{name}"), &replicas])?;
+    namespace.scale(&format!("deployment/{name}"), PODS)?;
     let created = wait::until_every(POLL_INTERVAL, "the first of the new pods", TIMEOUT, || {
         let created = namespace.list_json("pods", &selector)?.len();
         Ok((created > BEFORE).then_some(created))

@@ -3,9 +3,10 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use decree_e2e::client::{Client, Request};
 use decree_e2e::fixtures::guides;
+use decree_e2e::util::threads::join;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -98,10 +99,7 @@ impl Conversations<'_> {
             let result = waiting.and_then(|()| meanwhile());
             send(&model, "PUT", "/pause", &[], "false")?;
             result?;
-            clients
-                .into_iter()
-                .map(|client| client.join().map_err(|_| anyhow!("a client panicked"))?)
-                .collect()
+            clients.into_iter().map(|client| join(client)?).collect()
         })?;
         self.answers.push(answers);
         self.ensure_replicas_match().with_context(|| format!("after round {round}"))?;

@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use decree_e2e::checkers::cloud_events;
 use decree_e2e::client::{Client, Request};
 use decree_e2e::fixtures::cli::Cli;
 use decree_e2e::fixtures::{guides, manifests};
+use decree_e2e::util::threads::{join, stop_after};
 use decree_e2e::{Namespace, TestCluster};
 use serde_json::{Value, json};
 
@@ -56,7 +57,7 @@ fn moving_from_raft_to_kafka_under_load_applies_and_emits_each_command_once() ->
         all.sort_by_key(|(_, position)| *position);
         let expected: Vec<String> = all.into_iter().map(|(id, _)| id).collect();
         for agent in &agents {
-            let application = Client::new(format!("http://{}:{}", agent.address, manifests::COUNTER_PORT));
+            let application = agent.application(manifests::COUNTER_PORT);
             let tokens: Vec<String> = serde_json::from_value(application.get_json("/tokens")?)?;
             ensure_same(&tokens, &expected).with_context(|| format!("the tokens of {}", agent.pod))?;
         }
@@ -138,12 +139,8 @@ fn under_load(
     std::thread::scope(|scope| {
         let write = &write;
         let clients: Vec<_> = (0..CLIENTS).map(|client| scope.spawn(move || write(client))).collect();
-        let done = work(&counts);
-        stop.store(true, Ordering::SeqCst);
-        let written: Result<Vec<_>> = clients
-            .into_iter()
-            .map(|client| client.join().map_err(|_| anyhow!("a client panicked"))?)
-            .collect();
+        let done = stop_after(&stop, || work(&counts));
+        let written: Result<Vec<_>> = clients.into_iter().map(|client| join(client)?).collect();
         match (done, written) {
             (Err(error), Err(client)) => Err(error.context(format!("a client failed too: {client:#}"))),
             (done, written) => done.and(written),

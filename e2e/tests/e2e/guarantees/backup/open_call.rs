@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use decree_e2e::client::{Client, Request};
 use decree_e2e::cluster::images::{self, Image};
 use decree_e2e::fixtures::agents::status_of;
@@ -10,6 +10,7 @@ use decree_e2e::fixtures::cli::Cli;
 use decree_e2e::fixtures::guides::{self, Backend};
 use decree_e2e::fixtures::manifests;
 use decree_e2e::parts::Parts;
+use decree_e2e::util::threads::join;
 use decree_e2e::{Namespace, TestCluster};
 use serde_json::json;
 
@@ -60,8 +61,8 @@ fn a_migration_during_a_recorded_call_keeps_the_answer_that_the_client_got() -> 
             model.get_json("/release")?;
             waiting?;
             ensure!(status_of(&engine, "ReadOnly") == Some("False"), "{}", engine["status"]);
-            migration.join().map_err(|_| anyhow!("the migration panicked"))??;
-            client.join().map_err(|_| anyhow!("the client panicked"))??.json()
+            join(migration)??;
+            join(client)??.json()
         })?;
         answers[0].as_f64().with_context(|| format!("find the model's answer in {answers}"))?;
 

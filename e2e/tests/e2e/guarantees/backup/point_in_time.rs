@@ -70,8 +70,8 @@ fn a_bad_delete_is_undone_after_the_local_log_was_trimmed_past_it() -> Result<()
         cli.script(guides::commands(GUIDE, "Import the file")?).context("repeat the import")?;
 
         let deployment = format!("deployment/{RESTORED}");
-        namespace.kubectl(&["rollout", "restart", &deployment])?;
-        namespace.kubectl(&["rollout", "status", &deployment, "--timeout=5m"])?;
+        namespace.restart(&deployment)?;
+        namespace.wait_rollout(&deployment)?;
         ensure_orders(namespace, ORDERS + 1)
     })
 }

@@ -2,13 +2,12 @@
 
 use std::fmt;
 use std::ops::Range;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use decree_e2e::Namespace;
 use decree_e2e::faults::ContainerProcess;
 use decree_e2e::fixtures::agents::Agent;
-use decree_e2e::fixtures::manifests::ENGINE_LABEL;
 use decree_e2e::util::random::SeededRng;
 use decree_e2e::util::wait;
 use decree_wire::pod::CONTAINER;
@@ -158,7 +157,7 @@ impl Injector<'_> {
     }
 
     fn pods(&self) -> Result<Vec<Value>> {
-        let mut pods = self.namespace.list_json("pods", &format!("{ENGINE_LABEL}={}", self.engine))?;
+        let mut pods = self.namespace.agent_pods(self.engine)?;
         pods.retain(|pod| {
             pod["metadata"]["deletionTimestamp"].is_null() && pod["status"]["podIP"].is_string()
         });
@@ -171,13 +170,8 @@ impl Injector<'_> {
 
     /// Returns whether an in-flight delivery was observed.
     fn wait_for_delivery(&self, agent: &Agent) -> bool {
-        let start = Instant::now();
-        while start.elapsed() < DELIVERY_TIMEOUT {
-            if self.application.delayed_responses(&agent.address).is_ok_and(|delayed| delayed > 0) {
-                return true;
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        false
+        let is_delayed = || Ok((self.application.delayed_responses(&agent.address)? > 0).then_some(()));
+        wait::until_every(Duration::from_millis(10), "a delayed response", DELIVERY_TIMEOUT, is_delayed)
+            .is_ok()
     }
 }

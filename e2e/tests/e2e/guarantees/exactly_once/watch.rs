@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 use decree_e2e::Namespace;
 use decree_e2e::fixtures::agents::{Agent, status_of};
-use decree_e2e::fixtures::manifests::ENGINE_LABEL;
 use parking_lot::Mutex;
 use serde_json::Value;
 
@@ -78,8 +77,7 @@ impl<'a> Watch<'a> {
         let mut known: BTreeSet<String> = BTreeSet::new();
         std::thread::scope(|scope| {
             while !self.stop.load(Ordering::SeqCst) {
-                if let Ok(pods) = self.namespace.list_json("pods", &format!("{ENGINE_LABEL}={}", self.engine))
-                {
+                if let Ok(pods) = self.namespace.agent_pods(self.engine) {
                     let agents: Vec<Agent> = pods.iter().filter_map(|pod| Agent::of_pod(pod).ok()).collect();
                     for agent in &agents {
                         if known.insert(agent.pod.clone()) {

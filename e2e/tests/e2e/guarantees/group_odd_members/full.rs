@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use decree_e2e::Namespace;
 use decree_e2e::client::Request;
-use decree_e2e::client::history::ClientResult;
 use decree_e2e::fixtures::agents::Agent;
 use decree_wire::heartbeat::reason;
 use decree_wire::pod::CONTAINER;
@@ -41,7 +40,6 @@ pub(super) fn ensure_rejects_while_disk_is_full(namespace: &Namespace, engine: &
 }
 
 fn ensure_accepted(member: &Agent, token: &str) -> Result<()> {
-    let outcome = member.replicated().send_with_retries(&Request::post_token("/increment", token), TIMEOUT);
-    ensure!(outcome.result() == ClientResult::Acknowledged, "{token}: {:?}", outcome.last);
+    member.replicated().send_acknowledged(&Request::post_token("/increment", token), TIMEOUT)?;
     Ok(())
 }

@@ -3,8 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, ensure};
 use decree_e2e::client::{Client, Request};
+use decree_e2e::util::threads::{join, stop_after};
 use decree_e2e::util::wait;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -51,12 +52,9 @@ impl Clients {
         std::thread::scope(|scope| {
             let threads = ["keep-alive", "close"]
                 .map(|connection| scope.spawn(move || self.pay(target, connection, timeline)));
-            let done = work();
-            self.stop.store(true, Ordering::SeqCst);
+            let done = stop_after(&self.stop, work);
             done?;
-            threads
-                .into_iter()
-                .try_for_each(|thread| thread.join().map_err(|_| anyhow!("a client panicked"))?)
+            threads.into_iter().try_for_each(|thread| join(thread)?)
         })
     }
 

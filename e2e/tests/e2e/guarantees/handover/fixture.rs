@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use decree_e2e::client::Client;
 use decree_e2e::fixtures::agents::{Agent, is_serving};
 use decree_e2e::fixtures::cli::Cli;
 use decree_e2e::fixtures::guides::{self, Backend};
@@ -295,7 +294,7 @@ impl Release<'_> {
             return agent.read_after_barrier("/snapshot");
         }
         self.namespace.wait_equal_digests(agents, TIMEOUT)?;
-        Client::new(format!("http://{}:{APPROVER_PORT}", agent.address)).get_json("/snapshot")
+        agent.application(APPROVER_PORT).get_json("/snapshot")
     }
 
     /// Fails unless every pod holds exactly the decisions that the clients received.

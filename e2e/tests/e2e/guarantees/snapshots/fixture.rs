@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use decree_e2e::Namespace;
-use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Request};
 use decree_e2e::fixtures::agents::Agent;
 use decree_e2e::fixtures::guides::{self, Backend};
@@ -117,8 +116,7 @@ impl<'a> Engine<'a> {
 
     pub(super) fn write(&mut self, count: usize) -> Result<()> {
         for number in self.written..self.written + count {
-            let outcome = self.service.send_with_retries(&self.application.command(number), TIMEOUT);
-            ensure!(outcome.result() == ClientResult::Acknowledged, "command {number}: {:?}", outcome.last);
+            self.service.send_acknowledged(&self.application.command(number), TIMEOUT)?;
         }
         self.written += count;
         Ok(())
@@ -164,8 +162,7 @@ impl<'a> Engine<'a> {
 
     /// Sends the first command that appends again, with its original ID.
     pub(super) fn repeat_first_command(&self, to: &Agent) -> Result<()> {
-        let outcome = to.replicated().send_with_retries(&self.application.command(1), TIMEOUT);
-        ensure!(outcome.result() == ClientResult::Acknowledged, "{:?}", outcome.last);
+        to.replicated().send_acknowledged(&self.application.command(1), TIMEOUT)?;
         Ok(())
     }
 

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, ensure};
 use decree_e2e::Namespace;
-use decree_e2e::client::history::ClientResult;
 use decree_e2e::client::{Client, Request};
 use decree_e2e::cluster::BROKERS;
 use decree_e2e::fixtures::agents::Agent;
 use decree_e2e::test_run::short_or_long;
+use decree_e2e::util::threads::{join, stop_after};
 use decree_e2e::util::usage::resident_kib;
 use decree_e2e::workload::posting::Tally;
 use decree_wire::pod::CONTAINER;
@@ -49,11 +49,10 @@ pub(super) fn kill_all_brokers(
         let clients: Vec<_> = (0..agents.len() * CLIENTS)
             .map(|client| scope.spawn(move || retry_until_stopped(stop, &agents[client / CLIENTS], client)))
             .collect();
-        let bounded = ensure_bounded_memory(namespace, agents);
-        stop.store(true, Ordering::SeqCst);
+        let bounded = stop_after(stop, || ensure_bounded_memory(namespace, agents));
         let mut refused = BTreeMap::<u16, usize>::new();
         for client in clients {
-            for (status, count) in client.join().map_err(|_| anyhow!("a client panicked"))?? {
+            for (status, count) in join(client)?? {
                 *refused.entry(status).or_default() += count;
             }
         }
@@ -72,8 +71,7 @@ pub(super) fn kill_all_brokers(
     let mut ids = Vec::new();
     for client in 0..agents.len() * CLIENTS {
         let command = command_of(client);
-        let outcome = agents[client / CLIENTS].replicated().send_with_retries(&command, TIMEOUT);
-        ensure!(outcome.result() == ClientResult::Acknowledged, "repeated: {:?}", outcome.last);
+        agents[client / CLIENTS].replicated().send_acknowledged(&command, TIMEOUT)?;
         ids.extend(command.id);
     }
     Ok(ids)

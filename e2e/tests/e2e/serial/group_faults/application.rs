@@ -175,7 +175,7 @@ impl Application {
 
     fn direct_client(self, agent: &Agent) -> Client {
         let port = if self == Self::Counter { manifests::COUNTER_PORT } else { manifests::OPA_PORT };
-        Client::new(format!("http://{}:{port}", agent.address))
+        agent.application(port)
     }
 }
 

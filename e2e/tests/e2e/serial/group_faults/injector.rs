@@ -200,7 +200,7 @@ impl<'a> Injector<'a> {
             Kind::DiskFull => self.fill_disk(target),
             Kind::Rollout => {
                 let deployment = format!("deployment/{}", target.name);
-                self.namespace.kubectl(&["rollout", "restart", &deployment])?;
+                self.namespace.restart(&deployment)?;
                 Ok("started".to_owned())
             }
             Kind::BrokerKilled | Kind::BrokerRestarted => self.restart_broker(kind),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use decree_e2e::Namespace;
 use decree_e2e::fixtures::agents::Agent;
+use decree_e2e::util::threads::stop_after;
 use parking_lot::Mutex;
 use serde_json::Value;
 
@@ -67,8 +68,7 @@ impl<'a> Watch<'a> {
                     std::thread::sleep(POLL_INTERVAL);
                 }
             });
-            let _stop_on_drop = StopOnDrop(&stop);
-            work()
+            stop_after(&stop, work)
         })
     }
 
@@ -153,13 +153,4 @@ fn ensure_quorum_has_committed(
         observations.committed = committed;
     }
     Ok(())
-}
-
-/// Stops the polling, even on a panic.
-struct StopOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::SeqCst);
-    }
 }
