@@ -197,7 +197,9 @@ async fn deliveries_get_the_engines_headers_and_the_health_check_does_not() {
         (None, true, false, two), // The application has accepted the newest token.
     ];
     for (set, swap, has_before, token) in steps {
-        if let Some(token) = set { app.configure(settings(token)); }
+        if let Some(token) = set {
+            app.configure(settings(token));
+        }
         assert_eq!(swap && app.swap_credentials(), has_before);
         app.connect().await.unwrap();
         deliver(&app, &command()).await.unwrap();

@@ -46,7 +46,10 @@ fn until_answered(member: &Member, line: &str, body: &[u8]) -> (u16, Vec<u8>) {
     response
 }
 
-struct Export { file: Vec<u8>, summary: Summary }
+struct Export {
+    file: Vec<u8>,
+    summary: Summary,
+}
 
 fn export(member: &Member, request: &Value) -> Export {
     let (status, file) = until_answered(member, "POST /v1/export", request.to_string().as_bytes());
@@ -65,10 +68,12 @@ fn importing(count: usize, first_position: u64, adjust: impl Fn(&mut Document)) 
     let mut members = Members::fixed(count, Durability::Quorum, |document| {
         let fixed = document.group.as_mut().unwrap().fixed.as_mut().unwrap();
         fixed.incarnation = Incarnation(format!("from-{first_position}"));
-fixed.settings.level = Some(10);
+        fixed.settings.level = Some(10);
         adjust(document);
     });
-    for member in &members.all { member.extend("import", json!({"firstPosition": first_position})); }
+    for member in &members.all {
+        member.extend("import", json!({"firstPosition": first_position}));
+    }
     members.start();
     members
 }
@@ -106,7 +111,8 @@ fn position(response: &TestResponse) -> u64 {
 fn snapshot(members: &Members) {
     let mut wanted = None;
     until("a snapshot is requested", || {
-        let response = members.all[0].call("POST", "/v1/snapshots", ""); wanted = (response.status == 202).then_some(response);
+        let response = members.all[0].call("POST", "/v1/snapshots", "");
+        wanted = (response.status == 202).then_some(response);
         wanted.is_some()
     });
     let wanted = wanted.unwrap().json()["position"].as_u64();
@@ -144,8 +150,12 @@ fn an_imported_history_is_delivered_as_before_up_to_the_chosen_point() {
     assert_eq!(position(&apply(&restored.all[1], "b")), positions[1], "a retry gets the original outcome");
     assert!(position(&apply(&restored.all[1], "later")) > positions[3]);
 
-    for member in &mut restored.all { member.kill(); }
-    for member in &mut restored.all { member.restart_application(); }
+    for member in &mut restored.all {
+        member.kill();
+    }
+    for member in &mut restored.all {
+        member.restart_application();
+    }
     restored.all[2].lose_disk();
     restored.start();
     until_received(&mut restored, &["a", "b", "later"]);
@@ -212,7 +222,9 @@ fn an_interrupted_import_takes_no_writes_and_can_be_repeated_or_replaced() {
     assert!(status == 400 && body.contains("damaged"), "{body}");
     assert_ne!(exchange(&group.all[0], "PUT /v1/import", &file[..file.len() * 2 / 3], file.len()).0, 200);
 
-    for member in &mut group.all { member.kill(); }
+    for member in &mut group.all {
+        member.kill();
+    }
     group.start();
     until("the wait is reported", || {
         group.all[1].trouble("ImportPending").is_some_and(|why| why.contains("decree import"))

@@ -35,7 +35,9 @@ fn replicating(
     });
     let listed = |(prefix, enrich): &(&str, Value)| json!({"methods": ["POST"], "pathPrefix": prefix, "enrich": enrich});
     let proxies = json!({"a": {"rules": rules.iter().map(listed).collect::<Vec<_>>()}});
-    for member in &members.all { member.extend("proxies", proxies.clone()); }
+    for member in &members.all {
+        member.extend("proxies", proxies.clone());
+    }
     members.running()
 }
 

@@ -38,7 +38,7 @@ impl Fixture {
             document.features.events = Some(topics.clone());
             let settings = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings;
             settings.level = Some(EVENTS_LEVEL);
-settings.events = Some(EventSettings::default());
+            settings.events = Some(EventSettings::default());
             configure(document);
         });
         Self { runtime: Runtime::new().unwrap(), connection, topics, members: members.running() }
@@ -61,7 +61,9 @@ settings.events = Some(EventSettings::default());
     }
 
     fn write(&self, through: usize, numbers: std::ops::Range<usize>) {
-        for n in numbers { self.members.all[through].commit(&format!("id-{n}"), &n.to_string()); }
+        for n in numbers {
+            self.members.all[through].commit(&format!("id-{n}"), &n.to_string());
+        }
     }
 
     /// Waits until every member has applied `count` commands and seen their events committed. Returns how many
@@ -230,7 +232,9 @@ fn the_response_to_a_second_delivery_is_emitted_only_if_no_agent_has_the_first()
     fixture.until_emitted(2);
     fixture.assert_each_once_in_order(2);
 
-    for member in &fixture.members.all { member.application.lose_next_response(); }
+    for member in &fixture.members.all {
+        member.application.lose_next_response();
+    }
     fixture.write(0, 2..3);
     assert_eq!(fixture.until_emitted(3), 0, "restarted applications");
     assert_eq!(header(&fixture.committed()[2], "ce_decreeredelivered"), "true");

@@ -34,7 +34,9 @@ impl Formation {
         let operator = Operator::new(&members.authority.sign_name("decree://c", When::Now));
         members.start();
         let formation = Self { members, operator };
-        for member in 0..count { member.|n| _ = formation.member(n)(); }
+        for n in 0..count {
+            formation.member(n);
+        }
         formation
     }
 
@@ -84,7 +86,8 @@ impl Formation {
     fn post_until_open(&self, n: usize, path: &str, body: &impl serde::Serialize) -> Response {
         let mut response = None;
         until("the log is open", || {
-            let attempt = self.operator.post(self.at(n), path, body); response = (attempt.0 != 503).then_some(attempt);
+            let attempt = self.operator.post(self.at(n), path, body);
+            response = (attempt.0 != 503).then_some(attempt);
             response.is_some()
         });
         response.unwrap()

@@ -8,9 +8,13 @@ use crate::support::member::{Member, Members};
 /// Three agents, of which the first `paused` are in the middle of a delivery.
 fn class_with_paused(paused: usize) -> Members {
     let members = Members::new(3);
-    for member in &members.all { member.extend("maxLagMs", json!(1000)); }
+    for member in &members.all {
+        member.extend("maxLagMs", json!(1000));
+    }
     let members = members.running();
-    for member in &members.all[..paused] { member.application.set_paused(true); }
+    for member in &members.all[..paused] {
+        member.application.set_paused(true);
+    }
     members.all[2].commit("slow", "slow");
     until("every application has the command", || {
         members.all.iter().all(|member| member.application.received() == ["slow"])
@@ -27,7 +31,9 @@ fn stay_ready(members: &[Member]) {
     let lag_ms = || members[0].status()["replica"]["lagMs"].as_u64().unwrap();
     let end = lag_ms() + 5000;
     until("the lag grows", || {
-        for member in members { assert!(is_ready(member), "{}", member.status()); }
+        for member in members {
+            assert!(is_ready(member), "{}", member.status());
+        }
         lag_ms() > end
     });
 }
@@ -60,7 +66,9 @@ fn frozen_applications_stay_ready_until_half_of_the_class_keeps_up() {
 fn a_lagging_agent_is_ready_while_the_log_is_unavailable() {
     let mut members = class_with_paused(1);
     until_unready_for_lag(&members.all[0]);
-    for member in &mut members.all[1..] { member.kill(); }
+    for member in &mut members.all[1..] {
+        member.kill();
+    }
     until("the replies expire", || is_ready(&members.all[0]));
     stay_ready(&members.all[..1]);
 }

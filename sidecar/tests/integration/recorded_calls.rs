@@ -54,7 +54,9 @@ fn a_call_is_repeated_with_its_key_after_the_caller_and_the_leader_or_all_agents
         let mut victims =
             if kills_all { (0..5).collect() } else { vec![caller, class.members.until_leader()] };
         victims.dedup();
-        for n in &victims { class.members.all[*n].kill(); }
+        for n in &victims {
+            class.members.all[*n].kill();
+        }
         for n in victims {
             class.restart_app(n);
             class.members.all[n].start();

@@ -17,7 +17,7 @@ fn scheduled(configure: impl Fn(&mut Document)) -> Members {
             serde_json::from_value(json!({"schedules": {"expire": schedule}})).unwrap();
         // IDs expire at once, so they cannot be what prevents a second command.
         settings.level = Some(9);
-settings.dedup.window = 2;
+        settings.dedup.window = 2;
         configure(document);
     });
     members.running()
@@ -52,7 +52,9 @@ fn a_schedule_fires_once_for_each_due_time_through_a_failover_and_a_restart_of_a
     group.all[leader].start();
     check_progress(&mut group, &[0, 1, 2]);
 
-    for member in &mut group.all { member.kill(); }
+    for member in &mut group.all {
+        member.kill();
+    }
     group.start();
     check_progress(&mut group, &[0, 1, 2]);
 }
@@ -71,8 +73,12 @@ fn a_schedule_continues_from_a_snapshot_after_all_applications_restart() {
     }
     let before = due_times(&group.all[0]);
 
-    for member in &mut group.all { member.kill(); }
-    for member in &mut group.all { member.restart_application(); }
+    for member in &mut group.all {
+        member.kill();
+    }
+    for member in &mut group.all {
+        member.restart_application();
+    }
     group.start();
     until("the state is rebuilt", || !group.all[0].heal() && due_times(&group.all[0]).starts_with(&before));
     check_progress(&mut group, &[0, 1, 2]);

@@ -36,7 +36,9 @@ fn new_and_rebuilt_agents_replay_only_the_compacted_commands_and_the_tail() {
     let mut stores = Stores::with_source(&compacted());
     stores.write_snapshots(5);
     stores.write(7);
-    for n in 0..3 { stores.until_purged(n); }
+    for n in 0..3 {
+        stores.until_purged(n);
+    }
     stores.replace(1);
     stores.restart_app(2);
     stores.until_equal();
@@ -161,7 +163,9 @@ fn disk_usage_stays_within_the_volume_while_three_times_its_size_is_written() {
     const VOLUME: usize = 512 << 20;
     const VALUE: usize = 32 << 10;
     let mut stores = Stores::new(3, |document| enable(document, 10_000, &compacted()));
-    for member in &mut stores.members.all { member.environment = vec![("DECREE_STATE_LIMIT", VOLUME.to_string())]; }
+    for member in &mut stores.members.all {
+        member.environment = vec![("DECREE_STATE_LIMIT", VOLUME.to_string())];
+    }
     let mut stores = stores.running();
     // Random text, so that compression does not shrink it much.
     let noise: String = (0..4096).map(|_| uuid::Uuid::new_v4().simple().to_string()).collect();

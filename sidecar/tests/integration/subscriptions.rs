@@ -15,7 +15,9 @@ use fixture::{Engine, report};
 fn signed_events_are_retried_unless_refused_and_a_full_backlog_stops_writes() {
     let mut engine = Engine::new(1, Some(3), |_| {}).running();
     engine.endpoint.state.lock().respond = |_| 401;
-    for _ in 0..3 { engine.write(1); }
+    for _ in 0..3 {
+        engine.write(1);
+    }
     engine.until("the backlog is full", |engine| {
         engine.endpoint.count() > 0 && report(&engine.members.all[0])["full"] == true
     });

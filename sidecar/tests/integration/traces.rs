@@ -151,7 +151,9 @@ fn a_dead_or_hanging_collector_fails_no_request() {
         let limits = [("OTEL_BSP_MAX_QUEUE_SIZE", "16"), ("OTEL_EXPORTER_OTLP_TIMEOUT", "500")];
         let mut group = agents(1, &json!({"telemetry": {"otlp": otlp}}), &limits);
         let member = &mut group.all[0];
-        for _ in 0..100 { propose(member, None); }
+        for _ in 0..100 {
+            propose(member, None);
+        }
         until("the failure is shown", || member.status()["tracing"]["trouble"].is_string());
         assert_eq!(member.status()["ready"], true);
         member.terminate();

@@ -18,7 +18,7 @@ fn members(adjust: impl Fn(&mut Document)) -> Members {
     let mut members = Members::fixed(2, Durability::Quorum, |document| {
         let fixed = document.group.as_mut().unwrap().fixed.as_mut().unwrap();
         fixed.settings.level = Some(CLASSES_LEVEL);
-fixed.update_settings = true;
+        fixed.update_settings = true;
         let tick =
             json!({"timetable": {"cron": "* * * * * *"}, "method": "POST", "path": "/tick", "body": TICK});
         fixed.settings.classes.get_mut("a").unwrap().extensions.schedules =

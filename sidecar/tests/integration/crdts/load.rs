@@ -48,10 +48,16 @@ fn load(group: &mut Members, faults: impl FnOnce(&mut Members, &dyn Fn(u64))) ->
     let apis: Vec<_> = group.all.iter().map(|member| member.api()).collect();
     std::thread::scope(|scope| {
         let counts = &counts;
-        for member in apis.iter().cycle().take(CLIENTS) { member.|api| _ = scope.spawn(move || client(*api, counts))(); }
+        for api in apis.iter().cycle().take(CLIENTS) {
+            scope.spawn(move || client(*api, counts));
+        }
         // In steps, so that a slow disk does not exhaust the timeout.
-        let reach = |attempts: u64| { for step in (0..=attempts).step_by(500) { until("the load advances", || counts.attempted.load(SeqCst) >= step); } };
-faults(group, &reach);
+        let reach = |attempts: u64| {
+            for step in (0..=attempts).step_by(500) {
+                until("the load advances", || counts.attempted.load(SeqCst) >= step);
+            }
+        };
+        faults(group, &reach);
     });
     counts
 }

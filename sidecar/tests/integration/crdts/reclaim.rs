@@ -75,7 +75,9 @@ fn an_old_agent_and_an_old_backup_bring_back_no_member_and_lose_no_update() {
     until_fields(&group, &redis, 2);
 
     // The ranges now survive only in the log and on one disk.
-    for member in &mut group.all { member.kill(); }
+    for member in &mut group.all {
+        member.kill();
+    }
     redis.restart();
     redis.cli(&["HSET", KEY].into_iter().chain(backup.lines()).collect::<Vec<_>>());
     redis.cli(&["SADD", INDEX, "set:s"]);

@@ -44,8 +44,8 @@ fn a_certificate_survives_a_restart_without_the_issuer_and_is_renewed_when_the_c
         let authorities = Some(authority.certificate.clone());
         move |group: &mut Group| {
             group.identity = None;
-group.issuer = Some(issuer);
-group.authorities = authorities;
+            group.issuer = Some(issuer);
+            group.authorities = authorities;
         }
     };
     member.reconfigure_group(use_issuer(&server, &authority));

@@ -29,7 +29,9 @@ fn a_member_starts_with_a_log_larger_than_its_memory_limit() {
     let Place { pod, address, zone } = group.place(0);
     group.members.all[0].kill();
     let mut store = OfflineStore::open(&group.members.all[0].log(), || 0).unwrap();
-    for index in 0..ENTRIES { store.append([entry(index)]).unwrap(); }
+    for index in 0..ENTRIES {
+        store.append([entry(index)]).unwrap();
+    }
     store.begin(&genesis.into(), types::Member { agent: pod, address, zone }).unwrap();
 
     group.members.all[0].start();

@@ -115,7 +115,9 @@ fn the_first_member_to_restart_becomes_ready_from_its_own_log_without_a_quorum()
     until("it is ready", || request(first.health(), "GET", "/readyz", &[], "").status == 200);
     let applied = first.application.received();
     assert!(!applied.is_empty() && tokens(20).starts_with(&applied), "{applied:?}");
-    for member in &mut group.members.all[1..] { member.start(); }
+    for member in &mut group.members.all[1..] {
+        member.start();
+    }
     group.members.all[0].commit("after", "20");
     for n in 0..3 {
         until("all commands are applied once", || group.members.all[n].application.received() == tokens(21));

@@ -26,7 +26,7 @@ fn start(server: &S3Server) -> Formation {
     only.reconfigure(|document| {
         let snapshots = document.features.snapshots.as_mut().unwrap();
         snapshots.every_commands = 10;
-snapshots.keep = 1;
+        snapshots.keep = 1;
     });
     only.extend("retainMs", json!(3_600_000));
     group.members.start();

@@ -18,12 +18,8 @@ use crate::support::corpus::corpus;
 const RESIDENT_KIB: u64 = 120 << 10;
 
 /// Produces records with a plain Kafka client that has no effective size limit.
-fn write(
-    pod: &Pod,
-    compression: &str,
-    records: impl IntoIterator<Item = Record>,
-) -> KafkaResult<()> {
-let (brokers, topic) = pod.topic();
+fn write(pod: &Pod, compression: &str, records: impl IntoIterator<Item = Record>) -> KafkaResult<()> {
+    let (brokers, topic) = pod.topic();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let mut config = ClientConfig::new();
@@ -65,8 +61,7 @@ fn all_agents_treat_malformed_records_alike_and_lose_no_later_entry() {
     println!("resident at rest: {} KiB", first.resident_kib());
     write(&first, "none", corpus().into_iter().map(|(_, record)| record)).unwrap();
     // Records above the proposal limit, at the delivery limit and above it, and one with very many headers.
-    write(&first, "none", [large(10 << 20), large(16 << 20), large(17 << 20), headers(100_000)])
-        .unwrap();
+    write(&first, "none", [large(10 << 20), large(16 << 20), large(17 << 20), headers(100_000)]).unwrap();
     write(&first, "gzip", [large(1 << 20)]).unwrap();
     let refused = write(&first, "gzip", [large(60 << 20)]).map_err(|error| error.rdkafka_error_code());
     assert_eq!(

@@ -51,7 +51,9 @@ struct RunningMember {
 impl Drop for RunningMember {
     fn drop(&mut self) {
         // Do not wait for running tasks.
-        if let Some(runtime) = self.runtime.take() { runtime.shutdown_background(); }
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
     }
 }
 
@@ -121,7 +123,8 @@ impl Group {
 
     async fn build(
         count: usize,
-        genesis: Genesis, timeout: Duration,
+        genesis: Genesis,
+        timeout: Duration,
         start_tasks: impl Fn(&Self, usize),
     ) -> Self {
         let folder = tempfile::tempdir().unwrap();

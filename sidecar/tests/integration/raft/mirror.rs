@@ -25,7 +25,10 @@ use super::group::{ELECTION_TIMEOUT, Group, WAIT_TIMEOUT, append, command, event
 const PROPOSALS: u64 = 2000;
 
 /// The clients through which a member ingests and publishes.
-pub(crate) struct Endpoints { pub(crate) source: Arc<dyn ProposalSource>, pub(crate) decisions: Arc<dyn Decisions> }
+pub(crate) struct Endpoints {
+    pub(crate) source: Arc<dyn ProposalSource>,
+    pub(crate) decisions: Arc<dyn Decisions>,
+}
 
 /// A proposals topic and a decisions topic.
 #[async_trait]
@@ -106,11 +109,7 @@ fn assert_same(found: &[Decision], expected: &[Decision], what: &str) {
 }
 
 /// Starts the ingest and publish tasks of a member. They are active while it is the leader.
-pub(crate) fn start_mirror(
-    group: &Group,
-    n: usize,
-    endpoints: &Endpoints,
-) {
+pub(crate) fn start_mirror(group: &Group, n: usize, endpoints: &Endpoints) {
     let log = group.at(n).clone();
     group.run_at(n, ingest::run(log.clone(), endpoints.source.clone(), BlockedOperations::default()));
     group.run_at(n, publish::run(log, endpoints.decisions.clone(), BlockedOperations::default()));

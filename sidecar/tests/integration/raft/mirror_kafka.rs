@@ -1,35 +1,38 @@
 //! Ingest, publish and restore against a real Kafka. `DECREE_KAFKA` names the bootstrap servers.
 
-use std::collections::{BTreeMap};
-use std::sync::{Arc};
-use std::time::{Duration};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
-use async_trait::{async_trait};
-use decree_kafka::{Admin, Connection, Guarantee, NewRecord, NewTopic, Producer, ProducerSettings, PropagationWaiter, Reader, ReaderSettings};
-use decree_sidecar::backend::raft::leader::{CommittedEntry};
-use decree_sidecar::backend::raft::metrics::{MemberMetrics};
-use decree_sidecar::backend::raft::mirror::decisions::{Decisions};
-use decree_sidecar::backend::raft::mirror::kafka::{Topic};
-use decree_sidecar::backend::raft::mirror::kafka::decisions::{KafkaDecisions};
-use decree_sidecar::backend::raft::mirror::kafka::epochs::{find};
-use decree_sidecar::backend::raft::mirror::kafka::proposals::{KafkaProposalSource};
-use decree_sidecar::backend::raft::mirror::kafka::restore::{restore};
+use async_trait::async_trait;
+use decree_kafka::{
+    Admin, Connection, Guarantee, NewRecord, NewTopic, Producer, ProducerSettings, PropagationWaiter, Reader,
+    ReaderSettings,
+};
+use decree_sidecar::backend::raft::leader::CommittedEntry;
+use decree_sidecar::backend::raft::metrics::MemberMetrics;
+use decree_sidecar::backend::raft::mirror::decisions::Decisions;
+use decree_sidecar::backend::raft::mirror::kafka::Topic;
+use decree_sidecar::backend::raft::mirror::kafka::decisions::KafkaDecisions;
+use decree_sidecar::backend::raft::mirror::kafka::epochs::find;
+use decree_sidecar::backend::raft::mirror::kafka::proposals::KafkaProposalSource;
+use decree_sidecar::backend::raft::mirror::kafka::restore::restore;
 use decree_sidecar::backend::raft::mirror::{Error, ingest, publish};
-use decree_sidecar::log::failures::{BlockedOperations};
+use decree_sidecar::log::failures::BlockedOperations;
 use decree_sidecar::log::{self, Log, NewEntry};
-use decree_wire::attributes::{header};
-use decree_wire::control::{Control};
+use decree_wire::attributes::header;
+use decree_wire::control::Control;
 use decree_wire::group::{self, Durability, MemberId};
 use decree_wire::member::{Found, Surveyed};
 use decree_wire::position::{Incarnation, Position};
-use decree_wire::record::{Record};
-use decree_wire::settings::{Settings};
-use tokio::time::{Instant};
-use uuid::{Uuid};
+use decree_wire::record::Record;
+use decree_wire::settings::Settings;
+use tokio::time::Instant;
+use uuid::Uuid;
 
 use super::group::{Group, append, command, eventually, member, open_member, read};
-use super::mirror::{Decision, Topics, as_read, start_mirror, text, under_faults, Endpoints};
-use super::network::{Network};
+use super::mirror::{Decision, Endpoints, Topics, as_read, start_mirror, text, under_faults};
+use super::network::Network;
 
 const KAFKA_TIMEOUT: Duration = Duration::from_secs(30);
 

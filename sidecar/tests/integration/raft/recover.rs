@@ -275,7 +275,11 @@ async fn a_restored_log_has_its_gaps_filled_with_blank_entries() {
 }
 
 /// What survives a restart of an [`Agent`].
-struct Pod { folder: PathBuf, app: Arc<ScriptedApp>, detector: Arc<ScriptedDetector> }
+struct Pod {
+    folder: PathBuf,
+    app: Arc<ScriptedApp>,
+    detector: Arc<ScriptedDetector>,
+}
 
 /// A replica running on a Raft log.
 struct Agent {
@@ -289,7 +293,8 @@ impl Agent {
         folder: &Path,
         log: &RaftLog,
         epoch: &str,
-        app: &Arc<ScriptedApp>, detector: &Arc<ScriptedDetector>,
+        app: &Arc<ScriptedApp>,
+        detector: &Arc<ScriptedDetector>,
     ) -> Self {
         let config = Config {
             engine: engine(),
@@ -335,10 +340,16 @@ async fn after_a_recovery_only_a_replica_ahead_of_the_recovered_log_is_rebuilt()
     let folder = tempfile::tempdir().unwrap();
     let raft = folder.path().join("raft");
     let (disk, log, genesis) = new_log(&raft).await;
-    let pod = |name: &str| Pod { folder: folder.path().join(name), app: Arc::new(ScriptedApp::default()), detector: Arc::new(ScriptedDetector::new(1)) };
+    let pod = |name: &str| Pod {
+        folder: folder.path().join(name),
+        app: Arc::new(ScriptedApp::default()),
+        detector: Arc::new(ScriptedDetector::new(1)),
+    };
     let short = pod("short");
     let long = pod("long");
-    let start = |pod: &Pod, log: &RaftLog, epoch: &str| Agent::start(&pod.folder, log, epoch, &pod.app, &pod.detector);
+    let start = |pod: &Pod, log: &RaftLog, epoch: &str| {
+        Agent::start(&pod.folder, log, epoch, &pod.app, &pod.detector)
+    };
     let first = start(&short, &log, "one");
     let second = start(&long, &log, "one");
     let mut at = Position(0);

@@ -200,7 +200,9 @@ async fn the_applied_index_is_persisted_periodically_without_other_writes() {
     let mut store = open(folder.path()).unwrap();
     store.adopt(genesis()).await.unwrap();
     append(&mut store, (0..70_000).map(|index| entry(1, index, 1))).await;
-    for index in (999..70_000).step_by(1_000) { store.set_applied(Some(id(1, index)), None, Vec::new()); }
+    for index in (999..70_000).step_by(1_000) {
+        store.set_applied(Some(id(1, index)), None, Vec::new());
+    }
     drop(store);
     let (applied, _) = reopen(folder.path()).await.unwrap().applied();
     assert!(applied >= Some(id(1, 65_999)), "{applied:?}");

@@ -81,7 +81,9 @@ struct App {
 impl Drop for App {
     fn drop(&mut self) {
         // Its handler may be blocked in a call.
-        if let Some(runtime) = self.runtime.take() { runtime.shutdown_background(); }
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
     }
 }
 
@@ -167,7 +169,9 @@ impl Class {
             (port, None)
         });
         let mut class = Self { apps: apps.collect(), members, model, prompt: "", commands: 0, runtime };
-        for n in 0..agents { class.restart_app(n); }
+        for n in 0..agents {
+            class.restart_app(n);
+        }
         Self { members: class.members.running(), ..class }
     }
 
@@ -186,11 +190,13 @@ impl Class {
                 document.features.upstreams.push(serde_json::from_value(upstream).unwrap());
                 let fixed = document.group.as_mut().unwrap().fixed.as_mut().unwrap();
                 fixed.settings.level = Some(NORMALIZED_CALLS_LEVEL);
-fixed.update_settings = true;
+                fixed.update_settings = true;
             });
             member.extend("upstreamHeaders", json!({"llm": "headers.json"}));
         }
-        for n in 0..self.apps.len() { self.restart_app(n); }
+        for n in 0..self.apps.len() {
+            self.restart_app(n);
+        }
         self.members.start();
         self.members.until_ready();
         until("the new level", || {

@@ -84,7 +84,7 @@ impl Counter {
 impl State {
     fn crash(&mut self) {
         self.alive = false;
-self.connected = None;
+        self.connected = None;
         self.received.clear();
     }
 

@@ -35,8 +35,12 @@ fn a_replica_with_lost_state_but_equal_responses_provides_no_snapshot() {
 #[test]
 fn a_single_vote_stores_no_snapshot_while_the_other_agents_are_behind() {
     let stores = with_one_provider();
-    for n in 0..2 { stores.app(n).state.hangs.store(true, SeqCst); }
-    for n in 0..45 { stores.send(2, "POST", &n.to_string(), "history", "x"); }
+    for n in 0..2 {
+        stores.app(n).state.hangs.store(true, SeqCst);
+    }
+    for n in 0..45 {
+        stores.send(2, "POST", &n.to_string(), "history", "x");
+    }
     until("the round begins", || stores.snapshots(2)["busy"] == true);
     // Twice as long as an agent waits for others that it knows nothing about.
     std::thread::sleep(std::time::Duration::from_secs(4));
@@ -118,7 +122,9 @@ fn take_snapshot(stores: &Stores) {
 fn a_changed_response_to_a_stored_command_is_reported_until_it_is_accepted() {
     let mut stores = Stores::new(1, |document| enable(document, 1_000_000, &compacted())).running();
     // These are under `compact`, so their responses may change.
-    for n in 0..60 { stores.overwrite(&format!("k{n}"), 1); }
+    for n in 0..60 {
+        stores.overwrite(&format!("k{n}"), 1);
+    }
     take_snapshot(&stores);
     let decision = stores.send(0, "POST", "decision", "history", "x");
     let position: u64 = decision.header("decree-position").unwrap().parse().unwrap();
@@ -147,7 +153,7 @@ fn a_snapshot_is_checked_with_the_ignored_fields_of_its_own_position() {
         stores.members.all[0].reconfigure_group(|group| {
             let fixed = group.fixed.as_mut().unwrap();
             fixed.settings.level = Some(11);
-fixed.update_settings = true;
+            fixed.update_settings = true;
             fixed.settings.classes.get_mut("a").unwrap().extensions.state_ignore = pointers;
         });
         stores = stores.running();

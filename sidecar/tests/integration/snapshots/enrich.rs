@@ -29,7 +29,9 @@ fn a_retry_gets_the_first_outcome_after_a_restore_and_a_restart_of_all_members()
     });
     let enrich = json!([{"into": "/risk", "upstream": "model"}]);
     let rules = json!([{"methods": ["POST"], "pathPrefix": "/data/payment", "enrich": enrich}]);
-    for member in &stores.members.all { member.extend("proxies", json!({"a": {"rules": rules}})); }
+    for member in &stores.members.all {
+        member.extend("proxies", json!({"a": {"rules": rules}}));
+    }
     let mut stores = stores.running();
     let first = pay(&stores, 0, "{}");
     let risk = model.calls().len();
@@ -49,8 +51,12 @@ fn a_retry_gets_the_first_outcome_after_a_restore_and_a_restart_of_all_members()
     assert!(stores.snapshots(1)["restored"].is_number());
     check_retries(&stores);
 
-    for member in &mut stores.members.all { member.kill(); }
-    for n in 0..3 { stores.restart_app(n); }
+    for member in &mut stores.members.all {
+        member.kill();
+    }
+    for n in 0..3 {
+        stores.restart_app(n);
+    }
     stores.members.start();
     stores.until_equal();
     check_retries(&stores);

@@ -107,7 +107,9 @@ fn a_member_that_falls_behind_the_purged_log_is_rebuilt_from_a_peer() {
     stores.until_equal();
     stores.members.all[2].kill();
     stores.write_snapshots(3);
-    for n in 0..2 { stores.until_purged(n); }
+    for n in 0..2 {
+        stores.until_purged(n);
+    }
     stores.members.all[2].start();
     stores.until_equal();
     assert!(stores.snapshots(2)["restored"].is_number());
@@ -120,7 +122,9 @@ fn a_member_that_falls_behind_the_purged_log_is_rebuilt_from_a_peer() {
 #[test]
 fn nothing_is_purged_while_only_a_minority_holds_the_snapshots() {
     let stores = Stores::new(3, |document| enable(document, 40, &compacted()));
-    for member in &stores.members.all[1..] { member.reconfigure(|document| document.features.snapshots = None); }
+    for member in &stores.members.all[1..] {
+        member.reconfigure(|document| document.features.snapshots = None);
+    }
     let mut stores = stores.running();
     stores.write_snapshots(3);
     assert_eq!(stores.members.all[0].status()["group"]["first"], 0);
@@ -178,8 +182,12 @@ fn a_group_with_full_volumes_frees_its_purged_log_and_accepts_commands_again() {
         until("the purged entries are deleted", || member.disk_usage() < VOLUME - (64 << 20));
     }
     stores.write(3);
-    for member in &mut stores.members.all { member.kill(); }
-    for member in &mut stores.members.all { member.start(); }
+    for member in &mut stores.members.all {
+        member.kill();
+    }
+    for member in &mut stores.members.all {
+        member.start();
+    }
     stores.restart_app(0);
     stores.until_equal();
 }

@@ -45,7 +45,7 @@ impl Stores {
                     path_prefix: "/data/".into(),
                 }];
                 document.classes[0].port = *port;
-document.classes[0].mode = Mode::Replicate { rules, reads: Reads::Local };
+                document.classes[0].mode = Mode::Replicate { rules, reads: Reads::Local };
             });
         }
         Self { members, apps: ports.iter().map(|_| None).collect(), ports, expected: Data::new(), written: 0 }
@@ -57,7 +57,9 @@ document.classes[0].mode = Mode::Replicate { rules, reads: Reads::Local };
     }
 
     pub(super) fn running(mut self) -> Self {
-        for n in 0..self.apps.len() { self.restart_app(n); }
+        for n in 0..self.apps.len() {
+            self.restart_app(n);
+        }
         Self { members: self.members.running(), ..self }
     }
 

@@ -30,7 +30,7 @@ fn prepare(adjust: impl Fn(&mut Document)) -> Stores {
         settings.level = Some(HANDOVER_LEVEL);
         let class = settings.classes.get_mut("a").unwrap();
         class.extensions.handover = true;
-class.max_attempts = 2;
+        class.max_attempts = 2;
     });
     for member in &mut stores.members.all {
         member.reconfigure(&adjust);
@@ -189,7 +189,9 @@ fn a_write_that_waited_is_enriched_once_and_its_response_is_streamed() {
     });
     let enrich = json!([{"into": "/risk", "upstream": "model"}]);
     let rules = json!([{"methods": ["POST"], "pathPrefix": "/data/payment", "enrich": enrich}]);
-    for member in &stores.members.all { member.extend("proxies", json!({"a": {"rules": rules}})); }
+    for member in &stores.members.all {
+        member.extend("proxies", json!({"a": {"rules": rules}}));
+    }
     let stores = stores.with_standby();
     stores.pause();
     let proxy = stores.proxy(0);
@@ -221,7 +223,9 @@ fn a_handover_waits_for_the_commands_in_flight_and_keeps_early_results() {
     stores.want("new", 2);
     until("the handover begins", || stores.rollout(0)["incoming"] == "new");
     assert!((0..3).all(|n| stores.app(n).state.transfers.load(SeqCst) == 0));
-    for n in 0..NEW { stores.app(n).state.holds_commands.store(false, SeqCst); }
+    for n in 0..NEW {
+        stores.app(n).state.holds_commands.store(false, SeqCst);
+    }
     stores.until_handed_over();
     stores.assert_duplicate(0, "b");
 
@@ -326,7 +330,9 @@ fn the_last_agents_save_a_final_snapshot_so_that_the_next_revision_replays_nothi
     let health = stores.members.all[0].health();
     assert_eq!(request(health, "GET", "/drained", &[], "").body, "running\n");
     stores.write(12);
-    for member in &stores.members.all { member.signal(); }
+    for member in &stores.members.all {
+        member.signal();
+    }
     assert_eq!(request(health, "GET", "/drained", &[], "").body, "drained\n");
     assert_eq!((0..3).map(|n| stores.app(n).state.transfers.load(SeqCst)).sum::<usize>(), 1);
     until("all members exit", || stores.members.all.iter_mut().all(|member| member.has_exited()));

@@ -12,8 +12,12 @@ fn a_replay_that_fails_an_acknowledged_command_halts_until_the_mismatch_is_accep
     let position =
         stores.send(1, "DELETE", "update", "generated", "").header("decree-position").unwrap().to_owned();
     until("the record", || stores.members.all[1].status()["proposals"]["unrecorded"].is_null());
-    for member in &mut stores.members.all { member.kill(); }
-    for n in 0..3 { stores.restart_app(n); }
+    for member in &mut stores.members.all {
+        member.kill();
+    }
+    for n in 0..3 {
+        stores.restart_app(n);
+    }
     stores.members.start();
 
     let expected = format!("position {position} (DELETE /data/generated) had status 200, but got 404");
@@ -33,7 +37,9 @@ fn a_replay_that_fails_an_acknowledged_command_halts_until_the_mismatch_is_accep
         assert_eq!(request(member.health(), "GET", "/readyz", &[], "").status, 503);
     }
     let accepted: u64 = message.unwrap().rsplit('=').next().unwrap().parse().unwrap();
-    for member in &stores.members.all { member.extend("acceptReplay", accepted.into()); }
+    for member in &stores.members.all {
+        member.extend("acceptReplay", accepted.into());
+    }
     stores.members.until_ready();
     stores.write(3);
     stores.replace(2);

@@ -22,7 +22,7 @@ pub(super) fn enable_keys(document: &mut Document) {
     settings.level = Some(CONCURRENCY_LEVEL);
     let class = settings.classes.get_mut("a").unwrap();
     class.extensions.concurrency = Some(concurrency);
-class.max_attempts = 2;
+    class.max_attempts = 2;
 }
 
 /// Running members whose applications hold slow commands.
@@ -34,7 +34,9 @@ fn holding(count: usize) -> Stores {
 
 impl Stores {
     pub(super) fn hold_commands(&self, holds: bool) {
-        for app in self.apps.iter().flatten() { app.state.holds_commands.store(holds, SeqCst); }
+        for app in self.apps.iter().flatten() {
+            app.state.holds_commands.store(holds, SeqCst);
+        }
     }
 
     /// Commits a command through member 0, and checks that it does not finish. Returns its position.

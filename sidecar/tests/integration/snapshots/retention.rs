@@ -12,7 +12,9 @@ use crate::support::member::Members;
 
 fn retaining(count: usize, period_ms: u64) -> Stores {
     let stores = Stores::new(count, |document| enable(document, 40, &endpoints()));
-    for member in &stores.members.all { member.extend("retainMs", json!(period_ms)); }
+    for member in &stores.members.all {
+        member.extend("retainMs", json!(period_ms));
+    }
     stores.running()
 }
 
@@ -57,7 +59,9 @@ fn stopped_members_are_exported_from_the_most_up_to_date_log() {
     assert!(matches!(&refused, Err(Error::Refused(why)) if why.contains("locked")), "{refused:?}");
     members.all[0].kill();
     members.all[1].commit("after", "after");
-    for member in &mut members.all { member.kill(); }
+    for member in &mut members.all {
+        member.kill();
+    }
     let export = exports::from_stopped(&members.all, Request::default()).unwrap();
     assert_eq!(exports::ids(&export), ["before", "after"]);
 }

@@ -84,7 +84,9 @@ impl AppState {
         let mut data = self.data.lock();
         let value = data.entry(key.clone()).or_default();
         change(value);
-        if let Some(folder) = &self.folder { std::fs::write(folder.join(&key), &value).unwrap(); }
+        if let Some(folder) = &self.folder {
+            std::fs::write(folder.join(&key), &value).unwrap();
+        }
         (value.len() + self.length_offset.load(SeqCst)).to_string()
     }
 

@@ -58,8 +58,10 @@ fn ten_thousand_commands_on_kafka_lose_no_event() {
     let brokers = std::env::var("DECREE_KAFKA").expect("DECREE_KAFKA names the bootstrap servers");
     let topic = format!("subscriptions-{}", uuid::Uuid::new_v4());
     let kafka = kafka(&brokers, &topic, &provision(&brokers, &topic, settings(None)));
-    let mut engine =
-        Engine::new(3, None, |document| { document.group = None; document.kafka = Some(kafka.clone()); });
+    let mut engine = Engine::new(3, None, |document| {
+        document.group = None;
+        document.kafka = Some(kafka.clone());
+    });
     engine.members.start();
     check_ten_thousand_commands(engine);
 }
@@ -83,10 +85,12 @@ fn ten_thousand_commands_on_pulsar_lose_no_event() {
     let pulsar = Pulsar { service_url, topic, topic_id, heartbeats, ca: None, token: Some("token".into()) };
     let mut engine = Engine::new(3, None, |document| {
         document.level = 6;
-document.group = None;
-document.pulsar = Some(pulsar.clone());
+        document.group = None;
+        document.pulsar = Some(pulsar.clone());
     });
-    for member in &engine.members.all { member.put("token", &token.0); }
+    for member in &engine.members.all {
+        member.put("token", &token.0);
+    }
     engine.members.start();
     check_ten_thousand_commands(engine);
 }
@@ -140,8 +144,12 @@ fn stopped_sidecars_repeat_no_event_and_killed_ones_lose_none() {
     engine.until("events arrive", |engine| {
         engine.endpoint.count() > 0 && report(&engine.members.all[0])["events"] == 200
     });
-    for member in &engine.members.all { member.signal(); }
-    for member in &mut engine.members.all { member.terminate(); }
+    for member in &engine.members.all {
+        member.signal();
+    }
+    for member in &mut engine.members.all {
+        member.terminate();
+    }
     engine.endpoint.state.lock().delay = Duration::ZERO;
     engine.members.start();
     assert_eq!((engine.check_events(), engine.rebuilds), (0, 0), "repeated events and rebuilds");

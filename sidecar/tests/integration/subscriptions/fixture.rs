@@ -105,11 +105,17 @@ impl Engine {
         let writers: [_; WRITERS] = std::array::from_fn(|writer| {
             let apis = apis.clone();
             let numbers = numbers.clone().skip(writer).step_by(WRITERS);
-            std::thread::spawn(move || { for number in numbers { commit(&apis, number); } })
+            std::thread::spawn(move || {
+                for number in numbers {
+                    commit(&apis, number);
+                }
+            })
         });
         fault(self);
         self.until("the commands are committed", |_| writers.iter().all(|writer| writer.is_finished()));
-        for writer in writers { writer.join().unwrap(); }
+        for writer in writers {
+            writer.join().unwrap();
+        }
     }
 
     pub(super) fn until_applied(&mut self) {
@@ -122,13 +128,19 @@ impl Engine {
     }
 
     pub(super) fn restart_sidecars(&mut self) {
-        for member in &mut self.members.all { member.kill(); }
+        for member in &mut self.members.all {
+            member.kill();
+        }
         self.members.start();
     }
 
     pub(super) fn restart_pods(&mut self) {
-        for member in &mut self.members.all { member.kill(); }
-        for member in &mut self.members.all { member.restart_application(); }
+        for member in &mut self.members.all {
+            member.kill();
+        }
+        for member in &mut self.members.all {
+            member.restart_application();
+        }
         self.members.start();
     }
 

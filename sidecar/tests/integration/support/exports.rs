@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(40);
 pub(crate) fn history(until: Option<Point>) -> Request {
     let mut request = Request::default();
     request.since = Some(Point::Position(Position(0)));
-request.until = until;
+    request.until = until;
     request
 }
 

@@ -81,7 +81,7 @@ impl Members {
             if document.features.conflict_free.is_some() {
                 let settings = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings;
                 settings.level = Some(3);
-settings.totals = Some(Default::default());
+                settings.totals = Some(Default::default());
             }
         })
     }
@@ -97,9 +97,13 @@ settings.totals = Some(Default::default());
     /// Creates members that wait for the operator to form their group.
     pub(crate) fn unformed(count: usize) -> Self {
         let all: Vec<_> = (0..count).map(|n| Member::new(format!("a-{n}"))).collect();
-        for member in &all { member.configure_group(|_| {}); }
+        for member in &all {
+            member.configure_group(|_| {});
+        }
         let members = Self { authority: Authority::new("group"), all };
-        for n in 0..count { members.certify(n); }
+        for n in 0..count {
+            members.certify(n);
+        }
         members
     }
 
@@ -118,7 +122,9 @@ settings.totals = Some(Default::default());
     }
 
     pub(crate) fn start(&mut self) {
-        for member in &mut self.all { member.start(); }
+        for member in &mut self.all {
+            member.start();
+        }
     }
 
     pub(crate) fn until_ready(&self) {

@@ -136,7 +136,9 @@ impl Drop for Broker {
         if std::thread::panicking() {
             let log = fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
             let problems = log.lines().filter(|line| line.contains(" WARN ") || line.contains(" ERROR "));
-            for line in problems { eprintln!("{line}"); }
+            for line in problems {
+                eprintln!("{line}");
+            }
         }
     }
 }

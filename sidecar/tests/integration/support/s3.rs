@@ -86,10 +86,13 @@ impl S3Server {
 async fn handle(
     State(bucket): State<Arc<Mutex<Bucket>>>,
     Query(query): Query<BTreeMap<String, String>>,
-    method: Method, uri: Uri, headers: HeaderMap,
+    method: Method,
+    uri: Uri,
+    headers: HeaderMap,
     body: Bytes,
 ) -> Response {
-    let bucket = &mut *bucket.lock(); let key = uri.path().trim_start_matches("/bucket/");
+    let bucket = &mut *bucket.lock();
+    let key = uri.path().trim_start_matches("/bucket/");
     match (method, query.get("prefix"), bucket.objects.get(key)) {
         (Method::GET, Some(prefix), _) => {
             let objects = bucket.objects.iter().filter(|(key, _)| key.starts_with(prefix));
