@@ -103,7 +103,7 @@ impl Drop for RecordedDelivery {
 }
 
 impl Calls {
-    pub(crate) fn new(log: Arc<dyn Log>, (agent, class): (String, String)) -> Arc<Self> {
+    pub(crate) fn new(log: Arc<dyn Log>, agent: String, class: String) -> Arc<Self> {
         Arc::new(Self {
             agent,
             lookahead: Lookahead::new(log, class),
@@ -207,7 +207,7 @@ message: format!(
         if self.backtest().is_some() {
             return abort::survives(has_survived).await;
         }
-        abort::confirm(&self.lookahead, &self.agent, (position, status), has_survived).await
+        abort::confirm(&self.lookahead, &self.agent, position, status, has_survived).await
     }
 
     /// Returns the recorded response to a call. If this agent is elected, `call_upstream` gets the idempotency key and

@@ -131,9 +131,9 @@ impl Replica {
         detector: Arc<dyn InstanceDetector>,
     ) -> Result<(Self, Handle), Error> {
         let boot = detector.boot().map_err(|error| Error { attempt: "open", detail: error.to_string() })?;
-        let journal =
+        let (journal, recovered) =
             Journal::open_directory(&config.state, &boot, &config.pod, detector.at_startup().as_ref())?;
-        Self::resume(config, log, app, detector, journal)
+        Self::resume(config, log, app, detector, journal, recovered)
     }
 
     /// Continues where the previous sidecar process left its journal.
@@ -142,7 +142,8 @@ impl Replica {
         log: Arc<dyn Log>,
         app: Arc<dyn App>,
         detector: Arc<dyn InstanceDetector>,
-        (journal, mut recovered): (Journal, Recovered),
+        journal: Journal,
+        mut recovered: Recovered,
     ) -> Result<(Self, Handle), Error> {
         if recovered.intent.is_none() && recovered.unreadable_intent {
             recovered.intent = Some(assumed_intent(recovered.checkpoint.as_ref(), &*detector));
@@ -165,12 +166,12 @@ impl Replica {
         }
         let max_attempts = current.as_ref().map(|current| current.settings.class.max_attempts);
         let checkpointer =
-            Checkpointer::resume((state.clone(), checkpointer), current, recovered.replay_target, || {
+            Checkpointer::resume(state.clone(), checkpointer, current, recovered.replay_target, || {
                 same_instance_listening(&state)
             });
         let mode = if config.replicates { DeliveryMode::Replicate } else { DeliveryMode::Apply };
         let mut dispatcher =
-            Dispatcher::new(app.clone(), state.clone(), (dispatcher, findings), mode, recovered.attempts);
+            Dispatcher::new(app.clone(), state.clone(), dispatcher, findings, mode, recovered.attempts);
         dispatcher.resume(
             recovered.intent.as_ref(),
             max_attempts.unwrap_or(ClassSettings::default().max_attempts),

@@ -108,7 +108,10 @@ impl Revisions {
             if is_enabled != self.is_enabled {
                 self.is_enabled = is_enabled;
                 self.changed = entry.position;
-                (self.active.revision, self.open, self.failure, self.final_snapshot) = Default::default();
+                self.active.revision = None;
+                self.open = None;
+                self.failure = None;
+                self.final_snapshot = None;
             }
         }
         let (agent, note) = self.is_enabled.then(|| Note::handover(&entry.body, class))??;

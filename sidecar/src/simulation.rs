@@ -162,12 +162,18 @@ impl Sidecar {
             expected: watch::channel(Some(config.incarnation)).1,
             skips: skips.subscribe(),
         };
-        let mut journal = Journal::open_directory(directory, "boot", pod, None)?;
-        journal.0.crash_point = Some(journal_crashes);
-        let (replica, handle) =
-            Replica::resume(replica_config, log.clone(), application.clone(), application.clone(), journal)?;
+        let (mut journal, recovered) = Journal::open_directory(directory, "boot", pod, None)?;
+        journal.crash_point = Some(journal_crashes);
+        let (replica, handle) = Replica::resume(
+            replica_config,
+            log.clone(),
+            application.clone(),
+            application.clone(),
+            journal,
+            recovered,
+        )?;
         let endpoints = Arc::new(application::Endpoints(application));
-        let calls = Calls::new(log.clone(), (pod.clone(), class.clone()));
+        let calls = Calls::new(log.clone(), pod.clone(), class.clone());
         let participant =
             Participant { agent: pod.clone(), class: class.clone(), revision, ..Participant::default() };
         let handover = Handover::new(participant, log.clone(), snapshots.clone());

@@ -93,7 +93,8 @@ impl Traffic {
     /// Records that the application responded with `status` to a request that lacked the `dropped` headers.
     pub(crate) fn denied_without_credentials(
         &self,
-        (method, path): (&Method, &str),
+        method: &Method,
+        path: &str,
         status: StatusCode,
         dropped: &[String],
         settings: &ProxyExtensions,
@@ -171,8 +172,13 @@ mod tests {
         let traffic = Traffic::default();
         let mut settings = ProxyExtensions::default();
         let deny = |path, header: &str, settings: &ProxyExtensions| {
-            let request = (&Method::POST, path);
-            traffic.denied_without_credentials(request, StatusCode::FORBIDDEN, &[header.into()], settings);
+            traffic.denied_without_credentials(
+                &Method::POST,
+                path,
+                StatusCode::FORBIDDEN,
+                &[header.into()],
+                settings,
+            );
             traffic.credentials_trouble(settings).map(|trouble| trouble.message)
         };
         let first = deny("/login", "cookie", &settings).unwrap();

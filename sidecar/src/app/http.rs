@@ -198,7 +198,7 @@ impl HttpApp {
         if let Some(arbiter) = self.shared.arbiter.get()
             && body.size_hint().exact().is_none()
         {
-            return Box::pin(self.read_stream(outcome, (&head.headers, body), &**arbiter, delivery)).await;
+            return Box::pin(self.read_stream(outcome, &head.headers, body, &**arbiter, delivery)).await;
         }
         match response::body(body).await {
             Ok((body, omitted)) => Ok(Outcome { body, omitted, ..outcome }),
@@ -210,13 +210,14 @@ impl HttpApp {
     async fn read_stream(
         &self,
         mut outcome: Outcome,
-        response: (&HeaderMap, Incoming),
+        headers: &HeaderMap,
+        body: Incoming,
         arbiter: &dyn StreamArbiter,
         delivery: Option<&Delivery<'_>>,
     ) -> Result<Outcome, String> {
         let writer = BodyWriter::new();
         let position = delivery.map(|delivery| delivery.place.position);
-        let read = stream::read(response, |data| writer.push(data), arbiter, position);
+        let read = stream::read(headers, body, |data| writer.push(data), arbiter, position);
         let ended = match delivery {
             Some(delivery) if self.settings().target == Target::Replicate => {
                 // The limits start over once, when the replicas have agreed on where to stop.
@@ -224,7 +225,7 @@ impl HttpApp {
                 tokio::select! {
                     biased;
                     ended = read => ended,
-                    never = self.live_responses.announce(delivery, (&outcome, &writer), max_duration) => never,
+                    never = self.live_responses.announce(delivery, &outcome, &writer, max_duration) => never,
                 }
             }
             _ => read.await,

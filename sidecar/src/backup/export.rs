@@ -80,8 +80,7 @@ impl Export {
             Some(_) | None => None,
         };
         let selection =
-            Selection::open(source, &header, (start, &settings, subscriptions), (request.until, head))
-                .await?;
+            Selection::open(source, &header, start, &settings, subscriptions, request.until, head).await?;
         Ok(Self { header, selection, may_cross_handovers: request.since.is_some(), staged })
     }
 

@@ -26,7 +26,8 @@ const UNPACK_TIMEOUT: Duration = Duration::from_secs(1800);
 /// the log turns out to end before they do.
 pub(crate) async fn plan(
     source: Source,
-    (first, area): (Position, &StagingArea),
+    first: Position,
+    area: &StagingArea,
     request: Request,
     exhausted: impl Future<Output = ()>,
 ) -> Result<Export, Error> {

@@ -28,7 +28,8 @@ pub(super) async fn survives(has_survived: impl Fn() -> bool) -> bool {
 pub(super) async fn confirm(
     lookahead: &Lookahead,
     agent: &str,
-    (position, status): (Position, u16),
+    position: Position,
+    status: u16,
     has_survived: impl Fn() -> bool,
 ) -> bool {
     let reporting = async {

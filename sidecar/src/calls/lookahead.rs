@@ -68,8 +68,14 @@ impl Drop for PinnedRecords {
 
 impl Lookahead {
     pub(crate) fn new(log: Arc<dyn Log>, class: String) -> Self {
-        let (ledger, rewound, reader) = Default::default();
-        Self { log, class, ledger, end: watch::Sender::new(None), rewound, reader }
+        Self {
+            log,
+            class,
+            ledger: Arc::default(),
+            end: watch::Sender::new(None),
+            rewound: Notify::new(),
+            reader: tokio::sync::Mutex::default(),
+        }
     }
 
     pub(super) fn set_has_keys(&self, has_keys: bool) {

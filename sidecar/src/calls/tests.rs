@@ -30,7 +30,7 @@ impl Fixture {
 
     /// A new agent with the command in delivery.
     fn agent(&self, stored: Option<&Responses>) -> RecordedDelivery {
-        let calls = Calls::new(Arc::new(self.log.clone()), ("a-0".into(), "a".into()));
+        let calls = Calls::new(Arc::new(self.log.clone()), "a-0".into(), "a".into());
         let place = Place { incarnation: &Incarnation("i".into()), position: self.position, log_time: 0 };
         calls.begin(place, Recording { upstreams: &["llm".into()], stored, ..Recording::default() }).unwrap()
     }
@@ -246,7 +246,7 @@ async fn an_abort_is_confirmed_by_a_second_one_but_never_by_a_crash() {
 
 /// A new agent with these commands in delivery, each with its own key.
 fn keyed_agent(fixture: &Fixture, positions: &[Position]) -> Vec<RecordedDelivery> {
-    let calls = Calls::new(Arc::new(fixture.log.clone()), ("a-0".into(), "a".into()));
+    let calls = Calls::new(Arc::new(fixture.log.clone()), "a-0".into(), "a".into());
     positions.iter().map(|position| begin_keyed(&calls, *position)).collect()
 }
 

@@ -53,7 +53,8 @@ impl Aggregator {
         &mut self,
         access: &LogAccess,
         redis: &mut RedisStore,
-        (settings, shard): (&Settings, &str),
+        settings: &Settings,
+        shard: &str,
         known: &Shards,
     ) -> Result<(), String> {
         self.has_lease = false;

@@ -303,7 +303,7 @@ impl Worker {
         self.delete_error = redis.delete(&reclaimed).await.err();
         self.synced = Some(SystemTime::now());
         let Some(access) = self.shared.log.get() else { return Ok(()) };
-        self.aggregator.round(access, redis, (settings, &self.shard), self.view.shards()).await
+        self.aggregator.round(access, redis, settings, &self.shard, self.view.shards()).await
     }
 
     fn disconnect(&mut self, error: String) {

@@ -7,11 +7,7 @@ use super::subscriptions::record::{Append, Cursor, Event, Record, Step};
 use crate::log::NewEntry;
 
 /// A record with one event of the command at `cause`. It follows `sequence` events, and a cursor at `from`.
-pub(crate) fn event_record(
-    subscription: &str,
-    (from, sequence): (Position, u64),
-    cause: Position,
-) -> NewEntry {
+pub(crate) fn event_record(subscription: &str, from: Position, sequence: u64, cause: Position) -> NewEntry {
     let headers = ["ce_id", "ce_source", "ce_type"].map(|name| Header::new(name, "x")).into();
     let events =
         vec![Event { at: Cursor::at(cause), hops: 1, content: CloudEvent { headers, data: "1".into() } }];

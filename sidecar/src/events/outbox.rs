@@ -42,7 +42,8 @@ pub(crate) struct AppliedCommand {
 
 impl AppliedCommand {
     pub(crate) fn new(
-        (position, log_time): (Position, i64),
+        position: Position,
+        log_time: i64,
         level: u32,
         mut identity: Identity,
         command: &Command,
@@ -269,7 +270,8 @@ pub(super) mod tests {
         let outcome = Outcome { status: 200, headers, body: body.into(), omitted: None };
         let command = Command { traceparent: Some("00-a-b-01".into()), ..Command::default() };
         AppliedCommand::new(
-            (Position(position), 0),
+            Position(position),
+            0,
             decree_wire::settings::EVENTS_LEVEL,
             identity,
             &command,

@@ -354,7 +354,8 @@ mod tests {
         let mut applied = applied(7, BATCH_MEDIA_TYPE, json!([event(&json!({}))]).to_string());
         applied.outcome.headers.push(("decree-aborted".into(), "true".into()));
         let applied = AppliedCommand::new(
-            (applied.position, 0),
+            applied.position,
+            0,
             10,
             applied.identity,
             &Default::default(),

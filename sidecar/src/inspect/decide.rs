@@ -2,7 +2,6 @@
 
 use decree_wire::command::{Command, Fingerprint, Identity};
 use decree_wire::entry::{Body, Entry};
-use decree_wire::position::Position;
 
 use super::query::Error;
 use super::scan::Scan;
@@ -116,9 +115,10 @@ impl<'a> Deciders<'a> {
         let mut classes = Vec::new();
         for (class, decider) in &mut self.classes {
             let owns_window = facts.class.as_deref() == Some(class.as_str());
-            let earlier = found.filter(|earlier| {
+            let earlier = found.filter(|(_, fingerprint)| {
                 !is_in_window
-                    && (owns_window || command.is_some_and(|command| has_received(decider, command, earlier)))
+                    && (owns_window
+                        || command.is_some_and(|command| has_received(decider, command, fingerprint)))
             });
             let decided = match earlier {
                 Some(_) => decider.decide(decider.identify(stored.clone()), earlier),
@@ -141,7 +141,7 @@ impl<'a> Deciders<'a> {
 }
 
 /// Whether the decider's class also received the earlier command with the ID of `command`.
-fn has_received(decider: &Decider, command: &Command, (_, earlier): &(Position, Fingerprint)) -> bool {
+fn has_received(decider: &Decider, command: &Command, earlier: &Fingerprint) -> bool {
     let class = &decider.state().settings.class.extensions;
     !class.starts_now
         && class.receive.iter().all(|receive| receive.selects(command) && command.fingerprint() == *earlier)

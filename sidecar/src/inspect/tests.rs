@@ -80,7 +80,7 @@ async fn a_story_follows_a_payment_through_its_calls_and_events_and_shows_no_cre
         Content::History(HistoryRecord { last: payment, digest: Some(2), ..HistoryRecord::default() }),
     );
     let [hook, booking, repeated] =
-        ["hook", "book", "book"].map(|name| history.append(&event_record(name, (Position(0), 0), payment)));
+        ["hook", "book", "book"].map(|name| history.append(&event_record(name, Position(0), 0, payment)));
     history.record("b", &[(booking, 201)], booking);
     history.sent(Sent { count: 1, entry: hook, refusal: Some((payment, 422)) });
 
@@ -160,7 +160,7 @@ async fn a_long_log_is_paged_and_explained_in_bounded_steps() {
     let mut history = History::new(&json!({"a": {"subscriptions": {"hook": {"pathPrefix": "/rare"}}}}));
     let first = history.command(post("first", "/rare"));
     history.record("a", &[(first, 402)], first);
-    let entry = history.append(&event_record("hook", (Position(0), 0), first));
+    let entry = history.append(&event_record("hook", Position(0), 0, first));
     let mut all = vec![first.0];
     for _ in 0..100 {
         let run: Vec<_> = (0..99).map(|n| history.command(post(&(all.len() + n).to_string(), "/"))).collect();

@@ -66,17 +66,23 @@ impl LogData {
     fn batch(&self, from: Position) -> Batch {
         let skip = (from.0 - self.base) as usize;
         let limit = self.isolated_end.map_or(BATCH, |end| BATCH.min(end.0.saturating_sub(from.0) as usize));
-        let entries: Vec<_> =
-            self.records.iter().zip(self.base..).skip(skip).take(limit).map(stored).collect();
+        let entries: Vec<_> = self
+            .records
+            .iter()
+            .zip(self.base..)
+            .skip(skip)
+            .take(limit)
+            .map(|((log_time, record), position)| stored(position, *log_time, record))
+            .collect();
         let next = Position(from.0 + entries.len() as u64);
         Batch { entries, next, end: self.isolated_end.is_none().then(|| self.head()) }
     }
 }
 
-fn stored(((log_time, record), position): (&(i64, Record), u64)) -> StoredEntry {
+fn stored(position: u64, log_time: i64, record: &Record) -> StoredEntry {
     StoredEntry {
-        entry: Entry { position: Position(position), log_time: *log_time, body: record::decode(record) },
-        mark: EntryFingerprint::of(record, *log_time, None),
+        entry: Entry { position: Position(position), log_time, body: record::decode(record) },
+        mark: EntryFingerprint::of(record, log_time, None),
     }
 }
 

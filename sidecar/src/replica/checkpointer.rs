@@ -71,7 +71,8 @@ pub(super) struct Checkpointer {
 impl Checkpointer {
     /// Publishes where the previous sidecar process stopped. `is_same_instance` tells that its application still runs.
     pub(super) fn resume(
-        (state, status): (Arc<ReplicaState>, Writer<CatchUp>),
+        state: Arc<ReplicaState>,
+        status: Writer<CatchUp>,
         current: Option<Current>,
         replay_target: Option<ReplayTarget>,
         is_same_instance: impl FnOnce() -> bool,
@@ -152,7 +153,8 @@ impl Checkpointer {
     pub(super) fn adopt(
         &mut self,
         values: &Values,
-        (config, lineage): (&Config, &Lineage),
+        config: &Config,
+        lineage: &Lineage,
         attempts: &Attempts,
     ) -> Result<&Current, Error> {
         let LogState { log_time, floor, settings, totals, schedules, subscriptions } =

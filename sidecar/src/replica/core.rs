@@ -276,7 +276,7 @@ impl Core {
         let Some(entry) = self.queue.pop_front() else { return };
         let is_overtaken = self.overlap.scheduled > 0 || self.overlap.furthest > entry.position();
         self.overlap.removed(&entry);
-        let mut applied = Applied::new(entry, (self.position, self.chain.clone()), delivery, is_retry);
+        let mut applied = Applied::new(entry, self.position, self.chain.clone(), delivery, is_retry);
         applied.is_overtaken = is_overtaken;
         self.position = Some(applied.entry.position());
         self.log_time = applied.entry.log_time;

@@ -82,7 +82,8 @@ impl Dispatcher {
     pub(super) fn new(
         app: Arc<dyn App>,
         state: Arc<ReplicaState>,
-        (status, findings): (Writer<DeliveryStatus>, Writer<Findings>),
+        status: Writer<DeliveryStatus>,
+        findings: Writer<Findings>,
         mode: DeliveryMode,
         attempts: Attempts,
     ) -> Self {
@@ -339,7 +340,6 @@ mod tests {
         let (journal, _) = Journal::open(folder.path(), "boot", "pod").unwrap();
         let skips = tokio::sync::watch::channel(Default::default()).1;
         let (state, writers) = ReplicaState::new(journal, Arc::new(ScriptedDetector::new(1)), skips);
-        let writers = (writers.dispatcher, writers.findings);
         let mut attempts = Attempts::default();
         attempts.reject(Position(100), 3);
         let surviving = attempts.clone();
@@ -347,7 +347,14 @@ mod tests {
             attempts.reject(Position(101), 3);
         }
         let app = Arc::new(ScriptedApp::default());
-        let mut dispatcher = Dispatcher::new(app, Arc::clone(&state), writers, DeliveryMode::Apply, attempts);
+        let mut dispatcher = Dispatcher::new(
+            app,
+            Arc::clone(&state),
+            writers.dispatcher,
+            writers.findings,
+            DeliveryMode::Apply,
+            attempts,
+        );
         dispatcher.resume(None, 3).unwrap();
         let state = || state.status.progress().state;
         dispatcher.forget_after(Some(Position(101)));

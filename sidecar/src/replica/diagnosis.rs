@@ -107,7 +107,8 @@ pub(super) fn state_differs_after_restore(StateHash { position, path, .. }: &Sta
 pub(super) fn history_mismatch(
     what: &str,
     compacted: Option<Position>,
-    (EngineName { namespace, name }, accept): (&EngineName, Position),
+    EngineName { namespace, name }: &EngineName,
+    accept: Position,
 ) -> Trouble {
     let cause = match compacted {
         Some(snapshot) => {

@@ -153,7 +153,9 @@ impl History {
     /// Adds a command. Positions must increase.
     pub(super) fn push(
         &mut self,
-        (position, status, digest): (Position, u16, u32),
+        position: Position,
+        status: u16,
+        digest: u32,
         is_live: bool,
         request: impl FnOnce() -> String,
     ) {

@@ -74,7 +74,7 @@ impl Monitor {
         };
         let asked = held.as_ref().map(|held| held.asked);
         search.take_if(|search| search.target != (command, asked));
-        let search = search.get_or_insert_with(|| StatusSearch::new((command, asked), &self.class));
+        let search = search.get_or_insert_with(|| StatusSearch::new(command, asked, &self.class));
         let is_complete = held.is_none() && self.precedes_subscriptions() || search.advance(log).await;
         let has_passed = command < self.state.status.waiters.watermarks().next;
         let is_automatic = held.as_ref().is_some_and(|held| held.of_itself);

@@ -44,7 +44,8 @@ struct Current {
 impl Streams {
     pub(crate) fn new(
         log: Arc<dyn Log>,
-        (agent, class): (String, String),
+        agent: String,
+        class: String,
         limits: watch::Receiver<StreamLimits>,
         calls: Arc<Calls>,
     ) -> Self {
@@ -115,9 +116,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn streams_that_end_out_of_order_keep_their_own_stops() {
         let log = Arc::new(MemoryLog::new());
-        let names = ("a-0".to_owned(), "a".to_owned());
-        let calls = Calls::new(log.clone(), names.clone());
-        let streams = Streams::new(log.clone(), names, watch::channel(StreamLimits::default()).1, calls);
+        let calls = Calls::new(log.clone(), "a-0".into(), "a".into());
+        let streams = Streams::new(
+            log.clone(),
+            "a-0".into(),
+            "a".into(),
+            watch::channel(StreamLimits::default()).1,
+            calls,
+        );
         let command = NewEntry::Command(Command::default());
         let positions = [log.append(&command).await.unwrap(), log.append(&command).await.unwrap()];
         let stop = |position: Position| StreamStop { events: position.0, idle: true };

@@ -65,8 +65,8 @@ async fn a_backtest_does_not_follow_the_subscriptions() {
         let (_, writers) = Publisher::new();
         let check = ReplayCheck::new(&config, Arc::default(), journal.clone(), writers.findings.clone());
         let mut observers = Observers::new(check, writers.log_observer, &writers.findings);
-        let budget =
-            Calls::new(Arc::new(MemoryLog::new()), Default::default()).start_backtest(Default::default());
+        let budget = Calls::new(Arc::new(MemoryLog::new()), String::new(), String::new())
+            .start_backtest(Default::default());
         let backtest = Backtest { file: folder.path().join("outcomes"), class: Default::default() };
         observers.outcome_file.backtest = is_backtest.then_some((backtest, budget));
         observers.applied(&applied, false).unwrap();

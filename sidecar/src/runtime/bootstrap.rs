@@ -100,7 +100,7 @@ pub async fn run(
     // Opening the backend can take long. Reread the configuration so that newly held commands are not
     // delivered.
     let document = agent.document().unwrap_or(document);
-    let log = features::open_import(&agent, (&document, &class), log);
+    let log = features::open_import(&agent, &document, &class, log);
     let live_responses = agent.features().live_responses.clone();
     let app = Arc::new(HttpApp::new(app_settings(&agent, &class)).with_live_responses(live_responses));
     if let Some(hook) = crate::hook::Installed::find(&locations.run) {
@@ -122,12 +122,22 @@ pub async fn run(
     });
     let checks = LiveChecks::default();
     checks.update(&agent, &class);
-    let names = (agent.pod().name.clone(), class.name.clone());
-    let calls = agent.features().calls.get_or_init(|| Calls::new(log.clone(), names.clone())).clone();
+    let pod_name = agent.pod().name.clone();
+    let calls = agent
+        .features()
+        .calls
+        .get_or_init(|| Calls::new(log.clone(), pod_name.clone(), class.name.clone()))
+        .clone();
     let extensions = agent.features().extensions().extensions;
     let backtest = (extensions.backtest.clone())
         .map(|backtest| (backtest, calls.start_backtest(extensions.live_calls.clone().unwrap_or_default())));
-    let streams = Arc::new(Streams::new(log.clone(), names, checks.stream_limits.subscribe(), calls.clone()));
+    let streams = Arc::new(Streams::new(
+        log.clone(),
+        pod_name,
+        class.name.clone(),
+        checks.stream_limits.subscribe(),
+        calls.clone(),
+    ));
     app.limit_streams(streams.clone());
     let replica = replica
         .with_state_checker(StateChecker::new(app.clone(), checks.state_check.subscribe()))
@@ -154,9 +164,16 @@ pub async fn run(
             Err(error) => resume_unwind(error.into_panic()),
         }
     };
-    let opened = (&*app, app_settings(&agent, &class));
-    let live =
-        apply_config_updates(agent.config_updates(), &agent, opened, &live_config, &checks, stop.clone());
+    let opened = app_settings(&agent, &class);
+    let live = apply_config_updates(
+        agent.config_updates(),
+        &agent,
+        &app,
+        opened,
+        &live_config,
+        &checks,
+        stop.clone(),
+    );
     let backend_task = async { backend_task.await.map_err(Error::from) };
     let background = async {
         let Some(engine) = agent.engine() else { return Ok(()) };
@@ -324,7 +341,8 @@ fn incarnation(agent: &Agent, document: &Document) -> Option<Incarnation> {
 async fn apply_config_updates(
     mut config_updates: ConfigUpdates,
     agent: &Agent,
-    (app, opened): (&HttpApp, Settings),
+    app: &HttpApp,
+    opened: Settings,
     LiveConfig { cluster, expected, skips }: &LiveConfig,
     checks: &LiveChecks,
     stop: CancellationToken,

@@ -30,7 +30,8 @@ pub(super) fn open_snapshots(agent: &Agent, locations: &Locations) {
 /// Returns the engine's log: `backend`, preceded by the imported entries if the engine starts from an export.
 pub(super) fn open_import(
     agent: &Agent,
-    (document, class): (&Document, &Class),
+    document: &Document,
+    class: &Class,
     backend: Arc<dyn Log>,
 ) -> Arc<dyn Log> {
     let features = agent.features();

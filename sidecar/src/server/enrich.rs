@@ -55,7 +55,8 @@ impl Value {
 impl Enricher {
     /// Returns `None` if there is nothing to add. `headers` are those of the client's request.
     pub(super) fn new(
-        (agent, budget): (&Agent, &BodyBudget),
+        agent: &Agent,
+        budget: &BodyBudget,
         enrichments: &[Enrichment],
         headers: &HeaderMap,
         limit: usize,

@@ -64,15 +64,14 @@ struct Proxy {
 
 /// Builds the router that handles every request on the proxy port.
 pub fn router(agent: Agent, budget: BodyBudget) -> Router {
-    let (forward, authorizer, verifier, tunnels) = Default::default();
     let relay = Relay::new(agent.clone());
     Router::new().fallback(handle).with_state(Arc::new(Proxy {
         agent,
         budget,
-        forward,
-        authorizer,
-        verifier,
-        tunnels,
+        forward: Forwarder::default(),
+        authorizer: Authorizer::default(),
+        verifier: jwt::Verifier::default(),
+        tunnels: Tunnels::default(),
         relay,
     }))
 }
@@ -172,7 +171,7 @@ impl Proxy {
             if !is_exempt {
                 let cause = if matches { Cause::Rule } else { Cause::Precaution };
                 // Boxed, so that reads do not allocate and copy this large future.
-                return Box::pin(self.order((parts, body), &class.proxy, jwt.as_deref(), cause)).await;
+                return Box::pin(self.order(parts, body, &class.proxy, jwt.as_deref(), cause)).await;
             }
             request = Request::from_parts(parts, body.into_body());
         }

@@ -84,9 +84,11 @@ impl Base {
 /// Writes the snapshot's new parts into the capture's staging directory, and returns its manifest.
 pub(super) async fn build(
     capture: Arc<Capture>,
-    (base, may_compact): (Option<Base>, bool),
+    base: Option<Base>,
+    may_compact: bool,
     store: &dyn Store,
-    (agent, time): (String, i64),
+    agent: String,
+    time: i64,
 ) -> Result<Manifest, Error> {
     let events = capture.export.logged_events();
     let state = match &capture.state {

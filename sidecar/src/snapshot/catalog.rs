@@ -30,7 +30,9 @@ pub(crate) struct Catalog {
 
 impl Catalog {
     fn new(lineage: Lineage, files: Listing) -> Self {
-        let (snapshots, rejected, skips) = Default::default();
+        let snapshots = Vec::new();
+        let rejected = BTreeMap::new();
+        let skips = Skips::default();
         Self {
             lineage,
             snapshots,

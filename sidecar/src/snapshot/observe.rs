@@ -45,7 +45,8 @@ impl Snapshots {
     /// Processes a snapshot entry at a position and log time. It is not live during a replay.
     pub(crate) fn observe(
         &self,
-        (position, log_time): (Position, i64),
+        position: Position,
+        log_time: i64,
         SnapshotEntry { class, agent, step }: &SnapshotEntry,
         is_live: bool,
     ) -> Option<Task> {

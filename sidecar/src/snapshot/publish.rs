@@ -40,16 +40,16 @@ impl Snapshots {
         // The rules may be why a snapshot failed its check, and this one is going to replace the log.
         let may_compact = before.of(&class).all(|manifest| !before.is_rejected(manifest));
         let base = Base::of(&capture, &before, configured.keep, may_compact || self.has_whole_log().await?);
-        let manifest =
-            match build::build(capture.clone(), (base, may_compact), &*store, (agent, now_ms())).await {
-                Ok(manifest) => manifest,
-                Err(error @ (Error::Damaged(_) | Error::Unavailable(_))) => return Err(error),
-                Err(error) => {
-                    let is_lost = self.is_overtaken(&capture.id, &before).await
-                        || self.is_trimmed_since(log_start).await;
-                    return if is_lost { Ok(Published::Lost) } else { Err(error) };
-                }
-            };
+        let manifest = match build::build(capture.clone(), base, may_compact, &*store, agent, now_ms()).await
+        {
+            Ok(manifest) => manifest,
+            Err(error @ (Error::Damaged(_) | Error::Unavailable(_))) => return Err(error),
+            Err(error) => {
+                let is_lost =
+                    self.is_overtaken(&capture.id, &before).await || self.is_trimmed_since(log_start).await;
+                return if is_lost { Ok(Published::Lost) } else { Err(error) };
+            }
+        };
         for part in manifest.parts().filter(|part| !before.has(&part.name)) {
             store.upload(&part.name, &capture.staging.path(&part.name)).await?;
         }

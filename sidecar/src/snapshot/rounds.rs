@@ -163,7 +163,8 @@ impl Rounds {
     pub(super) fn confirms(
         &self,
         round: Position,
-        (agent, vote): (&str, &Vote),
+        agent: &str,
+        vote: &Vote,
         waited: Duration,
     ) -> Option<Result<(), Unconfirmed>> {
         let others = self.votes.get(&round).into_iter().flatten().filter(|(voter, _)| *voter != agent);
@@ -297,8 +298,7 @@ mod tests {
                     rounds.observe(Position(9), &n.to_string(), &step, Instant::now());
                 }
             }
-            let verdict =
-                rounds.confirms(Position(2), ("0", &Vote("x".into())), Duration::from_secs(seconds));
+            let verdict = rounds.confirms(Position(2), "0", &Vote("x".into()), Duration::from_secs(seconds));
             verdict.map(|verdict| verdict.is_ok())
         };
         let three = ["p"; 3];
@@ -323,7 +323,7 @@ mod tests {
     async fn a_lone_vote_is_no_majority_while_another_agent_is_alive() {
         let mut rounds = Rounds::default();
         let verdict = |rounds: &Rounds, seconds| {
-            rounds.confirms(Position(2), ("a", &Vote("x".into())), Duration::from_secs(seconds))
+            rounds.confirms(Position(2), "a", &Vote("x".into()), Duration::from_secs(seconds))
         };
         vote(&mut rounds, "a", "x");
         rounds.observe_behind("a".into(), 1000, Instant::now());

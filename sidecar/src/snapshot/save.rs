@@ -236,7 +236,7 @@ impl Snapshots {
             // Time counts from this agent's own vote, because a replica that is behind sees no others either.
             if self.0.rounds.lock().has_voted(id.position, &agent) {
                 let waited = voted.get_or_insert_with(Instant::now).elapsed();
-                if let Some(verdict) = self.0.rounds.lock().confirms(id.position, (&agent, vote), waited) {
+                if let Some(verdict) = self.0.rounds.lock().confirms(id.position, &agent, vote, waited) {
                     return verdict.map_err(Error::failed);
                 }
             } else if started.elapsed() > REPLICA_TIMEOUT {

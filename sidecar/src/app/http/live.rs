@@ -64,7 +64,8 @@ impl LiveResponses {
     pub(super) async fn announce<T>(
         &self,
         delivery: &Delivery<'_>,
-        (head, body): (&Outcome, &BodyWriter),
+        head: &Outcome,
+        body: &BodyWriter,
         max_duration: Duration,
     ) -> T {
         // A 401 is retried while `deliverHeaders` are being rotated.
@@ -198,11 +199,7 @@ mod tests {
     use crate::app::http::response::BODY_LIMIT;
 
     /// What the proposer of command `id` at `position` gets while command `a` at position 7 has this response.
-    async fn announced(
-        status: u16,
-        writer: &BodyWriter,
-        (position, id): (u64, &str),
-    ) -> Option<LiveResponse> {
+    async fn announced(status: u16, writer: &BodyWriter, position: u64, id: &str) -> Option<LiveResponse> {
         let responses = LiveResponses::default();
         let limit = Duration::from_secs(1);
         let delivery = Delivery {
@@ -213,7 +210,7 @@ mod tests {
         let head = Outcome { status, headers: vec![], body: Bytes::new(), omitted: None };
         tokio::select! {
             live = timeout(limit, responses.wait_for(Position(position), id)) => live.ok(),
-            never = responses.announce(&delivery, (&head, writer), limit) => never,
+            never = responses.announce(&delivery, &head, writer, limit) => never,
         }
     }
 
@@ -223,10 +220,10 @@ mod tests {
         for (status, expected) in
             [(200, true), (500, true), (401, false), (408, false), (429, false), (503, false)]
         {
-            assert_eq!(announced(status, &writer, (7, "a")).await.is_some(), expected, "{status}");
+            assert_eq!(announced(status, &writer, 7, "a").await.is_some(), expected, "{status}");
         }
-        assert!(announced(200, &writer, (8, "a")).await.is_none());
-        assert!(announced(200, &writer, (7, "b")).await.is_none());
+        assert!(announced(200, &writer, 8, "a").await.is_none());
+        assert!(announced(200, &writer, 7, "b").await.is_none());
     }
 
     #[tokio::test(start_paused = true)]
@@ -234,7 +231,7 @@ mod tests {
         for is_finished in [true, false] {
             let writer = BodyWriter::new();
             writer.push(b"ab");
-            let mut body = announced(200, &writer, (7, "a")).await.unwrap().body;
+            let mut body = announced(200, &writer, 7, "a").await.unwrap().body;
             assert_eq!(body.read(0).await.unwrap(), "ab");
             writer.push(b"c");
             assert_eq!(body.read(2).await.unwrap(), "c");
@@ -259,7 +256,7 @@ mod tests {
             let head = Outcome { status: 200, headers: vec![], body: Bytes::new(), omitted: None };
             let writer = BodyWriter::new();
             writer.push(position.0.to_string().as_bytes());
-            timeout(limit, responses.announce::<()>(&delivery, (&head, &writer), limit)).await.unwrap_err();
+            timeout(limit, responses.announce::<()>(&delivery, &head, &writer, limit)).await.unwrap_err();
             writer
         };
         let _first = announce(Position(1)).await;
@@ -275,7 +272,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn reading_ends_when_the_body_is_too_large_to_keep() {
         let writer = BodyWriter::new();
-        let mut body = announced(200, &writer, (7, "a")).await.unwrap().body;
+        let mut body = announced(200, &writer, 7, "a").await.unwrap().body;
         writer.push(&vec![0; BODY_LIMIT]);
         assert_eq!(body.read(0).await.unwrap().len(), CHUNK_BYTES);
         writer.push(b"x");
@@ -285,7 +282,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_reader_gets_the_last_bytes_of_an_aborted_body() {
         let writer = BodyWriter::new();
-        let mut body = announced(200, &writer, (7, "a")).await.unwrap().body;
+        let mut body = announced(200, &writer, 7, "a").await.unwrap().body;
         writer.push(&vec![0; CHUNK_BYTES]);
         writer.push(b"error");
         assert_eq!(writer.abort().len(), CHUNK_BYTES + 5);

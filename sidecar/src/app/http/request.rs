@@ -30,18 +30,19 @@ pub(super) fn build(delivery: &Delivery<'_>, settings: &Settings) -> Option<Requ
         }
         headers.remove(EXPECT); // the body is sent immediately
     }
-    assemble((method, target), headers, command.payload.clone(), settings)
+    assemble(method, target, headers, command.payload.clone(), settings)
 }
 
 /// Returns `None` if the class has no `apply` endpoint.
 pub(super) fn build_batch(batch: &[Delivery<'_>], settings: &Settings) -> Option<Request<Full<Bytes>>> {
     let Target::Apply { path } = &settings.target else { return None };
     let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(events::MEDIA_TYPE))]);
-    assemble((Method::POST, path), headers, events::encode(batch).ok()?.into(), settings)
+    assemble(Method::POST, path, headers, events::encode(batch).ok()?.into(), settings)
 }
 
 fn assemble(
-    (method, target): (Method, &str),
+    method: Method,
+    target: &str,
     mut headers: HeaderMap,
     body: Bytes,
     settings: &Settings,

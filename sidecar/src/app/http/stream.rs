@@ -57,7 +57,8 @@ pub(super) enum Error {
 /// Passes `body` to `out` until it ends or is stopped. Returns the number of events if it was stopped. `position` is
 /// `None` for the response to a batch, which is useless without its end.
 pub(super) async fn read<B>(
-    (headers, mut body): (&HeaderMap, B),
+    headers: &HeaderMap,
+    mut body: B,
     mut out: impl FnMut(&[u8]),
     arbiter: &dyn StreamArbiter,
     position: Option<Position>,

@@ -156,7 +156,7 @@ impl AppendBatch {
             let records = self.waiting.iter().map(|waiting| waiting.record.clone()).collect();
             let outcome = match self.node.leader() {
                 Leader::Me => Outcome::Results(self.sequencer.append(records).await),
-                Leader::Other(id, member) => self.propose((id, &member), records).await,
+                Leader::Other(id, member) => self.propose(id, &member, records).await,
                 Leader::Unknown => Outcome::NotOrdered("the group has no leader".into()),
             };
             match outcome {
@@ -195,13 +195,17 @@ impl AppendBatch {
         }
     }
 
-    async fn propose(&self, to: (MemberId, &Member), records: Vec<Bytes>) -> Outcome {
+    async fn propose(&self, leader: MemberId, member: &Member, records: Vec<Bytes>) -> Outcome {
         let count = records.len();
-        let call = self.node.call(to, RpcRequest::Propose(records), sequencer::COMMIT_TIMEOUT + ROUND_TRIP);
+        let call = self.node.call(
+            (leader, member),
+            RpcRequest::Propose(records),
+            sequencer::COMMIT_TIMEOUT + ROUND_TRIP,
+        );
         let response = tokio::select! {
             biased;
             response = call => response,
-            () = leader_replaced(&self.node, to.0) => {
+            () = leader_replaced(&self.node, leader) => {
                 return Outcome::Unknown(format!("{} lost leadership before responding", to.1.agent));
             }
         };

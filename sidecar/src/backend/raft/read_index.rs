@@ -101,7 +101,7 @@ impl ReadIndexBatcher {
                     Some(next) => return Ok(next),
                     None => why = "this member could not confirm its leadership".into(),
                 },
-                Leader::Other(id, member) => match self.request_from((id, &member), remaining).await {
+                Leader::Other(id, member) => match self.request_from(id, &member, remaining).await {
                     Ok(RpcResponse::Head(Some(next))) => return Ok(next),
                     Ok(_) => why = format!("{} could not confirm its leadership", member.agent),
                     Err(error) => why = format!("{}: {error}", member.agent),
@@ -115,13 +115,14 @@ impl ReadIndexBatcher {
     /// Asks a remote leader, and gives up early if the leader changes.
     async fn request_from(
         &self,
-        leader: (MemberId, &Member),
+        leader: MemberId,
+        member: &Member,
         limit: Duration,
     ) -> Result<RpcResponse, rpc::Error> {
         tokio::select! {
             biased;
-            response = self.node.call(leader, RpcRequest::Head, limit) => response,
-            () = self.node.leader_changed(leader.0) => Err(rpc::Error::NoAnswer("the leader changed".into())),
+            response = self.node.call((leader, member), RpcRequest::Head, limit) => response,
+            () = self.node.leader_changed(leader) => Err(rpc::Error::NoAnswer("the leader changed".into())),
         }
     }
 }

@@ -157,7 +157,7 @@ impl OpenCalls {
                 .iter()
                 .filter(receives)
                 .filter(|class| !filtering.contains(class))
-                .map(|class| self.state(class, (command, log_time), reached));
+                .map(|class| self.state(class, command, log_time, reached));
             let calls = states.max().unwrap_or(Calls::Closed);
             if calls != Calls::Open || reached.is_some_and(|sample| sample.is_final) {
                 return Ok(calls);
@@ -174,7 +174,7 @@ impl OpenCalls {
     }
 
     /// `sample` is `None` until the log has been read up to its head.
-    fn state(&self, class: &str, (command, log_time): (Position, i64), sample: Option<Sample>) -> Calls {
+    fn state(&self, class: &str, command: Position, log_time: i64, sample: Option<Sample>) -> Calls {
         let silent = ClassProgress::default();
         let progress = self.classes.get(class).unwrap_or(&silent);
         if progress.is_finished(command) {

@@ -65,8 +65,11 @@ impl Selection {
     pub(super) async fn open(
         source: Source,
         header: &Header,
-        (start, settings, subscriptions): (Trailer, &Settings, Ledger),
-        (until, head): (Option<Point>, Position),
+        start: Trailer,
+        settings: &Settings,
+        subscriptions: Ledger,
+        until: Option<Point>,
+        head: Position,
     ) -> Result<Self, Error> {
         let reader = ExportReader::open(&*source.log, header.backlog_start()).await?;
         let mut selection = Self {
@@ -135,7 +138,7 @@ impl Selection {
                 let receiver = self.subscriptions.observe(entry).and_then(|change| Some(change.delivery?.0));
                 if receiver.is_some() || !is_record && matches!(entry.body, Body::Command(_)) {
                     let filtering = self.filtering(&entry.body);
-                    self.add_command((position, log_time), receiver, &filtering).await?;
+                    self.add_command(position, log_time, receiver, &filtering).await?;
                 }
             }
             if self.is_past_end && self.is_recorded() {
@@ -162,7 +165,8 @@ impl Selection {
     /// an event for that class.
     async fn add_command(
         &mut self,
-        (position, log_time): (Position, i64),
+        position: Position,
+        log_time: i64,
         receiver: Option<String>,
         filtering: &[String],
     ) -> Result<(), Error> {

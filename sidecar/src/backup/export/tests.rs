@@ -266,7 +266,7 @@ async fn an_export_counts_an_event_once_and_waits_for_its_calls_even_in_a_read_o
     let since = engine.log.head().await.unwrap();
     engine.configure(subscribed).await;
     for name in ["learn", "learn", "pay"] {
-        engine.log.append(&event_record(name, (since, 0), since)).await.unwrap();
+        engine.log.append(&event_record(name, since, 0, since)).await.unwrap();
     }
     let work = async {
         engine.call("b", since.next(), 8).await;

@@ -116,7 +116,9 @@ pub(super) fn renames_by_initial_classes(header: &Header, level: u32) -> bool {
 /// Checks that an engine with these `classes` can start from the export. `sources` is `None` if its snapshots are off.
 /// `added` has the classes that start empty within the export.
 pub(super) fn check_fit(
-    (header, exported, added): (&Header, &Classes, &[String]),
+    header: &Header,
+    exported: &Classes,
+    added: &[String],
     first_position: Position,
     classes: &[String],
     sources: Option<&BTreeMap<String, Source>>,

@@ -52,9 +52,8 @@ pub(super) async fn run(
         let snapshots = shared.target.snapshots.settings();
         let sources = snapshots.as_ref().map(|settings| &settings.configured.sources);
         let check = |exported: &Classes, added: &[String]| {
-            engine_classes.iter().try_for_each(|classes| {
-                check_fit((&header, exported, added), first_position, classes, sources)
-            })
+            let Some(classes) = &engine_classes else { return Ok(()) };
+            check_fit(&header, exported, added, first_position, classes, sources)
         };
         // Refuse early, unless the entries may still add a class that the engine has.
         let initial = Classes::at_start(&header);

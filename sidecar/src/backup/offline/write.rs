@@ -28,7 +28,8 @@ pub(super) fn staging_in(scratch: &Path) -> Result<(TempDir, StagingArea), Error
 /// Exports `source`, whose log is `log`.
 pub(super) async fn export(
     source: Source,
-    (log, area): (Arc<ReadOnlyLog>, &StagingArea),
+    log: Arc<ReadOnlyLog>,
+    area: &StagingArea,
     request: Request,
     out: impl Write + Send + 'static,
 ) -> Result<(), Error> {
@@ -38,7 +39,7 @@ pub(super) async fn export(
     let is_imported =
         first > Position(0) && first == genesis.ancestors.first().map_or(genesis.base, |epoch| epoch.base);
     let export = match is_imported {
-        true => Box::pin(reexport::plan(source, (first, area), request, log.exhausted())).await?,
+        true => Box::pin(reexport::plan(source, first, area, request, log.exhausted())).await?,
         false => Box::pin(Export::plan(source, request)).await?,
     };
     blocking(move || export.write(out)).await

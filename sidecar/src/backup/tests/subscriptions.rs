@@ -26,7 +26,7 @@ async fn with_backlog() -> Engine {
     let mut engine = subscribed("a").await;
     for (sequence, from) in [(0, Position(0)), (1, Position(2))] {
         engine.command().await;
-        engine.append(&event_record("pay", (from, sequence), from.next())).await;
+        engine.append(&event_record("pay", from, sequence, from.next())).await;
     }
     engine.snapshot(Position(3)).await;
     engine

@@ -55,7 +55,7 @@ impl Backlog {
 
     fn observe(&mut self, entry: &Entry) {
         let Some(Step::Append(append)) = step_of(&self.name, entry) else { return };
-        if self.end.is_none_or(|end| append.continues(end)) {
+        if self.end.is_none_or(|(cursor, sequence)| append.continues(cursor, sequence)) {
             self.end = Some(append.end());
             let numbered = (append.sequence + 1..).zip(append.events);
             self.events.extend(numbered.map(|(number, event)| Logged {

@@ -199,7 +199,7 @@ impl ActiveSubscription {
     }
 
     fn append(&mut self, mut append: Append, agent: String, entry: &Entry) -> Option<Change> {
-        if !append.continues((self.cursor, self.events)) || self.class.is_some() && append.events.len() > 1 {
+        if !append.continues(self.cursor, self.events) || self.class.is_some() && append.events.len() > 1 {
             return None;
         }
         (self.cursor, self.events) = append.end();

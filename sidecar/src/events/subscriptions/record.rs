@@ -95,7 +95,7 @@ pub(crate) struct Append {
 
 impl Append {
     /// Whether it counts after the records that end at `cursor` and hold `sequence` events.
-    pub(crate) fn continues(&self, (cursor, sequence): (Cursor, u64)) -> bool {
+    pub(crate) fn continues(&self, cursor: Cursor, sequence: u64) -> bool {
         (self.from, self.sequence) == (cursor, sequence) && self.from < self.to
     }
 

@@ -33,7 +33,8 @@ impl Applied {
     /// the entry.
     pub(super) fn new(
         entry: Arc<Decided>,
-        (previous, mut chain): (Option<Position>, Chain),
+        previous: Option<Position>,
+        mut chain: Chain,
         delivery: Option<ApplyResult>,
         is_retry: bool,
     ) -> Self {

@@ -187,9 +187,16 @@ impl Lane {
                     dispatcher.status.update(|status| status.retries += 1);
                     upstream_failures += 1;
                     command.refused_since = None;
-                    if let Some(call) = command.calls.as_ref().zip(Some(&failure)) {
+                    if let Some(calls) = &command.calls {
                         dispatcher
-                            .wait_for_upstream(delivery, call, (upstream_failures, command.since), stop)
+                            .wait_for_upstream(
+                                delivery,
+                                calls,
+                                &failure,
+                                upstream_failures,
+                                command.since,
+                                stop,
+                            )
                             .await?;
                     }
                 }

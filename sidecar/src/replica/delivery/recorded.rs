@@ -62,8 +62,10 @@ impl Dispatcher {
     pub(super) async fn wait_for_upstream(
         &self,
         delivery: &Delivery<'_>,
-        (recorded, failure): (&RecordedDelivery, &FailedCall),
-        (failures, since): (u32, Instant),
+        recorded: &RecordedDelivery,
+        failure: &FailedCall,
+        failures: u32,
+        since: Instant,
         stop: &CancellationToken,
     ) -> Result<(), Halt> {
         let position = delivery.place.position;

@@ -109,9 +109,16 @@ impl Dispatcher {
                     command.refused_since = None;
                     self.record_retry(&intent, policy, Counted::No).await?;
                     self.return_to_lane(&command)?;
-                    if let Some(call) = command.calls.as_ref().zip(Some(&failure)) {
-                        self.wait_for_upstream(delivery, call, (upstream_failures, command.since), stop)
-                            .await?;
+                    if let Some(calls) = &command.calls {
+                        self.wait_for_upstream(
+                            delivery,
+                            calls,
+                            &failure,
+                            upstream_failures,
+                            command.since,
+                            stop,
+                        )
+                        .await?;
                     }
                 }
                 Decision::Retry(response, counted) => {

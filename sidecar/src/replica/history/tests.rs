@@ -6,7 +6,7 @@ use super::*;
 fn instance(statuses: &[u16], digest: u32, is_live: bool) -> History {
     let mut history = History::default();
     for (position, status) in (1..).zip(statuses) {
-        history.push((Position(position), *status, digest), is_live, || format!("PUT /{position}"));
+        history.push(Position(position), *status, digest, is_live, || format!("PUT /{position}"));
     }
     history
 }
@@ -31,7 +31,7 @@ async fn one_agent_appends_one_small_record_a_second_and_none_while_idle() {
         tokio::time::advance(Duration::from_millis(10)).await;
         if position <= 1000 {
             for agent in &mut agents {
-                agent.push((Position(position), 200, 7), true, String::new);
+                agent.push(Position(position), 200, 7, true, String::new);
             }
         }
         for writer in 0..2 {
@@ -137,7 +137,7 @@ async fn an_early_status_is_due_within_a_second_or_at_shutdown_and_replays_check
 async fn a_briefly_early_status_needs_no_note_but_still_corrects_a_record() {
     let mut history = with_early_statuses();
     for position in (1..=3).map(Position) {
-        history.push((position, 200, 7), true, String::new);
+        history.push(position, 200, 7, true, String::new);
         history.pass(position);
     }
     let wrong = append(&mut instance(&[404; 3], 7, true)).await;

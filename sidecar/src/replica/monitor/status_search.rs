@@ -37,10 +37,10 @@ pub(super) struct StatusSearch {
 }
 
 impl StatusSearch {
-    pub(super) fn new(target: (Position, Option<i64>), class: &str) -> Self {
+    pub(super) fn new(command: Position, held_at: Option<i64>, class: &str) -> Self {
         let mut facts = SkipFacts::default();
-        facts.command = Some(target.0);
-        Self { target, facts, class: class.to_owned(), next: target.0, ..Self::default() }
+        facts.command = Some(command);
+        Self { target: (command, held_at), facts, class: class.to_owned(), next: command, ..Self::default() }
     }
 
     /// An event prevents any skip, and a status an automatic one. `has_passed` is set if the replica is past the command.
@@ -135,7 +135,7 @@ mod tests {
     }
 
     fn search_for(command: Position) -> StatusSearch {
-        StatusSearch::new((command, Some(1)), "a")
+        StatusSearch::new(command, Some(1), "a")
     }
 
     /// Whether an automatic and a manual skip are prevented.
@@ -163,7 +163,7 @@ mod tests {
         assert!(search.prevents_skip(true, false, Some(&settings)));
         settings.classes.entry("b".into()).or_default().extensions.receive = Some(Default::default());
         assert!(!search.prevents_skip(true, false, Some(&settings)), "that class has filtered it");
-        log.append(&event_record("pay", (slow, 0), quick)).await.unwrap();
+        log.append(&event_record("pay", slow, 0, quick)).await.unwrap();
         assert_eq!(prevented(&mut search, &log).await, Some([true, true]));
         assert_eq!(prevented(&mut search_for(slow), &log).await, Some([false, false]));
     }
@@ -172,7 +172,7 @@ mod tests {
     async fn only_the_receivers_history_prevents_the_skip_of_an_event() {
         let log = MemoryLog::new();
         let cause = log.append(&NewEntry::Command(Command::default())).await.unwrap();
-        let event = log.append(&event_record("learn", (cause, 0), cause)).await.unwrap();
+        let event = log.append(&event_record("learn", cause, 0, cause)).await.unwrap();
         let mut search = search_for(event);
         record_status(&log, "b", event).await;
         assert_eq!(prevented(&mut search, &log).await, Some([false, false]));

@@ -52,7 +52,7 @@ fn applied_command(applied: &Applied, level: u32) -> Option<AppliedCommand> {
     }
     let (Delivery { command, identity, place }, outcome) = applied.exchange()?;
     let mut result =
-        AppliedCommand::new((place.position, place.log_time), level, identity.clone(), command, outcome);
+        AppliedCommand::new(place.position, place.log_time, level, identity.clone(), command, outcome);
     result.is_redelivery = is_redelivery(applied, outcome);
     Some(result)
 }

@@ -19,10 +19,11 @@ use crate::replica::core::applied::Applied;
 use crate::replica::core::decision::{ActiveSettings, Decided};
 use crate::replica::core::restore::CommandCheck;
 use crate::replica::diagnosis;
-use crate::replica::history::{Finding, ReportedMismatch, SharedHistory, UNCHECKED, succeeded};
+use crate::replica::history::{Finding, History, ReportedMismatch, SharedHistory, UNCHECKED, succeeded};
 use crate::replica::journal::{Error, FindingStore};
 use crate::replica::observer::{Observer, Reset};
 use crate::replica::publisher::Writer;
+use crate::replica::recent::RecentResponses;
 use crate::replica::schema::{ApplyResult, Contradiction, DigestMismatch};
 use crate::replica::status::Findings;
 use crate::snapshot::candidate::Candidate;
@@ -78,7 +79,7 @@ impl Observer for ReplayCheck {
             self.track_absence(position, &note.content);
         }
         let add = |status, request: &dyn Fn() -> String| {
-            self.history.write().push((position, status, applied.chain.prefix()), is_live, request);
+            self.history.write().push(position, status, applied.chain.prefix(), is_live, request);
         };
         if let Some((delivery, outcome)) = applied.exchange() {
             self.last_delivered = Some(position);
@@ -102,7 +103,8 @@ impl Observer for ReplayCheck {
             add(UNCHECKED, &String::new);
         } else if entry.resets_digest() {
             self.withdraw_mismatch();
-            (self.restore_mismatch, *self.history.recent.lock()) = Default::default();
+            self.restore_mismatch = None;
+            *self.history.recent.lock() = RecentResponses::default();
             self.history.write().reset_digests();
         } else if let Some(Note { agent, content: Content::History(record), .. }) = &applied.note {
             let skips = entry.settings.skips_up_to(&self.skips.borrow(), record.last);
@@ -116,11 +118,15 @@ impl Observer for ReplayCheck {
             self.settings = Some(Arc::clone(&current.settings));
             return;
         }
-        (self.contradictions, self.compacted_snapshot, self.restore_mismatch) = Default::default();
+        self.contradictions = Vec::new();
+        self.compacted_snapshot = None;
+        self.restore_mismatch = None;
         self.last_delivered = None;
         self.last_uncompared = None;
         self.absent_since = None;
-        (self.start_head, *self.history.write(), *self.history.recent.lock()) = Default::default();
+        self.start_head = None;
+        *self.history.write() = History::default();
+        *self.history.recent.lock() = RecentResponses::default();
         self.findings.update(|findings| findings.contradiction = None);
     }
 }
@@ -289,7 +295,7 @@ impl ReplayCheck {
         let positions = self.contradictions.iter().map(|found| found.position);
         // Up to the head, so that one action also covers the digests.
         let accept = positions.chain(self.start_head).max()?;
-        Some(diagnosis::history_mismatch(&first.what, self.compacted_position(), (&self.engine, accept)))
+        Some(diagnosis::history_mismatch(&first.what, self.compacted_position(), &self.engine, accept))
     }
 
     /// A clause that describes how the replay up to `last` differed from the history, or could not be compared with it,

@@ -73,7 +73,7 @@ impl Observer for SnapshotRounds {
                 // An agent that is catching up takes part in rounds that began after it started.
                 let is_postponed = *is_overtaken && matches!(step.step, Step::Start { .. });
                 self.task =
-                    snapshots.observe((entry.position(), entry.log_time), step, is_live && !is_postponed);
+                    snapshots.observe(entry.position(), entry.log_time, step, is_live && !is_postponed);
             }
             Body::Control(Control::Settings(_) | Control::Unknown { .. }) => {}
         }

@@ -132,7 +132,7 @@ impl Installation<'_> {
         observers.replay_check.check_restored_commands(commands)?;
         // The snapshot has passed these positions, whatever happened to an earlier instance there.
         dispatcher.forget_up_to(values.last.position);
-        let current = checkpointer.adopt(values, (config, self.lineage), &dispatcher.attempts)?;
+        let current = checkpointer.adopt(values, config, self.lineage, &dispatcher.attempts)?;
         dispatcher.attempts_saved();
         observers.reset(Reset::Restored(current));
         checkpointer.set_first_position(values.last.position.next());

@@ -55,7 +55,8 @@ pub(in crate::replica) async fn skip_earlier_entries(
     let Context { config, dispatcher, checkpointer, observers, .. } = context;
     observers.reset(Reset::Restored(checkpointer.adopt(
         &values,
-        (&*config, &role.lineage),
+        &*config,
+        &role.lineage,
         &dispatcher.attempts,
     )?));
     checkpointer.set_first_position(position.next());

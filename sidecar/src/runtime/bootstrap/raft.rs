@@ -133,8 +133,9 @@ pub(super) async fn open(
         heartbeats.clone(),
     ))));
     let compacting: BoxFuture<'static, ()> =
-        Box::pin(compaction::run(agent.clone(), log.clone(), (peers.clone(), heartbeats), stop.clone()));
-    let context = (agent.clone(), member.clone());
+        Box::pin(compaction::run(agent.clone(), log.clone(), peers.clone(), heartbeats, stop.clone()));
+    let task_agent = agent.clone();
+    let task_member = member.clone();
     let mirror_log = log.clone();
     let member_stopped = stopped.clone();
     let formation = group.fixed.map(|fixed| GroupFormation {
@@ -147,13 +148,14 @@ pub(super) async fn open(
     });
     let keep = Box::pin(async move {
         let running = async {
-            let result = run_member(&context, formation, stop).await;
+            let result = run_member(&task_agent, &task_member, formation, stop).await;
             stopped.cancel();
             result
         };
         // Boxed because the combined future exceeds the compiler's depth limit in optimized builds.
         let mirroring: BoxFuture<'_, ()> = Box::pin(async {
-            let (agent, member) = &context;
+            let agent = &task_agent;
+            let member = &task_member;
             let Some(genesis) = member.genesis() else { return };
             // Runs past `stop`, because a member that still votes can still become leader.
             tokio::select! {
@@ -175,7 +177,8 @@ pub(super) async fn open(
 
 /// Runs the member until `stop` is canceled and its vote is no longer needed, or until it fails.
 async fn run_member(
-    (agent, member): &(Agent, LocalMember),
+    agent: &Agent,
+    member: &LocalMember,
     formation: Option<GroupFormation>,
     stop: CancellationToken,
 ) -> Result<(), Error> {

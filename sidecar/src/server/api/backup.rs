@@ -70,7 +70,7 @@ async fn plan(agent: &Agent, source: Source, request: backup::Request) -> Result
     let log = Arc::new(FallbackLog { local: local.clone(), s3: s3?, area: area.clone() });
     let source = Source { log, ..source };
     match first {
-        Some(first) => Box::pin(reexport::plan(source, (first, area), request, std::future::pending())).await,
+        Some(first) => Box::pin(reexport::plan(source, first, area, request, std::future::pending())).await,
         None => Box::pin(Export::plan(source, request)).await,
     }
 }

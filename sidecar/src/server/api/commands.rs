@@ -34,7 +34,7 @@ pub(super) async fn propose(State(state): State<ApiState>, request: Request) -> 
     let command = from_http(&parts.headers, buffered.bytes.clone())?;
     let extensions = state.agent.features().proxy_extensions();
     let mut enricher =
-        Enricher::new((&state.agent, &state.budget), &extensions.enrich, &parts.headers, MAX_PAYLOAD);
+        Enricher::new(&state.agent, &state.budget, &extensions.enrich, &parts.headers, MAX_PAYLOAD);
     let enrich = enricher.as_mut().map(|enricher| enricher as _);
     let proxied = &mut Proxied::default();
     let response =

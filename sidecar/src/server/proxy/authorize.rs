@@ -44,8 +44,10 @@ impl Authorizer {
     /// Checks the request with the head `parts`. `application` is used for `authorize.path`.
     pub(super) async fn check(
         &self,
-        (settings, tls): (&Authorize, &Tls),
-        (application, to): (&Forwarder, &Destination),
+        settings: &Authorize,
+        tls: &Tls,
+        application: &Forwarder,
+        to: &Destination,
         parts: &Parts,
     ) -> Result<Decision, Problem> {
         let mut check = subrequest(parts);

@@ -41,7 +41,8 @@ const SIZE_ADVICE: &str = "raise agents[].replicate.maxBodySize (at most 16Mi), 
 impl Proxy {
     pub(super) async fn order(
         &self,
-        (mut parts, body): (Parts, RequestBody),
+        mut parts: Parts,
+        body: RequestBody,
         settings: &Settings,
         jwt: Option<&LoadedJwt>,
         cause: Cause,
@@ -68,7 +69,7 @@ impl Proxy {
         if let Some(endpoint) = &settings.authorize {
             let tls = self.agent.config_updates().borrow().credentials.authorize_tls.clone();
             let to = Destination::of(&engine);
-            match self.authorizer.check((endpoint, &tls), (&self.forward, &to), &parts).await? {
+            match self.authorizer.check(endpoint, &tls, &self.forward, &to, &parts).await? {
                 Decision::Allow(headers) => identity = headers,
                 Decision::Deny(response) => return Ok(response),
             }
@@ -96,17 +97,23 @@ impl Proxy {
         let limit = settings.max_body();
         let selected = enrichments::select(&extensions.rules, &parts, settings.order_forms != Some(false));
         let enricher = Enricher::new(
-            (&self.agent, &self.budget),
+            &self.agent,
+            &self.budget,
             selected.map_err(not_enrichable)?,
             &parts.headers,
             limit,
         );
-        let mut response = self.propose(engine, &parts, (command, buffered), enricher, limit).await?;
+        let mut response = self.propose(engine, &parts, command, buffered, enricher, limit).await?;
         let status = response.status();
         if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) && !dropped.is_empty() {
             let traffic = &self.agent.features().traffic;
-            let request = (&parts.method, parts.uri.path());
-            traffic.denied_without_credentials(request, status, &dropped, &extensions);
+            traffic.denied_without_credentials(
+                &parts.method,
+                parts.uri.path(),
+                status,
+                &dropped,
+                &extensions,
+            );
             if let Ok(names) = HeaderValue::try_from(dropped.join(", ")) {
                 response.headers_mut().insert(DROPPED_HEADERS, names);
             }
@@ -135,7 +142,8 @@ impl Proxy {
         &self,
         engine: Arc<Engine>,
         parts: &Parts,
-        (command, buffered): (Command, BufferedRequest),
+        command: Command,
+        buffered: BufferedRequest,
         mut enricher: Option<Enricher>,
         limit: usize,
     ) -> Result<Response, Problem> {

@@ -48,7 +48,7 @@ async fn read_chunks(
     });
     let body = axum::body::Body::from_stream(chunks);
     let started = Instant::now();
-    let result = read((&event_stream(), body), |_| {}, arbiter, Some(Position(1))).await;
+    let result = read(&event_stream(), body, |_| {}, arbiter, Some(Position(1))).await;
     (result, started.elapsed().as_secs())
 }
 

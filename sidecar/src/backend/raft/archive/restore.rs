@@ -48,7 +48,8 @@ async fn describe(
 /// all the entries that the epoch inherits.
 pub(crate) async fn restore(
     snapshots: &Snapshots,
-    (folder, id): (PathBuf, MemberId),
+    folder: PathBuf,
+    id: MemberId,
     genesis: &Genesis,
     member: Member,
 ) -> Result<bool, Error> {

@@ -66,7 +66,7 @@ impl PeerClient {
         let sender = timeout_at(deadline, link.sender()).await;
         let sender =
             sender.unwrap_or_else(|_| Err("timed out waiting for a connection".into())).map_err(not_sent)?;
-        exchange(target, sender, (request, body), deadline).await
+        exchange(target, sender, request, body, deadline).await
     }
 
     fn link(&self, target: &Target) -> Arc<Link> {
@@ -88,7 +88,8 @@ impl PeerClient {
 async fn exchange(
     target: &Target,
     sender: Sender,
-    (head, body): (Request<()>, Bytes),
+    head: Request<()>,
+    body: Bytes,
     deadline: Instant,
 ) -> Result<Bytes, Error> {
     let not_sent = |why: String| Error::NotSent { target: target.clone(), why };

@@ -82,7 +82,7 @@ impl DiskMonitor {
     /// # Errors
     /// Returns a user-facing explanation if there is not.
     pub fn for_proposals(&self) -> Result<(), String> {
-        self.check((RESERVE, RESERVE_DIVISOR), "New entries")
+        self.check(RESERVE, RESERVE_DIVISOR, "New entries")
     }
 
     /// Checks that there is enough space to accept replicated entries. This watermark is lower than the one
@@ -91,7 +91,7 @@ impl DiskMonitor {
     /// # Errors
     /// Returns a user-facing explanation if there is not.
     pub fn for_entries(&self) -> Result<(), String> {
-        self.check((RESERVE / 2, RESERVE_DIVISOR * 2), "Entries from the leader")
+        self.check(RESERVE / 2, RESERVE_DIVISOR * 2, "Entries from the leader")
     }
 
     /// Returns a warning if the disk is full or nearly full. Nearly full means twice the reserve or less,
@@ -111,7 +111,7 @@ impl DiskMonitor {
         Some(Trouble { reason: reason.to_owned(), message })
     }
 
-    fn check(&self, (reserve, part): (u64, u64), what: &str) -> Result<(), String> {
+    fn check(&self, reserve: u64, part: u64, what: &str) -> Result<(), String> {
         if self.space().exceeds(reserve, part) {
             return Ok(());
         }

@@ -184,7 +184,7 @@ impl Replica {
             let origin = Origin { engine: engine_name(), class: CLASS.into() };
             let identity = command.proposed_identity(&origin.engine).unwrap();
             let mut applied =
-                AppliedCommand::new((position, 0), EVENT_CONTROLS_LEVEL, identity, &command, &outcome);
+                AppliedCommand::new(position, 0, EVENT_CONTROLS_LEVEL, identity, &command, &outcome);
             applied.is_redelivery = redelivers;
             state.add_command(position);
             let candidates =

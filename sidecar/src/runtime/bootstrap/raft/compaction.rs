@@ -17,7 +17,8 @@ use crate::revisions::Phase;
 pub(super) async fn run(
     agent: Agent,
     log: RaftLog,
-    (client, heartbeats): (PeerClient, HeartbeatStore),
+    client: PeerClient,
+    heartbeats: HeartbeatStore,
     stopping: CancellationToken,
 ) {
     let snapshots = agent.features().snapshots.clone();

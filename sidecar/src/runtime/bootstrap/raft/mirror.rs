@@ -46,14 +46,15 @@ pub(super) async fn run_mirror(agent: &Agent, log: &RaftLog, genesis: &Genesis) 
         };
         tokio::select! {
             () = changed => {}
-            () = ingest_and_publish((agent.blocked_operations(), &agent.metrics().raft().lost), log, genesis, current.clone()) => {}
+            () = ingest_and_publish(agent.blocked_operations(), &agent.metrics().raft().lost, log, genesis, current.clone()) => {}
         }
     }
 }
 
 /// Runs until dropped. Records broker rejections and counts lost proposals.
 async fn ingest_and_publish(
-    (blocked, lost): (&BlockedOperations, &Counter),
+    blocked: &BlockedOperations,
+    lost: &Counter,
     log: &RaftLog,
     genesis: &Genesis,
     wanted: Topics,
@@ -164,7 +165,7 @@ mod tests {
         blocked.record(Operation::Ingest, Some("topic p is not there".into()));
         blocked.record(Operation::Publish, Some("topic d is not there".into()));
         let lost = Counter::default();
-        let running = ingest_and_publish((&blocked, &lost), &log, &genesis, Topics::default());
+        let running = ingest_and_publish(&blocked, &lost, &log, &genesis, Topics::default());
         assert!(timeout(Duration::from_millis(10), running).await.is_err(), "runs until dropped");
         let remaining: Vec<_> = blocked.troubles().into_iter().map(|trouble| trouble.message).collect();
         assert_eq!(remaining, ["refused"]);

@@ -105,7 +105,8 @@ async fn restore(
     let snapshots = &agent.features().snapshots;
     let archived = Box::pin(archive::restore::restore(
         snapshots,
-        (disk.staging_dir(), disk.id()),
+        disk.staging_dir(),
+        disk.id(),
         genesis,
         founder.clone(),
     ))
@@ -149,7 +150,8 @@ async fn restore_from_topic(
     let fetched = restore::restore_from(
         start,
         topic,
-        (disk.staging_dir(), disk.id()),
+        disk.staging_dir(),
+        disk.id(),
         genesis,
         founder.clone(),
         report_progress,

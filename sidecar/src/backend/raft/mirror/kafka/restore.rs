@@ -46,14 +46,15 @@ pub async fn restore(
     member: Member,
     report_progress: impl Fn(Option<Position>, Position),
 ) -> Result<(), Error> {
-    restore_from(Position(0), topic, (folder, id), genesis, member, report_progress).await
+    restore_from(Position(0), topic, folder, id, genesis, member, report_progress).await
 }
 
 /// Like [`restore`], but leaves out the entries before `start`, which snapshots cover.
 pub(crate) async fn restore_from(
     start: Position,
     topic: &KafkaDecisions,
-    (folder, id): (PathBuf, MemberId),
+    folder: PathBuf,
+    id: MemberId,
     genesis: &Genesis,
     member: Member,
     report_progress: impl Fn(Option<Position>, Position),

@@ -70,7 +70,7 @@ pub(super) async fn run(authenticated: Authenticated, mut shared: SharedState) {
     };
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(Remote(remote));
-        handle_request(router.clone(), (memory.clone(), max_bytes), authenticated_caller.clone(), request)
+        handle_request(router.clone(), memory.clone(), max_bytes, authenticated_caller.clone(), request)
     });
     let connection = http2::Builder::new(tasks)
         .timer(TokioTimer::new())
@@ -116,7 +116,8 @@ pub(super) async fn run(authenticated: Authenticated, mut shared: SharedState) {
 
 async fn handle_request(
     router: Router,
-    (memory, max_bytes): (Arc<Semaphore>, usize),
+    memory: Arc<Semaphore>,
+    max_bytes: usize,
     caller: Caller,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
