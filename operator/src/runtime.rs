@@ -196,13 +196,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), Error> {
     tasks.spawn(manage_webhook_certs(manager, served, stop.clone()));
     let sidecar = webhook_config.sidecar(sidecar_image);
     let routes = webhook::admission_routes(sidecar, client, engines, metrics).merge(issuer.routes());
-    let requests = tokens.requests.clone();
-    let routes = webhook::close_on_shutdown(routes, stop).layer(axum::middleware::map_request(
-        move |request: axum::extract::Request| {
-            requests.send_replace(());
-            std::future::ready(request)
-        },
-    ));
+    let routes = webhook::close_on_shutdown(routes, stop);
     let webhook_address = port::wildcard_address(webhook_config.webhook_port);
     let webhook = webhook::run(webhook_address, routes, serving, tokens.close.clone());
     listeners.spawn(async move { ("webhook", webhook.await.map_err(Into::into)) });

@@ -3,9 +3,8 @@
 
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// The reason the operator exited. Every task must run until shutdown. If one exits early, so does the
@@ -31,12 +30,14 @@ pub enum Error {
 /// A task's name and result.
 pub(super) type TaskExit = (&'static str, Result<(), Box<dyn std::error::Error + Send + Sync>>);
 
-/// How long shutdown waits for tasks to finish.
+/// How long shutdown waits for tasks to finish. The kubelet kills the process after 30 seconds.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
-/// How long the listeners stay open after shutdown begins, and after each later request. Nodes keep routing admission
-/// requests here until the endpoint's removal reaches them, and a failed request rejects a labeled pod.
-const DRAIN_DELAY: Duration = Duration::from_secs(5);
-const MAX_DRAIN_DELAY: Duration = Duration::from_secs(20);
+/// How long the listeners stay open after shutdown begins. Nodes keep routing admission requests here until the
+/// endpoint's removal reaches them, and a failed request rejects a labeled pod.
+///
+/// A time without requests does not show that the removal has arrived. Pods may be created rarely, or the API server
+/// may be using a connection to another replica.
+const DRAIN_DELAY: Duration = Duration::from_secs(20);
 
 /// The cancellation tokens for each shutdown phase.
 #[derive(Clone, Debug)]
@@ -48,19 +49,12 @@ pub(super) struct ShutdownTokens {
     pub(super) release: CancellationToken,
     /// Closes the listeners.
     pub(super) close: CancellationToken,
-    /// Marked at each request to the webhook, which postpones `close`.
-    pub(super) requests: watch::Sender<()>,
 }
 
 impl ShutdownTokens {
     /// Shutdown begins when `stop` is cancelled.
     pub(super) fn new(stop: CancellationToken) -> Self {
-        Self {
-            stop,
-            release: CancellationToken::new(),
-            close: CancellationToken::new(),
-            requests: watch::Sender::default(),
-        }
+        Self { stop, release: CancellationToken::new(), close: CancellationToken::new() }
     }
 }
 
@@ -74,7 +68,7 @@ pub(super) async fn supervise(
     mut listeners: JoinSet<TaskExit>,
     tokens: ShutdownTokens,
 ) -> Result<(), Error> {
-    let ShutdownTokens { stop, release, close, requests } = tokens;
+    let ShutdownTokens { stop, release, close } = tokens;
     let first = tokio::select! {
         biased;
         () = stop.cancelled() => Ok(()),
@@ -89,9 +83,7 @@ pub(super) async fn supervise(
     };
     let drain_listeners = async {
         if first.is_ok() {
-            let mut requests = requests.subscribe();
-            let quiet = async { while let Ok(Ok(())) = timeout(DRAIN_DELAY, requests.changed()).await {} };
-            let _ = timeout(MAX_DRAIN_DELAY, quiet).await;
+            sleep(DRAIN_DELAY).await;
         }
         close.cancel();
         while listeners.join_next().await.is_some() {}
@@ -114,7 +106,7 @@ fn exit_error(exit: Option<Result<TaskExit, JoinError>>) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::{Instant, sleep};
+    use tokio::time::Instant;
 
     use super::*;
 
@@ -147,22 +139,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn listeners_stay_open_while_requests_arrive_up_to_a_limit() {
-        for (count, expected) in [(2, Duration::from_secs(13)), (100, MAX_DRAIN_DELAY)] {
-            let tokens = ShutdownTokens::new(CancellationToken::new());
-            let [tasks, listeners] = running(&tokens);
-            let requests = tokens.requests.clone();
-            tokio::spawn(async move {
-                for _ in 0..count {
-                    sleep(Duration::from_secs(4)).await;
-                    requests.send_replace(());
-                }
-            });
-            tokens.stop.cancel();
-            let started = Instant::now();
-            supervise(tasks, listeners, tokens).await.unwrap();
-            assert_eq!(started.elapsed(), expected);
-        }
+    async fn listeners_stay_open_without_requests_and_close_within_the_grace_period() {
+        let tokens = ShutdownTokens::new(CancellationToken::new());
+        let [tasks, listeners] = running(&tokens);
+        let supervisor = tokio::spawn(supervise(tasks, listeners, tokens.clone()));
+        tokens.stop.cancel();
+        sleep(Duration::from_secs(19)).await;
+        assert!(!tokens.close.is_cancelled());
+        timeout(Duration::from_secs(10), supervisor).await.unwrap().unwrap().unwrap();
+        assert!(tokens.close.is_cancelled());
     }
 
     #[tokio::test(start_paused = true)]
