@@ -84,7 +84,16 @@ fn seeds_with_every_feature_leave_each_halt_by_the_printed_remedy() {
     }
 }
 
+/// Gives this thread, and those that it starts, the lowest CPU priority. The seeds fill every core for minutes but have
+/// no deadlines in real time, unlike the test cluster that `cargo verify` runs beside them.
+fn lower_priority() {
+    if let Err(error) = rustix::process::setpriority_process(None, 19) {
+        eprintln!("cannot lower the CPU priority: {error}");
+    }
+}
+
 fn run_without_failure(seeds: Range<u64>) -> Report {
+    lower_priority();
     let (report, failures) = run_all(seeds, None);
     let failures: Vec<_> = failures.iter().map(ToString::to_string).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
@@ -138,6 +147,7 @@ fn check_first_seeds(seeds: u64) {
 
 #[test]
 fn a_seed_replays_exactly() {
+    lower_priority();
     for seed in
         (0..20).chain(KEYED_SEEDS.take(10)).chain(SUBSCRIPTION_SEEDS.take(2)).chain(COMBINED_SEEDS.take(1))
     {
