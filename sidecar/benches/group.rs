@@ -10,6 +10,8 @@
 mod group;
 #[path = "../tests/integration/raft/network.rs"]
 mod network;
+#[path = "../tests/integration/wait.rs"]
+mod wait;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -189,13 +189,18 @@ fn with_admission_load<T>(namespace: &Namespace, work: impl FnOnce() -> Result<T
     std::thread::scope(|scope| {
         let client = scope.spawn(|| -> Result<()> {
             while !stop.load(Ordering::Relaxed) {
-                namespace.cluster().kubectl_with_input(&create, &pod).context("create a pod meanwhile")?;
+                namespace
+                    .cluster()
+                    .kubectl_with_input(&create, &pod)
+                    .with_context(|| format!("create a pod at {}", jiff::Timestamp::now()))?;
             }
             Ok(())
         });
         let done = stop_after(&stop, work);
-        join(client)??;
-        done
+        match (done, join(client)?) {
+            (Err(error), Err(client)) => Err(error.context(format!("a client failed too: {client:#}"))),
+            (done, created) => created.and(done),
+        }
     })
 }
 
