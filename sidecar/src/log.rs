@@ -17,6 +17,7 @@ use sha2::{Digest, Sha256};
 
 pub mod conformance;
 pub mod failures;
+pub(crate) mod follower;
 pub mod memory;
 pub(crate) mod note;
 pub(crate) mod shifted;

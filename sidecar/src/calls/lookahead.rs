@@ -12,16 +12,14 @@ use tokio::time::sleep;
 
 use super::ledger::Ledger;
 use super::records::{CommandRecords, Responses};
+use crate::log::follower::Follower;
 use crate::log::note::{Content, Note, StreamStop};
-use crate::log::{self, Log, Reader};
+use crate::log::{self, Log};
 
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// Reading this many entries to reach a command is cheaper than opening a new Kafka consumer there.
 const MAX_GAP: u64 = 2000;
-
-/// A reader and its next position.
-type OpenReader = (Box<dyn Reader>, Position);
 
 #[derive(Debug)]
 pub(crate) struct Lookahead {
@@ -32,7 +30,7 @@ pub(crate) struct Lookahead {
     end: watch::Sender<Option<Position>>,
     /// Interrupts a read, because the ledger needs earlier entries.
     rewound: Notify,
-    reader: tokio::sync::Mutex<Option<OpenReader>>,
+    follower: tokio::sync::Mutex<Follower>,
 }
 
 /// Keeps a command's records in the ledger.
@@ -74,7 +72,7 @@ impl Lookahead {
             ledger: Arc::default(),
             end: watch::Sender::new(None),
             rewound: Notify::new(),
-            reader: tokio::sync::Mutex::default(),
+            follower: tokio::sync::Mutex::default(),
         }
     }
 
@@ -142,10 +140,10 @@ impl Lookahead {
     ) -> Option<T> {
         let pinned = self.pin(command);
         let find = |records: &CommandRecords| find(records).map(Some).or(records.is_trimmed.then_some(None));
-        let mut reader = tokio::select! {
+        let mut follower = tokio::select! {
             biased;
             found = pinned.wait_for(find) => return found,
-            reader = self.reader.lock() => reader,
+            follower = self.follower.lock() => follower,
         };
         loop {
             if let Some(found) = pinned.get(find) {
@@ -154,10 +152,9 @@ impl Lookahead {
             let read = tokio::select! {
                 biased;
                 () = self.rewound.notified() => continue,
-                read = self.read(&mut reader) => read,
+                read = self.read(&mut follower) => read,
             };
             let Err(error) = read else { continue };
-            *reader = None;
             if let log::Error::Trimmed { asked, earliest } = error
                 && asked < earliest
             {
@@ -174,34 +171,32 @@ impl Lookahead {
     }
 
     /// Returns the position to read next, and closes a reader that is elsewhere.
-    fn seek(&self, slot: &mut Option<OpenReader>) -> Position {
+    fn seek(&self, follower: &mut Follower) -> Position {
         let mut ledger = self.ledger.lock();
         let needed = ledger.first_needed();
-        if slot.as_ref().is_none_or(|(_, next)| *next != ledger.next || needed.0 - next.0 > MAX_GAP) {
+        let next = follower.position();
+        if !follower.is_open() || next != ledger.next || needed.0 - next.0 > MAX_GAP {
             ledger.skip_to(needed);
-            *slot = None;
+            *follower = Follower::new(ledger.next);
         }
         ledger.next
     }
 
     /// Adds one batch to the ledger. Cancel safe.
-    async fn read(&self, slot: &mut Option<OpenReader>) -> Result<(), log::Error> {
-        let from = self.seek(slot);
+    async fn read(&self, follower: &mut Follower) -> Result<(), log::Error> {
+        let from = self.seek(follower);
         // A new reader returns at once, so that a call at the log's end is claimed without delay.
-        let (wait, (reader, next)) = match slot.take() {
-            Some(open) => (READ_TIMEOUT, slot.insert(open)),
-            None => (Duration::ZERO, slot.insert((self.log.read(from).await?, from))),
-        };
-        let batch = reader.next(wait).await?;
-        *next = batch.next.max(from);
+        let wait = if follower.is_open() { READ_TIMEOUT } else { Duration::ZERO };
+        let batch = follower.next(&*self.log, wait).await?;
+        let next = follower.position();
         let mut ledger = self.ledger.lock();
         if ledger.next == from {
             for stored in &batch.entries {
                 ledger.observe(&stored.entry, &self.class);
             }
-            ledger.next = *next;
+            ledger.next = next;
             ledger.wake(from);
-            self.end.send_replace(batch.end.is_some_and(|end| *next >= end).then_some(*next));
+            self.end.send_replace(batch.end.is_some_and(|end| next >= end).then_some(next));
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Handover, RETRY_DELAY, ReplicaFacts, View};
 use crate::log;
+use crate::log::follower::Follower;
 use crate::revisions::Phase;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -47,12 +48,13 @@ impl Handover {
     }
 
     async fn read_while(&self, is_needed: &mut impl FnMut() -> bool) -> Result<(), log::Error> {
-        let mut from = self.view().next;
-        let mut reader = self.log.read(from).await?;
+        let mut follower = Follower::new(self.view().next);
+        follower.open(&*self.log).await?;
         let mut needed = Instant::now();
         let mut announced = None;
         while needed.elapsed() < LINGER {
-            let batch = reader.next(POLL_INTERVAL).await?;
+            let from = follower.position();
+            let batch = follower.next(&*self.log, POLL_INTERVAL).await?;
             let mut is_rewound = false;
             self.change(|view| {
                 is_rewound = view.next < from;
@@ -66,7 +68,6 @@ impl Handover {
             if is_rewound {
                 break;
             }
-            from = from.max(batch.next);
             let saved = newest_snapshot(&self.view());
             if let Some(position) = saved
                 && announced != saved

@@ -22,6 +22,7 @@ use super::scan::Scan;
 use super::source::{Facts, Source};
 use super::story::Response;
 use crate::backup::RevisionTracker;
+use crate::log::follower::Follower;
 use crate::log::{self, Log, StoredEntry};
 use crate::replica::{IdentityKey, JournalReader};
 use crate::snapshot::Snapshots;
@@ -155,13 +156,14 @@ impl LiveSource {
 impl Source for LiveSource {
     fn read(
         &self,
-        mut positions: Range<Position>,
+        positions: Range<Position>,
         visit: &mut dyn FnMut(StoredEntry) -> bool,
     ) -> Result<(), Error> {
-        let mut reader = self.wait(self.agent.log.read(positions.start))?;
-        while !positions.is_empty() {
-            let batch = self.wait(reader.next(POLL_INTERVAL))?;
-            positions.start = batch.next;
+        let log = &*self.agent.log;
+        let mut follower = Follower::new(positions.start);
+        self.wait(follower.open(log))?;
+        while follower.position() < positions.end {
+            let batch = self.wait(follower.next(log, POLL_INTERVAL))?;
             if !batch.entries.into_iter().all(|stored| stored.entry.position < positions.end && visit(stored))
             {
                 break;

@@ -125,7 +125,7 @@ async fn read_backlog(
         if count >= active.events || waiting.len() >= MAX_WAITING {
             break;
         }
-        if let Some(logged) = backlog.after(count).await? {
+        if let Some(logged) = backlog.after(log, count).await? {
             count = logged.number;
             waiting.push(ListedEvent::of_waiting(&logged));
         }

@@ -12,6 +12,7 @@ use super::core::totals::AppliedTotals;
 use super::halt::POLL_INTERVAL;
 use super::schema::{Chain, LastEntry, Retained};
 use super::snapshot::Values;
+use crate::log::follower::Follower;
 use crate::log::{self, Log};
 use crate::revisions::StoredRevisions;
 use crate::snapshot::Snapshots;
@@ -63,13 +64,14 @@ pub(super) async fn derive(
     role: &Role,
     base: Option<Values>,
 ) -> Result<Option<Values>, Error> {
-    let mut reader = log.read(base.as_ref().map_or(Position(0), |base| base.last.position.next())).await?;
+    let from = base.as_ref().map_or(Position(0), |base| base.last.position.next());
+    let mut follower = Follower::new(from);
     // Nothing is delivered, so the application's version does not matter.
     let decider_at = |state: LogState| Decider::new(Role { version: u32::MAX, ..role.clone() }, state);
     let mut decider = base.map(|base| decider_at(base.log_state(&role.class)));
     let mut log_time: i64 = 0;
     loop {
-        let batch = reader.next(POLL_INTERVAL).await?;
+        let batch = follower.next(log, POLL_INTERVAL).await?;
         for stored in batch.entries {
             log_time = log_time.max(stored.entry.log_time);
             if let (None, Body::Control(Control::Settings(first))) = (&decider, &stored.entry.body) {

@@ -20,6 +20,7 @@ use super::snapshot::Values;
 use crate::app::Delivery;
 use crate::calls::Lookahead;
 use crate::events::Events;
+use crate::log::follower::Follower;
 use crate::log::note::StreamStop;
 use crate::log::{self, Log, StoredEntry};
 use crate::snapshot::Snapshots;
@@ -134,18 +135,18 @@ impl ReplicaExport {
         mut take: impl FnMut(StoredEntry) -> Result<Option<T>, Error>,
     ) -> Result<Option<T>, Error> {
         let last = self.values.last.position;
-        let mut reader = wait_for_log(self.log.read(from))?;
-        let mut next = from;
+        let mut follower = Follower::new(from);
+        wait_for_log(follower.open(&*self.log))?;
         let mut progressed = Instant::now();
-        while next <= last {
-            let batch = wait_for_log(reader.next(READ_TIMEOUT))?;
+        while follower.position() <= last {
+            let batch_start = follower.position();
+            let batch = wait_for_log(follower.next(&*self.log, READ_TIMEOUT))?;
             for stored in batch.entries.into_iter().filter(|stored| stored.entry.position <= last) {
                 if let Some(found) = take(stored)? {
                     return Ok(Some(found));
                 }
             }
-            if batch.next > next {
-                next = batch.next;
+            if batch.next > batch_start {
                 progressed = Instant::now();
             } else if progressed.elapsed() > STALL_TIMEOUT {
                 return Err(Error::Failed(format!("the log returned nothing for {STALL_TIMEOUT:?}")));

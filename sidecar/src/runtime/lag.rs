@@ -9,8 +9,9 @@ use tokio::time::{Instant, sleep};
 use crate::agent::lag::{NOTE_INTERVAL, PeerLag, owes_reply};
 use crate::agent::shutdown::Phase;
 use crate::agent::{Agent, Engine};
+use crate::log::Error;
+use crate::log::follower::Follower;
 use crate::log::note::{Content, Note};
-use crate::log::{Error, Reader};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -71,9 +72,9 @@ impl LagCheck<'_> {
     async fn report_lag(&self) -> Result<(), Error> {
         let mut appended = Instant::now();
         let position = self.append(false).await?;
-        let mut reader = self.engine.log.read(position).await?;
+        let mut follower = Follower::new(position);
         loop {
-            self.read(reader.as_mut()).await?;
+            self.read(&mut follower).await?;
             let interval = self.agent.features().peer_lag.lock().note_interval(Instant::now());
             if appended.elapsed() >= interval {
                 appended = Instant::now();
@@ -84,8 +85,8 @@ impl LagCheck<'_> {
         }
     }
 
-    async fn read(&self, reader: &mut dyn Reader) -> Result<(), Error> {
-        let batch = reader.next(POLL_INTERVAL).await?;
+    async fn read(&self, follower: &mut Follower) -> Result<(), Error> {
+        let batch = follower.next(&*self.engine.log, POLL_INTERVAL).await?;
         for note in batch.entries.iter().filter_map(|stored| Note::read(&stored.entry.body, self.class)) {
             if let Content::KeepsUp(keeps_up) = note.content
                 && note.agent != self.agent.pod().name

@@ -16,6 +16,7 @@ use super::source::Source;
 use crate::backup::error::Error;
 use crate::backup::format::header::Trailer;
 use crate::events::subscriptions::ledger::Ledger;
+use crate::log::follower::Follower;
 use crate::log::{self, Log};
 use crate::replica::Values;
 use crate::snapshot::catalog::Catalog;
@@ -91,7 +92,7 @@ impl Base {
                 && let Some(values) =
                     read_values(source, manifest).await?.filter(|values| fits(values.log_time))
                 && is_readable(&*source.log, manifest.first_read()).await?
-                && includes_events(&*source.log, manifest, until).await?
+                && includes_events(source, manifest, until).await?
             {
                 chosen.insert(class, (manifest, values));
             }
@@ -115,9 +116,9 @@ impl Base {
 
     async fn of_log_start(log: &dyn Log, until: Option<Point>) -> Result<Self, Error> {
         let find = async {
-            let mut reader = log.read(Position(0)).await?;
+            let mut follower = Follower::new(Position(0));
             loop {
-                for stored in reader.next(READ_TIMEOUT).await?.entries {
+                for stored in follower.next(log, READ_TIMEOUT).await?.entries {
                     if let Body::Control(Control::Settings(settings)) = stored.entry.body {
                         return Ok::<_, Error>((stored.entry.position, stored.entry.log_time, settings));
                     }
@@ -171,13 +172,13 @@ async fn read_values(source: &Source, manifest: &Manifest) -> Result<Option<Valu
 }
 
 /// Whether an export up to `until` has the events of a snapshot's commands. Otherwise a restore must replay those commands.
-async fn includes_events(log: &dyn Log, manifest: &Manifest, until: Option<Point>) -> Result<bool, Error> {
+async fn includes_events(source: &Source, manifest: &Manifest, until: Option<Point>) -> Result<bool, Error> {
     let last = manifest.needed_until();
     if until.is_none() || last == manifest.id.position {
         return Ok(true);
     }
-    let mut reader = ExportReader::open(log, last).await?;
-    while reader.next <= last {
+    let mut reader = ExportReader::open(&source.log, last).await?;
+    while reader.position() <= last {
         if let Some(stored) = reader.read(last.next()).await?.first() {
             return Ok(is_within(until, last, stored.entry.log_time));
         }

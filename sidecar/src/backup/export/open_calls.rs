@@ -133,7 +133,7 @@ impl OpenCalls {
 
     /// The responses of all closed commands lie before this position.
     pub(super) fn end(&self) -> Position {
-        self.reader.as_ref().map(|reader| reader.next).unwrap_or_default()
+        self.reader.as_ref().map(ExportReader::position).unwrap_or_default()
     }
 
     /// Returns [`Calls::Open`] only if waiting longer is not possible. Positions must increase. `receiver` is set if
@@ -207,7 +207,7 @@ impl OpenCalls {
     async fn read(&mut self, command: Position, head: Position) -> Result<(), Error> {
         let reader = match self.reader.take() {
             Some(reader) => reader,
-            None => ExportReader::open(&*self.source.log, command).await?,
+            None => ExportReader::open(&self.source.log, command).await?,
         };
         let entries = self.reader.insert(reader).read(head).await?;
         for stored in &entries {

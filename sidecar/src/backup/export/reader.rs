@@ -1,12 +1,14 @@
 //! Reads the log for an export, and fails if it stalls.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::position::Position;
 use tokio::time::Instant;
 
 use crate::backup::error::Error;
-use crate::log::{self, Log, Reader, StoredEntry};
+use crate::log::follower::Follower;
+use crate::log::{self, Log, StoredEntry};
 
 const READ_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long the log may return nothing, although the entries are known to exist.
@@ -14,25 +16,30 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(super) struct ExportReader {
-    reader: Box<dyn Reader>,
-    /// The first position that has not been read.
-    pub(super) next: Position,
+    log: Arc<dyn Log>,
+    follower: Follower,
     stalled_since: Option<Instant>,
 }
 
 impl ExportReader {
-    pub(super) async fn open(log: &dyn Log, from: Position) -> Result<Self, Error> {
-        Ok(Self { reader: log.read(from).await.map_err(explain)?, next: from, stalled_since: None })
+    pub(super) async fn open(log: &Arc<dyn Log>, from: Position) -> Result<Self, Error> {
+        let mut follower = Follower::new(from);
+        follower.open(log.as_ref()).await.map_err(explain)?;
+        Ok(Self { log: Arc::clone(log), follower, stalled_since: None })
+    }
+
+    /// The first position that has not been read.
+    pub(super) fn position(&self) -> Position {
+        self.follower.position()
     }
 
     /// The next entries, if any arrive soon. The log is known to reach `end`.
     pub(super) async fn read(&mut self, end: Position) -> Result<Vec<StoredEntry>, Error> {
-        let batch = self.reader.next(READ_TIMEOUT).await.map_err(explain)?;
-        if batch.next > self.next {
-            self.next = batch.next;
+        let from = self.follower.position();
+        let batch = self.follower.next(&*self.log, READ_TIMEOUT).await.map_err(explain)?;
+        if batch.next > from {
             self.stalled_since = None;
-        } else if self.next < end
-            && self.stalled_since.get_or_insert_with(Instant::now).elapsed() > STALL_TIMEOUT
+        } else if from < end && self.stalled_since.get_or_insert_with(Instant::now).elapsed() > STALL_TIMEOUT
         {
             return Err(Error::Unavailable(format!("the log returned nothing for {STALL_TIMEOUT:?}")));
         }

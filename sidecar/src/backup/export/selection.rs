@@ -71,7 +71,7 @@ impl Selection {
         until: Option<Point>,
         head: Position,
     ) -> Result<Self, Error> {
-        let reader = ExportReader::open(&*source.log, header.backlog_start()).await?;
+        let reader = ExportReader::open(&source.log, header.backlog_start()).await?;
         let mut selection = Self {
             reader,
             ready: VecDeque::new(),
@@ -247,7 +247,7 @@ impl Selection {
     }
 
     fn is_at_end(&mut self) -> bool {
-        if self.reader.next < self.needed_end() {
+        if self.reader.position() < self.needed_end() {
             return false;
         }
         let waited = self.reached_head.get_or_insert_with(Instant::now).elapsed();

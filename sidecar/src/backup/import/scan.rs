@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use decree_wire::control::Control;
 use decree_wire::entry::{Body, Entry};
-use decree_wire::position::Position;
 use decree_wire::settings::Settings;
 use tokio::time::{Instant, sleep};
 
@@ -18,6 +17,7 @@ use crate::backup::error::Error;
 use crate::backup::format::classes::Classes;
 use crate::backup::format::frame::{Chain, Kind};
 use crate::backup::format::header::{Header, Trailer};
+use crate::log::follower::Follower;
 use crate::log::note::{Content, Note};
 use crate::log::{self, Batch};
 
@@ -52,7 +52,7 @@ pub(super) async fn run(shared: &Shared) {
 
 /// Returns `None` if the log's start was trimmed.
 async fn unpack(shared: &Shared) -> Result<Option<ImportedContent>, Error> {
-    let mut scan = Scan { shared, next: None, settings: None, unpacked: None };
+    let mut scan = Scan { shared, follower: None, settings: None, unpacked: None };
     let (settings, unpacked, Trailer { last, .. }, end) = loop {
         match scan.read().await? {
             Err(log::Error::Trimmed { .. }) => return Ok(None),
@@ -88,7 +88,8 @@ async fn unpack(shared: &Shared) -> Result<Option<ImportedContent>, Error> {
 
 struct Scan<'a> {
     shared: &'a Shared,
-    next: Option<Position>,
+    /// `None` until the log's first position is known.
+    follower: Option<Follower>,
     /// The log's first settings.
     settings: Option<Settings>,
     unpacked: Option<Unpacked>,
@@ -97,23 +98,20 @@ struct Scan<'a> {
 impl Scan<'_> {
     /// Reads until the settings and a whole export are found. After an error of the log, it can continue.
     async fn read(&mut self) -> Result<Result<(), log::Error>, Error> {
-        let opened = async {
-            let (log, first) = self.shared.own_log()?;
-            log.read(self.next.unwrap_or(first)).await
-        };
-        let mut reader = match opened.await {
-            Ok(reader) => reader,
+        let shared = self.shared;
+        let (log, first) = match shared.own_log() {
+            Ok(opened) => opened,
             Err(error) => return Ok(Err(error)),
         };
         while self.settings.is_none() || !self.is_ended() {
-            let Batch { entries, next, end } = match reader.next(READ_TIMEOUT).await {
+            let follower = self.follower.get_or_insert_with(|| Follower::new(first));
+            let Batch { entries, next, end } = match follower.next(log.as_ref(), READ_TIMEOUT).await {
                 Ok(batch) => batch,
                 Err(error) => return Ok(Err(error)),
             };
             for stored in entries {
                 self.observe(stored.entry).await?;
             }
-            self.next = Some(next);
             if let Some(settings) = self.settings.as_ref()
                 && (end.is_some_and(|end| next >= end) || self.is_ended())
             {
@@ -121,6 +119,9 @@ impl Scan<'_> {
                     progress.classes.replace(settings.classes.keys().cloned().collect()).is_none()
                 });
             }
+        }
+        if let Some(follower) = &mut self.follower {
+            follower.close();
         }
         Ok(Ok(()))
     }

@@ -7,7 +7,8 @@ use decree_wire::entry::Entry;
 use decree_wire::position::Position;
 
 use super::record::{ControlStep, Cursor, Event, Record, Step};
-use crate::log::{Error, Log, Reader};
+use crate::log::follower::Follower;
+use crate::log::{Error, Log};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -24,7 +25,7 @@ pub(crate) struct Logged {
 #[derive(Debug)]
 pub(crate) struct Backlog {
     name: String,
-    reader: Box<dyn Reader>,
+    follower: Follower,
     /// Where the last record that counted ends.
     end: Option<(Cursor, u64)>,
     events: VecDeque<Logged>,
@@ -33,14 +34,16 @@ pub(crate) struct Backlog {
 impl Backlog {
     /// `from` must be a record that counts.
     pub(crate) async fn open(log: &dyn Log, name: &str, from: Position) -> Result<Self, Error> {
-        Ok(Self { name: name.to_owned(), reader: log.read(from).await?, end: None, events: VecDeque::new() })
+        let mut follower = Follower::new(from);
+        follower.open(log).await?;
+        Ok(Self { name: name.to_owned(), follower, end: None, events: VecDeque::new() })
     }
 
     /// The event after the first `count`, which must not decrease. `None` if one more read does not reach it.
-    pub(crate) async fn after(&mut self, count: u64) -> Result<Option<Logged>, Error> {
+    pub(crate) async fn after(&mut self, log: &dyn Log, count: u64) -> Result<Option<Logged>, Error> {
         self.forget(count);
         if self.events.is_empty() {
-            for stored in self.reader.next(READ_TIMEOUT).await?.entries {
+            for stored in self.follower.next(log, READ_TIMEOUT).await?.entries {
                 self.observe(&stored.entry);
             }
             self.forget(count);
@@ -94,9 +97,9 @@ pub(super) async fn load(
 
 /// Returns `None` if the position is in a gap, as it may be in an imported log.
 async fn read_entry(log: &dyn Log, position: Position) -> Result<Option<Entry>, Error> {
-    let mut reader = log.read(position).await?;
+    let mut follower = Follower::new(position);
     loop {
-        let batch = reader.next(READ_TIMEOUT).await?;
+        let batch = follower.next(log, READ_TIMEOUT).await?;
         if batch.next > position {
             let mut entries = batch.entries.into_iter().map(|stored| stored.entry);
             return Ok(entries.find(|entry| entry.position == position));

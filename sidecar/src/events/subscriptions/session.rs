@@ -17,6 +17,7 @@ use super::requests::Requests;
 use super::sender::Sender;
 use super::state::State;
 use super::{Host, Subscriptions};
+use crate::log::follower::Follower;
 use crate::log::note::{Content, Note};
 use crate::log::{self, Log};
 use crate::util::ambient::random_id;
@@ -84,9 +85,12 @@ impl Session<'_> {
     }
 
     /// Returns if it cannot continue without missing entries.
-    async fn follow(&self, log: Option<&Incarnation>, mut from: Position) {
+    async fn follow(&self, log: Option<&Incarnation>, from: Position) {
+        let mut follower = Follower::new(from);
         loop {
-            let Err(error) = self.read(log, &mut from).await;
+            let Err(error) = self.read(log, &mut follower).await;
+            // The reader is still open if the incarnation check failed.
+            follower.close();
             self.subscriptions.change(|state| state.quorum.is_reading = false);
             // An unavailable log is reported elsewhere.
             tracing::debug!(%error, "cannot read the log for subscriptions");
@@ -97,19 +101,22 @@ impl Session<'_> {
         }
     }
 
-    async fn read(&self, log: Option<&Incarnation>, from: &mut Position) -> Result<Infallible, log::Error> {
-        let mut reader = self.log.read(*from).await?;
+    async fn read(
+        &self,
+        log: Option<&Incarnation>,
+        follower: &mut Follower,
+    ) -> Result<Infallible, log::Error> {
+        follower.open(self.log).await?;
         if Some(&self.log.incarnation().await?) != log {
             return Err(log::Error::Replaced("the replica has not verified it yet".into()));
         }
         loop {
-            let batch = reader.next(POLL_INTERVAL).await?;
+            let batch = follower.next(self.log, POLL_INTERVAL).await?;
             self.subscriptions.0.send_if_modified(|state| {
                 state.quorum.is_reading = true;
                 state.log.as_ref() == log
                     && batch.entries.iter().filter(|stored| state.observe(&stored.entry)).count() > 0
             });
-            *from = batch.next.max(*from);
             tokio::task::yield_now().await;
         }
     }

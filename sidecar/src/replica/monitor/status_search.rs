@@ -14,8 +14,9 @@ use decree_wire::settings::Settings;
 use tokio::time::timeout;
 
 use crate::events::subscriptions::record::{Record, Step};
+use crate::log::follower::Follower;
 use crate::log::note::{Content, Note};
-use crate::log::{self, Log, Reader};
+use crate::log::{self, Log};
 use crate::replica::audience::may_receive;
 
 const READ_TIMEOUT: Duration = Duration::from_millis(200);
@@ -28,8 +29,7 @@ pub(super) struct StatusSearch {
     pub(super) target: (Position, Option<i64>),
     pub(super) facts: SkipFacts,
     class: String,
-    reader: Option<Box<dyn Reader>>,
-    next: Position,
+    follower: Follower,
     command: Option<Command>,
     /// The classes whose history covers it. A record also spans the commands that its class has filtered.
     passed: BTreeSet<String>,
@@ -40,7 +40,13 @@ impl StatusSearch {
     pub(super) fn new(command: Position, held_at: Option<i64>, class: &str) -> Self {
         let mut facts = SkipFacts::default();
         facts.command = Some(command);
-        Self { target: (command, held_at), facts, class: class.to_owned(), next: command, ..Self::default() }
+        Self {
+            target: (command, held_at),
+            facts,
+            class: class.to_owned(),
+            follower: Follower::new(command),
+            ..Self::default()
+        }
     }
 
     /// An event prevents any skip, and a status an automatic one. `has_passed` is set if the replica is past the command.
@@ -74,7 +80,7 @@ impl StatusSearch {
                 Ok(Err(error)) => tracing::debug!(%error, "cannot search the log for a command's status"),
             }
         }
-        self.reader = None;
+        self.follower.close();
         self.is_final()
     }
 
@@ -85,16 +91,11 @@ impl StatusSearch {
     /// Cancel safe.
     async fn read_to_head(&mut self, log: &dyn Log) -> Result<(), log::Error> {
         let head = log.head().await?;
-        while self.next < head && !self.is_final() {
-            let reader = match self.reader.take() {
-                Some(reader) => reader,
-                None => log.read(self.next).await?,
-            };
-            let batch = self.reader.insert(reader).next(READ_TIMEOUT).await?;
+        while self.follower.position() < head && !self.is_final() {
+            let batch = self.follower.next(log, READ_TIMEOUT).await?;
             for stored in &batch.entries {
                 self.observe(&stored.entry);
             }
-            self.next = self.next.max(batch.next);
             tokio::task::yield_now().await;
         }
         Ok(())

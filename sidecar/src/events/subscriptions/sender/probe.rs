@@ -82,7 +82,7 @@ impl Probes {
                 Some(backlog) => backlog,
                 None => self.backlog.insert(Backlog::open(sender.log, sender.name, from).await?),
             };
-            match backlog.after(self.refused).await? {
+            match backlog.after(sender.log, self.refused).await? {
                 Some(logged) if logged.event.why_withheld().is_some() => self.refused = logged.number,
                 Some(logged) => return Ok(Some(logged)),
                 None => {}

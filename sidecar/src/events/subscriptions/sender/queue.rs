@@ -60,7 +60,7 @@ impl Queue {
             return Ok(logged.map(|logged| Next { logged, turn, requested_at }));
         }
         if let Some(backlog) = &mut self.backlog {
-            let logged = backlog.after(count).await?;
+            let logged = backlog.after(sender.log, count).await?;
             return Ok(logged.map(|logged| Next { logged, turn: Turn::InOrder, requested_at }));
         }
         if let Some(from) = sender.read(|active| active.unsent_from) {
