@@ -72,7 +72,7 @@ impl Outcomes {
         if (status.is_none() || !is_first) && scan.facts.class.as_ref() == Some(&class) {
             let own_status = scan.source.status(position)?;
             status = status.or(own_status);
-            is_first = is_first || own_status.is_some();
+            is_first |= own_status.is_some();
         }
         let result = match status {
             Some(_) if is_first => CommandResult::Applied,

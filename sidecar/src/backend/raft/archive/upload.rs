@@ -211,7 +211,7 @@ impl Uploader<'_> {
             if entries.first().is_none_or(|first| first.log_id.index() != next) {
                 return Err(Error::failed("the log was purged during the upload"));
             }
-            next = next + entries.len() as u64;
+            next += entries.len() as u64;
             last = entries.last().map(|entry| log_id(entry.log_id));
             (out, bytes) = blocking(move || {
                 for entry in entries {

@@ -44,9 +44,11 @@ pub(super) async fn run_mirror(agent: &Agent, log: &RaftLog, genesis: &Genesis) 
             }
             std::future::pending().await
         };
+        let blocked = agent.blocked_operations();
+        let lost = &agent.metrics().raft().lost;
         tokio::select! {
             () = changed => {}
-            () = ingest_and_publish(agent.blocked_operations(), &agent.metrics().raft().lost, log, genesis, current.clone()) => {}
+            () = ingest_and_publish(blocked, lost, log, genesis, current.clone()) => {}
         }
     }
 }
