@@ -70,7 +70,7 @@ use upstream::LocalUpstream;
 
 /// Runs until a signal arrives or a program fails to start. No child process survives it.
 pub(crate) async fn run(options: Options) -> Result<()> {
-    let export = options.from.as_deref().map(|path| Export::open(path, drop)).transpose()?;
+    let export = options.from.as_deref().map(|path| Export::open(path, &mut |_| {})).transpose()?;
     let mut spec = LocalSpec::of(&options, export.as_ref(), |_| {})?;
     let mut listeners = Vec::new();
     for class in &spec.classes {

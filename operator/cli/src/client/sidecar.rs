@@ -17,7 +17,6 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -29,7 +28,7 @@ mod stream;
 
 use entry::Entries;
 use status::Status;
-use stream::ReadErrorsOnly;
+use stream::{ReadErrorsOnly, Transport};
 
 /// Longer than the sidecar's own timeouts, so that its error is the one shown.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(35);
@@ -67,7 +66,9 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) async fn over(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Result<Self> {
+    pub(crate) async fn over(stream: impl Transport + 'static) -> Result<Self> {
+        // One type for sockets and port forwards, so that hyper's client is compiled once.
+        let stream: Box<dyn Transport> = Box::new(stream);
         let (sender, connection) = http1::handshake(TokioIo::new(ReadErrorsOnly(stream))).await?;
         // Its errors also reach the request. It ends once the sender and the last response are dropped.
         tokio::spawn(connection);

@@ -29,7 +29,7 @@ pub(super) struct Export {
 
 impl Export {
     /// Reads the whole file, and passes each entry to `visit`.
-    pub(super) fn open(path: &Path, visit: impl FnMut(Entry)) -> Result<Self> {
+    pub(super) fn open(path: &Path, visit: &mut dyn FnMut(Entry)) -> Result<Self> {
         let file = Input::new(path)?;
         let verify =
             || -> Result<Summary> { Ok(backup::inspect(BufReader::new(File::open(file.path())?), visit)?) };

@@ -74,7 +74,7 @@ async fn replay(options: &Options) -> Result<Option<Report>> {
     let queries = options.queries.as_deref().map(queries::open).transpose()?;
     let baseline = options.baseline().map(|program| Variant { name: "baseline", program, reorders: false });
     let mut recorded = RecordedStatuses::default();
-    let export = Export::open(&options.file, |entry| {
+    let export = Export::open(&options.file, &mut |entry| {
         if baseline.is_none() {
             recorded.observe(&entry);
         }

@@ -6,6 +6,11 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+/// A socket or a port forward.
+pub(crate) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Transport for S {}
+
 /// Reports a closed connection only to reads. A write to it never completes.
 ///
 /// A sidecar that refuses an upload responds and closes the connection. hyper would otherwise fail on its next write,

@@ -81,6 +81,15 @@ fn is_hook_for_later(object: &Object) -> bool {
     events.is_some_and(|events| !events.contains("-install"))
 }
 
+/// Parses text, as the Kubernetes client does. `from_value` would compile every type in a pod spec a second time.
+fn check_types(spec: &Value) -> Result<()> {
+    let Err(error) = serde_json::from_str::<DeploymentSpec>(&spec.to_string()) else { return Ok(()) };
+    // The location is not one in the user's file.
+    let location = format!(" at line {} column {}", error.line(), error.column());
+    let message = error.to_string();
+    bail!("{}", message.trim_end_matches(location.as_str()))
+}
+
 fn take_workload(objects: &mut Vec<Object>, wanted: Option<&str>) -> Result<Object> {
     let is_workload = |object: &Object| ["Deployment", "StatefulSet"].contains(&object.kind());
     let names =
@@ -91,8 +100,7 @@ fn take_workload(objects: &mut Vec<Object>, wanted: Option<&str>) -> Result<Obje
         .collect();
     let Ok([workload]) = <[Object; 1]>::try_from(found) else { bail!("choose one with --workload: {names}") };
     // A StatefulSet has the same selector and template.
-    serde_json::from_value::<DeploymentSpec>(workload.value["spec"].clone())
-        .with_context(|| format!("{} is invalid", workload.title()))?;
+    check_types(&workload.value["spec"]).with_context(|| format!("{} is invalid", workload.title()))?;
     Ok(workload)
 }
 

@@ -102,7 +102,7 @@ fn read(subject: &Subject, last: Position) -> Result<impl Iterator<Item = Result
 /// The first command after `previous`, which is the one that a failed program was given.
 fn next_command(export: &Export, previous: Option<Position>) -> Result<CommandOutcome> {
     let mut found = None;
-    Export::open(export.file.path(), |entry| match &entry.body {
+    Export::open(export.file.path(), &mut |entry| match &entry.body {
         Body::Command(command) if found.is_none() && Some(entry.position) > previous => {
             found = Some(CommandOutcome::new(entry.position, command));
         }

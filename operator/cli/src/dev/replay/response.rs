@@ -76,7 +76,7 @@ pub(crate) async fn run(file: &Path, position: Position, flags: &ReplayOptions) 
         ..Options::default()
     };
     console::capture(options.verbose);
-    let export = Export::open(file, drop)?;
+    let export = Export::open(file, &mut |_| {})?;
     let mut local = options.for_local_run(&export.summary);
     let mut spec = LocalSpec::of(&local, Some(&export), |spec| isolate(spec, &options))?;
     let stop = CancellationToken::new();
