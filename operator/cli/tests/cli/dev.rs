@@ -5,8 +5,10 @@ use std::process::Command;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::session::{Session, client, until};
-use crate::support::{ENGINE, assert_spent, example, processes, start, wait_output};
+use crate::processes::processes;
+use crate::session::{Session, client};
+use crate::support::{ENGINE, assert_spent, example, start, write_manifest};
+use crate::wait::{output_of, wait_for, wait_history, wait_no_processes, wait_output, wait_snapshot};
 
 const REPLICATE: &str = "--replicate=PUT,POST /";
 
@@ -22,7 +24,7 @@ fn bypass(session: &Session, limit: u64) {
 
 #[test]
 fn the_quickstart_passes() {
-    let output = Command::new(example("quickstart")).output().unwrap();
+    let output = output_of(&mut Command::new(example("quickstart")));
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && text.contains("All replicas agree"), "{text}{output:?}");
     assert!(!text.contains("DIVERGED"), "{text}");
@@ -57,10 +59,7 @@ fn state_survives_a_crash_and_a_restart_and_no_process_survives_the_end() {
     let mut session = start(directory.path(), &[REPLICATE, "--reset", "--agents=1", &credit]);
     assert_eq!(pay(&session, "a", 1)["available"], 999);
     session.process.kill().unwrap();
-    until("the children to end with their parent", || {
-        Ok(processes(directory.path()).is_empty().then_some(()))
-    })
-    .unwrap();
+    wait_no_processes(directory.path());
 }
 
 #[test]
@@ -95,13 +94,10 @@ decree  |   agent-2: 200 {"approved":true,"available":992}
 fn a_poison_command_halts_the_agent_and_is_named() {
     let directory = tempfile::tempdir().unwrap();
     let credit = example("credit");
-    let path = directory.path().join("engine.yaml");
-    std::fs::write(&path, ENGINE.replace("8000", "8000, maxAttempts: 1")).unwrap();
-    let session = start(directory.path(), &["-f", path.to_str().unwrap(), "--agents=1", &credit]);
+    let file = write_manifest(directory.path(), &ENGINE.replace("8000", "8000, maxAttempts: 1"));
+    let session = start(directory.path(), &[file.as_str(), "--agents=1", &credit]);
     pay(&session, "fine", 1);
-    let is_recorded =
-        || Ok(session.agents()?[0].status()?["proposals"]["unrecorded"].is_null().then_some(()));
-    until("the history record, after which the log is idle", is_recorded).unwrap();
+    wait_history(&session);
     let (agent, replica) = session.settled().unwrap().remove(0);
     let application = Pid::from_raw(agent.application_pid.unwrap()).unwrap();
     // The application dies with the command in its socket.
@@ -115,7 +111,7 @@ fn a_poison_command_halts_the_agent_and_is_named() {
             fields[1].ends_with(&port) && fields[3] == "01" && !fields[4].ends_with(":00000000")
         };
         let sockets = || std::fs::read_to_string("/proc/net/tcp");
-        until("the delivery", || Ok(sockets()?.lines().any(unread).then_some(()))).unwrap();
+        wait_for("the delivery", || Ok(sockets()?.lines().any(unread)));
         kill_process(application, Signal::KILL).unwrap();
     });
     wait_output(&session, &format!("or add --skip {}.", replica["position"].as_u64().unwrap() + 1));
@@ -129,10 +125,10 @@ fn a_cluster_manifest_runs_with_its_snapshots() {
         ENGINE.replace("consensusGroup: {name: credit}", "kafka: {bootstrapServers: ['kafka.invalid:9092']}");
     let engine = engine.replace("8000", "8000, deliverHeaders: {secret: {name: token}}");
     let secret = "{apiVersion: v1, kind: Secret, metadata: {name: token}, stringData: {X-Token: t}}";
-    let path = directory.path().join("engine.yaml");
     let run = |engine: &str| {
-        std::fs::write(&path, format!("\u{feff}{secret}\n---\n{engine}").replace('\n', "\r\n")).unwrap();
-        start(directory.path(), &["-f", path.to_str().unwrap(), &credit])
+        let manifest = format!("\u{feff}{secret}\n---\n{engine}").replace('\n', "\r\n");
+        let file = write_manifest(directory.path(), &manifest);
+        start(directory.path(), &[file.as_str(), &credit])
     };
     let session = run(&engine);
     assert!(session.output().contains("spec.kafka is ignored"));
@@ -144,16 +140,14 @@ fn a_cluster_manifest_runs_with_its_snapshots() {
     for number in 0..10 {
         pay(&session, &number.to_string(), 1);
     }
-    let snapshots = |session: &Session| -> Vec<Value> {
-        session.agents().unwrap().iter().map(|agent| agent.status().unwrap()["snapshots"].clone()).collect()
-    };
-    until("a snapshot", || {
-        Ok(snapshots(&session).iter().all(|status| status["newest"].is_object()).then_some(()))
-    })
-    .unwrap();
+    for agent in session.agents().unwrap() {
+        wait_snapshot(&agent);
+    }
     drop(session);
 
     let session = run(&with_snapshots);
     assert_spent(&session, 510);
-    assert!(snapshots(&session).iter().all(|status| status["restored"].is_number()));
+    for agent in session.agents().unwrap() {
+        assert!(agent.status().unwrap()["snapshots"]["restored"].is_number(), "{}", agent.name);
+    }
 }

@@ -3,19 +3,20 @@
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
+use crate::processes::processes;
 use crate::session::{client, until};
-use crate::support::{ENGINE, SECOND_CLASS, assert_spent, example, processes, run, start, wait_output};
+use crate::support::{ENGINE, SECOND_CLASS, assert_spent, example, run, start, write_manifest};
+use crate::wait::wait_output;
 
 #[test]
 fn classes_share_one_log_and_each_has_its_own_command_agents_and_front() {
     let directory = tempfile::tempdir().unwrap();
     let credit = example("credit");
-    let path = directory.path().join("engine.yaml");
     let kafka = "  kafka: {bootstrapServers: ['kafka.invalid:9092']}\n  events: {}\n";
-    std::fs::write(&path, format!("{ENGINE}{SECOND_CLASS}{kafka}")).unwrap();
+    let file = write_manifest(directory.path(), &format!("{ENGINE}{SECOND_CLASS}{kafka}"));
     let first = format!("--run=credit='{credit}'");
     let second = format!(r#"--run=audit=sh -c 'echo "{{agent}} audits"; exec "$0"' '{credit}'"#);
-    let flags = ["-f", path.to_str().unwrap(), "--agents=2", "--agents=audit=1"];
+    let flags = [file.as_str(), "--agents=2", "--agents=audit=1"];
     let mut session = start(directory.path(), &[&flags[..], &[&first, &second]].concat());
     wait_output(&session, "audit-0  | audit-0 audits\n");
     assert!(session.output().contains("spec.events is ignored"));
@@ -56,14 +57,13 @@ fn classes_share_one_log_and_each_has_its_own_command_agents_and_front() {
 fn a_local_upstream_is_reached_through_each_sidecar_and_restarted() {
     let directory = tempfile::tempdir().unwrap();
     let credit = example("credit");
-    let path = directory.path().join("engine.yaml");
     let upstream =
         "  upstreams: [{name: bank, url: 'https://bank.invalid/payments', headers: {secret: {name: key}}}]";
-    std::fs::write(&path, format!("{ENGINE}{upstream}")).unwrap();
+    let file = write_manifest(directory.path(), &format!("{ENGINE}{upstream}"));
     let bank = format!("--run-upstream=bank=env 'MARK={}' '{credit}'", directory.path().display());
     let application =
         ["env", "BANK=http://{api}/v1/upstreams/bank", "sh", "-c", r#"echo "$BANK"; exec "$0""#];
-    let flags = ["-f", path.to_str().unwrap(), "--agents=2", &bank, "--"];
+    let flags = [file.as_str(), "--agents=2", &bank, "--"];
     let mut session = start(directory.path(), &[&flags[..], &application, &[&credit]].concat());
     let pay =
         |url: &str| Ok(client().post(format!("{url}/ann")).send("100")?.body_mut().read_json::<Value>()?);

@@ -3,10 +3,12 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
-use crate::session::{Session, client, until};
-use crate::support::{DECREE, ORDERS, start, wait_output};
+use crate::session::{Session, client};
+use crate::support::{DECREE, ORDERS, spawn, start};
+use crate::wait::{wait_for, wait_output};
 
 const SOCKET_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -20,6 +22,18 @@ fn post(session: &Session, path: &str, id: &str) -> String {
 
 fn states(session: &Session) -> Vec<serde_json::Value> {
     session.settled().unwrap().iter().map(|(agent, _)| agent.get("/orders").unwrap()).collect()
+}
+
+/// Waits until all replicas report the same object for each of these fields.
+fn wait_equal(session: &Session, fields: &[&str]) {
+    wait_for(&format!("equal {fields:?}"), || {
+        let replicas = session.settled()?;
+        let first = &replicas[0].1;
+        let is_equal = |field: &str| {
+            first[field].is_object() && replicas.iter().all(|(_, replica)| replica[field] == first[field])
+        };
+        Ok(fields.iter().copied().all(is_equal))
+    });
 }
 
 /// Sends a request's head, and reads up to the line `until`.
@@ -118,8 +132,8 @@ fn the_hook_applies_to_an_existing_log_which_then_needs_it() {
         ("--deterministic=node", "the application runs on Python. Use --deterministic python."),
     ] {
         let arguments = ["--replicate=POST /write", flag, "python3", ORDERS];
-        let session = Session::spawn(Path::new(DECREE), &directory.path().join("state"), &arguments, true);
-        wait_output(&session.unwrap(), expected);
+        let session = spawn(&mut Command::new(DECREE), directory.path(), "state", &arguments);
+        wait_output(&session, expected);
     }
 
     assert_eq!(states(&run(directory.path(), &["--deterministic=python"])), before);
@@ -130,14 +144,7 @@ fn the_order_of_json_fields_is_no_difference_in_a_command_a_read_or_the_state() 
     let directory = tempfile::tempdir().unwrap();
     let session = run(directory.path(), &["--compare-reads", "--state-check=/shuffled"]);
     post(&session, "/write/shuffled", "while the digests are equal");
-    until("equal digests and state hashes", || {
-        let replicas = session.settled()?;
-        let is_equal = |key: &str| {
-            replicas.iter().all(|(_, replica)| replica[key].is_object() && replica[key] == replicas[0].1[key])
-        };
-        Ok((is_equal("digest") && is_equal("stateCheck")).then_some(()))
-    })
-    .unwrap();
+    wait_equal(&session, &["digest", "stateCheck"]);
 
     // Commands and reads are each compared in order, so the last one's message comes after any other.
     for path in ["/write/timed", "/write/shuffled", "/write/login"] {
@@ -160,13 +167,7 @@ fn a_stored_duration_is_left_out_of_the_state_check_with_the_advised_flag() {
     drop(session);
 
     let session = run(directory.path(), &["--state-check=/timed", "--state-check-ignore=/runs/*/elapsed"]);
-    until("equal state hashes", || {
-        let replicas = session.settled()?;
-        let first = &replicas[0].1["stateCheck"];
-        Ok((first.is_object() && replicas.iter().all(|(_, replica)| replica["stateCheck"] == *first))
-            .then_some(()))
-    })
-    .unwrap();
+    wait_equal(&session, &["stateCheck"]);
     assert!(!session.output().contains("DIVERGED"), "{}", session.output());
     post(&session, "/write/silently", "b");
     wait_output(&session, "field /runs/1/id");

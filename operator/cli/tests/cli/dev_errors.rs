@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use crate::support::{ENGINE, SECOND_CLASS, example, processes, run, start};
+use crate::processes::processes;
+use crate::support::{ENGINE, SECOND_CLASS, example, run, start};
 
 const FLAGS: [&str; 3] = ["--listen=0", "--replicate=POST /", "--start-timeout=2"];
 

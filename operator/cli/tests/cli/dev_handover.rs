@@ -8,10 +8,13 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tempfile::TempDir;
 
+use crate::processes::processes;
 use crate::session::{Session, until};
-use crate::support::{DECREE, processes, wait_output};
+use crate::support::{DECREE, LIMITS, spawn, write_manifest};
+use crate::wait::{
+    wait_exit, wait_first_revision, wait_for, wait_history, wait_no_processes, wait_output, wait_position,
+};
 
-const LIMITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/limits.py");
 const HTTP: &str = "snapshot: {http: {save: /state, load: /restore}}";
 const VOLUME: &str = "snapshot: {volume: {name: data}}";
 const REPLICATE: &str = "replicate: {rules: [{methods: [POST], pathPrefix: /pay}]}";
@@ -35,7 +38,7 @@ impl Project {
             engine += &format!("  - {{class: {name}, app: {{port: 8000}}, {}}}\n", fields.join(", "));
         }
         let project = Self { directory: tempfile::tempdir().unwrap(), classes: classes.len() };
-        std::fs::write(project.path().join("engine.yaml"), engine).unwrap();
+        write_manifest(project.path(), &engine);
         project.edit("100");
         project
     }
@@ -49,14 +52,11 @@ impl Project {
     }
 
     fn spawn(&self, decree: &mut Command, flags: &[&str]) -> Session {
-        let state = self.path().join("state");
-        decree
-            .current_dir(self.path())
-            .args(["dev", "--listen=0", "-f=engine.yaml", "--state-dir"])
-            .arg(&state);
-        decree
-            .args(CLASSES[..self.classes].iter().map(|name| format!("--run={name}=python3 '{LIMITS}' code")));
-        Session::of_command(decree.args(flags), &state, true).unwrap()
+        let runs = CLASSES.map(|name| format!("--run={name}=python3 '{LIMITS}' code"));
+        let mut arguments = vec!["-f=engine.yaml"];
+        arguments.extend(runs[..self.classes].iter().map(String::as_str));
+        arguments.extend_from_slice(flags);
+        spawn(decree, self.path(), "state", &arguments)
     }
 
     fn start(&self, flags: &[&str]) -> Session {
@@ -67,16 +67,25 @@ impl Project {
     fn reload(&self, session: &Session, client: &mut Client, code: &str, expected: &str) {
         self.edit(code);
         kill_process(Pid::from_child(&session.process), Signal::HUP).unwrap();
-        until(expected, || {
+        wait_for(expected, || {
             let is_done = session.output().contains(expected);
             client.pay(session);
-            Ok(is_done.then_some(()))
-        })
-        .unwrap();
+            Ok(is_done)
+        });
     }
 
-    fn wait_until_no_process_is_left(&self) {
-        until("all processes to end", || Ok(processes(self.path()).is_empty().then_some(()))).unwrap();
+    /// Pays once, kills the run before it saves a snapshot, and starts the next one with a limit of 10.
+    fn crash_and_lower_limit(&self, client: &mut Client) -> Session {
+        let mut session = self.start(&["--agents=1"]);
+        client.pay(&session);
+        wait_first_revision(&session);
+        wait_history(&session);
+        session.process.kill().unwrap();
+        wait_exit(&mut session.process);
+        wait_no_processes(self.path());
+
+        self.edit("10");
+        self.spawn(&mut Command::new(DECREE), &["--agents=1"])
     }
 }
 
@@ -189,20 +198,7 @@ fn two_classes_hand_over_and_keep_their_state_across_a_stop_and_an_edit() {
 fn edited_code_halts_after_a_crash_and_the_earlier_code_continues() {
     let project = Project::new(&[&[REPLICATE, HTTP, HANDOVER]]);
     let mut client = Client::new("/pay");
-    let mut session = project.start(&["--agents=1"]);
-    client.pay(&session);
-    until("the revision and the history to be in the log", || {
-        let status = session.agents()?[0].status()?;
-        let is_recorded = status["proposals"]["unrecorded"].is_null();
-        Ok((is_recorded && status["rollout"]["active"]["revision"] == "1").then_some(()))
-    })
-    .unwrap();
-    session.process.kill().unwrap();
-    session.process.wait().unwrap();
-    project.wait_until_no_process_is_left();
-
-    project.edit("10");
-    let session = project.spawn(&mut Command::new(DECREE), &["--agents=1"]);
+    let session = project.crash_and_lower_limit(&mut client);
     wait_output(&session, "run decree dev again with --accept-replay ");
     assert!(session.output().contains("with the earlier code") && !session.output().contains("kubectl"));
     drop(session);
@@ -215,21 +211,8 @@ fn edited_code_halts_after_a_crash_and_the_earlier_code_continues() {
 fn the_advised_acceptance_also_covers_the_commands_that_arrive_before_the_next_attempt() {
     let project = Project::new(&[&[REPLICATE, HTTP, HANDOVER], &[REPLICATE]]);
     let mut client = Client::new("/pay");
-    let mut session = project.start(&["--agents=1"]);
-    client.pay(&session);
-    until("the revision to be in the log", || {
-        Ok((session.agents()?[0].status()?["rollout"]["active"]["revision"] == "1").then_some(()))
-    })
-    .unwrap();
-    session.process.kill().unwrap();
-    session.process.wait().unwrap();
-    project.wait_until_no_process_is_left();
-
-    project.edit("10");
-    let session = project.spawn(&mut Command::new(DECREE), &["--agents=1"]);
-    let prefix = "run decree dev again with --accept-replay ";
-    wait_output(&session, prefix);
-    let position = session.output().split_once(prefix).unwrap().1.split('.').next().unwrap().to_owned();
+    let session = project.crash_and_lower_limit(&mut client);
+    let position = wait_position(&session, "run decree dev again with --accept-replay ");
     let agents = std::fs::read(project.path().join("state/agents.json")).unwrap();
     let agents: Vec<serde_json::Value> = serde_json::from_slice(&agents).unwrap();
     let url = format!("http://{}/pay", agents.last().unwrap()["proxy"].as_str().unwrap());
@@ -266,5 +249,5 @@ fn a_closed_terminal_stops_the_run() {
     let mut session = project.spawn(&mut terminal, &["--agents=1"]).ready().unwrap();
     drop(session.process.stdin.take());
     wait_output(&session, "saved the snapshot");
-    project.wait_until_no_process_is_left();
+    wait_no_processes(project.path());
 }

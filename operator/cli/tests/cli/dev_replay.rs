@@ -4,7 +4,8 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use crate::session::Session;
-use crate::support::{ASSISTANT, ENGINE, SECOND_CLASS, run, start, wait_output};
+use crate::support::{ASSISTANT, ENGINE, SECOND_CLASS, run, start, write_manifest};
+use crate::wait::wait_output;
 
 fn start_checked(directory: &Path, flags: &[&str]) -> Session {
     start(
@@ -40,10 +41,9 @@ fn a_deterministic_application_passes_but_only_with_new_commands() {
 #[test]
 fn every_class_is_checked_and_needs_a_second_agent() {
     let directory = tempfile::tempdir().unwrap();
-    let manifest = directory.path().join("engine.yaml").display().to_string();
-    std::fs::write(&manifest, format!("{ENGINE}{SECOND_CLASS}")).unwrap();
+    let file = write_manifest(directory.path(), &format!("{ENGINE}{SECOND_CLASS}"));
     let [credit, audit] = ["credit", "audit"].map(|class| format!("--run={class}=python3 '{ASSISTANT}' old"));
-    let flags = ["-f", &manifest, &credit, &audit, "--check-replay", "--agents=2"];
+    let flags = [file.as_str(), &credit, &audit, "--check-replay", "--agents=2"];
     let (code, _, error) = run(directory.path(), &[&["dev", "--agents=audit=1"], &flags[..]].concat());
     assert!(code == 1 && error.contains("at least two agents"), "{error}");
 

@@ -4,8 +4,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::session::{Session, client, until};
-use crate::support::{ENGINE, ORDERS, SECOND_CLASS, run, start, wait_output};
+use crate::session::{Session, client};
+use crate::support::{ENGINE, ORDERS, SECOND_CLASS, run, start, write_manifest};
+use crate::wait::{wait_output, wait_position, wait_snapshot};
 
 const APPLYING_CLASS: &str = "  - {class: audit, app: {port: 8000}, apply: {path: /write/named}}\n";
 
@@ -22,11 +23,9 @@ impl Engine {
 
     fn of(credit: &str, audit: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("engine.yaml");
         let manifest = format!("{credit}{audit}  snapshots: {{everyCommands: 5}}\n");
-        std::fs::write(&path, manifest.replace("8000", "8000, maxAttempts: 1")).unwrap();
         let flags = [
-            format!("-f={}", path.display()),
+            write_manifest(directory.path(), &manifest.replace("8000", "8000, maxAttempts: 1")),
             "--agents=1".into(),
             format!("--run=credit=python3 '{ORDERS}' poison"),
             format!("--run=audit=python3 '{ORDERS}' poison odd"),
@@ -52,9 +51,7 @@ impl Engine {
 
 /// Waits until the class `audit` has halted, and returns the position.
 fn halted_at(session: &Session) -> String {
-    let prefix = "audit-0 has halted: the command at position ";
-    wait_output(session, prefix);
-    session.output().split_once(prefix).unwrap().1.split(' ').next().unwrap().to_owned()
+    wait_position(session, "audit-0 has halted: the command at position ")
 }
 
 fn assert_orders(session: &Session, expected: &[&str]) {
@@ -92,7 +89,7 @@ fn a_command_that_no_class_applied_stays_skipped_in_later_runs_and_snapshots() {
         session.write("POST", "/write/named", order, order).unwrap();
     }
     for agent in session.agents().unwrap() {
-        until("a snapshot", || Ok(agent.status()?["snapshots"]["newest"]["position"].as_u64())).unwrap();
+        wait_snapshot(&agent);
     }
     drop(session);
     assert_orders(&engine.start(&[]), &orders);

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use tiny_http::{Response, Server};
 
 use crate::session::{Session, client, until};
-use crate::support::{ENGINE, example, run, start, wait_output};
+use crate::support::{ENGINE, assert_succeeds, example, page_url, run, start, take_snapshot, write_manifest};
+use crate::wait::{wait_for, wait_output};
 
 const SECRET: &str = "\
 ---
@@ -61,7 +62,7 @@ impl Endpoint {
 
     /// Waits for as many requests as `expected` has, and forgets them.
     fn expect(&self, expected: &[&str]) {
-        until("the events", || Ok((self.received.lock().len() >= expected.len()).then_some(()))).unwrap();
+        wait_for("the events", || Ok(self.received.lock().len() >= expected.len()));
         assert_eq!(std::mem::take(&mut *self.received.lock()), expected);
     }
 
@@ -82,9 +83,7 @@ impl Drop for Endpoint {
 
 /// Writes [`ENGINE`] followed by `rest`, and returns the flag for that file.
 fn manifest(directory: &Path, rest: &str) -> String {
-    let path = directory.join("engine.yaml");
-    std::fs::write(&path, format!("{ENGINE}{rest}")).unwrap();
-    format!("-f={}", path.display())
+    write_manifest(directory, &format!("{ENGINE}{rest}"))
 }
 
 fn pay(session: &Session, id: &str) {
@@ -149,9 +148,7 @@ fn undelivered_events_are_listed_and_controlled_across_a_snapshot_and_restarts()
     pay(&session, "b");
     wait_output(&session, "run `decree events --subscription pay --resume`");
     wait_report(&session, 3, 2);
-    let agent = session.agents().unwrap().remove(0);
-    client().post(format!("http://{}/v1/snapshots", agent.api)).send_empty().unwrap();
-    until("a snapshot", || Ok(agent.status()?["snapshots"]["newest"].is_object().then_some(()))).unwrap();
+    take_snapshot(&session);
     drop(session);
 
     let session = start(directory, &[&file, "--agents=2", &credit]);
@@ -161,8 +158,7 @@ fn undelivered_events_are_listed_and_controlled_across_a_snapshot_and_restarts()
     for (row, expected) in rows.iter().zip([["a", "<b>410</b>"], ["b", "waiting"], ["bad", "<b>422</b>"]]) {
         assert!(expected.iter().all(|cell| row.contains(cell)) && rows.len() == 3, "{list}");
     }
-    let output = session.output();
-    let base = output.lines().find_map(|line| Some(line.split_once("web page at ")?.1)).unwrap();
+    let base = page_url(&session);
     let engine = session.agents().unwrap()[0].status().unwrap()["engine"].as_str().unwrap().to_owned();
     let mut response = client().get(format!("{base}events?engine={engine}")).call().unwrap();
     let page = response.body_mut().read_to_string().unwrap();
@@ -228,8 +224,7 @@ fn an_export_sends_nothing_until_it_is_resumed_and_then_continues_at_the_cursor(
     let export = ["export", "--state-dir=state", "-o=all.decree"];
     let replay = ["replay", "all.decree", &file, &hook, "--", &credit];
     for arguments in [&export[..], &replay[..]] {
-        let (code, out, error) = run(original, arguments);
-        assert_eq!(code, 0, "{out}{error}");
+        assert_succeeds(original, arguments);
     }
 
     let from = format!("--from={}", original.join("all.decree").display());
@@ -258,12 +253,9 @@ fn an_export_sends_the_backlog_from_before_its_snapshot() {
     let session = start(original, &[&endpoint.manifest(original, true, &rest), "--agents=1", &credit]);
     pay(&session, "waits");
     wait_report(&session, 1, 1);
-    let agent = session.agents().unwrap().remove(0);
-    client().post(format!("http://{}/v1/snapshots", agent.api)).send_empty().unwrap();
-    until("a snapshot", || Ok(agent.status()?["snapshots"]["newest"].is_object().then_some(()))).unwrap();
+    take_snapshot(&session);
     drop(session);
-    let (code, out, error) = run(original, &["export", "--state-dir=state", "-o=all.decree"]);
-    assert_eq!(code, 0, "{out}{error}");
+    assert_succeeds(original, &["export", "--state-dir=state", "-o=all.decree"]);
 
     let file = endpoint.manifest(copy, false, &rest);
     let from = format!("--from={}", original.join("all.decree").display());

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::session::until;
 use crate::support::{ORDERS, example, run, start};
+use crate::wait::wait_for;
 
 const DEV: &str = "--state-dir=state";
 const EXPORT: &str = "--export=history.decree";
@@ -123,11 +123,7 @@ fn a_differing_field_is_named_unless_the_digest_ignores_it() {
     assert_eq!(explain(directory, &["order"])["responses"][0]["differences"], json!(["field /id"]));
     let login = text(directory, &["explain", "login"]);
     assert!(login.contains("set-cookie: id=<hidden:") && !login.contains("private"), "{login}");
-    until(
-        "the divergence",
-        || Ok((values(directory, &["status"])[0]["digests"] == "diverged").then_some(())),
-    )
-    .unwrap();
+    wait_for("the divergence", || Ok(values(directory, &["status"])[0]["digests"] == "diverged"));
 }
 
 #[test]

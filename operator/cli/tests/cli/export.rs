@@ -8,8 +8,9 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::session::{Session, client, until};
+use crate::session::{Session, client};
 use crate::support::{DECREE, assert_script, assert_spent, example, run, start};
+use crate::wait::{output_of, wait_exit, wait_for};
 
 mod revisions;
 
@@ -122,8 +123,7 @@ fn a_seed_leaves_its_source_unchanged() {
 fn an_export_can_be_piped() {
     let directory = tempfile::tempdir().unwrap();
     let script = r#"echo state | "$0" export --from-state /dev/stdin -o - | "$0" inspect -"#;
-    let output =
-        Command::new("sh").args(["-c", script, DECREE]).env("TMPDIR", directory.path()).output().unwrap();
+    let output = output_of(Command::new("sh").args(["-c", script, DECREE]).env("TMPDIR", directory.path()));
     assert!(String::from_utf8_lossy(&output.stdout).contains("at position 0 (http)"), "{output:?}");
     assert_eq!(names(directory.path()), [""; 0]);
 }
@@ -143,9 +143,9 @@ fn an_interrupted_export_leaves_only_the_earlier_file() {
             all.any(|staging| staging.is_ok_and(|staging| !names(&staging.path()).is_empty()))
         })
     };
-    until("the staged state", || Ok(names(directory.path()).iter().any(has_started).then_some(()))).unwrap();
+    wait_for("the staged state", || Ok(names(directory.path()).iter().any(has_started)));
     kill_process(Pid::from_child(&process), Signal::INT).unwrap();
-    assert_eq!(process.wait().unwrap().code(), Some(1));
+    assert_eq!(wait_exit(&mut process).code(), Some(1));
     assert_eq!(names(directory.path()), ["backup.decree"]);
     assert_eq!(fs::read_to_string(&backup).unwrap(), "earlier");
 }

@@ -10,6 +10,7 @@ use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use crate::support::DECREE;
+use crate::wait::output_of;
 
 const CREDENTIALS: &str = "\u{feff}[default]\r\naws_access_key_id=DEFAULT\r\naws_secret_access_key=s\r\n\
     [work] ; temporary\n# aws_access_key_id = OLD\nAWS_ACCESS_KEY_ID = WORK # new\naws_secret_access_key = s\n\
@@ -53,16 +54,16 @@ fn export(variables: &str) -> (String, String) {
     for (name, text) in [(".aws/credentials", CREDENTIALS), (".aws/config", CONFIG), ("ca.pem", &ca)] {
         fs::write(home.path().join(name), text).unwrap();
     }
-    let output = Command::new(DECREE)
-        .args(["export", "policy", "-n", "shop", "--bucket=s3://b", "--endpoint", &url, "-o", "out"])
-        .current_dir(&home)
-        .env_clear()
-        .env("HOME", home.path())
-        .envs([("AWS_METADATA_ENDPOINT", &url), ("AWS_ENDPOINT_URL_STS", &url)])
-        .env("AWS_CA_BUNDLE", "ca.pem")
-        .envs(variables.split(' ').filter_map(|pair| pair.split_once('=')))
-        .output()
-        .unwrap();
+    let output = output_of(
+        Command::new(DECREE)
+            .args(["export", "policy", "-n", "shop", "--bucket=s3://b", "--endpoint", &url, "-o", "out"])
+            .current_dir(&home)
+            .env_clear()
+            .env("HOME", home.path())
+            .envs([("AWS_METADATA_ENDPOINT", &url), ("AWS_ENDPOINT_URL_STS", &url)])
+            .env("AWS_CA_BUNDLE", "ca.pem")
+            .envs(variables.split(' ').filter_map(|pair| pair.split_once('='))),
+    );
     (requests.try_iter().collect::<Vec<_>>().join("\n"), String::from_utf8(output.stderr).unwrap())
 }
 

@@ -5,7 +5,8 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::session::Session;
-use crate::support::{run, start, wait_output};
+use crate::support::{assert_succeeds, run, start};
+use crate::wait::wait_output;
 
 const THREADS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/threads.py");
 const KEY: &str = "--key=segment:2";
@@ -26,8 +27,7 @@ fn post(session: &Session, threads: &str) {
 fn export_history(directory: &Path, flags: &[&str]) {
     let session = dev(directory, &[&["--agents=1"], flags].concat(), "own");
     post(&session, "aabb");
-    let (code, _, error) = run(directory, &["export", "--state-dir=state", "-o", "history.decree"]);
-    assert_eq!(code, 0, "{error}");
+    assert_succeeds(directory, &["export", "--state-dir=state", "-o", "history.decree"]);
 }
 
 fn replay(directory: &Path, flags: &[&str], counter: &str) -> (i32, String, String) {

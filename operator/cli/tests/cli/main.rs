@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::panic)] // in tests, a panic is a failure report
 
+#[allow(dead_code)] // Some of it is only for the quickstart.
 #[path = "../../examples/quickstart/session.rs"]
 mod session;
 
@@ -20,9 +21,11 @@ mod export_bucket;
 mod init;
 mod keys;
 mod local_api;
+mod processes;
 mod proxy;
 mod replay;
 mod replay_calls;
 mod support;
 mod ui;
 mod validate;
+mod wait;

@@ -8,14 +8,15 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::session::{Session, until};
-use crate::support::{DECREE, ENGINE, assert_script, example, processes, run, start};
+use crate::processes::processes;
+use crate::session::Session;
+use crate::support::{DECREE, ENGINE, assert_script, assert_succeeds, example, run, start};
+use crate::wait::{output_of, wait_exit, wait_for};
 
 const EXPORT: &str = "history.decree";
 
 fn export(directory: &Path, source: &[&str]) {
-    let (code, _, error) = run(directory, &[&["export", "-o", EXPORT], source].concat());
-    assert_eq!(code, 0, "{error}");
+    assert_succeeds(directory, &[&["export", "-o", EXPORT], source].concat());
 }
 
 fn export_requests(directory: &Path, requests: impl IntoIterator<Item = (&'static str, u64)>) {
@@ -63,7 +64,7 @@ fn assert_nothing_is_left(directory: &Path) {
 /// Replays the export to `screening` with `arguments`. Returns the report and standard error.
 fn replay(directory: &Path, flags: &[&str], arguments: &[&str]) -> (Value, String) {
     let mut command = command(directory, &[flags, &["-o=json"]].concat());
-    let output = command.arg(example("screening")).args(arguments).output().unwrap();
+    let output = output_of(command.arg(example("screening")).args(arguments));
     let error = String::from_utf8(output.stderr).unwrap();
     let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{error}"));
     assert_eq!(output.status.code(), Some(i32::from(report["differences"] != 0)), "{report}");
@@ -191,15 +192,15 @@ fn an_error_or_an_interrupt_is_not_a_difference_and_leaves_nothing_behind() {
         ([screening.as_str(), "100"], "there is nothing to compare. No status was recorded"),
         ([screening.as_str(), "many"], "before it listened"),
     ] {
-        let output = command(directory.path(), &[]).args(program).output().unwrap();
+        let output = output_of(command(directory.path(), &[]).args(program));
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.code() == Some(2) && error.contains(expected), "{output:?}");
     }
     let script = ["sh", "-c", "sleep 600 & touch started; wait"];
     let mut process = command(directory.path(), &[&baseline(100)]).args(script).spawn().unwrap();
-    until("the program", || Ok(directory.path().join("started").exists().then_some(()))).unwrap();
+    wait_for("the program", || Ok(directory.path().join("started").exists()));
     kill_process(Pid::from_child(&process), Signal::INT).unwrap();
-    assert_eq!(process.wait().unwrap().code(), Some(130));
+    assert_eq!(wait_exit(&mut process).code(), Some(130));
     assert_nothing_is_left(directory.path());
 }
 

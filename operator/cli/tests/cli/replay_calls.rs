@@ -6,8 +6,8 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use serde_json::{Value, json};
 use tiny_http::{Response, Server};
 
-use crate::session::{client, until};
-use crate::support::{ASSISTANT, ENGINE, run, start};
+use crate::session::client;
+use crate::support::{ASSISTANT, ENGINE, assert_succeeds, run, start, take_snapshot, write_manifest};
 
 /// Starts a model that repeats its prompt. Returns its `--upstream` flag, and each call's prompt and key.
 fn serve_model() -> (String, Receiver<String>) {
@@ -26,8 +26,7 @@ fn serve_model() -> (String, Receiver<String>) {
 }
 
 fn export(directory: &Path, source: &str) {
-    let (code, _, error) = run(directory, &["export", "-o=chat.decree", source]);
-    assert_eq!(code, 0, "{error}");
+    assert_succeeds(directory, &["export", "-o=chat.decree", source]);
 }
 
 fn baseline() -> String {
@@ -49,16 +48,13 @@ fn only_calls_without_a_record_are_made_and_only_up_to_the_limit() {
     let (upstream, calls) = serve_model();
     let directory = directory.path();
     let made = || calls.try_iter().collect::<Vec<_>>();
-    let manifest = directory.join("engine.yaml").display().to_string();
-    std::fs::write(&manifest, format!("{ENGINE}  snapshots: {{}}\n")).unwrap();
+    let file = write_manifest(directory, &format!("{ENGINE}  snapshots: {{}}\n"));
     let session = start(
         directory,
-        &["-f", &manifest, "--agents=1", &upstream, "--record=llm", "python3", ASSISTANT, "old"],
+        &[file.as_str(), "--agents=1", &upstream, "--record=llm", "python3", ASSISTANT, "old"],
     );
     session.write("POST", "/ask", "a", "a").unwrap();
-    let agent = session.agents().unwrap().remove(0);
-    client().post(format!("http://{}/v1/snapshots", agent.api)).send_empty().unwrap();
-    until("a snapshot", || Ok(agent.status()?["snapshots"]["newest"].is_object().then_some(()))).unwrap();
+    take_snapshot(&session);
     for question in ["b", "c"] {
         session.write("POST", "/ask", question, question).unwrap();
     }

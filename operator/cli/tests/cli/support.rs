@@ -1,12 +1,14 @@
-//! The programs under test, and a manifest to vary.
+//! The programs under test, a manifest to vary, and the steps that several tests take.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use crate::session::{Session, until};
+use crate::session::{Session, client};
+use crate::wait::{output_of, wait_snapshot};
 
 pub(crate) const DECREE: &str = env!("CARGO_BIN_EXE_decree");
 pub(crate) const ASSISTANT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/assistant.py");
+pub(crate) const LIMITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/limits.py");
 pub(crate) const ORDERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/orders.py");
 
 pub(crate) const ENGINE: &str = "\
@@ -35,16 +37,22 @@ pub(crate) fn example(name: &str) -> String {
 
 /// Runs `decree` in `directory` until it exits. Returns the exit code, standard output and standard error.
 pub(crate) fn run(directory: &Path, arguments: &[&str]) -> (i32, String, String) {
-    let output =
-        Command::new(DECREE).args(arguments).current_dir(directory).stdin(Stdio::null()).output().unwrap();
+    let output = output_of(Command::new(DECREE).args(arguments).current_dir(directory));
     let [out, error] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
     (output.status.code().unwrap(), out, error)
+}
+
+/// Runs `decree` in `directory`, and checks that it succeeds.
+#[track_caller]
+pub(crate) fn assert_succeeds(directory: &Path, arguments: &[&str]) {
+    let (code, out, error) = run(directory, arguments);
+    assert_eq!(code, 0, "{arguments:?}: {out}{error}");
 }
 
 /// Runs a shell script that calls `decree`, and checks its exit code and a part of its output.
 pub(crate) fn assert_script(directory: &Path, script: &str, code: i32, expected: &str) {
     let whole = format!("decree() {{ \"$0\" \"$@\"; }}; exec 2>&1; {script}");
-    let output = Command::new("sh").args(["-c", &whole, DECREE]).current_dir(directory).output().unwrap();
+    let output = output_of(Command::new("sh").args(["-c", &whole, DECREE]).current_dir(directory));
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(
         output.status.code() == Some(code) && text.contains(expected),
@@ -53,13 +61,37 @@ pub(crate) fn assert_script(directory: &Path, script: &str, code: i32, expected:
     );
 }
 
-/// Starts `decree dev` with its state in `directory`.
-pub(crate) fn start(directory: &Path, arguments: &[&str]) -> Session {
-    Session::start(Path::new(DECREE), &directory.join("state"), arguments, true).unwrap()
+/// Writes `engine.yaml`, and returns the flag that names it.
+pub(crate) fn write_manifest(directory: &Path, manifest: &str) -> String {
+    let path = directory.join("engine.yaml");
+    std::fs::write(&path, manifest).unwrap();
+    format!("-f={}", path.display())
 }
 
-pub(crate) fn wait_output(session: &Session, text: &str) {
-    until(text, || Ok(session.output().contains(text).then_some(()))).unwrap();
+/// Starts `decree dev` in `directory`, and waits until it is ready.
+pub(crate) fn start(directory: &Path, arguments: &[&str]) -> Session {
+    spawn(&mut Command::new(DECREE), directory, "state", arguments).ready().unwrap()
+}
+
+/// Starts `decree dev` in `directory`, with the state directory `state`. `decree` is the binary or a wrapper.
+pub(crate) fn spawn(decree: &mut Command, directory: &Path, state: &str, arguments: &[&str]) -> Session {
+    let state = directory.join(state);
+    decree.current_dir(directory).args(["dev", "--listen=0", "--state-dir"]).arg(&state).args(arguments);
+    Session::of_command(decree, &state, true).unwrap()
+}
+
+/// Asks the first agent for a snapshot, and waits until it has one.
+pub(crate) fn take_snapshot(session: &Session) {
+    let agent = session.agents().unwrap().remove(0);
+    client().post(format!("http://{}/v1/snapshots", agent.api)).send_empty().unwrap();
+    wait_snapshot(&agent);
+}
+
+/// The base URL of the web page.
+pub(crate) fn page_url(session: &Session) -> String {
+    let output = session.output();
+    let (_, url) = output.lines().find_map(|line| line.split_once("web page at ")).unwrap();
+    url.to_owned()
 }
 
 /// Checks that every copy of the `credit` example has approved payments of this sum for `ann`.
@@ -67,15 +99,4 @@ pub(crate) fn assert_spent(session: &Session, amount: u64) {
     for (agent, _) in session.settled().unwrap() {
         assert_eq!(agent.get("/accounts").unwrap()["ann"]["spent"], amount, "{}", agent.name);
     }
-}
-
-/// The command lines of the live processes that have `directory` in their arguments or environment.
-pub(crate) fn processes(directory: &Path) -> Vec<String> {
-    let read = |process: &Path, file| {
-        String::from_utf8_lossy(&std::fs::read(process.join(file)).unwrap_or_default()).into()
-    };
-    let all = std::fs::read_dir("/proc").unwrap().flatten();
-    let all = all.map(|entry| [read(&entry.path(), "cmdline"), read(&entry.path(), "environ")]);
-    let mentions = |texts: &[String; 2]| texts.iter().any(|text| text.contains(directory.to_str().unwrap()));
-    all.filter(mentions).map(|[command, _]| command).collect()
 }

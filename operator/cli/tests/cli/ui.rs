@@ -1,7 +1,7 @@
 //! The web page of `decree dev`, without a browser. `e2e/browser/` has the tests that need one.
 
 use crate::session::client;
-use crate::support::{example, start};
+use crate::support::{example, page_url, start};
 
 #[test]
 fn every_view_is_served_and_shows_a_command_only_as_text() {
@@ -11,9 +11,8 @@ fn every_view_is_served_and_shows_a_command_only_as_text() {
     let request = request.header("User-Agent", "<img header>").header("Authorization", "Bearer hunter2");
     request.send("<img body>\x1b[2J").unwrap();
 
-    let output = session.output();
     let status = session.settled().unwrap()[0].0.status().unwrap();
-    let base = output.lines().find_map(|line| Some(line.split_once("web page at ")?.1)).unwrap();
+    let base = page_url(&session);
     let engine = status["engine"].as_str().unwrap();
     for (view, query, status, expected) in [
         ("", "", 200, "1 of 1"),

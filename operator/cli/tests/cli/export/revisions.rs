@@ -8,19 +8,16 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::export;
-use crate::session::{Session, client, until};
-use crate::support::{DECREE, ENGINE, assert_script, wait_output};
+use crate::session::{Session, client};
+use crate::support::{DECREE, ENGINE, LIMITS, assert_script, spawn};
+use crate::wait::{wait_first_revision, wait_output};
 
-const LIMITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/limits.py");
 const SNAPSHOTS: &str = "    snapshot: {http: {save: /state, load: /restore}}\n  snapshots: {retain: 1h}\n";
 
 /// Starts `decree dev`, with the limit in the file `code`.
 fn start(directory: &Path, state: &str, flags: &[&str], code: &str) -> Session {
-    let mut command = Command::new(DECREE);
-    let state = directory.join(state);
-    command.current_dir(directory).args(["dev", "--listen=0", "--agents=1", "--state-dir"]).arg(&state);
-    command.args(flags).args(["--", "python3", LIMITS, code]);
-    Session::of_command(&mut command, &state, true).unwrap().ready().unwrap()
+    let arguments = [&["--agents=1"], flags, &["--", "python3", LIMITS, code]].concat();
+    spawn(&mut Command::new(DECREE), directory, state, &arguments).ready().unwrap()
 }
 
 fn decisions(session: &Session) -> Value {
@@ -36,10 +33,7 @@ fn a_restore_keeps_each_revisions_decisions_and_a_backtest_crosses_them() {
         fs::write(directory.join(name), content).unwrap();
     }
     let session = start(directory, "state", &["-f=engine.yaml", "--handover"], "code");
-    until("revision 1 to claim the class", || {
-        Ok((session.agents()?[0].status()?["rollout"]["active"]["revision"] == "1").then_some(()))
-    })
-    .unwrap();
+    wait_first_revision(&session);
     session.write("POST", "/pay", "a", "50").unwrap();
     fs::write(directory.join("code"), "10").unwrap();
     kill_process(Pid::from_child(&session.process), Signal::HUP).unwrap();
