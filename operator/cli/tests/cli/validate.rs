@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::support::{ENGINE, assert_succeeds, run};
+use crate::support::{ENGINE, run};
 
 const GROUP: &str =
     "{apiVersion: decree.dev/v1alpha1, kind: ConsensusGroup, metadata: {name: g}, spec: {voters: 3}}";
@@ -173,7 +173,8 @@ fn the_manifests_in_the_manual_are_valid() {
             .unwrap();
         }
     }
-    assert_succeeds(directory.path(), &["validate", "-f", ".", "-o", "json"]);
+    let (code, out, error) = run(directory.path(), &["validate", "-f", ".", "-o", "json"]);
+    assert_eq!(code, 0, "{out}{error}");
     assert!(serde_json::from_str::<Value>(&out).unwrap()["objects"].as_array().unwrap().len() >= 10, "{out}");
 }
 
