@@ -12,6 +12,8 @@ use tokio::time::sleep;
 
 /// Below Linux's ephemeral range, from which any outgoing connection could take a port.
 const RANGE: Range<u16> = 20_000..32_000;
+/// Replaces [`RANGE`] with `START..END`, so that parallel tests do not take the peer ports of a stopped run.
+const RANGE_VARIABLE: &str = "DECREE_TEST_PORTS";
 const ATTEMPTS: usize = 1000;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -34,12 +36,21 @@ impl Ports {
 
     /// Reserves another free port.
     pub(super) fn choose(&mut self) -> Result<SocketAddr> {
-        let random = || RANGE.start + uuid::Uuid::new_v4().as_u128() as u16 % (RANGE.end - RANGE.start);
+        let range = test_range().unwrap_or(RANGE);
+        let random = || range.start + uuid::Uuid::new_v4().as_u128() as u16 % (range.end - range.start);
         let mut candidates = std::iter::repeat_with(random).take(ATTEMPTS);
         let found =
             candidates.find_map(|port| if self.0.contains_key(&port) { None } else { self.keep(port).ok() });
-        found.with_context(|| format!("cannot find a free port between {} and {}", RANGE.start, RANGE.end))
+        found.with_context(|| format!("cannot find a free port between {} and {}", range.start, range.end))
     }
+}
+
+fn test_range() -> Option<Range<u16>> {
+    let value = std::env::var(RANGE_VARIABLE).ok()?;
+    let (start, end) = value.split_once("..")?;
+    let start: u16 = start.parse().ok()?;
+    let end: u16 = end.parse().ok()?;
+    (start < end).then_some(start..end)
 }
 
 /// Waits until a process accepts connections on one of the addresses. The caller limits the time.

@@ -25,6 +25,7 @@ def ask(question: str) -> tuple[int, str]:
 
 class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
 
     def do_POST(self) -> None:
         question = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()

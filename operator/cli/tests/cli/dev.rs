@@ -6,8 +6,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::processes::processes;
-use crate::session::{Session, client};
-use crate::support::{ENGINE, assert_spent, example, start, write_manifest};
+use crate::session::Session;
+use crate::support::{ENGINE, assert_spent, client, example, start, write_manifest};
 use crate::wait::{output_of, wait_for, wait_history, wait_no_processes, wait_output, wait_snapshot};
 
 const REPLICATE: &str = "--replicate=PUT,POST /";

@@ -4,8 +4,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::processes::processes;
-use crate::session::{client, until};
-use crate::support::{ENGINE, SECOND_CLASS, assert_spent, example, run, start, write_manifest};
+use crate::session::until;
+use crate::support::{ENGINE, SECOND_CLASS, assert_spent, client, example, run, start, write_manifest};
 use crate::wait::wait_output;
 
 #[test]

@@ -4,13 +4,10 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
-use crate::session::{Session, client};
-use crate::support::{DECREE, ORDERS, spawn, start};
+use crate::session::Session;
+use crate::support::{DECREE, ORDERS, REQUEST_TIMEOUT, client, spawn, start};
 use crate::wait::{wait_for, wait_output};
-
-const SOCKET_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn run(directory: &Path, flags: &[&str]) -> Session {
     start(directory, &[&["--replicate=POST /write"], flags, &["--", "python3", ORDERS]].concat())
@@ -18,6 +15,11 @@ fn run(directory: &Path, flags: &[&str]) -> Session {
 
 fn post(session: &Session, path: &str, id: &str) -> String {
     session.write("POST", path, id, "password=private").unwrap().1
+}
+
+/// Reads the whole body, because only a completed read is compared.
+fn read(session: &Session, path: &str) {
+    client().get(format!("{}{path}", session.url)).call().unwrap().body_mut().read_to_string().unwrap();
 }
 
 fn states(session: &Session) -> Vec<serde_json::Value> {
@@ -39,7 +41,7 @@ fn wait_equal(session: &Session, fields: &[&str]) {
 /// Sends a request's head, and reads up to the line `until`.
 fn open(session: &Session, head: &str, until: &str) -> BufReader<TcpStream> {
     let mut stream = TcpStream::connect(session.url.trim_start_matches("http://")).unwrap();
-    stream.set_read_timeout(Some(SOCKET_TIMEOUT)).unwrap();
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT)).unwrap();
     write!(stream, "{head}\r\nHost: localhost\r\n\r\n").unwrap();
     let mut reader = BufReader::new(stream);
     assert!((&mut reader).lines().any(|line| line.unwrap() == until));
@@ -94,7 +96,7 @@ fn compared_reads_reveal_state_that_no_command_shows() {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             for _ in 0..10 {
-                client().get(format!("{}/now", session.url)).call().unwrap();
+                read(&session, "/now");
             }
         });
         for _ in 0..10 {
@@ -151,7 +153,7 @@ fn the_order_of_json_fields_is_no_difference_in_a_command_a_read_or_the_state() 
         post(&session, path, path);
     }
     for path in ["/shuffled", "/now"] {
-        client().get(format!("{}{path}", session.url)).call().unwrap().body_mut().read_to_string().unwrap();
+        read(&session, path);
     }
     wait_output(&session, "header set-cookie");
     wait_output(&session, "field /now changes");

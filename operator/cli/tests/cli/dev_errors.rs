@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::processes::processes;
 use crate::support::{ENGINE, SECOND_CLASS, example, run, start};
 
-const FLAGS: [&str; 3] = ["--listen=0", "--replicate=POST /", "--start-timeout=2"];
+const FLAGS: [&str; 2] = ["--listen=0", "--replicate=POST /"];
 
 fn assert_fails(directory: &Path, arguments: &[&str], expected: &str) {
     let (code, out, error) = run(directory, &[&["dev"], arguments].concat());
@@ -29,7 +29,11 @@ fn a_busy_port_or_a_missing_program_fails_before_anything_is_created() {
 #[test]
 fn an_application_that_never_listens_is_reported() {
     let directory = tempfile::tempdir().unwrap();
-    assert_fails(directory.path(), &[&FLAGS[..], &["sleep", "600"]].concat(), "sleep did not listen on port");
+    assert_fails(
+        directory.path(),
+        &[&FLAGS[..], &["--start-timeout=1", "sleep", "600"]].concat(),
+        "sleep did not listen on port",
+    );
     assert_fails(
         directory.path(),
         &[&FLAGS[..], &["sh", "-c", "exit 3"]].concat(),
@@ -56,7 +60,7 @@ fn mistakes_in_the_manifests_are_reported() {
         ("kind: Service".into(), "contain no DecisionEngine"),
     ] {
         std::fs::write(directory.path().join("engine.yaml"), manifest).unwrap();
-        assert_fails(directory.path(), &["-f", "engine.yaml", "true"], expected);
+        assert_fails(directory.path(), &["--listen=0", "-f", "engine.yaml", "true"], expected);
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
@@ -10,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::processes::processes;
 use crate::session::{Session, until};
-use crate::support::{DECREE, LIMITS, spawn, write_manifest};
+use crate::support::{DECREE, LIMITS, REQUEST_TIMEOUT, spawn, write_manifest};
 use crate::wait::{
     wait_exit, wait_first_revision, wait_for, wait_history, wait_no_processes, wait_output, wait_position,
 };
@@ -98,7 +97,7 @@ struct Client {
 
 impl Client {
     fn new(path: &'static str) -> Self {
-        let config = ureq::Agent::config_builder().proxy(None).timeout_global(Some(Duration::from_secs(90)));
+        let config = ureq::Agent::config_builder().proxy(None).timeout_global(Some(REQUEST_TIMEOUT));
         Self { http: config.build().into(), path, decisions: Vec::new() }
     }
 

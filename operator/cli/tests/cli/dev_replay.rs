@@ -44,7 +44,8 @@ fn every_class_is_checked_and_needs_a_second_agent() {
     let file = write_manifest(directory.path(), &format!("{ENGINE}{SECOND_CLASS}"));
     let [credit, audit] = ["credit", "audit"].map(|class| format!("--run={class}=python3 '{ASSISTANT}' old"));
     let flags = [file.as_str(), &credit, &audit, "--check-replay", "--agents=2"];
-    let (code, _, error) = run(directory.path(), &[&["dev", "--agents=audit=1"], &flags[..]].concat());
+    let (code, _, error) =
+        run(directory.path(), &[&["dev", "--listen=0", "--agents=audit=1"], &flags[..]].concat());
     assert!(code == 1 && error.contains("at least two agents"), "{error}");
 
     let mut session = start(directory.path(), &flags);

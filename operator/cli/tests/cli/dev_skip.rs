@@ -4,8 +4,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::session::{Session, client};
-use crate::support::{ENGINE, ORDERS, SECOND_CLASS, run, start, write_manifest};
+use crate::session::Session;
+use crate::support::{ENGINE, ORDERS, SECOND_CLASS, client, run, start, write_manifest};
 use crate::wait::{wait_output, wait_position, wait_snapshot};
 
 const APPLYING_CLASS: &str = "  - {class: audit, app: {port: 8000}, apply: {path: /write/named}}\n";

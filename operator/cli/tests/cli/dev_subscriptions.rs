@@ -7,8 +7,10 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tiny_http::{Response, Server};
 
-use crate::session::{Session, client, until};
-use crate::support::{ENGINE, assert_succeeds, example, page_url, run, start, take_snapshot, write_manifest};
+use crate::session::{Session, until};
+use crate::support::{
+    ENGINE, assert_succeeds, client, example, page_url, run, start, take_snapshot, write_manifest,
+};
 use crate::wait::{wait_for, wait_output};
 
 const SECRET: &str = "\

@@ -8,8 +8,8 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::session::{Session, client};
-use crate::support::{DECREE, assert_script, assert_spent, example, run, start};
+use crate::session::Session;
+use crate::support::{DECREE, assert_script, assert_spent, client, example, run, start};
 use crate::wait::{output_of, wait_exit, wait_for};
 
 mod revisions;

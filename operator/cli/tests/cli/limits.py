@@ -16,6 +16,7 @@ decisions: list[bool] = json.loads(FILE.read_text()) if FILE.exists() else []
 
 class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
 
     def respond(self, body: object, status: int = 200) -> None:
         data = json.dumps(body).encode()

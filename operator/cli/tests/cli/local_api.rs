@@ -1,7 +1,7 @@
 //! `spec.restrictLocalApi` under `decree dev`: what the application can call, and that the commands still work.
 
-use crate::session::{Agent, client};
-use crate::support::{ENGINE, assert_script, assert_spent, example, start};
+use crate::session::Agent;
+use crate::support::{ENGINE, assert_script, assert_spent, client, example, start};
 
 const RESTRICT: &str = "  restrictLocalApi: true\n";
 const ALWAYS_OPEN: [&str; 5] =

@@ -21,6 +21,7 @@ mod export_bucket;
 mod init;
 mod keys;
 mod local_api;
+mod ports;
 mod processes;
 mod proxy;
 mod replay;

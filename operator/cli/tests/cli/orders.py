@@ -18,6 +18,7 @@ SHUFFLED = dict(sorted({"a": 1, "b": 2}.items(), reverse=AGENT.endswith("1")))
 
 class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
 
     def respond(self, body, status=200, headers=()):
         data = json.dumps(body).encode()

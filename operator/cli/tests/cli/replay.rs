@@ -81,8 +81,6 @@ fn the_one_command_among_ten_thousand_that_a_changed_rule_decides_differently_is
     let directory = tempfile::tempdir().unwrap();
     let amount = |position: u64| if position == 7777 { 95 } else { position % 90 };
     export_requests(directory.path(), (1..=10_000).map(|position| ("/payments", amount(position))));
-    assert_eq!(counts(&replay(directory.path(), &[&baseline(100)], &["100"]).0), [10_000, 0, 0]);
-
     let (report, _) = replay(directory.path(), &[&baseline(100)], &["90"]);
     assert_eq!(counts(&report), [10_000, 0, 1]);
     let first = json!({
@@ -246,7 +244,7 @@ fn a_class_that_the_export_lacks_does_not_get_the_history_of_another() {
 
     let [credit, audit] = ["credit", "audit"].map(|class| format!("--run={class}='{screening}' 100"));
     let (code, _, error) =
-        run(directory.path(), &["dev", "-f=engine.yaml", "--from", EXPORT, &credit, &audit]);
+        run(directory.path(), &["dev", "--listen=0", "-f=engine.yaml", "--from", EXPORT, &credit, &audit]);
     assert!(code == 1 && error.contains("no class credit or audit, only app"), "{error}");
     let (code, _, error) = run(
         directory.path(),

@@ -6,8 +6,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use serde_json::{Value, json};
 use tiny_http::{Response, Server};
 
-use crate::session::client;
-use crate::support::{ASSISTANT, ENGINE, assert_succeeds, run, start, take_snapshot, write_manifest};
+use crate::support::{ASSISTANT, ENGINE, assert_succeeds, client, run, start, take_snapshot, write_manifest};
 
 /// Starts a model that repeats its prompt. Returns its `--upstream` flag, and each call's prompt and key.
 fn serve_model() -> (String, Receiver<String>) {

@@ -2,8 +2,10 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
-use crate::session::{Session, client};
+use crate::ports::with_test_ports;
+use crate::session::Session;
 use crate::wait::{output_of, wait_snapshot};
 
 pub(crate) const DECREE: &str = env!("CARGO_BIN_EXE_decree");
@@ -29,6 +31,14 @@ spec:
 pub(crate) const SECOND_CLASS: &str =
     "  - {class: audit, app: {port: 8000}, replicate: {rules: [{methods: [POST], pathPrefix: /}]}}\n";
 
+/// For requests that are sent only once, and so must outlast an election on a loaded machine.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
+
+pub(crate) fn client() -> ureq::Agent {
+    let config = ureq::Agent::config_builder().proxy(None).http_status_as_error(false);
+    config.timeout_global(Some(REQUEST_TIMEOUT)).build().into()
+}
+
 pub(crate) fn example(name: &str) -> String {
     let path = Path::new(DECREE).with_file_name("examples").join(name);
     assert!(path.exists(), "build the examples first: cargo build --workspace --examples");
@@ -37,7 +47,7 @@ pub(crate) fn example(name: &str) -> String {
 
 /// Runs `decree` in `directory` until it exits. Returns the exit code, standard output and standard error.
 pub(crate) fn run(directory: &Path, arguments: &[&str]) -> (i32, String, String) {
-    let output = output_of(Command::new(DECREE).args(arguments).current_dir(directory));
+    let output = output_of(with_test_ports(Command::new(DECREE).args(arguments).current_dir(directory)));
     let [out, error] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
     (output.status.code().unwrap(), out, error)
 }
@@ -52,7 +62,8 @@ pub(crate) fn assert_succeeds(directory: &Path, arguments: &[&str]) {
 /// Runs a shell script that calls `decree`, and checks its exit code and a part of its output.
 pub(crate) fn assert_script(directory: &Path, script: &str, code: i32, expected: &str) {
     let whole = format!("decree() {{ \"$0\" \"$@\"; }}; exec 2>&1; {script}");
-    let output = output_of(Command::new("sh").args(["-c", &whole, DECREE]).current_dir(directory));
+    let output =
+        output_of(with_test_ports(Command::new("sh").args(["-c", &whole, DECREE]).current_dir(directory)));
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(
         output.status.code() == Some(code) && text.contains(expected),
@@ -77,7 +88,7 @@ pub(crate) fn start(directory: &Path, arguments: &[&str]) -> Session {
 pub(crate) fn spawn(decree: &mut Command, directory: &Path, state: &str, arguments: &[&str]) -> Session {
     let state = directory.join(state);
     decree.current_dir(directory).args(["dev", "--listen=0", "--state-dir"]).arg(&state).args(arguments);
-    Session::of_command(decree, &state, true).unwrap()
+    Session::of_command(with_test_ports(decree), &state, true).unwrap()
 }
 
 /// Asks the first agent for a snapshot, and waits until it has one.

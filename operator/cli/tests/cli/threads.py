@@ -10,6 +10,7 @@ counts: Counter[str] = Counter()
 
 class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
 
     def respond(self, body: object) -> None:
         data = json.dumps(body, sort_keys=True).encode()

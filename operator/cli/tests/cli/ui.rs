@@ -1,7 +1,6 @@
 //! The web page of `decree dev`, without a browser. `e2e/browser/` has the tests that need one.
 
-use crate::session::client;
-use crate::support::{example, page_url, start};
+use crate::support::{client, example, page_url, start};
 
 #[test]
 fn every_view_is_served_and_shows_a_command_only_as_text() {

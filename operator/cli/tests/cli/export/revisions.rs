@@ -8,8 +8,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::export;
-use crate::session::{Session, client};
-use crate::support::{DECREE, ENGINE, LIMITS, assert_script, spawn};
+use crate::session::Session;
+use crate::support::{DECREE, ENGINE, LIMITS, assert_script, client, spawn};
 use crate::wait::{wait_first_revision, wait_output};
 
 const SNAPSHOTS: &str = "    snapshot: {http: {save: /state, load: /restore}}\n  snapshots: {retain: 1h}\n";
