@@ -13,7 +13,7 @@ import pytest
 
 from decree_hook import uuids
 from decree_hook.context import current
-from decree_hook.entropy import Entropy
+from decree_hook.generator import Entropy
 from support import ENTROPY, UUIDS, command, in_command
 
 pytestmark = pytest.mark.usefixtures("generator")

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
-    from .entropy import Entropy
+    from .generator import Entropy
 
 # Seconds for which work keeps a command's values after the application has handled the request. Background
 # work that a command starts usually ends by then. A long-lived thread or task then returns to real values.

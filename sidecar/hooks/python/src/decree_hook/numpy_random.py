@@ -9,7 +9,8 @@ from __future__ import annotations
 import sys
 
 from .checkpoints import rewind, with_checkpoint
-from .entropy import Entropy, for_simulation
+from .entropy import for_simulation
+from .generator import Entropy
 from .patching import extend_type, named_like, rebind
 
 TYPE_CHECKING = False

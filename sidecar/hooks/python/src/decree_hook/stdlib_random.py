@@ -10,7 +10,8 @@ import os
 from types import SimpleNamespace
 
 from .checkpoints import rewind, with_checkpoint
-from .entropy import Entropy, for_simulation, real_urandom
+from .entropy import for_simulation
+from .generator import Entropy, real_urandom
 from .patching import rebind, replaces
 
 TYPE_CHECKING = False

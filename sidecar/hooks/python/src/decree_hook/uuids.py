@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from typing import Any
 
-    from .entropy import Entropy
+    from .generator import Entropy
 
 # Intervals of 100 ns from 1582-10-15 to the Unix epoch (RFC 9562, section 5.1).
 GREGORIAN_OFFSET = 0x01B21DD213814000

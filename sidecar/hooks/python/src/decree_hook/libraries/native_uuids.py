@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
-    from ..entropy import Entropy
+    from ..generator import Entropy
 
 
 def _native(entropy: Entropy) -> Entropy:

@@ -6,7 +6,7 @@ import re
 from hmac import compare_digest
 
 from ..context import Request, Scope, current, process
-from ..entropy import Entropy
+from ..generator import Entropy
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
