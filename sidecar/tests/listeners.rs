@@ -6,6 +6,9 @@
 
 #[path = "integration/support/settings.rs"]
 mod settings;
+#[allow(dead_code)] // these tests need no blocking wait
+#[path = "integration/wait.rs"]
+mod wait;
 
 mod listeners {
     pub(crate) mod agent;
@@ -18,5 +21,4 @@ mod listeners {
     mod protocols;
     pub(crate) mod raw;
     mod real_clients;
-    pub(crate) mod wait;
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use decree_sidecar::app::http::{HttpApp, Settings, Target};
@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
 use crate::support::replica::app_settings;
+use crate::wait::Deadline;
 
 const OK: &str =
     "HTTP/1.1 200 OK\r\ncontent-length: 2\r\ncontent-type: text/plain\r\nconnection: keep-alive\r\n\r\nok";
@@ -285,15 +286,12 @@ async fn continuous_deliveries_do_not_starve_other_clients() {
         stream.read(&mut [0; 1024]).await.unwrap()
     });
     let mut deliveries = 0;
-    let started = Instant::now();
+    let deadline = Deadline::after(Duration::from_secs(20));
     while !other.is_finished() {
         app.connect().await.unwrap();
         deliver(&app, &command()).await.unwrap();
         deliveries += 1;
-        assert!(
-            started.elapsed() < Duration::from_secs(20),
-            "the other client is still waiting after {deliveries} deliveries"
-        );
+        deadline.check(&format!("the other client is still waiting after {deliveries} deliveries"));
     }
     assert!(
         server.connections.load(Ordering::SeqCst) < 10.max(deliveries / 2),

@@ -12,9 +12,10 @@ use decree_wire::group::Durability;
 use decree_wire::position::Incarnation;
 use serde_json::{Value, json};
 
-use crate::support::client::{TestResponse, request, until};
-use crate::support::member::{Member, Members};
+use crate::support::client::{TestResponse, post_until_result};
+use crate::support::member::{Member, Members, static_group};
 use crate::support::redis::Redis;
+use crate::wait::{until, until_some};
 
 /// Sends `body` as the first part of `length` bytes. HTTP/1.0 has no chunks to decode.
 fn exchange(member: &Member, line: &str, body: &[u8], length: usize) -> (u16, Vec<u8>) {
@@ -34,16 +35,13 @@ fn exchange(member: &Member, line: &str, body: &[u8], length: usize) -> (u16, Ve
 
 /// Retries while the member is not ready for the request.
 fn until_answered(member: &Member, line: &str, body: &[u8]) -> (u16, Vec<u8>) {
-    let mut response = (0, Vec::new());
-    until(line, || {
-        response = if member.status().is_null() {
-            (503, Vec::new())
-        } else {
-            exchange(member, line, body, body.len())
-        };
-        response.0 != 503
-    });
-    response
+    until_some(line, || {
+        if member.status().is_null() {
+            return None;
+        }
+        let response = exchange(member, line, body, body.len());
+        (response.0 != 503).then_some(response)
+    })
 }
 
 struct Export {
@@ -66,14 +64,12 @@ fn import(member: &Member, file: &[u8]) -> (u16, String) {
 /// Started members of a new log that waits for an import.
 fn importing(count: usize, first_position: u64, adjust: impl Fn(&mut Document)) -> Members {
     let mut members = Members::fixed(count, Durability::Quorum, |document| {
-        let fixed = document.group.as_mut().unwrap().fixed.as_mut().unwrap();
+        let fixed = static_group(document);
         fixed.incarnation = Incarnation(format!("from-{first_position}"));
         fixed.settings.level = Some(10);
         adjust(document);
     });
-    for member in &members.all {
-        member.extend("import", json!({"firstPosition": first_position}));
-    }
+    members.extend("import", json!({"firstPosition": first_position}));
     members.start();
     members
 }
@@ -87,37 +83,28 @@ fn imported(count: usize, export: &Export, adjust: impl Fn(&mut Document)) -> Me
 }
 
 fn with_snapshots(document: &mut Document) {
-    let settings = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings;
+    let settings = &mut static_group(document).settings;
     settings.level = settings.level.max(Some(4));
     document.features.snapshots = Some(serde_json::from_value(json!({"keep": 1})).unwrap());
 }
 
 /// Applies a command whose body is its ID.
 fn apply(member: &Member, id: &str) -> TestResponse {
-    let mut last = None;
-    until("the command has a result", || {
-        !matches!(
-            last.insert(request(member.api(), "POST", "/v1/commands", &[("ce-id", id)], id)).status,
-            0 | 503 | 504
-        )
-    });
-    last.unwrap()
+    post_until_result(member.api(), "/v1/commands", &[("ce-id", id)], id)
 }
 
-fn position(response: &TestResponse) -> u64 {
-    response.header("decree-position").unwrap_or_else(|| panic!("{response:?}")).parse().unwrap()
+/// Returns the position that the snapshot will cover.
+fn request_snapshot(member: &Member) -> u64 {
+    until_some("a snapshot is requested", || {
+        let response = member.call("POST", "/v1/snapshots", "");
+        (response.status == 202).then(|| response.json()["position"].as_u64().unwrap())
+    })
 }
 
 fn snapshot(members: &Members) {
-    let mut wanted = None;
-    until("a snapshot is requested", || {
-        let response = members.all[0].call("POST", "/v1/snapshots", "");
-        wanted = (response.status == 202).then_some(response);
-        wanted.is_some()
-    });
-    let wanted = wanted.unwrap().json()["position"].as_u64();
+    let position = request_snapshot(&members.all[0]);
     for member in &members.all {
-        until("a snapshot", || member.status()["snapshots"]["newest"]["position"].as_u64() >= wanted);
+        member.until_snapshot(position);
     }
 }
 
@@ -140,22 +127,18 @@ fn until_received(members: &mut Members, expected: &[&str]) {
 #[test]
 fn an_imported_history_is_delivered_as_before_up_to_the_chosen_point() {
     let source = Members::new(1).running();
-    let positions = ["a", "b", "bad", "later"].map(|id| position(&apply(&source.all[0], id)));
+    let positions = ["a", "b", "bad", "later"].map(|id| apply(&source.all[0], id).position());
     let partial = export(&source.all[0], &json!({"until": {"position": positions[1]}}));
     assert_eq!((partial.summary.commands, partial.summary.last.0), (2, positions[1]));
 
     let mut restored = imported(3, &partial, |_| {});
     until_received(&mut restored, &["a", "b"]);
     assert_eq!(deliveries(&restored.all[2]), deliveries(&source.all[0])[..2]);
-    assert_eq!(position(&apply(&restored.all[1], "b")), positions[1], "a retry gets the original outcome");
-    assert!(position(&apply(&restored.all[1], "later")) > positions[3]);
+    assert_eq!(apply(&restored.all[1], "b").position(), positions[1], "a retry gets the original outcome");
+    assert!(apply(&restored.all[1], "later").position() > positions[3]);
 
-    for member in &mut restored.all {
-        member.kill();
-    }
-    for member in &mut restored.all {
-        member.restart_application();
-    }
+    restored.kill();
+    restored.restart_applications();
     restored.all[2].lose_disk();
     restored.start();
     until_received(&mut restored, &["a", "b", "later"]);
@@ -165,7 +148,7 @@ fn an_imported_history_is_delivered_as_before_up_to_the_chosen_point() {
 #[test]
 fn snapshots_skips_and_ids_survive_two_imports_across_gaps_wider_than_the_window() {
     let mut first = Members::fixed(1, Durability::Quorum, with_snapshots).running();
-    let [a, poison] = ["a", "poison"].map(|id| position(&apply(&first.all[0], id)));
+    let [a, poison] = ["a", "poison"].map(|id| apply(&first.all[0], id).position());
     first.all[0].extend("skips", json!({"skipped": [{"log": "first", "position": poison}]}));
     until_received(&mut first, &["a"]);
     apply(&first.all[0], "b");
@@ -194,7 +177,7 @@ fn snapshots_skips_and_ids_survive_two_imports_across_gaps_wider_than_the_window
 
     for exported in [before_own_snapshot, export(&second.all[2], &json!({}))] {
         let mut third = imported(1, &exported, with_snapshots);
-        assert_eq!(position(&apply(&third.all[0], "a")), a);
+        assert_eq!(apply(&third.all[0], "a").position(), a);
         assert_eq!(apply(&third.all[0], "poison").json()["type"], "urn:decree:problem:skipped");
         until_received(&mut third, &["a", "b", "c", "d"]);
         assert_eq!(deliveries(&third.all[0]), deliveries(&second.all[0]));
@@ -222,9 +205,7 @@ fn an_interrupted_import_takes_no_writes_and_can_be_repeated_or_replaced() {
     assert!(status == 400 && body.contains("damaged"), "{body}");
     assert_ne!(exchange(&group.all[0], "PUT /v1/import", &file[..file.len() * 2 / 3], file.len()).0, 200);
 
-    for member in &mut group.all {
-        member.kill();
-    }
+    group.kill();
     group.start();
     until("the wait is reported", || {
         group.all[1].trouble("ImportPending").is_some_and(|why| why.contains("decree import"))
@@ -242,7 +223,7 @@ fn an_interrupted_import_takes_no_writes_and_can_be_repeated_or_replaced() {
 #[test]
 fn an_engine_refuses_an_export_that_it_cannot_continue() {
     let source = Members::fixed(1, Durability::Quorum, with_snapshots).running();
-    let first = position(&apply(&source.all[0], "a"));
+    let first = apply(&source.all[0], "a").position();
     apply(&source.all[0], "b");
     snapshot(&source);
     let Export { file, summary } = export(&source.all[0], &json!({}));
@@ -266,7 +247,7 @@ fn a_read_only_agent_flushes_its_counters_and_refuses_only_new_writes() {
     let mut redis = Redis::start();
     let features = json!({"conflictFree": {"redis": {"url": redis.url()}, "aggregateEveryMs": 200}});
     let mut group = Members::with_features(1, &features).running();
-    let applied = position(&apply(&group.all[0], "a"));
+    let applied = apply(&group.all[0], "a").position();
     redis.kill();
     let add = |member: &Member| member.call("POST", "/v1/counters/n", r#"{"add": 1}"#).status;
     assert_eq!(add(&group.all[0]), 202);
@@ -283,6 +264,6 @@ fn a_read_only_agent_flushes_its_counters_and_refuses_only_new_writes() {
     until("the counter is flushed", || member.trouble("WritesStopped").is_some());
     assert!(member.application.received().last().unwrap().contains(r#""n":1"#));
     assert_eq!(member.propose("b", "b").json()["reason"], "ReadOnly");
-    assert_eq!(position(&apply(member, "a")), applied);
+    assert_eq!(apply(member, "a").position(), applied);
     assert_eq!(member.call("GET", "/v1/counters/n", "").json()["value"], 1);
 }

@@ -7,9 +7,9 @@ mod reclaim;
 
 use serde_json::json;
 
-use crate::support::client::until;
 use crate::support::member::Members;
 use crate::support::redis::Redis;
+use crate::wait::until;
 use fixture::{add, agents, until_delivered, value};
 
 #[test]

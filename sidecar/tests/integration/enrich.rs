@@ -7,9 +7,10 @@ use decree_wire::document::{Document, Mode, Reads, Rule};
 use decree_wire::group::Durability;
 use serde_json::{Value, json};
 
-use crate::support::client::{TestResponse, request, until};
+use crate::support::client::{TestResponse, request};
 use crate::support::member::{Member, Members};
 use crate::support::model::Model;
+use crate::wait::until;
 
 const JSON: (&str, &str) = ("content-type", "application/json");
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -35,9 +36,7 @@ fn replicating(
     });
     let listed = |(prefix, enrich): &(&str, Value)| json!({"methods": ["POST"], "pathPrefix": prefix, "enrich": enrich});
     let proxies = json!({"a": {"rules": rules.iter().map(listed).collect::<Vec<_>>()}});
-    for member in &members.all {
-        member.extend("proxies", proxies.clone());
-    }
+    members.extend("proxies", proxies);
     members.running()
 }
 

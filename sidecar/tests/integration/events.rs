@@ -2,9 +2,9 @@
 //! names the bootstrap servers.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use decree_kafka::{Admin, Connection, NewTopic, PropagationWaiter, Reader, ReaderSettings, Record};
+use decree_kafka::{Admin, Connection, NewTopic, PropagationWaiter, Record};
 use decree_wire::document::features::Events;
 use decree_wire::document::{Document, Kafka};
 use decree_wire::group::Durability;
@@ -12,8 +12,9 @@ use decree_wire::settings::{EVENTS_LEVEL, EventSettings};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
-use crate::support::client::until;
-use crate::support::member::Members;
+use crate::support::kafka::{bootstrap_servers, read_committed};
+use crate::support::member::{Members, static_group};
+use crate::wait::{Deadline, until};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Covers the wait before an agent rebuilds its application, and the rebuild.
@@ -29,14 +30,14 @@ struct Fixture {
 impl Fixture {
     /// Starts members whose topics do not exist yet.
     fn start(count: usize, configure: impl Fn(&mut Document)) -> Self {
-        let servers = std::env::var("DECREE_KAFKA").expect("DECREE_KAFKA names the bootstrap servers");
+        let servers = bootstrap_servers();
         let connection = Connection::plain(servers.split(','), "decree-events-test");
         let topics = Events { topic: format!("events-{}", uuid::Uuid::new_v4()) };
         let members = Members::fixed(count, Durability::Quorum, |document| {
             let kafka = json!({"bootstrapServers": connection.bootstrap_servers});
             document.kafka = Some(serde_json::from_value::<Kafka>(kafka).unwrap());
             document.features.events = Some(topics.clone());
-            let settings = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings;
+            let settings = &mut static_group(document).settings;
             settings.level = Some(EVENTS_LEVEL);
             settings.events = Some(EventSettings::default());
             configure(document);
@@ -69,7 +70,7 @@ impl Fixture {
     /// Waits until every member has applied `count` commands and seen their events committed. Returns how many
     /// applications had to be restarted.
     fn until_emitted(&mut self, count: usize) -> usize {
-        let deadline = Instant::now() + EMIT_TIMEOUT;
+        let deadline = Deadline::after(EMIT_TIMEOUT).with_interval(Duration::from_millis(500));
         let mut restarts = 0;
         loop {
             restarts += self.members.all.iter_mut().filter_map(|member| member.heal().then_some(())).count();
@@ -82,26 +83,13 @@ impl Fixture {
             if statuses.iter().all(is_done) && self.committed().len() >= count {
                 return restarts;
             }
-            assert!(Instant::now() < deadline, "{statuses:#?}");
-            std::thread::sleep(Duration::from_millis(500));
+            deadline.blocking_tick(&format!("the events are emitted: {statuses:#?}"));
         }
     }
 
     /// The events that a `read_committed` consumer sees.
     fn committed(&self) -> Vec<Record> {
-        self.runtime.block_on(async {
-            let settings = ReaderSettings::new(&self.topics.topic, 0, "decree-events-test");
-            let mut reader = Reader::open(&self.connection, settings).unwrap();
-            let mut all = Vec::new();
-            loop {
-                let fetched = reader.next(1000, 1 << 20, TIMEOUT).await.unwrap();
-                let is_end = fetched.caught_up();
-                all.extend(fetched.records);
-                if is_end {
-                    return all;
-                }
-            }
-        })
+        self.runtime.block_on(read_committed(&self.connection, &self.topics.topic, TIMEOUT))
     }
 
     fn assert_each_once_in_order(&self, count: usize) {
@@ -220,7 +208,7 @@ fn a_replica_in_a_minority_stops_emitting() {
 #[ignore = "needs Kafka: cargo verify"]
 fn the_response_to_a_second_delivery_is_emitted_only_if_no_agent_has_the_first() {
     let mut fixture = Fixture::start(3, |document| {
-        let settings = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings;
+        let settings = &mut static_group(document).settings;
         settings.classes.get_mut("a").unwrap().idempotent = true;
     });
     fixture.create_topics();

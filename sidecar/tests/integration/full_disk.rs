@@ -21,6 +21,7 @@ use decree_sidecar::replica::Replica;
 use decree_wire::settings::{Dedup, Settings};
 use tokio_util::sync::CancellationToken;
 
+use crate::support::process::child_test;
 use crate::support::replica::{filled_log, replica_config};
 use crate::support::settings::log_settings;
 
@@ -109,8 +110,8 @@ struct Kubelet {
 impl Kubelet {
     /// Runs one sidecar to completion. Returns its exit code and output.
     fn run_once(&mut self) -> (i32, String) {
-        let child = Process::new(std::env::current_exe().unwrap())
-            .args(["--exact", "full_disk::child_sidecar", "--ignored", "--nocapture"])
+        let child = child_test("full_disk::child_sidecar")
+            .arg("--nocapture")
             .env(INSTANCE, self.instance.to_string())
             .output()
             .unwrap();

@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 use decree_wire::pod::env;
 use parking_lot::Mutex;
 
-use crate::support::client::{self, until};
+use crate::support::client;
 use crate::support::member::{self, Members};
+use crate::wait::{Deadline, until};
 
 #[test]
 fn three_sidecars_form_a_group_and_all_apply_commands_proposed_to_any() {
@@ -115,7 +116,7 @@ fn is_committed(response: &client::TestResponse) -> bool {
 
 /// Retries across the agents until one commits the command.
 fn propose(endpoints: &[std::net::SocketAddr], n: usize) {
-    let started = Instant::now();
+    let deadline = Deadline::start();
     for attempt in n.. {
         let headers = [("ce-id", &*format!("id-{n}")), ("prefer", "respond-async")];
         let response = client::request(
@@ -128,8 +129,7 @@ fn propose(endpoints: &[std::net::SocketAddr], n: usize) {
         if is_committed(&response) {
             return;
         }
-        assert!(started.elapsed() < Duration::from_secs(60), "{n}: {response:?}");
-        std::thread::sleep(Duration::from_millis(20));
+        deadline.blocking_tick(&format!("command {n} is committed: {response:?}"));
     }
 }
 

@@ -12,9 +12,9 @@ use decree_wire::identity::Peer;
 use decree_wire::member::{HandOver, path};
 
 use crate::support::authority::{When, peer};
-use crate::support::client::until;
 use crate::support::member::{Member, Members};
 use crate::support::operator::Operator;
+use crate::wait::until;
 
 /// From Debian's libfaketime package.
 const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";

@@ -16,11 +16,14 @@ use decree_wire::member::{
     Scan, Scanned, Settle, Timings, path,
 };
 use decree_wire::position::{Incarnation, Position};
+use decree_wire::settings::Settings;
 
 use crate::support::authority::{self, Authority, When};
-use crate::support::client::{request, until};
+use crate::support::client::request;
 use crate::support::member::{self, Members};
 use crate::support::operator::{Operator, Response};
+use crate::support::s3::S3Server;
+use crate::wait::{until, until_some};
 
 /// The members and a client that acts as the operator.
 struct Formation {
@@ -40,18 +43,36 @@ impl Formation {
         formation
     }
 
+    /// Starts the members, and initializes a group of only the first.
+    fn initialized(count: usize) -> (Self, Genesis) {
+        let group = Self::new(count);
+        let genesis = group.genesis(0, "one");
+        assert_eq!(group.initialize(0, &genesis).0, 200);
+        (group, genesis)
+    }
+
+    /// A ready group of one member that archives its log on `server`. `configure` runs while the member is stopped.
+    fn archiving(server: &S3Server, configure: impl FnOnce(&member::Member)) -> Self {
+        let mut group = Self::new(1);
+        group.members.kill();
+        server.configure(&group.members.all[0]);
+        configure(&group.members.all[0]);
+        group.members.start();
+        assert_eq!(group.initialize(0, &group.genesis(0, "one")).0, 200);
+        group.leader(&[0]);
+        let settings = Settings { level: Some(4), ..member::settings() };
+        group.operator.post(group.at(0), path::SETTINGS, &settings).read::<Ordered>();
+        group.members.until_ready();
+        group
+    }
+
     fn at(&self, n: usize) -> SocketAddr {
         self.members.all[n].peers()
     }
 
     /// Waits for member `n` to respond and returns its state.
     fn member(&self, n: usize) -> Member {
-        let mut member = None;
-        until("the member responds to the operator", || {
-            member = self.operator.member(self.at(n));
-            member.is_some()
-        });
-        member.unwrap()
+        until_some("the member responds to the operator", || self.operator.member(self.at(n)))
     }
 
     fn id(&self, n: usize) -> MemberId {
@@ -84,36 +105,31 @@ impl Formation {
 
     /// Retries while the log is opening, which can exceed the response timeout on a busy disk.
     fn post_until_open(&self, n: usize, path: &str, body: &impl serde::Serialize) -> Response {
-        let mut response = None;
-        until("the log is open", || {
+        until_some("the log is open", || {
             let attempt = self.operator.post(self.at(n), path, body);
-            response = (attempt.0 != 503).then_some(attempt);
-            response.is_some()
-        });
-        response.unwrap()
+            (attempt.0 != 503).then_some(attempt)
+        })
     }
 
     /// Waits for a leader in `among` whose membership is committed and not joint.
     fn leader(&self, among: &[usize]) -> (usize, Member) {
-        let mut found = None;
-        until("there is a leader with a committed membership", || {
+        until_some("there is a leader with a committed membership", || {
             let statuses = among.iter().filter_map(|n| Some((*n, self.operator.member(self.at(*n))?)));
-            found =
-                statuses.filter(|(_, member)| member.role == Role::Leader).find(|(n, member)| {
-                    let settled = |membership: &Membership| {
-                        if membership.voters.len() > 1 {
-                            // The previous leader was deposed during a membership change.
-                            self.operator.post(self.at(*n), path::SETTLE, &Settle { seen: membership.at });
-                        }
-                        membership.committed && membership.voters.len() == 1
-                    };
-                    member.leads.as_ref().is_some_and(|current_leader| {
-                        current_leader.quorum_seen_ms.is_some_and(|ms| ms < 2_000)
-                    }) && member.membership.as_ref().is_some_and(settled)
-                });
-            found.is_some()
-        });
-        found.unwrap()
+            statuses.filter(|(_, member)| member.role == Role::Leader).find(|(n, member)| {
+                let settled = |membership: &Membership| {
+                    if membership.voters.len() > 1 {
+                        // The previous leader was deposed during a membership change.
+                        self.operator.post(self.at(*n), path::SETTLE, &Settle { seen: membership.at });
+                    }
+                    membership.committed && membership.voters.len() == 1
+                };
+                member
+                    .leads
+                    .as_ref()
+                    .is_some_and(|current_leader| current_leader.quorum_seen_ms.is_some_and(|ms| ms < 2_000))
+                    && member.membership.as_ref().is_some_and(settled)
+            })
+        })
     }
 
     /// Requests a change to the current membership from the leader, retrying until it succeeds.
@@ -143,14 +159,11 @@ impl Formation {
 
     /// Commits the settings entry through the leader in `among`.
     fn settings(&self, among: &[usize]) -> Position {
-        let mut position = None;
-        until("the settings are committed", || {
+        until_some("the settings are committed", || {
             let leader = self.at(self.leader(among).0);
             let response = self.operator.post(leader, path::SETTINGS, &member::settings());
-            position = (!matches!(response.0, 421 | 503 | 504)).then(|| response.read::<Ordered>().position);
-            position.is_some()
-        });
-        position.unwrap()
+            (!matches!(response.0, 421 | 503 | 504)).then(|| response.read::<Ordered>().position)
+        })
     }
 }
 
@@ -228,9 +241,7 @@ fn a_group_is_initialized_once_grows_and_replaces_a_killed_leader() {
 
 #[test]
 fn a_membership_change_needs_the_leader_and_the_current_configuration() {
-    let group = Formation::new(2);
-    let genesis = group.genesis(0, "one");
-    assert_eq!(group.initialize(0, &genesis).0, 200);
+    let (group, genesis) = Formation::initialized(2);
     let (_, expected) = group.leader(&[0]);
     let old = expected.membership.unwrap().at;
     let id = group.id(1);
@@ -297,9 +308,7 @@ fn a_founding_member_killed_before_its_first_entry_can_still_be_initialized() {
 
 #[test]
 fn an_agent_cannot_send_rpcs_as_another_pods_member() {
-    let group = Formation::new(1);
-    let genesis = group.genesis(0, "one");
-    assert_eq!(group.initialize(0, &genesis).0, 200);
+    let (group, genesis) = Formation::initialized(1);
     group.leader(&[0]);
     let MemberId(to) = genesis.first;
     let send_as = |pod: &str, from| {
@@ -315,9 +324,7 @@ fn an_agent_cannot_send_rpcs_as_another_pods_member() {
 
 #[test]
 fn a_terminating_voter_keeps_voting_until_it_is_removed() {
-    let mut group = Formation::new(2);
-    let genesis = group.genesis(0, "one");
-    assert_eq!(group.initialize(0, &genesis).0, 200);
+    let (mut group, genesis) = Formation::initialized(2);
     group.grow(&[0], 1, &genesis, None);
     group.settings(&[0, 1]);
     let leaving = group.id(0);
@@ -337,9 +344,7 @@ fn a_terminating_voter_keeps_voting_until_it_is_removed() {
 
 #[test]
 fn a_released_voter_exits_and_is_still_a_voter_after_a_restart() {
-    let mut group = Formation::new(2);
-    let genesis = group.genesis(0, "one");
-    assert_eq!(group.initialize(0, &genesis).0, 200);
+    let (mut group, genesis) = Formation::initialized(2);
     group.grow(&[0], 1, &genesis, None);
     group.settings(&[0, 1]);
     group.members.all[0].signal();

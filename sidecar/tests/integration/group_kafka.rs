@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use decree_kafka::{
-    Admin, Connection, NewRecord, NewTopic, Producer, ProducerSettings, PropagationWaiter, Reader,
-    ReaderSettings, Record,
+    Admin, Connection, NewRecord, NewTopic, Producer, ProducerSettings, PropagationWaiter, Record,
 };
 use decree_wire::attributes::header;
 use decree_wire::document::Kafka;
@@ -14,8 +13,9 @@ use decree_wire::document::group::{Guarantee, Ingest, Publish};
 use decree_wire::group::Durability;
 use uuid::Uuid;
 
-use crate::support::client::until;
+use crate::support::kafka::{bootstrap_servers, read_committed};
 use crate::support::member::Members;
+use crate::wait::until;
 
 const KAFKA_TIMEOUT: Duration = Duration::from_secs(60);
 const PROPOSALS: usize = 300;
@@ -28,7 +28,7 @@ struct Topics {
 
 impl Topics {
     async fn create() -> Self {
-        let servers = std::env::var("DECREE_KAFKA").expect("DECREE_KAFKA names the bootstrap servers");
+        let servers = bootstrap_servers();
         let connection = Connection::plain(servers.split(','), "decree-mirrored-test");
         let run = Uuid::new_v4();
         let [proposals, decisions] =
@@ -71,17 +71,7 @@ impl Topics {
     }
 
     async fn published(&self) -> Vec<Record> {
-        let settings = ReaderSettings::new(&self.decisions, 0, "decree-mirrored-test");
-        let mut reader = Reader::open(&self.connection, settings).unwrap();
-        let mut all = Vec::new();
-        loop {
-            let fetched = reader.next(1000, 1 << 20, KAFKA_TIMEOUT).await.unwrap();
-            let end = fetched.caught_up();
-            all.extend(fetched.records);
-            if end {
-                return all;
-            }
-        }
+        read_committed(&self.connection, &self.decisions, KAFKA_TIMEOUT).await
     }
 }
 

@@ -18,6 +18,9 @@ use decree_wire::record::Record;
 use tokio::sync::Mutex;
 use uuid::Uuid;
 
+use crate::support::kafka::bootstrap_servers;
+use crate::wait::Deadline;
+
 const KAFKA_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Creates the test's topics and deletes them afterwards.
@@ -32,7 +35,7 @@ struct Topics {
 
 impl Topics {
     fn new() -> Self {
-        let servers = std::env::var("DECREE_KAFKA").expect("DECREE_KAFKA names the bootstrap servers");
+        let servers = bootstrap_servers();
         let connection = Connection::plain(servers.split(','), "decree-kafka-log-test");
         Self {
             admin: Admin::open(&connection, KAFKA_TIMEOUT).unwrap(),
@@ -112,9 +115,9 @@ async fn a_reader_commits_its_offset_to_its_consumer_group() {
     let batch = next(reader.as_mut()).await;
     reader.commit(batch).await.unwrap();
     let topic = topics.created.lock().await[0].clone();
-    let deadline = tokio::time::Instant::now() + KAFKA_TIMEOUT;
+    let deadline = Deadline::after(KAFKA_TIMEOUT);
     while topics.admin.committed(&topic, &topic).await.unwrap() != Some(batch.0 as i64) {
-        assert!(tokio::time::Instant::now() < deadline, "nothing was committed");
+        deadline.check("nothing was committed");
         // Keep polling, as a replica does, because commits are sent during polls.
         reader.next(Duration::from_millis(100)).await.unwrap();
     }

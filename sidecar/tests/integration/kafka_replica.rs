@@ -25,8 +25,10 @@ use tokio::task::{AbortHandle, JoinHandle};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use crate::support::kafka::bootstrap_servers;
 use crate::support::replica::{app_settings, replica_config};
 use crate::support::settings::log_settings;
+use crate::wait::Deadline;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -99,7 +101,7 @@ async fn append(log: &KafkaLog, n: usize) -> Position {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Kafka: cargo verify"]
 async fn the_replica_follows_kafka_through_restarts_and_halts_on_a_recreated_topic() {
-    let servers = std::env::var("DECREE_KAFKA").expect("DECREE_KAFKA names the bootstrap servers");
+    let servers = bootstrap_servers();
     let connection = Connection::plain(servers.split(','), "decree-kafka-replica-test");
     let admin = Admin::open(&connection, LIMIT).unwrap();
     let propagation = PropagationWaiter::open(&connection, LIMIT).unwrap();
@@ -145,12 +147,11 @@ async fn the_replica_follows_kafka_through_restarts_and_halts_on_a_recreated_top
     let refused = log.append(&NewEntry::Command(Command::default())).await.unwrap_err();
     assert_eq!(refused.reason(), "LogMissing");
     let recreated = create_topic(&admin, &propagation, &topic).await;
-    let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
+    let deadline = Deadline::start();
     // The producer reports the topic as missing until it refreshes its metadata.
     while let Err(error) = log.append(&NewEntry::Command(Command::default())).await {
         assert_eq!(error.reason(), "LogMissing");
-        assert!(tokio::time::Instant::now() < deadline, "the producer never found the recreated topic");
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        deadline.tick("the producer finds the recreated topic").await;
     }
     let halted = agent.until(|p| p.state == State::Halted).await;
     assert!(trouble(&halted, "LogReplaced") && halted.shared && halted.reached, "{halted:?}");

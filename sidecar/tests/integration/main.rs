@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used, clippy::panic)] // clippy does not treat test helpers as tests
 
 mod support;
+mod wait;
 
 mod app_http;
 mod app_tls;

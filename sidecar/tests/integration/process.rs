@@ -12,7 +12,8 @@ mod store;
 use std::time::Duration;
 
 use crate::support::application::Application;
-use crate::support::client::{request, until};
+use crate::support::client::request;
+use crate::wait::until;
 use pod::Pod;
 
 #[test]

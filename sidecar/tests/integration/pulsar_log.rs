@@ -18,9 +18,10 @@ use parking_lot::Mutex;
 use pulsar::compression::Compression;
 use pulsar::{ProducerOptions, Pulsar, TokioExecutor};
 use tokio::task::block_in_place;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::support::pulsar::{Broker, ENTRIES_PER_LEDGER, start_log};
+use crate::wait::Deadline;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -96,9 +97,9 @@ fn payload(stored: &StoredEntry) -> String {
 async fn read(log: &Arc<dyn Log>, from: u64, to: u64) -> Vec<StoredEntry> {
     let mut reader = log.read(Position(from)).await.unwrap();
     let mut all = Vec::new();
-    let deadline = Instant::now() + TIMEOUT * 3;
+    let deadline = Deadline::after(TIMEOUT * 3);
     while (all.len() as u64) < to - from {
-        assert!(Instant::now() < deadline, "only {} entries arrived", all.len());
+        deadline.check(&format!("only {} entries arrived", all.len()));
         match reader.next(Duration::from_millis(500)).await {
             Ok(batch) => all.extend(batch.entries),
             Err(Error::Unreachable(_)) => sleep(Duration::from_millis(100)).await,
@@ -210,11 +211,10 @@ async fn batches_are_commands_and_get_indexed(topics: &Topics) {
     assert_from(&log, 0).await;
     assert_from(&log, 2 * EACH + 33).await;
 
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Deadline::after(TIMEOUT).with_interval(Duration::from_millis(500));
     let found = LogTopic::find(&topics.connection, &topics.topic()).await.unwrap();
     while Index::load(found.clone()).await.unwrap().reader(end).counted() != end {
-        assert!(Instant::now() < deadline, "no cursor was stored");
-        sleep(Duration::from_millis(500)).await;
+        deadline.tick("a cursor is stored").await;
     }
     let later = topics.log();
     assert_eq!(later.head().await.unwrap(), Position(end + 1));

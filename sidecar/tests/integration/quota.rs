@@ -4,8 +4,9 @@ use std::time::Instant;
 
 use serde_json::json;
 
-use crate::support::client::{request, until};
+use crate::support::client::request;
 use crate::support::member::Members;
+use crate::wait::until;
 
 #[test]
 fn a_flooding_agent_is_limited_and_the_others_are_not() {

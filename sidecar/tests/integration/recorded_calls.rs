@@ -8,7 +8,8 @@ use decree_wire::document::skips::Place;
 use decree_wire::position::{Incarnation, Position};
 use serde_json::json;
 
-use crate::support::client::{request, until};
+use crate::support::client::request;
+use crate::wait::until;
 use fixture::{Class, KEY};
 
 #[test]
@@ -89,7 +90,7 @@ fn a_replay_with_another_request_is_reported_and_does_not_reach_the_upstream() {
 fn the_calls_after_a_skipped_command_are_replayed() {
     let mut class = Class::start(1);
     let answers = ["/random", "/random", "/random"].map(|path| class.ask(0, path));
-    let position = Position(answers[1].header("decree-position").unwrap().parse().unwrap());
+    let position = Position(answers[1].position());
     let skipped = [Place { log: Incarnation("first".into()), position }];
     class.members.all[0].extend("skips", json!({"skipped": skipped}));
     until("the rebuild", || class.until_equal().len() == 2);

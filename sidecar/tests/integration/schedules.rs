@@ -5,14 +5,14 @@ use decree_wire::document::Document;
 use decree_wire::group::Durability;
 use serde_json::json;
 
-use crate::support::client::until;
-use crate::support::member::{Member, Members};
+use crate::support::member::{Member, Members, static_group};
+use crate::wait::until;
 
 /// Three running members with a schedule that is due every second.
 fn scheduled(configure: impl Fn(&mut Document)) -> Members {
     let members = Members::fixed(3, Durability::Quorum, |document| {
         let schedule = json!({"timetable": {"cron": "* * * * * *"}, "method": "POST", "path": "/expire"});
-        let settings = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings;
+        let settings = &mut static_group(document).settings;
         settings.classes.get_mut("a").unwrap().extensions =
             serde_json::from_value(json!({"schedules": {"expire": schedule}})).unwrap();
         // IDs expire at once, so they cannot be what prevents a second command.
@@ -52,9 +52,7 @@ fn a_schedule_fires_once_for_each_due_time_through_a_failover_and_a_restart_of_a
     group.all[leader].start();
     check_progress(&mut group, &[0, 1, 2]);
 
-    for member in &mut group.all {
-        member.kill();
-    }
+    group.kill();
     group.start();
     check_progress(&mut group, &[0, 1, 2]);
 }
@@ -73,12 +71,8 @@ fn a_schedule_continues_from_a_snapshot_after_all_applications_restart() {
     }
     let before = due_times(&group.all[0]);
 
-    for member in &mut group.all {
-        member.kill();
-    }
-    for member in &mut group.all {
-        member.restart_application();
-    }
+    group.kill();
+    group.restart_applications();
     group.start();
     until("the state is rebuilt", || !group.all[0].heal() && due_times(&group.all[0]).starts_with(&before));
     check_progress(&mut group, &[0, 1, 2]);

@@ -4,9 +4,9 @@
 use std::fs::{File, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command as Process, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -17,8 +17,10 @@ use decree_sidecar::replica::Replica;
 use decree_wire::settings::{Dedup, Settings};
 use tokio_util::sync::CancellationToken;
 
+use crate::support::process::child_test;
 use crate::support::replica::{filled_log, replica_config};
 use crate::support::settings::log_settings;
+use crate::wait::Deadline;
 
 const FOLDER: &str = "DECREE_TEST_SIGKILL";
 const COMMANDS: u64 = 50_000;
@@ -99,18 +101,16 @@ async fn child_sidecar() {
 
 /// Starts a sidecar and kills it `after` its first delivery.
 fn kill_one(folder: &Path, after: Duration) {
-    let mut child = Process::new(std::env::current_exe().unwrap())
-        .args(["--exact", "sigkill::child_sidecar", "--ignored"])
+    let mut child = child_test("sigkill::child_sidecar")
         .env(FOLDER, folder)
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
     let before = delivered_in(folder).len();
-    let deadline = Instant::now() + LIMIT;
+    let deadline = Deadline::after(LIMIT).with_interval(Duration::from_millis(5));
     while delivered_in(folder).len() == before {
-        assert!(Instant::now() < deadline, "the sidecar delivers nothing");
-        std::thread::sleep(Duration::from_millis(5));
+        deadline.blocking_tick("the sidecar delivers a command");
     }
     std::thread::sleep(after);
     child.kill().unwrap(); // SIGKILL

@@ -4,10 +4,10 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command as Process, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use decree_sidecar::app::http::HttpApp;
 use decree_sidecar::app::instance::system::KernelDetector;
@@ -17,10 +17,11 @@ use decree_wire::heartbeat::{CallsFor, State};
 use decree_wire::settings::{ClassSettings, Dedup, Settings};
 use tokio_util::sync::CancellationToken;
 
-use crate::support::client::until;
 use crate::support::ports;
+use crate::support::process::child_test;
 use crate::support::replica::{app_settings, filled_log, replica_config};
 use crate::support::settings::log_settings;
+use crate::wait::{Deadline, until};
 
 const FOLDER: &str = "DECREE_TEST_SIGKILL_BOTH";
 const COMMANDS: u64 = 1_500;
@@ -110,8 +111,7 @@ fn format_report(progress: &Progress, known: bool) -> String {
 }
 
 fn start(folder: &Path, role: &str) -> Child {
-    Process::new(std::env::current_exe().unwrap())
-        .args(["--exact", &format!("sigkill_both::child_{role}"), "--ignored"])
+    child_test(&format!("sigkill_both::child_{role}"))
         .env(FOLDER, folder)
         .stdout(Stdio::null())
         .stderr(Stdio::null())
@@ -147,10 +147,9 @@ fn after_killing_both_processes_the_last_instance_has_the_logs_count() {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         // Wait for each instance to receive a command before the next kill, so that most kills interrupt a
         // replay.
-        let deadline = Instant::now() + LIMIT;
+        let deadline = Deadline::after(LIMIT).with_interval(Duration::from_millis(5));
         while count(port).unwrap_or_default() == 0 && !read_report().starts_with("restart") {
-            assert!(Instant::now() < deadline, "nothing is delivered: {}", read_report());
-            std::thread::sleep(Duration::from_millis(5));
+            deadline.blocking_tick(&format!("a command is delivered: {}", read_report()));
         }
         std::thread::sleep(Duration::from_millis((seed >> 33) % 300));
         if kill_number % 2 == 0 || read_report().starts_with("restart") {
@@ -162,16 +161,16 @@ fn after_killing_both_processes_the_last_instance_has_the_logs_count() {
             sidecar = start(folder.path(), "sidecar");
         }
     }
-    let deadline = Instant::now() + LIMIT;
+    let deadline = Deadline::after(LIMIT);
     while !read_report().starts_with("done") || count(port).is_none() {
-        assert!(Instant::now() < deadline && !read_report().starts_with("suspicious"), "{}", read_report());
+        assert!(!read_report().starts_with("suspicious"), "{}", read_report());
         let before = read_report();
         if before.starts_with("restart") {
             kill(&mut application);
             application = start(folder.path(), "application");
             until("the sidecar notices the restart", || read_report() != before);
         }
-        std::thread::sleep(Duration::from_millis(20));
+        deadline.blocking_tick(&format!("the log is applied: {before}"));
     }
     let distinct = (0..COMMANDS).filter(|n| n % 3 != 2).count() as u64;
     let counted = count(port);

@@ -20,7 +20,8 @@ use decree_wire::identity::Peer;
 use serde_json::json;
 
 use crate::support::authority::{When, peer};
-use crate::support::client::{request, until};
+use crate::support::client::request;
+use crate::wait::until;
 use fixture::{Stores, compacted, enable, endpoints};
 use store_app::StoreApp;
 

@@ -14,6 +14,7 @@ pub(crate) mod member;
 pub(crate) mod model;
 pub(crate) mod operator;
 pub(crate) mod ports;
+pub(crate) mod process;
 pub(crate) mod pulsar;
 pub(crate) mod redis;
 pub(crate) mod replica;

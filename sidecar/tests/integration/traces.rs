@@ -10,12 +10,12 @@ use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use parking_lot::Mutex;
 use prost::Message;
 use serde_json::{Value, json};
-use tokio::runtime::Runtime;
 
-use crate::support::client::{request, until};
+use crate::support::client::request;
 use crate::support::member::{Member, Members};
 use crate::support::ports::free_port;
-use crate::support::web;
+use crate::support::web::Server;
+use crate::wait::until;
 
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 const CLIENT_SPAN: &str = "b7ad6b7169203331";
@@ -33,7 +33,7 @@ struct Span {
 struct Collector {
     url: String,
     spans: Arc<Mutex<Vec<Span>>>,
-    _runtime: Runtime,
+    _server: Server,
 }
 
 impl Collector {
@@ -54,9 +54,8 @@ impl Collector {
                 received.lock().extend(spans);
             }
         };
-        let runtime = Runtime::new().unwrap();
-        let address = runtime.block_on(web::serve(Router::new().route("/v1/traces", post(export))));
-        Self { url: format!("http://{address}/v1/traces"), spans, _runtime: runtime }
+        let server = Server::start(Router::new().route("/v1/traces", post(export)));
+        Self { url: format!("{}/v1/traces", server.url()), spans, _server: server }
     }
 
     fn named(&self, name: &str) -> Vec<Span> {
@@ -162,16 +161,14 @@ fn a_dead_or_hanging_collector_fails_no_request() {
 
 #[test]
 fn the_secret_overrides_headers_of_the_same_name_from_the_environment() {
-    let runtime = Runtime::new().unwrap();
     for protocol in ["grpc", "http/protobuf"] {
         let requests = Arc::<Mutex<Vec<HeaderMap>>>::default();
         let received = Arc::clone(&requests);
         let export = move |headers: HeaderMap| async move {
             received.lock().push(headers);
         };
-        let address = runtime.block_on(web::serve(Router::new().fallback(export)));
-        let otlp =
-            json!({"endpoint": format!("http://{address}"), "protocol": protocol, "headers": "otlp.json"});
+        let server = Server::start(Router::new().fallback(export));
+        let otlp = json!({"endpoint": server.url(), "protocol": protocol, "headers": "otlp.json"});
         let mut group = Members::with_features(1, &json!({"telemetry": {"otlp": otlp}}));
         group.all[0].put("otlp.json", r#"{"Authorization": "secret"}"#);
         group.all[0].environment.push(("OTEL_BSP_SCHEDULE_DELAY", "50".into()));

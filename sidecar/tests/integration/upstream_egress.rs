@@ -9,9 +9,10 @@ use sha2::{Digest, Sha256};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-use crate::support::client::{request, until};
+use crate::support::client::request;
 use crate::support::member::{Member, Members};
 use crate::support::web;
+use crate::wait::until;
 
 fn agent(url: &str, egress: &Value, environment: Vec<(&'static str, String)>) -> Members {
     let upstream = json!({"name": "llm", "url": url, "timeoutMs": 30_000});

@@ -12,14 +12,14 @@ use axum::extract::Request;
 use axum::routing::{get, post};
 use http::StatusCode;
 use serde_json::{Value, json};
-use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
 use crate::support::authority::Authority;
-use crate::support::client::{TestResponse, request, until};
+use crate::support::client::{TestResponse, request};
 use crate::support::member::{Member, Members};
 use crate::support::ports::free_port;
-use crate::support::web;
+use crate::support::web::{Server, serve_tls};
+use crate::wait::until;
 
 fn agent(upstreams: &Value) -> Members {
     Members::with_features(1, &json!({"upstreams": upstreams}))
@@ -53,9 +53,8 @@ fn a_failing_and_recovering_upstream_drives_the_breaker_through_every_state() {
         counted.fetch_add(1, SeqCst);
         watched.clone().wait_for(Option::is_some).await.unwrap().unwrap()
     };
-    let runtime = Runtime::new().unwrap();
-    let url =
-        format!("http://{}", runtime.block_on(web::serve(Router::new().route("/predict", get(predict)))));
+    let server = Server::start(Router::new().route("/predict", get(predict)));
+    let url = server.url();
     let settings = json!({"maxRequests": 3, "timeoutMs": 4000});
     let group =
         agent(&json!([{"name": "ml", "url": url, "timeoutMs": 30_000, "breaker": settings}])).running();
@@ -97,8 +96,8 @@ fn a_failing_and_recovering_upstream_drives_the_breaker_through_every_state() {
 fn timeouts_and_connection_errors_count_even_if_the_caller_has_disconnected() {
     let stalls = || async { Body::from_stream(futures::stream::pending::<std::io::Result<String>>()) };
     let router = Router::new().route("/hangs", get(std::future::pending::<()>)).route("/stalls", get(stalls));
-    let runtime = Runtime::new().unwrap();
-    let url = format!("http://{}", runtime.block_on(web::serve(router)));
+    let server = Server::start(router);
+    let url = server.url();
     let group = agent(&json!([
         {"name": "a", "url": url, "timeoutMs": 500, "breaker": {"consecutiveFailures": 3}},
         {"name": "down", "url": format!("http://127.0.0.1:{}", free_port()), "timeoutMs": 5000},
@@ -131,9 +130,9 @@ fn requests_reach_an_https_upstream_unchanged_and_both_bodies_stream() {
         ([("connection", "close")], seen.to_string())
     };
     let router = Router::new().route("/base/echo", post(|body: Body| async { body })).fallback(describe);
-    let runtime = Runtime::new().unwrap();
     let authority = Authority::new("upstream");
-    let host = format!("localhost:{}", runtime.block_on(web::serve_tls(router, &authority)).port());
+    let server = Server::with(serve_tls(router, &authority));
+    let host = format!("localhost:{}", server.port());
     let upstream = |name, ca| json!({"name": name, "url": format!("https://{host}/base/"), "timeoutMs": 20_000, "tls": {"ca": ca}});
     let group = agent(&json!([upstream("ml", "ca.crt"), upstream("untrusted", "peers.crt")]));
     group.all[0].put("ca.crt", &authority.certificate);

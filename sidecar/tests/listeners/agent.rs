@@ -26,8 +26,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::http::send;
-use super::wait::eventually;
 use crate::settings;
+use crate::wait::Deadline;
 
 /// A running agent.
 #[derive(Debug)]
@@ -88,9 +88,10 @@ pub(crate) async fn start_with_limits(mode: Mode, port: u16, limits: Limits) -> 
     let running = start_listeners_with_limits(log, folder, limits, Some((port, mode))).await;
     running.open_engine().await;
     let url = format!("{}/readyz", running.health);
-    let is_ready =
-        eventually(Duration::from_secs(10), async || send("GET", &url, &[], "").await.status == 200).await;
-    assert!(is_ready, "the agent did not become ready: {:?}", running.agent.unready());
+    let deadline = Deadline::start();
+    while send("GET", &url, &[], "").await.status != 200 {
+        deadline.tick(&format!("the agent is ready: {:?}", running.agent.unready())).await;
+    }
     running
 }
 
@@ -182,12 +183,10 @@ impl Running {
     async fn install(&self, document: &Document) {
         let file = self.folder.path().join("document.json");
         std::fs::write(&file, serde_json::to_vec(document).unwrap()).unwrap();
-        let is_loaded = async || self.agent.class().is_ok_and(|class| class == document.classes[0]);
-        assert!(
-            eventually(Duration::from_secs(10), is_loaded).await,
-            "the configuration was not reloaded: {:?}",
-            self.agent.class()
-        );
+        let deadline = Deadline::start();
+        while !self.agent.class().is_ok_and(|class| class == document.classes[0]) {
+            deadline.tick(&format!("the configuration is reloaded: {:?}", self.agent.class())).await;
+        }
     }
 
     async fn open_engine(&self) {

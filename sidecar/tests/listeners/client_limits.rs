@@ -11,7 +11,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use super::agent::{apply, replicating, serve_application, start_with_limits};
 use super::http::send;
 use super::raw::{closes, connect, exchange, read_until};
-use super::wait::{eventually, until};
+use crate::wait::{Deadline, eventually};
 
 const SHORT: Timeouts =
     Timeouts { head: Duration::from_secs(1), idle: Duration::from_secs(3), pause: Duration::from_secs(2) };
@@ -96,8 +96,10 @@ async fn a_full_listener_evicts_the_longest_idle_connection_or_rejects_the_new_o
         stream.write_all(request).await.unwrap();
         busy.push(stream);
     }
-    until("all four proposals are pending", || agent.agent.engine().unwrap().proposer.outstanding() >= 4)
-        .await;
+    eventually("all four proposals are pending", async || {
+        agent.agent.engine().unwrap().proposer.outstanding() >= 4
+    })
+    .await;
     let refused = exchange(&agent.api, b"GET /v1/status HTTP/1.1\r\nhost: a\r\n\r\n").await;
     assert!(refused.starts_with("HTTP/1.1 503 Service Unavailable\r\n"), "{refused}");
     assert!(refused.contains("retry-after: 1\r\n") && refused.contains("urn:decree:problem:unavailable"));
@@ -156,11 +158,11 @@ async fn a_stream_that_is_not_read_is_closed_and_frees_its_slot() {
     }
     let decisions = format!("{}/v1/decisions?from=99", agent.api);
     let full = || async { send("GET", &decisions, &[], "").await.status == 429 };
-    assert!(eventually(Duration::from_secs(60), &full).await, "the stream limit was never reached");
-    assert!(
-        eventually(Duration::from_secs(120), async || !full().await).await,
-        "no stalled stream was closed"
-    );
+    eventually("the stream limit is reached", &full).await;
+    let deadline = Deadline::after(Duration::from_secs(120));
+    while full().await {
+        deadline.tick("a stalled stream is closed").await;
+    }
     let beyond = send("GET", &decisions, &[], "").await;
     assert_eq!(beyond.problem(), "behind-the-end", "a stream slot is free again");
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::agent::{Running, apply, replicating, serve_application, settings, start};
 use super::http::{TestResponse, send};
 use super::raw;
-use super::wait::until;
+use crate::wait::{Deadline, eventually};
 use axum::Router;
 use axum::extract::{Request, State};
 use decree_sidecar::app::scripted::ScriptedResponse;
@@ -214,7 +214,7 @@ async fn an_agent_behind_the_logs_version_returns_503_on_the_proxy_and_409_on_th
     let agent = start(replicating(Reads::Local), port).await;
     let barrier = Settings { version: Some(2), ..settings() };
     agent.log.append(&NewEntry::Control(Control::Settings(barrier))).await.unwrap();
-    until("the agent halts at the version barrier", || {
+    eventually("the agent halts at the version barrier", async || {
         agent.agent.progress().is_some_and(|p| p.state == Replica::Halted)
     })
     .await;
@@ -256,7 +256,10 @@ async fn a_replaced_log_rejects_writes_while_reads_continue() {
     assert_eq!(request(&agent, "PUT", "/v1/data", &[], "5").await.status, 200);
     let readyz = format!("{}/readyz", agent.health);
     agent.log.recreate();
-    until("the agent halts", || agent.agent.progress().is_some_and(|p| p.state == Replica::Halted)).await;
+    eventually("the agent halts", async || {
+        agent.agent.progress().is_some_and(|p| p.state == Replica::Halted)
+    })
+    .await;
     let refused = request(&agent, "PUT", "/v1/data", &[], "6").await;
     assert_eq!((refused.status.as_u16(), &refused.json()["reason"]), (503, &"LogReplaced".into()));
     assert_eq!(request(&agent, "GET", "/v1/data", &[], "").await.status, 200);
@@ -268,7 +271,7 @@ async fn a_replaced_log_rejects_writes_while_reads_continue() {
 
     agent.detector.restart(2); // the application's state is now unknown
     assert_eq!(request(&agent, "GET", "/v1/data", &[], "").await.status, 503);
-    until("the agent is not ready", || !agent.agent.unready().is_empty()).await;
+    eventually("the agent is not ready", async || !agent.agent.unready().is_empty()).await;
     assert_eq!(send("GET", &readyz, &[], "").await.json()["reasons"][0]["reason"], "LogReplaced");
 }
 
@@ -321,7 +324,7 @@ async fn an_in_flight_delivery_is_awaited_after_the_application_closes_its_port(
     agent.app.then([ScriptedResponse::Hang]);
     let url = format!("{}/v1/data", agent.replicate);
     let pending = tokio::spawn(async move { send("PUT", &url, &[], "5").await });
-    until("the command is delivered", || agent.app.positions().len() == 1).await;
+    eventually("the command is delivered", async || agent.app.positions().len() == 1).await;
     agent.agent.shutdown().begin();
     agent.detector.stop();
     for _ in 0..10 {
@@ -330,7 +333,7 @@ async fn an_in_flight_delivery_is_awaited_after_the_application_closes_its_port(
     }
     agent.app.release();
     assert_eq!(pending.await.unwrap().status, 200);
-    until("pending waits are canceled", || {
+    eventually("pending waits are canceled", async || {
         agent.agent.cancel_waits_if_application_gone();
         agent.agent.cancel_waits().is_cancelled()
     })
@@ -373,15 +376,15 @@ async fn a_connection_to_a_replaced_instance_is_never_used_again() {
     agent.detector.restart(2);
     // Reads keep the old connection from going idle.
     let is_rebuilt = || agent.agent.progress().is_some_and(|p| p.tally.rebuilds == 1 && p.rebuild.is_none());
-    for _ in 0..1000 {
+    let deadline = Deadline::start();
+    loop {
         let was_rebuilt = is_rebuilt();
         let read = request(&agent, "GET", "/v1/data", &[], "").await;
         if was_rebuilt && read.status == 200 {
             return assert_eq!(read.text(), "new");
         }
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        deadline.tick("the application is rebuilt").await;
     }
-    panic!("the application was not rebuilt");
 }
 
 #[tokio::test]

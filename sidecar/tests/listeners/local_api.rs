@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::agent::{Running, apply, start, start_listeners};
 use super::http::{TestResponse, send, stream};
-use super::wait::{eventually, until};
+use crate::wait::{Deadline, eventually};
 use decree_sidecar::app::scripted::ScriptedResponse;
 use decree_sidecar::inspect::{CommandResult, FoundIn, Page, Query, Story};
 use decree_sidecar::log::Log;
@@ -144,7 +144,8 @@ async fn retrying_a_pending_command_appends_no_second_entry() {
     let other = propose(&agent, &asynchronously, "other").await;
     assert_eq!((other.status.as_u16(), other.json()["position"].as_u64()), (202, Some(2)), "the log decides");
     let release = async {
-        until("the retry is pending", || agent.agent.engine().unwrap().proposer.outstanding() > 0).await;
+        eventually("the retry is pending", async || agent.agent.engine().unwrap().proposer.outstanding() > 0)
+            .await;
         agent.app.release();
     };
     let (again, ()) = tokio::join!(propose(&agent, &[("ce-id", "a")], "x"), release);
@@ -187,7 +188,7 @@ async fn an_unacknowledged_append_is_retried_and_applied_once() {
     let before = agent.log.head().await.unwrap();
     let start_outage = async {
         let is_appended = async || agent.log.head().await.unwrap() > before;
-        assert!(eventually(Duration::from_secs(10), is_appended).await, "the first attempt was not appended");
+        eventually("the first attempt is appended", is_appended).await;
         agent.log.set_unavailable(true);
     };
     let (unknown, ()) = tokio::join!(propose(&agent, &[("ce-id", "c")], "z"), start_outage);
@@ -222,12 +223,10 @@ async fn during_a_log_outage_proposals_fail_fast_and_the_agent_stays_ready() {
     assert!(rejected.header("retry-after").is_some());
     assert_eq!(send("GET", &format!("{}/readyz", agent.health), &[], "").await.status, 200);
     agent.log.set_unavailable(false);
-    let is_accepted = async || propose(&agent, &[("ce-id", "a")], "x").await.status == 200;
-    assert!(
-        eventually(Duration::from_secs(5), is_accepted).await,
-        "proposals did not recover: {:?}",
-        agent.agent.troubles()
-    );
+    let deadline = Deadline::start();
+    while propose(&agent, &[("ce-id", "a")], "x").await.status != 200 {
+        deadline.tick(&format!("proposals recover: {:?}", agent.agent.troubles())).await;
+    }
 }
 
 #[tokio::test]
@@ -344,14 +343,14 @@ async fn an_in_doubt_agent_reports_why_rejects_proposals_and_restarts_its_applic
 }
 
 async fn propose_until_accepted(agent: &Running, id: &str) -> TestResponse {
-    let mut last = None;
-    let is_accepted = async || last.insert(propose(agent, &[("ce-id", id)], "x").await).status != 503;
-    assert!(
-        eventually(Duration::from_secs(10), is_accepted).await,
-        "the proposal is still rejected: {:?}",
-        agent.agent.unready()
-    );
-    last.unwrap()
+    let deadline = Deadline::start();
+    loop {
+        let response = propose(agent, &[("ce-id", id)], "x").await;
+        if response.status != 503 {
+            return response;
+        }
+        deadline.tick(&format!("the proposal is accepted: {:?}", agent.agent.unready())).await;
+    }
 }
 
 #[tokio::test]

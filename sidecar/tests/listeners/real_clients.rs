@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::agent::{Running, serve_application, settings, start};
 use super::http::send;
-use super::wait::until;
+use crate::wait::eventually;
 
 const FORM: [(&str, &str); 1] = [("content-type", "application/x-www-form-urlencoded")];
 
@@ -66,7 +66,7 @@ async fn a_structured_event_is_applied_once() {
 async fn the_first_form_post_waits_for_the_rules_and_form_ordering_can_be_disabled() {
     let (agent, url) = agent().await;
     let operator = async {
-        until("the agent requests the rules", || heartbeat(&agent.agent, 0).needs_rules).await;
+        eventually("the agent requests the rules", async || heartbeat(&agent.agent, 0).needs_rules).await;
         let mut settings = Settings { level: Some(5), ..settings() };
         let rule = OutcomeRule {
             methods: vec!["PUT".into()],

@@ -6,9 +6,9 @@ use decree_wire::position::Incarnation;
 use decree_wire::settings::CLASSES_LEVEL;
 use serde_json::{from_value, json};
 
-use super::{Export, apply, export, import, with_snapshots};
-use crate::support::client::until;
-use crate::support::member::{Member, Members};
+use super::{Export, apply, export, import, request_snapshot, with_snapshots};
+use crate::support::member::{Member, Members, static_group};
+use crate::wait::until;
 
 /// The body of each scheduled command.
 const TICK: &str = "0";
@@ -16,7 +16,7 @@ const TICK: &str = "0";
 /// Two members that are not started. The log has only the first one's class, `a`.
 fn members(adjust: impl Fn(&mut Document)) -> Members {
     let mut members = Members::fixed(2, Durability::Quorum, |document| {
-        let fixed = document.group.as_mut().unwrap().fixed.as_mut().unwrap();
+        let fixed = static_group(document);
         fixed.settings.level = Some(CLASSES_LEVEL);
         fixed.update_settings = true;
         let tick =
@@ -32,7 +32,7 @@ fn members(adjust: impl Fn(&mut Document)) -> Members {
 fn add_class(member: &Member) {
     member.reconfigure(|document| {
         document.classes.push(Class { name: "b".into(), ..document.classes[0].clone() });
-        let classes = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings.classes;
+        let classes = &mut static_group(document).settings.classes;
         classes.get_mut("a").unwrap().extensions.subscriptions =
             from_value(json!({"learn": {"class": "b"}})).unwrap();
         classes.entry("b".into()).or_default().extensions =
@@ -61,12 +61,7 @@ fn with_added_class(adjust: impl Fn(&mut Document), prepare: impl FnOnce(&Member
 }
 
 fn snapshot(member: &Member) {
-    let mut wanted = None;
-    until("a snapshot is requested", || {
-        wanted = member.call("POST", "/v1/snapshots", "").json()["position"].as_u64();
-        wanted.is_some()
-    });
-    until("a snapshot", || member.status()["snapshots"]["newest"]["position"].as_u64() >= wanted);
+    member.until_snapshot(request_snapshot(member));
 }
 
 /// Waits for a scheduled command and for the `expected` others. Returns the position of the first delivery.
@@ -123,7 +118,7 @@ fn on_a_purged_log_it_starts_at_the_same_entry_after_later_snapshots_and_in_an_i
 
     let mut copy = members(|document| {
         with_snapshots(document);
-        document.group.as_mut().unwrap().fixed.as_mut().unwrap().incarnation = Incarnation("copy".into());
+        static_group(document).incarnation = Incarnation("copy".into());
     });
     for member in &copy.all {
         add_class(member);

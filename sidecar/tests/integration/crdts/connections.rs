@@ -4,9 +4,9 @@ use serde_json::json;
 
 use super::fixture::{add, agents, configured, until_connected, until_delivered};
 use crate::support::authority::Authority;
-use crate::support::client::until;
 use crate::support::ports::free_port;
 use crate::support::redis::Redis;
+use crate::wait::until;
 
 #[test]
 fn a_server_that_enforces_hash_slots_gets_the_same_keys() {

@@ -5,9 +5,10 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
-use crate::support::client::{TestResponse, until};
+use crate::support::client::TestResponse;
 use crate::support::member::{Member, Members};
 use crate::support::redis::Redis;
+use crate::wait::until;
 
 /// Agents that are not started yet. `redis` is that section of the sidecar configuration.
 pub(super) fn configured(count: usize, redis: &Value) -> Members {

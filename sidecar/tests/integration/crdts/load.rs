@@ -8,9 +8,9 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::fixture::{agents, send, until_connected, until_delivered, value};
-use crate::support::client::until;
 use crate::support::member::Members;
 use crate::support::redis::Redis;
+use crate::wait::until;
 
 const INCREMENTS: u64 = 50_000;
 const CLIENTS: usize = 96;

@@ -7,9 +7,9 @@ use decree_wire::settings::RECLAIM_LEVEL;
 use serde_json::{Value, json};
 
 use super::fixture::{configured, send, until_connected, until_delivered};
-use crate::support::client::until;
 use crate::support::member::{Member, Members};
 use crate::support::redis::Redis;
+use crate::wait::until;
 
 const KEY: &str = "decree:shop:policy:set:s";
 const INDEX: &str = "decree:shop:policy:objects";
@@ -75,9 +75,7 @@ fn an_old_agent_and_an_old_backup_bring_back_no_member_and_lose_no_update() {
     until_fields(&group, &redis, 2);
 
     // The ranges now survive only in the log and on one disk.
-    for member in &mut group.all {
-        member.kill();
-    }
+    group.kill();
     redis.restart();
     redis.cli(&["HSET", KEY].into_iter().chain(backup.lines()).collect::<Vec<_>>());
     redis.cli(&["SADD", INDEX, "set:s"]);

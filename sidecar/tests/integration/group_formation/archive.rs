@@ -2,23 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use decree_wire::settings::Settings;
 use decree_wire::snapshot::Archived;
 
 use super::*;
 use crate::support::s3::{Conditions, S3Server};
+use crate::wait::{until, until_some};
 
 /// A group of one member that has applied a command.
 fn start(server: &S3Server) -> Formation {
-    let mut group = Formation::new(1);
-    group.members.all[0].kill();
-    server.configure(&group.members.all[0]);
-    group.members.start();
-    assert_eq!(group.initialize(0, &group.genesis(0, "one")).0, 200);
-    group.leader(&[0]);
-    let settings = Settings { level: Some(4), ..member::settings() };
-    group.operator.post(group.at(0), path::SETTINGS, &settings).read::<Ordered>();
-    group.members.until_ready();
+    let group = Formation::archiving(server, |_| {});
     group.members.all[0].commit("first", "first");
     group
 }
@@ -28,13 +20,10 @@ fn archived(group: &mut Formation) -> Archived {
     group.members.all[0].kill();
     group.members.all[0].lose_disk();
     group.members.start();
-    let mut found = None;
-    until("the archive is described", || {
+    until_some("the archive is described", || {
         let response = group.operator.get(group.at(0), path::ARCHIVE);
-        found = (response.0 == 200).then(|| response.read::<Archived>());
-        found.is_some()
-    });
-    found.unwrap()
+        (response.0 == 200).then(|| response.read())
+    })
 }
 
 fn shut_down(group: &mut Formation) {

@@ -4,26 +4,16 @@
 use std::sync::Arc;
 
 use decree_wire::document::group::{Group, Issuer};
-use tokio::runtime::Runtime;
 
 use super::*;
 use crate::support::authority::peer;
 use crate::support::issuer::{TOKEN, serve_issuer};
+use crate::support::web::Server;
+use crate::wait::until;
 
-/// Issues certificates until it is dropped.
-struct IssuerServer {
-    address: String,
-    _runtime: Runtime,
-}
-
-impl IssuerServer {
-    /// Starts issuing certificates to the first member.
-    fn start(authority: &Arc<Authority>, serving: &Authority) -> Self {
-        let runtime =
-            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let address = runtime.block_on(serve_issuer(authority.clone(), serving, peer("a-0")));
-        Self { address: format!("localhost:{}", address.port()), _runtime: runtime }
-    }
+/// Issues certificates to the first member until it is dropped.
+fn start_issuer(authority: &Arc<Authority>, serving: &Authority) -> Server {
+    Server::with(serve_issuer(authority.clone(), serving, peer("a-0")))
 }
 
 #[test]
@@ -37,10 +27,11 @@ fn a_certificate_survives_a_restart_without_the_issuer_and_is_renewed_when_the_c
     member.environment = vec![("DECREE_TOKEN", token.display().to_string()), ("DECREE_IDENTITY", cache_dir)];
     let authority = Arc::new(Authority::new("peers"));
     let serving = Authority::new("serving");
-    let server = IssuerServer::start(&authority, &serving);
+    let server = start_issuer(&authority, &serving);
     member.put("issuer-ca.crt", &serving.certificate);
-    let use_issuer = |server: &IssuerServer, authority: &Authority| {
-        let issuer = Issuer { address: server.address.clone(), authorities: "issuer-ca.crt".into() };
+    let use_issuer = |server: &Server, authority: &Authority| {
+        let issuer =
+            Issuer { address: format!("localhost:{}", server.port()), authorities: "issuer-ca.crt".into() };
         let authorities = Some(authority.certificate.clone());
         move |group: &mut Group| {
             group.identity = None;
@@ -59,7 +50,7 @@ fn a_certificate_survives_a_restart_without_the_issuer_and_is_renewed_when_the_c
     until("it reuses the cached certificate", || operator.member(member.peers()).is_some());
 
     let other = Arc::new(Authority::new("other peers"));
-    let server = IssuerServer::start(&other, &serving);
+    let server = start_issuer(&other, &serving);
     member.reconfigure_group(use_issuer(&server, &other));
     let operator = Operator::new(&other.sign_name("decree://c", When::Now));
     until("it renews the certificate early", || operator.member(member.peers()).is_some());

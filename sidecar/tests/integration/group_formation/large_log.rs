@@ -8,6 +8,7 @@ use decree_wire::record::Record;
 use openraft::EntryPayload;
 
 use super::*;
+use crate::wait::until;
 
 const ENTRIES: u64 = 256;
 const ENTRY_BYTES: usize = 1 << 20;

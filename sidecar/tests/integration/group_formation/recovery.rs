@@ -8,6 +8,7 @@ use decree_wire::ancestor::MARGIN;
 use decree_wire::member::{Hold, Places, Recover};
 
 use super::*;
+use crate::wait::until;
 
 impl Formation {
     fn freeze(&self, n: usize, incarnation: &str) -> Response {
@@ -23,9 +24,7 @@ impl Formation {
     /// Forms a group with the given numbers of voters, learners and commands. Learners have the highest
     /// indexes.
     fn formed(voters: usize, learners: usize, commands: usize) -> (Self, Genesis) {
-        let group = Self::new(voters + learners);
-        let genesis = group.genesis(0, "one");
-        assert_eq!(group.initialize(0, &genesis).0, 200);
+        let (group, genesis) = Self::initialized(voters + learners);
         group.settings(&[0]);
         let all: Vec<_> = (0..voters).collect();
         for n in 1..voters {
@@ -112,7 +111,7 @@ fn the_first_member_to_restart_becomes_ready_from_its_own_log_without_a_quorum()
     }
     let first = &mut group.members.all[0];
     first.start();
-    until("it is ready", || request(first.health(), "GET", "/readyz", &[], "").status == 200);
+    until("it is ready", || first.is_ready());
     let applied = first.application.received();
     assert!(!applied.is_empty() && tokens(20).starts_with(&applied), "{applied:?}");
     for member in &mut group.members.all[1..] {
@@ -181,7 +180,7 @@ fn a_survivor_founds_a_new_epoch_from_its_log_and_the_others_rejoin_empty() {
     }
     group.grow(&[2, 3], 0, &child, None);
     let response = group.members.all[0].commit("after", "20");
-    let position: u64 = response.header("decree-position").unwrap().parse().unwrap();
+    let position = response.position();
     let fork = child.parent().unwrap().fork.unwrap();
     assert!(
         position > fork.0 + MARGIN,

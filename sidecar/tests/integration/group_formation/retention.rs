@@ -2,40 +2,31 @@
 
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::process::Command;
 
 use decree_sidecar::backup::{self, Error, Point};
 use decree_wire::document::snapshots::S3;
 use decree_wire::position::EngineName;
-use decree_wire::settings::Settings;
 use serde_json::json;
 
 use super::*;
 use crate::support::exports::{self, history};
+use crate::support::process::child_test;
 use crate::support::s3::{Conditions, S3Server};
+use crate::wait::until;
 
 /// The child's bucket, last position and folder, as JSON.
 const TASK: &str = "DECREE_TEST_EXPORT";
 
 /// A group of one member that keeps one snapshot, and an hour of history.
 fn start(server: &S3Server) -> Formation {
-    let mut group = Formation::new(1);
-    let only = &mut group.members.all[0];
-    only.kill();
-    server.configure(only);
-    only.reconfigure(|document| {
-        let snapshots = document.features.snapshots.as_mut().unwrap();
-        snapshots.every_commands = 10;
-        snapshots.keep = 1;
-    });
-    only.extend("retainMs", json!(3_600_000));
-    group.members.start();
-    assert_eq!(group.initialize(0, &group.genesis(0, "one")).0, 200);
-    group.leader(&[0]);
-    let settings = Settings { level: Some(4), ..member::settings() };
-    group.operator.post(group.at(0), path::SETTINGS, &settings).read::<Ordered>();
-    group.members.until_ready();
-    group
+    Formation::archiving(server, |only| {
+        only.reconfigure(|document| {
+            let snapshots = document.features.snapshots.as_mut().unwrap();
+            snapshots.every_commands = 10;
+            snapshots.keep = 1;
+        });
+        only.extend("retainMs", json!(3_600_000));
+    })
 }
 
 #[test]
@@ -65,8 +56,7 @@ fn commands_that_were_purged_locally_are_exported_from_the_archive() {
     only.kill();
     server.refuse_puts_of(Some(""));
     let folder = tempfile::tempdir().unwrap();
-    let child = Command::new(std::env::current_exe().unwrap())
-        .args(["--ignored", "--exact", "group_formation::retention::child_export"])
+    let child = child_test("group_formation::retention::child_export")
         .env_clear()
         .envs([("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret")])
         .env(TASK, json!([server.bucket(), last, folder.path()]).to_string())

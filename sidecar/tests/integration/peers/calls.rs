@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use super::listener::{CALL_TIMEOUT, Caller, Listener};
 use super::proxy::Proxy;
 use crate::support::authority::Authority;
+use crate::wait::eventually;
 
 /// A call timeout that does not expire during a test.
 const NEVER: Duration = Duration::from_secs(3600);
@@ -98,11 +99,9 @@ async fn an_unresponsive_connection_is_dropped_and_reestablished() {
     let lost = timeout(CALL_TIMEOUT, call).await.expect("an unanswered ping fails the call");
     assert!(matches!(lost, Err(Error::NoAnswer { .. } | Error::NotSent { .. })), "{lost:?}");
     proxy.heal();
-    let reconnect = async {
-        while caller.peers.call(&target, "/echo", Bytes::new(), NEVER).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
+    let reconnect = eventually("a call succeeds", async || {
+        caller.peers.call(&target, "/echo", Bytes::new(), NEVER).await.is_ok()
+    });
     timeout(CALL_TIMEOUT, reconnect).await.expect("the client reconnects");
     assert!(proxy.connections() >= 2);
 }

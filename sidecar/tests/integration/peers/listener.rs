@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::routing::post;
 use axum::{Extension, Router};
@@ -17,6 +17,8 @@ use decree_wire::identity::Peer;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+
+use crate::wait::Deadline;
 
 /// Guards against a hang. It is below the server's request timeout, which would otherwise end a stuck call.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(25);
@@ -113,10 +115,10 @@ impl Caller {
 
     /// Retries until a call succeeds. On a busy machine the handshake can exceed the connect timeout.
     pub(crate) async fn wait_until_reachable(&self, target: &Target) {
-        let started = Instant::now();
+        let deadline = Deadline::start();
         while let Err(error) = self.peers.call(target, "/echo", Bytes::new(), CALL_TIMEOUT).await {
-            assert!(matches!(error, Error::NotSent { .. }) && started.elapsed() < CALL_TIMEOUT, "{error:?}");
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            assert!(matches!(error, Error::NotSent { .. }), "{error:?}");
+            deadline.tick(&format!("the peer is reachable: {error:?}")).await;
         }
     }
 }

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use decree_sidecar::backend::raft::peers::Error;
@@ -15,14 +14,7 @@ use tokio::net::TcpStream;
 use super::listener::{CALL_TIMEOUT, Caller, Listener, rejections};
 use crate::support::authority::{Authority, When, identity, peer, scope};
 use crate::support::insecure_client;
-
-async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < CALL_TIMEOUT, "not in time: {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-}
+use crate::wait::eventually;
 
 /// Asserts that the listener rejects `identity` for `reason` and that the call is reported as not sent.
 async fn assert_rejected(listener: &Listener, identity: Arc<Identity>, reason: &str) {
@@ -30,7 +22,7 @@ async fn assert_rejected(listener: &Listener, identity: Arc<Identity>, reason: &
     let caller = Caller::new(identity);
     let response = caller.peers.call(&listener.target("a-0"), "/echo", Bytes::new(), CALL_TIMEOUT).await;
     assert!(matches!(response, Err(Error::NotSent { .. })), "{reason}: {response:?}");
-    until(reason, || listener.rejections(reason) == before + 1).await;
+    eventually(reason, async || listener.rejections(reason) == before + 1).await;
 }
 
 #[tokio::test]
@@ -69,7 +61,7 @@ async fn another_engine_is_rejected_by_both_client_and_server() {
     let foreign = Peer { engine: "other".into(), ..peer("a-1") };
     let status = connect_as(&listener, &authority, &foreign).await;
     assert!(status.is_err(), "{status:?}");
-    until("the rejection is counted", || listener.rejections("engine") == 1).await;
+    eventually("the rejection is counted", async || listener.rejections("engine") == 1).await;
 }
 
 /// Connects with a plain rustls client that trusts any server. Returns the result of the first read.
@@ -92,7 +84,7 @@ async fn a_client_without_a_certificate_is_rejected() {
     if let Ok(mut stream) = connector.connect(name, stream).await {
         assert!(stream.read(&mut [0; 64]).await.is_err());
     }
-    until("the rejection is counted", || listener.rejections("no_certificate") == 1).await;
+    eventually("the rejection is counted", async || listener.rejections("no_certificate") == 1).await;
 }
 
 #[tokio::test]
@@ -106,7 +98,7 @@ async fn the_server_closes_the_connection_of_a_deleted_pod() {
     caller.wait_until_reachable(&target).await;
     let gone = Scope { gone: BTreeSet::from([peer("a-1").uid]), ..scope(&subject) };
     listener.identity.send_replace(Some(Arc::new(Identity::read(&material, gone, "a-0").unwrap())));
-    until("the connection is rejected", || listener.rejections("gone") > 0).await;
+    eventually("the connection is rejected", async || listener.rejections("gone") > 0).await;
     let response = caller.peers.call(&target, "/echo", Bytes::new(), CALL_TIMEOUT).await;
     assert!(response.is_err(), "{response:?}");
 }
@@ -122,7 +114,7 @@ async fn the_client_stops_using_its_connection_to_a_deleted_pod() {
     caller.wait_until_reachable(&target).await;
     let gone = Scope { gone: BTreeSet::from([peer("a-0").uid]), ..scope(&subject) };
     caller.identity.send_replace(Some(Arc::new(Identity::read(&material, gone, "a-1").unwrap())));
-    until("the peer is rejected", || rejections(&caller.metrics, "gone") > 0).await;
+    eventually("the peer is rejected", async || rejections(&caller.metrics, "gone") > 0).await;
     let response = caller.peers.call(&target, "/echo", Bytes::new(), CALL_TIMEOUT).await;
     assert!(matches!(response, Err(Error::NotSent { .. })), "{response:?}");
 }
@@ -154,7 +146,7 @@ async fn garbage_and_idle_connections_are_dropped_and_do_not_block_peers() {
         }
     }
     assert!(written < 64 << 20, "{written} bytes of garbage were accepted");
-    until("the rejection is counted", || listener.rejections("handshake") >= 8).await;
+    eventually("the rejection is counted", async || listener.rejections("handshake") >= 8).await;
     assert!(listener.rejections("crowded") >= 200 - 32, "evicted handshakes are counted too");
     let caller = Caller::new(authority.agent("a-1"));
     caller.wait_until_reachable(&listener.target("a-0")).await;

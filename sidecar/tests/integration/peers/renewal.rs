@@ -1,13 +1,12 @@
 //! Certificates and CAs are rotated while calls are in flight.
 
-use std::time::Instant;
-
 use bytes::Bytes;
 use decree_sidecar::backend::raft::peers::identity::{Identity, Material};
 
 use super::listener::{CALL_TIMEOUT, Caller, Listener};
 use super::proxy::Proxy;
 use crate::support::authority::{Authority, When, identity, peer, scope};
+use crate::wait::Deadline;
 
 /// A certificate for `pod` signed by `signer`, with a bundle that trusts both CAs.
 fn trusting_both(signer: &Authority, other: &Authority, pod: &str) -> Material {
@@ -43,10 +42,10 @@ async fn rotating_the_ca_with_an_overlap_fails_no_call() {
         let in_flight = call("/slow");
         listener.wait_for_slow_call().await;
         caller.identity.send_replace(caller_identity);
-        let rotated = Instant::now();
+        let deadline = Deadline::start();
         while proxy.connections() < n + 2 {
             call("/echo").await.unwrap().unwrap();
-            assert!(rotated.elapsed() < CALL_TIMEOUT, "a new certificate opens a new connection");
+            deadline.check("a new certificate opens a new connection");
         }
         listener.release_slow_call();
         assert_eq!(in_flight.await.unwrap().unwrap(), "at last", "the call in flight completes");
@@ -66,10 +65,10 @@ async fn the_old_connection_is_used_while_the_new_certificate_is_rejected() {
     // The listener does not trust this CA yet.
     let next = identity(&trusting_both(&unknown, &known, "a-1"), &peer("a-1"));
     caller.identity.send_replace(Some(next));
-    let rotated = Instant::now();
+    let deadline = Deadline::start();
     while listener.rejections("authority") < 2 {
         caller.peers.call(&target, "/echo", Bytes::new(), CALL_TIMEOUT).await.unwrap();
-        assert!(rotated.elapsed() < CALL_TIMEOUT, "a new certificate triggers a connection attempt");
+        deadline.check("a new certificate triggers a connection attempt");
     }
 }
 

@@ -11,8 +11,9 @@ use rdkafka::types::RDKafkaErrorCode;
 
 use super::pod::Pod;
 use crate::support::application::Application;
-use crate::support::client::{request, until};
+use crate::support::client::request;
 use crate::support::corpus::corpus;
+use crate::wait::until;
 
 /// The container's limit is 128 MiB. A test build uses more memory than the release image.
 const RESIDENT_KIB: u64 = 120 << 10;

@@ -6,8 +6,9 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use super::pod::Pod;
 use crate::support::application::Application;
-use crate::support::client::{request, until};
+use crate::support::client::request;
 use crate::support::ports::free_port;
+use crate::wait::until;
 
 /// Below the local API's connection limit.
 const CLIENTS: usize = 200;

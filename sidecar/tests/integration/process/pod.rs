@@ -9,12 +9,12 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use decree_wire::document::{Document, Mode};
 use decree_wire::pod::env;
 
-use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
-
-use crate::support::client::{TestResponse, request, until};
+use crate::support::client::{TestResponse, request};
 use crate::support::kafka::provision;
 use crate::support::ports::free_port;
+use crate::support::process;
 use crate::support::settings::{document, kafka, log_settings};
+use crate::wait::{until, until_some};
 
 pub(crate) struct Pod {
     folder: tempfile::TempDir,
@@ -126,13 +126,9 @@ impl Pod {
     }
 
     fn spawn(&mut self, stdout: Stdio) {
-        // Ignore SIGXFSZ, so that a write past the file size limit fails as on a full disk instead of killing
-        // the process.
-        let mut command = Command::new("/bin/sh");
+        let mut command = process::sidecar();
         command
-            .args(["-c", "trap '' XFSZ; exec \"$0\" \"$@\"", env!("CARGO_BIN_EXE_decree-sidecar")])
             .stdout(stdout)
-            .env_clear()
             .env("DECREE_POD", "a-0")
             .env("DECREE_CLASS", "a")
             .env("DECREE_RESTART", "Container")
@@ -150,23 +146,17 @@ impl Pod {
 
     /// Makes all further file writes fail, by limiting the file size to one byte.
     pub(crate) fn refuse_writes(&self) {
-        let child = Pid::from_child(self.child.as_ref().unwrap());
-        let limit = Rlimit { current: Some(1), ..getrlimit(Resource::Fsize) };
-        prlimit(Some(child), Resource::Fsize, limit).unwrap();
+        process::refuse_writes(self.child.as_ref().unwrap());
     }
 
     /// Waits for the process to exit. Returns its status and output.
     pub(crate) fn wait_for_exit(&mut self) -> (ExitStatus, String) {
         let child = self.child.as_mut().unwrap();
-        let mut status = None;
-        until("the sidecar exits", || {
-            status = child.try_wait().unwrap();
-            status.is_some()
-        });
+        let status = until_some("the sidecar exits", || child.try_wait().unwrap());
         let mut output = String::new();
         child.stdout.as_mut().unwrap().read_to_string(&mut output).unwrap();
         self.child = None;
-        (status.unwrap(), output)
+        (status, output)
     }
 
     pub(crate) fn kill(&mut self) {
@@ -179,8 +169,7 @@ impl Pod {
     /// Sends SIGTERM and asserts a clean exit in which every task stopped by itself. Requires
     /// [`Pod::start_captured`].
     pub(crate) fn terminate(&mut self) {
-        let pid = self.child.as_ref().unwrap().id();
-        assert!(Command::new("kill").arg("-TERM").arg(pid.to_string()).status().unwrap().success());
+        process::send_sigterm(self.child.as_ref().unwrap());
         let (status, output) = self.wait_for_exit();
         assert!(status.success() && !output.contains("abandoning tasks"), "{status}: {output}");
     }
@@ -208,18 +197,11 @@ impl Pod {
     }
 
     pub(crate) fn resident_kib(&self) -> u64 {
-        self.memory("VmRSS:")
+        process::memory_kib(self.child.as_ref().unwrap(), "VmRSS")
     }
 
     /// Peak resident memory.
     pub(crate) fn peak_kib(&self) -> u64 {
-        self.memory("VmHWM:")
-    }
-
-    fn memory(&self, line: &str) -> u64 {
-        let pid = self.child.as_ref().unwrap().id();
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-        let line = status.lines().find(|candidate| candidate.starts_with(line)).unwrap();
-        line.split_whitespace().nth(1).unwrap().parse().unwrap()
+        process::memory_kib(self.child.as_ref().unwrap(), "VmHWM")
     }
 }

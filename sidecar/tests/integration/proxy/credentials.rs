@@ -10,7 +10,7 @@ use http::{HeaderMap, StatusCode};
 use serde_json::json;
 
 use super::fixture::Proxied;
-use crate::support::client::until;
+use crate::wait::until;
 
 const ALICE: (&str, &str) = ("cookie", "session=secret-of-alice");
 

@@ -4,15 +4,14 @@ use axum::Router;
 use decree_wire::document::{Mode, Reads, Rule};
 use decree_wire::group::Durability;
 use serde_json::Value;
-use tokio::runtime::Runtime;
 
 use crate::support::client::{TestResponse, request};
 use crate::support::member::{Member, Members};
-use crate::support::web;
+use crate::support::web::Server;
 
 pub(super) struct Proxied {
     members: Members,
-    _application: Runtime,
+    _application: Server,
 }
 
 impl Proxied {
@@ -27,17 +26,15 @@ impl Proxied {
         settings: &Value,
         prepare: impl FnOnce(&mut Member),
     ) -> Self {
-        let runtime =
-            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let port = runtime.block_on(web::serve(application)).port();
+        let server = Server::start(application);
         let mut members = Members::fixed(1, Durability::Quorum, |document| {
             let rules = vec![Rule { methods: vec!["POST".into()], path_prefix: "/w".into() }];
-            document.classes[0].port = port;
+            document.classes[0].port = server.port();
             document.classes[0].mode = Mode::Replicate { rules, reads: Reads::Local };
         });
         members.all[0].extend("proxies", serde_json::json!({"a": settings}));
         prepare(&mut members.all[0]);
-        Self { members: members.running(), _application: runtime }
+        Self { members: members.running(), _application: server }
     }
 
     pub(super) fn member(&self) -> &Member {

@@ -12,12 +12,12 @@ use parking_lot::Mutex;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use serde_json::{Value, json};
-use tokio::runtime::Runtime;
 
 use super::fixture::Proxied;
 use crate::support::authority::Authority;
-use crate::support::client::{request, until};
-use crate::support::web;
+use crate::support::client::request;
+use crate::support::web::{Server, serve_tls};
+use crate::wait::until;
 
 const DISCOVERY: &str = "/.well-known/openid-configuration";
 const WRITER: &str = "system:serviceaccount:shop:writer";
@@ -63,19 +63,17 @@ fn claims(issuer: &str) -> Value {
 }
 
 /// An HTTPS server with its own CA.
-struct Server {
+struct HttpsServer {
     port: u16,
     ca: String,
-    _runtime: Runtime,
+    _server: Server,
 }
 
-impl Server {
+impl HttpsServer {
     fn start(router: Router) -> Self {
-        let runtime =
-            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let authority = Authority::new("issuer");
-        let port = runtime.block_on(web::serve_tls(router, &authority)).port();
-        Self { port, ca: authority.certificate, _runtime: runtime }
+        let server = Server::with(serve_tls(router, &authority));
+        Self { port: server.port(), ca: authority.certificate, _server: server }
     }
 }
 
@@ -106,7 +104,7 @@ fn only_a_valid_service_account_token_writes_and_no_client_can_set_the_subject()
         })
     };
     let router = Router::new().route(DISCOVERY, protected(json!({"issuer": issuer, "jwks_uri": ""})));
-    let api_server = Server::start(router.route("/openid/v1/jwks", protected(key.jwks())));
+    let api_server = HttpsServer::start(router.route("/openid/v1/jwks", protected(key.jwks())));
     let directory = tempfile::tempdir().unwrap();
     let settings =
         json!({"jwt": {"audiences": ["policy"], "subjects": [WRITER, "system:serviceaccount:ci:*"]}});
@@ -176,7 +174,7 @@ fn keys_follow_a_rotation_and_outlast_an_outage_but_not_a_change_of_issuer() {
         let issuer = format!("https://{}/", headers["host"].to_str().unwrap());
         Json(json!({"issuer": issuer, "jwks_uri": format!("{issuer}keys")}))
     };
-    let server = Server::start(Router::new().route(DISCOVERY, get(discovery)).route("/keys", get(keys)));
+    let server = HttpsServer::start(Router::new().route(DISCOVERY, get(discovery)).route("/keys", get(keys)));
     let issuer = format!("https://localhost:{}/", server.port);
     let mut settings = json!({"jwt": {
         "audiences": ["policy"], "subjects": ["*"], "issuer": issuer, "subjectHeader": "X-User", "tls": {"ca": "id.crt"},

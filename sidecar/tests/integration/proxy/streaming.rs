@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use super::fixture::Proxied;
-use crate::support::client::until;
+use crate::wait::until;
 
 const KEY: (&str, &str) = ("idempotency-key", "turn");
 

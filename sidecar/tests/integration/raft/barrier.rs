@@ -11,13 +11,14 @@ use decree_sidecar::proposal::barrier::Barriers;
 use decree_sidecar::replica::{Config, Replica};
 use decree_wire::control::Control;
 use decree_wire::position::EngineName;
-use decree_wire::probe::Restart;
 use decree_wire::settings::{Dedup, Settings};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::group::{Group, WAIT_TIMEOUT, append, command, eventually, shared};
+use super::group::{Group, append, command, shared};
 use crate::support::member::settings;
+use crate::support::replica::replica_config;
+use crate::wait::{WAIT_TIMEOUT, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_barrier_appends_no_entry_and_waits_for_appends_on_any_member() {
@@ -31,15 +32,9 @@ async fn a_barrier_appends_no_entry_and_waits_for_appends_on_any_member() {
     let log: Arc<dyn Log> = shared(group.at(2));
     let config = Config {
         engine,
-        cluster: watch::channel("c".into()).1,
         class: "x".into(),
-        version: 1,
-        replicates: false,
-        restart: Restart::Container,
-        pod: String::new(),
-        state: folder.path().join("state"),
         expected: watch::channel(Some(log.incarnation().await.unwrap())).1,
-        skips: watch::channel(Default::default()).1,
+        ..replica_config(&folder.path().join("state"))
     };
     let app = Arc::new(ScriptedApp::default());
     let detector = Arc::new(ScriptedDetector::new(1));

@@ -9,7 +9,8 @@ use decree_sidecar::log::{Log, NewEntry};
 use decree_wire::command::Command;
 use decree_wire::position::Position;
 
-use super::group::{Group, address, append, eventually, id, read, shared};
+use super::group::{Group, address, append, id, read, shared};
+use crate::wait::eventually;
 
 const ENTRIES: usize = 100_000;
 /// Maximum size of a replication batch: 1 MiB plus one entry.

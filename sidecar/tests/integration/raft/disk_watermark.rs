@@ -11,8 +11,9 @@ use decree_wire::command;
 use decree_wire::heartbeat::reason;
 use decree_wire::position::Position;
 
-use super::group::{Group, append, eventually, genesis, member, open_member, read};
+use super::group::{Group, append, genesis, member, open_member, read};
 use super::network::Network;
+use crate::wait::eventually;
 
 const FOLDER: &str = "DECREE_TEST_RAFT_ROOM";
 

@@ -16,7 +16,8 @@ use futures::future::join_all;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use super::group::{ELECTION_TIMEOUT, Group, address, append, command, eventually, id, read, shared};
+use super::group::{ELECTION_TIMEOUT, Group, address, append, command, id, read, shared};
+use crate::wait::eventually;
 
 /// Total acknowledged appends required per run. Using a count lets a busy machine take longer.
 const ACKNOWLEDGED: usize = 60;

@@ -14,8 +14,10 @@ use decree_wire::position::Incarnation;
 use openraft::storage::RaftLogStorage;
 use tokio::time::{sleep, timeout};
 
-use super::group::{WAIT_TIMEOUT, append, eventually, member, open_member};
+use super::group::{append, member, open_member};
 use super::network::Network;
+use crate::support::process::child_test;
+use crate::wait::{WAIT_TIMEOUT, eventually};
 
 const FOLDER: &str = "DECREE_TEST_RAFT_SYNCED";
 /// An operation that did not wait for fsync would complete within this time.
@@ -68,8 +70,8 @@ fn votes_and_appends_are_acknowledged_only_after_fsync() {
     let compiled = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).output();
     let compiled = compiled.unwrap();
     assert!(compiled.status.success(), "{}", String::from_utf8_lossy(&compiled.stderr));
-    let output = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "raft::fsync::child_on_a_stalled_disk", "--ignored", "--nocapture"])
+    let output = child_test("raft::fsync::child_on_a_stalled_disk")
+        .arg("--nocapture")
         .current_dir(folder.path())
         .env(FOLDER, folder.path())
         .env("LD_PRELOAD", &library)

@@ -21,12 +21,11 @@ use decree_wire::group::Durability;
 use decree_wire::position::{Incarnation, Position};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use super::network::Network;
+use crate::wait::{Deadline, WAIT_TIMEOUT};
 
-/// Timeout for every wait in a test.
-pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
 /// Election timeout for tests that must avoid elections, even if a busy machine stalls the leader.
 const LONG_ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -222,7 +221,7 @@ impl Group {
     /// Adds member `n` to the group and promotes it to voter.
     pub(crate) async fn join(&self, n: usize) {
         let id = self.at(n).id();
-        let deadline = Instant::now() + WAIT_TIMEOUT;
+        let deadline = Deadline::start();
         let mut added = false;
         loop {
             let leader = self.at(self.leader().await);
@@ -235,8 +234,7 @@ impl Group {
                     Error::NotLeader(_) | Error::Refused(_) | Error::LacksSnapshots(_) | Error::Unknown(_),
                 ) => {}
             }
-            assert!(Instant::now() < deadline, "the member was not added in time");
-            sleep(Duration::from_millis(10)).await;
+            deadline.tick("the member is added").await;
         }
     }
 
@@ -247,7 +245,7 @@ impl Group {
 
     /// Waits for a leader other than member `excluded`.
     pub(crate) async fn leader_except(&self, excluded: usize) -> usize {
-        let deadline = Instant::now() + WAIT_TIMEOUT;
+        let deadline = Deadline::start();
         loop {
             let others = self.members.iter().enumerate().filter(|(n, _)| *n != excluded);
             for (n, log) in others.filter_map(|(n, running)| Some((n, &running.as_ref()?.log))) {
@@ -255,8 +253,7 @@ impl Group {
                     return n;
                 }
             }
-            assert!(Instant::now() < deadline, "no leader was elected in time");
-            sleep(Duration::from_millis(10)).await;
+            deadline.tick("a leader is elected").await;
         }
     }
 
@@ -299,7 +296,7 @@ async fn open(
     transport: Arc<dyn RaftTransport>,
     timeout: Duration,
 ) -> (RaftLog, Disk) {
-    let deadline = Instant::now() + WAIT_TIMEOUT;
+    let deadline = Deadline::start();
     loop {
         let opened = async {
             let disk = Disk::open(folder.to_owned(), MemberMetrics::default()).await?;
@@ -308,19 +305,9 @@ async fn open(
         };
         match opened.await {
             Ok(opened) => return opened,
-            Err(error) if error.to_string().contains("ock") && Instant::now() < deadline => {
-                sleep(Duration::from_millis(20)).await;
-            }
+            Err(error) if error.to_string().contains("ock") => deadline.tick(&error.to_string()).await,
             Err(error) => panic!("{error}"),
         }
-    }
-}
-
-pub(crate) async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + WAIT_TIMEOUT;
-    while !condition().await {
-        assert!(Instant::now() < deadline, "not in time: {what}");
-        sleep(Duration::from_millis(20)).await;
     }
 }
 
@@ -332,14 +319,14 @@ pub(crate) fn command(id: impl ToString) -> NewEntry {
 /// Retries until the append is acknowledged. The id may then appear in the log twice.
 pub(crate) async fn append(log: &dyn Log, id: impl ToString) -> Position {
     let entry = command(id);
-    let deadline = Instant::now() + WAIT_TIMEOUT;
+    let deadline = Deadline::start();
     loop {
         match log.append(&entry).await {
             Ok(position) => return position,
             Err(log::Error::Unreachable(_) | log::Error::Unknown(_) | log::Error::Full) => {}
             Err(error) => panic!("append: {error}"),
         }
-        assert!(Instant::now() < deadline, "the append was not committed in time");
+        deadline.check("the append is committed");
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use decree_sidecar::backend::raft::RaftLog;
@@ -14,6 +14,8 @@ use decree_wire::position::{Incarnation, Position};
 
 use super::group::{append, id, member, open_member, read};
 use super::network::Network;
+use crate::support::process::child_test;
+use crate::wait::eventually;
 
 const FOLDER: &str = "DECREE_TEST_RAFT_KILL";
 const KILLS: u64 = 15;
@@ -68,13 +70,13 @@ async fn acknowledged_entries_survive_sigkill_at_random_times() {
     println!("seed {seed}");
     for kill in 0..KILLS {
         let before = read_acknowledged(folder.path()).len();
-        let mut victim = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "raft::kill::child_victim", "--ignored", "--nocapture"])
+        let mut victim = child_test("raft::kill::child_victim")
+            .arg("--nocapture")
             .env(FOLDER, folder.path())
             .stdout(Stdio::null())
             .spawn()
             .unwrap();
-        super::group::eventually("the child process appends", async || {
+        eventually("the child process appends", async || {
             assert!(victim.try_wait().unwrap().is_none(), "the child process exited by itself");
             read_acknowledged(folder.path()).len() > before + 20
         })

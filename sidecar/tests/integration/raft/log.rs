@@ -13,8 +13,9 @@ use decree_wire::position::Position;
 use decree_wire::record::Record;
 use tokio::sync::Mutex;
 
-use super::group::{Group, WAIT_TIMEOUT, append, command, genesis, id, open_member, read, shared};
+use super::group::{Group, append, command, genesis, id, open_member, read, shared};
 use super::network::Network;
+use crate::wait::{Deadline, WAIT_TIMEOUT};
 
 /// Creates groups of `size` members and exposes one member of each to the suite.
 struct Groups {
@@ -183,17 +184,17 @@ async fn a_disk_cannot_be_opened_for_another_incarnation() {
     let id = log.id();
     log.close().await;
     drop(log);
-    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
+    let deadline = Deadline::start();
     let error = loop {
         match open(&other).await {
-            Err(Error::Invalid(why)) if why.contains("locked") && tokio::time::Instant::now() < deadline => {}
+            Err(Error::Invalid(why)) if why.contains("locked") => deadline.tick(&why).await,
             other => break other.unwrap_err(),
         }
     };
     assert!(matches!(error, Error::Replaced(_)), "{error}");
     let again = loop {
         match open(&one).await {
-            Err(Error::Invalid(why)) if why.contains("locked") && tokio::time::Instant::now() < deadline => {}
+            Err(Error::Invalid(why)) if why.contains("locked") => deadline.tick(&why).await,
             other => break other.unwrap(),
         }
     };

@@ -20,7 +20,8 @@ use decree_wire::position::Position;
 use decree_wire::record::Record;
 use tokio::time::{sleep, timeout};
 
-use super::group::{ELECTION_TIMEOUT, Group, WAIT_TIMEOUT, append, command, eventually, read};
+use super::group::{ELECTION_TIMEOUT, Group, append, command, read};
+use crate::wait::{WAIT_TIMEOUT, eventually};
 
 const PROPOSALS: u64 = 2000;
 

@@ -27,12 +27,13 @@ use decree_wire::member::{Found, Surveyed};
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::record::Record;
 use decree_wire::settings::Settings;
-use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::group::{Group, append, command, eventually, member, open_member, read};
+use super::group::{Group, append, command, member, open_member, read};
 use super::mirror::{Decision, Endpoints, Topics, as_read, start_mirror, text, under_faults};
 use super::network::Network;
+use crate::support::kafka::bootstrap_servers;
+use crate::wait::{Deadline, eventually};
 
 const KAFKA_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -47,7 +48,7 @@ struct OnKafka {
 
 impl OnKafka {
     async fn new(guarantee: impl Fn(String) -> Guarantee) -> Self {
-        let servers = std::env::var("DECREE_KAFKA").expect("DECREE_KAFKA names the bootstrap servers");
+        let servers = bootstrap_servers();
         let connection = Connection::plain(servers.split(','), "decree-mirror-test");
         let settings = ProducerSettings { delivery_limit: KAFKA_TIMEOUT, ..ProducerSettings::default() };
         let run = format!("mirror-{}", Uuid::new_v4());
@@ -95,10 +96,10 @@ impl OnKafka {
 
     /// Surveys what an ended epoch published, retrying while the brokers are unavailable.
     async fn survey(&self, ended: &group::Genesis) -> Surveyed {
-        let deadline = Instant::now() + KAFKA_TIMEOUT;
+        let deadline = Deadline::after(KAFKA_TIMEOUT);
         loop {
             match self.decisions_of(ended).survey().await {
-                Err(Error::Away(_)) if Instant::now() < deadline => {}
+                Err(Error::Away(_)) if !deadline.has_passed() => {}
                 surveyed => return surveyed.unwrap(),
             }
         }
@@ -114,9 +115,9 @@ impl OnKafka {
     async fn all(&self, topic: String) -> Vec<decree_kafka::Record> {
         let mut reader = Reader::open(&self.connection, ReaderSettings::new(topic, 0, &self.run)).unwrap();
         let mut all = Vec::new();
-        let deadline = Instant::now() + KAFKA_TIMEOUT;
+        let deadline = Deadline::after(KAFKA_TIMEOUT);
         loop {
-            assert!(Instant::now() < deadline, "the topic could not be read to its end");
+            deadline.check("the topic is read to its end");
             match reader.next(1000, 1 << 20, Duration::from_secs(1)).await {
                 Ok(fetched) => {
                     let end = fetched.caught_up();
@@ -142,12 +143,12 @@ impl Topics for OnKafka {
 
     async fn propose(&self, record: Record) -> u64 {
         let record = NewRecord { value: record.value, ..NewRecord::default() };
-        let deadline = Instant::now() + KAFKA_TIMEOUT;
+        let deadline = Deadline::after(KAFKA_TIMEOUT);
         loop {
             // Retry until acknowledged, which may write the proposal more than once.
             match self.producer.send(&self.proposals(), &record).await {
                 Ok(sent) => return sent.offset.try_into().unwrap(),
-                Err(error) => assert!(Instant::now() < deadline, "{error}"),
+                Err(error) => deadline.check(&error.to_string()),
             }
         }
     }
@@ -231,10 +232,10 @@ fn settings() -> Settings {
 /// Looks up the engine's log on the decisions topic, retrying while the brokers are unavailable.
 async fn found(topics: &OnKafka) -> Found {
     let topic = topics.topic(topics.decisions());
-    let deadline = Instant::now() + KAFKA_TIMEOUT;
+    let deadline = Deadline::after(KAFKA_TIMEOUT);
     loop {
         match find(&topic, &settings().engine, "c").await {
-            Err(Error::Away(_)) if Instant::now() < deadline => {}
+            Err(Error::Away(_)) if !deadline.has_passed() => {}
             found => return found.unwrap(),
         }
     }

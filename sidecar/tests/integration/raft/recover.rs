@@ -23,17 +23,18 @@ use decree_wire::control::Control;
 use decree_wire::group::{self, Durability, MemberId};
 use decree_wire::heartbeat::{CallsFor, State};
 use decree_wire::position::{EngineName, Incarnation, Position};
-use decree_wire::probe::Restart;
 use decree_wire::settings::{Dedup, Settings};
 use openraft::EntryPayload;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::group::{ELECTION_TIMEOUT, WAIT_TIMEOUT, append, command, eventually, id, member, read};
+use super::group::{ELECTION_TIMEOUT, append, command, id, member, read};
 use super::network::Network;
 use crate::support::member::settings;
+use crate::support::replica::replica_config;
+use crate::wait::{Deadline, WAIT_TIMEOUT, eventually};
 
 fn name(epoch: &str) -> Incarnation {
     Incarnation(epoch.into())
@@ -45,12 +46,10 @@ fn engine() -> EngineName {
 
 /// Retries while a closed store still holds the directory lock.
 async fn disk(folder: &Path) -> Disk {
-    let deadline = Instant::now() + WAIT_TIMEOUT;
+    let deadline = Deadline::start();
     loop {
         match Disk::open(folder.to_owned(), MemberMetrics::default()).await {
-            Err(error) if error.to_string().contains("ock") && Instant::now() < deadline => {
-                sleep(Duration::from_millis(20)).await;
-            }
+            Err(error) if error.to_string().contains("ock") => deadline.tick(&error.to_string()).await,
             opened => return opened.unwrap(),
         }
     }
@@ -298,15 +297,10 @@ impl Agent {
     ) -> Self {
         let config = Config {
             engine: engine(),
-            cluster: watch::channel("c".into()).1,
             class: "x".into(),
-            version: 1,
-            replicates: false,
-            restart: Restart::Container,
             pod: "pod".into(),
-            state: folder.join("state"),
             expected: watch::channel(Some(name(epoch))).1,
-            skips: watch::channel(Default::default()).1,
+            ..replica_config(&folder.join("state"))
         };
         let log: Arc<dyn Log> = Arc::new(log.clone());
         let (replica, handle) = Replica::open(config, log, app.clone(), detector.clone()).unwrap();

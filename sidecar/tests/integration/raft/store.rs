@@ -27,6 +27,8 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::sync::watch;
 
+use crate::wait::Deadline;
+
 struct Builder;
 
 impl StoreBuilder<TypeConfig, Store, StateMachine, TempDir> for Builder {
@@ -49,12 +51,10 @@ fn open(folder: &Path) -> Result<Store, Error> {
 
 /// Retries while the dropped store's writer thread still holds the lock.
 async fn reopen(folder: &Path) -> Result<Store, Error> {
-    let deadline = std::time::Instant::now() + super::group::WAIT_TIMEOUT;
+    let deadline = Deadline::start();
     loop {
         match open(folder) {
-            Err(error) if error.to_string().contains("ock") && std::time::Instant::now() < deadline => {
-                tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-            }
+            Err(error) if error.to_string().contains("ock") => deadline.tick(&error.to_string()).await,
             other => return other,
         }
     }

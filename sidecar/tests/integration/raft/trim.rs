@@ -12,8 +12,9 @@ use decree_wire::control::Control;
 use decree_wire::member::Scanned;
 use decree_wire::position::Position;
 
-use super::group::{Group, append, command, eventually, id, read};
+use super::group::{Group, append, command, id, read};
 use crate::support::member::settings;
+use crate::wait::eventually;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_member_receives_only_the_entries_after_a_trim() {

@@ -19,10 +19,11 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::runtime::Runtime;
 
-use crate::support::client::{TestResponse, request, until};
-use crate::support::member::Members;
+use crate::support::client::{TestResponse, request};
+use crate::support::member::{Members, static_group};
 use crate::support::ports::{free_port, listen_async};
 use crate::support::web;
+use crate::wait::{until, until_some};
 
 pub(super) const KEY: &str = "Bearer key";
 
@@ -156,7 +157,7 @@ impl Class {
             let features = json!({"upstreams": [upstream], "snapshots": {"everyCommands": 1000}});
             document.features = serde_json::from_value(features).unwrap();
             document.classes[0].overdue_after_ms = 1000;
-            let settings = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings;
+            let settings = &mut static_group(document).settings;
             settings.level = Some(RECORDING_LEVEL);
             settings.classes.get_mut("a").unwrap().max_attempts = max_attempts;
             settings.classes.get_mut("a").unwrap().extensions.recorded = vec!["llm".into()];
@@ -188,7 +189,7 @@ impl Class {
             member.reconfigure(|document| {
                 let upstream = json!({"name": "files", "url": url, "timeoutMs": 3000});
                 document.features.upstreams.push(serde_json::from_value(upstream).unwrap());
-                let fixed = document.group.as_mut().unwrap().fixed.as_mut().unwrap();
+                let fixed = static_group(document);
                 fixed.settings.level = Some(NORMALIZED_CALLS_LEVEL);
                 fixed.update_settings = true;
             });
@@ -222,13 +223,11 @@ impl Class {
     pub(super) fn ask(&mut self, n: usize, path: &str) -> TestResponse {
         self.commands += 1;
         let id = self.commands.to_string();
-        let mut last = None;
-        until("the command has an outcome", || {
+        until_some("the command has an outcome", || {
             let response =
                 request(self.members.all[n].api(), "POST", "/v1/commands", &[("ce-id", &id)], path);
-            last.insert(response).status == 200
-        });
-        last.unwrap()
+            (response.status == 200).then_some(response)
+        })
     }
 
     pub(super) fn calls(&self) -> Vec<HeaderMap> {
@@ -252,9 +251,7 @@ impl Class {
         let wanted =
             self.members.all[0].call("POST", "/v1/snapshots", "").json()["position"].as_u64().unwrap();
         for member in &self.members.all {
-            until("a snapshot", || {
-                member.status()["snapshots"]["newest"]["position"].as_u64() >= Some(wanted)
-            });
+            member.until_snapshot(wanted);
         }
     }
 

@@ -14,6 +14,7 @@ use decree_wire::settings::{ClassSettings, Settings};
 
 use super::counter::{Counter, Rng};
 use crate::support::agent::{Agent, World, command, settings};
+use crate::wait::Deadline;
 
 const COMMANDS: u64 = 150;
 const SEEDS: u64 = 12;
@@ -106,12 +107,11 @@ async fn survives_kills(batch: Option<BatchLimits>) {
             let caught_up = matches!(&*progress.borrow(), p if p.state == State::Running && p.caught_up() && p.digest.is_some());
             caught_up && agent.handle.application_known().is_ok()
         };
-        let mut tries = 0;
+        let deadline = Deadline::after(Duration::from_secs(350)).with_interval(Duration::from_millis(50));
         while !done(&agent) {
-            tries += 1;
-            assert!(tries < 5_000, "seed {seed}: {:#?}", agent.handle.progress().borrow().clone());
             kubelet(&agent, &counter).await;
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            let progress = agent.handle.progress().borrow().clone();
+            deadline.tick(&format!("seed {seed}: {progress:?}")).await;
         }
         let progress = agent.handle.progress().borrow().clone();
         assert_eq!(counter.received(), counted, "seed {seed}");

@@ -6,7 +6,7 @@ use decree_wire::document::{Document, StateCheck};
 use serde_json::json;
 
 use super::fixture::{Stores, compacted, enable, endpoints};
-use crate::support::client::until;
+use crate::wait::until;
 
 /// Only snapshots check the state, because the interval is a day.
 fn with_state_check(document: &mut Document, every_commands: u64) {
@@ -127,7 +127,7 @@ fn a_changed_response_to_a_stored_command_is_reported_until_it_is_accepted() {
     }
     take_snapshot(&stores);
     let decision = stores.send(0, "POST", "decision", "history", "x");
-    let position: u64 = decision.header("decree-position").unwrap().parse().unwrap();
+    let position = decision.position();
     take_snapshot(&stores);
     assert_eq!(restore_with_offset(&mut stores, 0), None);
 

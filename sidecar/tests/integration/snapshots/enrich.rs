@@ -5,18 +5,13 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::fixture::{Stores, compacted, enable};
-use crate::support::client::{TestResponse, request, until};
+use crate::support::client::{TestResponse, post_until_result};
 use crate::support::model::Model;
 
 /// Pays through member `n`, always with the same id.
 fn pay(stores: &Stores, n: usize, body: &str) -> TestResponse {
     let headers = [("idempotency-key", "payment"), ("content-type", "application/json")];
-    let mut last = None;
-    until("the payment has a result", || {
-        let response = request(stores.members.all[n].proxy(), "POST", "/data/payment", &headers, body);
-        !matches!(last.insert(response).status, 0 | 503 | 504)
-    });
-    last.unwrap()
+    post_until_result(stores.members.all[n].proxy(), "/data/payment", &headers, body)
 }
 
 #[test]
@@ -29,9 +24,7 @@ fn a_retry_gets_the_first_outcome_after_a_restore_and_a_restart_of_all_members()
     });
     let enrich = json!([{"into": "/risk", "upstream": "model"}]);
     let rules = json!([{"methods": ["POST"], "pathPrefix": "/data/payment", "enrich": enrich}]);
-    for member in &stores.members.all {
-        member.extend("proxies", json!({"a": {"rules": rules}}));
-    }
+    stores.members.extend("proxies", json!({"a": {"rules": rules}}));
     let mut stores = stores.running();
     let first = pay(&stores, 0, "{}");
     let risk = model.calls().len();
@@ -45,19 +38,10 @@ fn a_retry_gets_the_first_outcome_after_a_restore_and_a_restart_of_all_members()
     };
 
     stores.write_snapshots(3);
-    stores.until_purged(0);
-    stores.replace(1);
-    stores.until_equal();
-    assert!(stores.snapshots(1)["restored"].is_number());
+    stores.replace_from_snapshot(1);
     check_retries(&stores);
 
-    for member in &mut stores.members.all {
-        member.kill();
-    }
-    for n in 0..3 {
-        stores.restart_app(n);
-    }
-    stores.members.start();
+    stores.restart_pods();
     stores.until_equal();
     check_retries(&stores);
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use decree_wire::document::features::Quota;
 
 use super::fixture::{Stores, compacted, enable, endpoints};
-use crate::support::client::until;
+use crate::wait::until;
 
 #[test]
 fn a_sidecar_killed_during_a_save_or_an_import_loses_nothing() {
@@ -182,12 +182,8 @@ fn a_group_with_full_volumes_frees_its_purged_log_and_accepts_commands_again() {
         until("the purged entries are deleted", || member.disk_usage() < VOLUME - (64 << 20));
     }
     stores.write(3);
-    for member in &mut stores.members.all {
-        member.kill();
-    }
-    for member in &mut stores.members.all {
-        member.start();
-    }
+    stores.members.kill();
+    stores.members.start();
     stores.restart_app(0);
     stores.until_equal();
 }

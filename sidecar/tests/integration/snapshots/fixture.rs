@@ -5,9 +5,10 @@ use decree_wire::group::Durability;
 use serde_json::{Value, json};
 
 use super::store_app::{Data, StoreApp};
-use crate::support::client::{TestResponse, request, until};
-use crate::support::member::Members;
+use crate::support::client::{TestResponse, request};
+use crate::support::member::{Members, static_group};
 use crate::support::ports::free_port;
+use crate::wait::{until, until_some};
 
 pub(super) struct Stores {
     pub(super) members: Members,
@@ -29,7 +30,7 @@ pub(super) fn endpoints() -> Value {
 pub(super) fn enable(document: &mut Document, every_commands: u64, source: &Value) {
     let snapshots = json!({"everyCommands": every_commands, "sources": {"a": source}});
     document.features.snapshots = Some(serde_json::from_value(snapshots).unwrap());
-    document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings.level = Some(4);
+    static_group(document).settings.level = Some(4);
 }
 
 impl Stores {
@@ -80,16 +81,31 @@ impl Stores {
         self.members.all[n].start();
     }
 
+    /// Replaces member `n` once the log is purged, and checks that it restores a snapshot.
+    pub(super) fn replace_from_snapshot(&mut self, n: usize) {
+        self.until_purged(0);
+        self.replace(n);
+        self.until_equal();
+        assert!(self.snapshots(n)["restored"].is_number());
+    }
+
+    /// Kills all sidecars, and starts them again with new applications.
+    pub(super) fn restart_pods(&mut self) {
+        self.members.kill();
+        for n in 0..self.apps.len() {
+            self.restart_app(n);
+        }
+        self.members.start();
+    }
+
     /// Sends a command through member `n` until it has an outcome.
     pub(super) fn send(&self, n: usize, method: &str, id: &str, key: &str, body: &str) -> TestResponse {
-        let mut last = None;
-        until("the command has an outcome", || {
+        until_some("the command has an outcome", || {
             let response =
                 request(self.members.all[n].proxy(), method, &format!("/data/{key}"), &[("ce-id", id)], body);
             assert!(matches!(response.status, 0 | 200 | 503 | 504), "{response:?}");
-            last.insert(response).status == 200
-        });
-        last.unwrap()
+            (response.status == 200).then_some(response)
+        })
     }
 
     /// Writes through member 0: nine overwrites of three keys for each append.

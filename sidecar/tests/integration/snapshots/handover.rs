@@ -13,9 +13,10 @@ use serde_json::{Value, json};
 
 use super::fixture::{Stores, enable, endpoints};
 use super::keys::enable_keys;
-use crate::support::client::{TestResponse, request, until};
-use crate::support::member::settings;
+use crate::support::client::{TestResponse, request};
+use crate::support::member::{settings, static_group};
 use crate::support::model::Model;
+use crate::wait::until;
 
 /// The member that gets the new revision.
 const NEW: usize = 2;
@@ -26,7 +27,7 @@ const OFFSET: usize = 1_000_000;
 fn prepare(adjust: impl Fn(&mut Document)) -> Stores {
     let mut stores = Stores::new(3, |document| {
         enable(document, 1_000_000, &endpoints());
-        let settings = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings;
+        let settings = &mut static_group(document).settings;
         settings.level = Some(HANDOVER_LEVEL);
         let class = settings.classes.get_mut("a").unwrap();
         class.extensions.handover = true;
@@ -42,9 +43,7 @@ fn prepare(adjust: impl Fn(&mut Document)) -> Stores {
 
 impl Stores {
     fn want(&self, revision: &str, generation: u64) {
-        for member in &self.members.all {
-            member.extend("rollouts", json!({"a": {"wanted": revision, "generation": generation}}));
-        }
+        self.members.extend("rollouts", json!({"a": {"wanted": revision, "generation": generation}}));
     }
 
     fn rollout(&self, n: usize) -> Value {
@@ -52,7 +51,7 @@ impl Stores {
     }
 
     fn is_ready(&self, n: usize) -> bool {
-        request(self.members.all[n].health(), "GET", "/readyz", &[], "").status == 200
+        self.members.all[n].is_ready()
     }
 
     fn proxy(&self, n: usize) -> SocketAddr {
@@ -112,7 +111,7 @@ fn append_steadily(proxy: SocketAddr, key: &str, sends_ids: bool) -> Vec<(u64, b
         let response = request(proxy, "POST", &format!("/data/{key}"), &headers, "x");
         assert_eq!((response.status, response.header("decree-duplicate")), (200, None), "{response:?}");
         let length: usize = response.body.parse().unwrap();
-        applied.push((response.header("decree-position").unwrap().parse().unwrap(), length > OFFSET));
+        applied.push((response.position(), length > OFFSET));
         assert_eq!(length % OFFSET, applied.len(), "each write is applied once");
     }
     applied
@@ -163,7 +162,7 @@ fn retired_agents_forward_reads_and_writes_so_that_no_request_fails() {
     );
 
     let forwarded = |n: usize, class: &str| {
-        let committed: u64 = retry.header("decree-position").unwrap().parse().unwrap();
+        let committed = retry.position();
         let header = json!({"class": format!("{}/{class}", settings().engine), "activation": 1, "committed": committed});
         let header = header.to_string();
         request(
@@ -189,9 +188,7 @@ fn a_write_that_waited_is_enriched_once_and_its_response_is_streamed() {
     });
     let enrich = json!([{"into": "/risk", "upstream": "model"}]);
     let rules = json!([{"methods": ["POST"], "pathPrefix": "/data/payment", "enrich": enrich}]);
-    for member in &stores.members.all {
-        member.extend("proxies", json!({"a": {"rules": rules}}));
-    }
+    stores.members.extend("proxies", json!({"a": {"rules": rules}}));
     let stores = stores.with_standby();
     stores.pause();
     let proxy = stores.proxy(0);
@@ -303,9 +300,9 @@ fn after_an_undo_retired_agents_hold_writes_until_one_of_them_is_active() {
     });
 
     let forwarder = stores.members.all[1].status()["pod"].take();
-    for member in &stores.members.all {
-        member.extend("rollouts", json!({"a": {"wanted": "old", "generation": 3, "forwarder": forwarder}}));
-    }
+    stores
+        .members
+        .extend("rollouts", json!({"a": {"wanted": "old", "generation": 3, "forwarder": forwarder}}));
     until("the other member asks for a reset", || stores.has_trouble(0, "ApplicationStateUnknown"));
     assert!(stores.is_ready(1) && !stores.is_ready(0));
     stores.restart_app(0);

@@ -1,7 +1,8 @@
 //! Replays are checked against the statuses in the log.
 
 use super::fixture::Stores;
-use crate::support::client::{request, until};
+use crate::support::client::request;
+use crate::wait::{until, until_some};
 
 #[test]
 fn a_replay_that_fails_an_acknowledged_command_halts_until_the_mismatch_is_accepted() {
@@ -12,16 +13,10 @@ fn a_replay_that_fails_an_acknowledged_command_halts_until_the_mismatch_is_accep
     let position =
         stores.send(1, "DELETE", "update", "generated", "").header("decree-position").unwrap().to_owned();
     until("the record", || stores.members.all[1].status()["proposals"]["unrecorded"].is_null());
-    for member in &mut stores.members.all {
-        member.kill();
-    }
-    for n in 0..3 {
-        stores.restart_app(n);
-    }
-    stores.members.start();
+    stores.restart_pods();
 
     let expected = format!("position {position} (DELETE /data/generated) had status 200, but got 404");
-    let mut message = None;
+    let mut message = String::new();
     for (n, member) in stores.members.all.iter_mut().enumerate() {
         until("the halt", || member.trouble("HistoryMismatch").is_some());
         if n == 0 {
@@ -29,17 +24,13 @@ fn a_replay_that_fails_an_acknowledged_command_halts_until_the_mismatch_is_accep
             member.start();
         }
         // A restarted sidecar briefly reports that it is catching up, so a second read could miss the halt.
-        until("the halt, also after a restart of the sidecar", || {
-            message = member.trouble("HistoryMismatch");
-            message.is_some()
-        });
-        assert!(message.as_ref().unwrap().contains(&expected));
+        message =
+            until_some("the halt, also after a restart of the sidecar", || member.trouble("HistoryMismatch"));
+        assert!(message.contains(&expected));
         assert_eq!(request(member.health(), "GET", "/readyz", &[], "").status, 503);
     }
-    let accepted: u64 = message.unwrap().rsplit('=').next().unwrap().parse().unwrap();
-    for member in &stores.members.all {
-        member.extend("acceptReplay", accepted.into());
-    }
+    let accepted: u64 = message.rsplit('=').next().unwrap().parse().unwrap();
+    stores.members.extend("acceptReplay", accepted.into());
     stores.members.until_ready();
     stores.write(3);
     stores.replace(2);

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::process::Command;
 
-use crate::support::client::until;
+use crate::wait::until;
 
 #[test]
 fn the_wait_for_a_volume_handles_signals_and_fails() {

@@ -9,7 +9,9 @@ use decree_wire::settings::CONCURRENCY_LEVEL;
 use serde_json::{Value, json};
 
 use super::fixture::{Stores, enable, endpoints};
-use crate::support::client::{TestResponse, request, until};
+use crate::support::client::{TestResponse, request};
+use crate::support::member::static_group;
+use crate::wait::until;
 
 const BARRIER: (&str, &str) = ("decree-read", "barrier");
 /// For a request that cannot finish until the test releases another.
@@ -18,7 +20,7 @@ const GIVE_UP: (&str, &str) = ("prefer", "wait=1");
 pub(super) fn enable_keys(document: &mut Document) {
     let mut concurrency = Concurrency::new(8);
     concurrency.rules = vec![KeyRule::new(vec!["POST".into()], "/data/".into(), Some(KeySource::Segment(2)))];
-    let settings = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings;
+    let settings = &mut static_group(document).settings;
     settings.level = Some(CONCURRENCY_LEVEL);
     let class = settings.classes.get_mut("a").unwrap();
     class.extensions.concurrency = Some(concurrency);
@@ -238,7 +240,7 @@ fn a_poison_command_halts_the_class_and_its_skip_keeps_later_results() {
 fn skipping_an_early_result_rebuilds_the_application_without_it() {
     let mut stores = holding(1);
     stores.send_blocked("POST", "a", "a", "slow");
-    let early: u64 = stores.append_once(0, "b").header("decree-position").unwrap().parse().unwrap();
+    let early = stores.append_once(0, "b").position();
     stores.members.all[0].extend("skips", json!({"skipped": [{"log": "first", "position": early}]}));
     stores.hold_commands(false);
     stores.until_data(json!({"a": "slow"}));

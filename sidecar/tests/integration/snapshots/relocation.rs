@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::fixture::{Stores, compacted, enable};
-use crate::support::client::until;
 use crate::support::s3::{Conditions, S3Server};
+use crate::wait::until;
 
 #[test]
 fn the_previous_bucket_is_used_until_the_new_one_has_the_snapshots() {

@@ -6,15 +6,13 @@ use decree_wire::settings::IMPORT_LEVEL;
 use serde_json::{Value, json};
 
 use super::fixture::{Stores, enable, endpoints};
-use crate::support::client::until;
 use crate::support::exports::{self, history};
-use crate::support::member::Members;
+use crate::support::member::{Members, static_group};
+use crate::wait::until;
 
 fn retaining(count: usize, period_ms: u64) -> Stores {
     let stores = Stores::new(count, |document| enable(document, 40, &endpoints()));
-    for member in &stores.members.all {
-        member.extend("retainMs", json!(period_ms));
-    }
+    stores.members.extend("retainMs", json!(period_ms));
     stores.running()
 }
 
@@ -59,9 +57,7 @@ fn stopped_members_are_exported_from_the_most_up_to_date_log() {
     assert!(matches!(&refused, Err(Error::Refused(why)) if why.contains("locked")), "{refused:?}");
     members.all[0].kill();
     members.all[1].commit("after", "after");
-    for member in &mut members.all {
-        member.kill();
-    }
+    members.kill();
     let export = exports::from_stopped(&members.all, Request::default()).unwrap();
     assert_eq!(exports::ids(&export), ["before", "after"]);
 }
@@ -74,7 +70,7 @@ fn a_stopped_engine_that_was_imported_exports_the_imported_commands_too() {
     let export = exports::from_stopped(&original.all, Request::default()).unwrap();
 
     let mut members = Members::fixed(1, Durability::Quorum, |document| {
-        document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings.level = Some(IMPORT_LEVEL);
+        static_group(document).settings.level = Some(IMPORT_LEVEL);
     });
     let first = backup::verify(&export[..]).unwrap().first_position;
     members.all[0].extend("import", json!({"firstPosition": first}));

@@ -13,14 +13,15 @@ use axum::routing::{get, post, put};
 use axum::{Json, Router};
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
-use tokio::runtime::Runtime;
+
+use crate::support::web::Server;
 
 pub(super) type Data = BTreeMap<String, String>;
 
 /// One instance. Dropping it closes its port and connections, as a process exit would.
 pub(super) struct StoreApp {
     pub(super) state: Arc<AppState>,
-    _runtime: Runtime,
+    _server: Server,
 }
 
 #[derive(Default)]
@@ -66,11 +67,7 @@ impl StoreApp {
             .route("/restore", post(load))
             .layer(DefaultBodyLimit::disable())
             .with_state(state.clone());
-        let runtime =
-            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let listener = runtime.block_on(async { crate::support::ports::listen_async(port) });
-        runtime.spawn(async move { axum::serve(listener, router).await });
-        Self { state, _runtime: runtime }
+        Self { state, _server: Server::at(port, router) }
     }
 
     pub(super) fn data(&self) -> Data {

@@ -26,9 +26,6 @@ fn an_endless_stream_is_stopped_and_blocks_no_replay_or_restore() {
     stores.until_equal();
 
     stores.write_snapshots(2);
-    stores.until_purged(0);
-    stores.replace(1);
-    stores.until_equal();
-    assert!(stores.snapshots(1)["restored"].is_number());
+    stores.replace_from_snapshot(1);
     assert!((0..3).all(|n| !stores.has_trouble(n, "NotDeterministic")));
 }

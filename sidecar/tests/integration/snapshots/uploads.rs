@@ -1,19 +1,15 @@
 //! A retried upload is recognized although its multipart boundary has changed.
 
 use super::fixture::{Stores, compacted};
-use crate::support::client::{TestResponse, request, until};
+use crate::support::client::{TestResponse, post_until_result};
 
 /// Uploads through member `n`, always with the same id.
 fn upload(stores: &Stores, n: usize, boundary: &str, content: &str) -> (TestResponse, String) {
     let content_type = format!("multipart/form-data; boundary={boundary}");
     let headers = [("idempotency-key", "upload"), ("content-type", &content_type)];
     let body = format!("--{boundary}\r\n\r\n{content}\r\n--{boundary}--\r\n");
-    let mut last = None;
-    until("the upload has a result", || {
-        let response = request(stores.members.all[n].proxy(), "POST", "/data/file", &headers, &body);
-        !matches!(last.insert(response).status, 0 | 503 | 504)
-    });
-    (last.unwrap(), body)
+    let response = post_until_result(stores.members.all[n].proxy(), "/data/file", &headers, &body);
+    (response, body)
 }
 
 #[test]
@@ -31,9 +27,6 @@ fn a_retry_with_a_new_boundary_gets_the_first_outcome_from_any_member_and_after_
     check_retries(&stores);
 
     stores.write_snapshots(3);
-    stores.until_purged(0);
-    stores.replace(1);
-    stores.until_equal();
-    assert!(stores.snapshots(1)["restored"].is_number());
+    stores.replace_from_snapshot(1);
     check_retries(&stores);
 }

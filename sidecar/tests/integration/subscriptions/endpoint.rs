@@ -8,14 +8,14 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
 use parking_lot::Mutex;
-use tokio::runtime::{Builder, Runtime};
 
-use crate::support::ports::{free_port, listen_async};
+use crate::support::ports::free_port;
+use crate::support::web::Server;
 
 pub(super) struct Endpoint {
     pub(super) port: u16,
     pub(super) state: Arc<Mutex<EndpointState>>,
-    runtime: Option<Runtime>,
+    server: Option<Server>,
 }
 
 pub(super) struct EndpointState {
@@ -41,22 +41,19 @@ impl Attempt {
 impl Endpoint {
     pub(super) fn start() -> Self {
         let state = EndpointState { attempts: Vec::new(), respond: |_| 200, delay: Duration::ZERO };
-        let mut endpoint = Self { port: free_port(), state: Arc::new(Mutex::new(state)), runtime: None };
+        let mut endpoint = Self { port: free_port(), state: Arc::new(Mutex::new(state)), server: None };
         endpoint.listen();
         endpoint
     }
 
     pub(super) fn listen(&mut self) {
         let router = Router::new().route("/base/hook", post(receive)).with_state(self.state.clone());
-        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let listener = runtime.block_on(async { listen_async(self.port) });
-        runtime.spawn(async move { axum::serve(listener, router).await });
-        self.runtime = Some(runtime);
+        self.server = Some(Server::at(self.port, router));
     }
 
     /// Closes the port and all connections.
     pub(super) fn stop(&mut self) {
-        self.runtime = None;
+        self.server = None;
     }
 
     pub(super) fn count(&self) -> usize {

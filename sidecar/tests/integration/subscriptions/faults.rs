@@ -11,7 +11,7 @@ use serde_json::{from_value, json};
 use tokio::runtime::Runtime;
 
 use super::fixture::{Engine, report, settings};
-use crate::support::kafka::provision;
+use crate::support::kafka::{bootstrap_servers, provision};
 use crate::support::member::Member;
 use crate::support::pulsar::{Broker, start_log};
 use crate::support::settings::kafka;
@@ -55,7 +55,7 @@ fn ten_thousand_commands_on_raft_lose_no_event() {
 #[test]
 #[ignore = "needs Kafka: cargo verify"]
 fn ten_thousand_commands_on_kafka_lose_no_event() {
-    let brokers = std::env::var("DECREE_KAFKA").expect("DECREE_KAFKA names the bootstrap servers");
+    let brokers = bootstrap_servers();
     let topic = format!("subscriptions-{}", uuid::Uuid::new_v4());
     let kafka = kafka(&brokers, &topic, &provision(&brokers, &topic, settings(None)));
     let mut engine = Engine::new(3, None, |document| {

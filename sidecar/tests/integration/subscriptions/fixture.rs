@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use decree_wire::document::{Class, Document};
 use decree_wire::group::Durability;
@@ -11,7 +11,8 @@ use serde_json::{Value, from_value, json};
 
 use super::endpoint::Endpoint;
 use crate::support::client::request;
-use crate::support::member::{self, Member, Members};
+use crate::support::member::{self, Member, Members, static_group};
+use crate::wait::Deadline;
 
 /// Covers a rebuild of every application on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(240);
@@ -50,7 +51,7 @@ impl Engine {
         let endpoint = Endpoint::start();
         let url = format!("http://127.0.0.1:{}/base", endpoint.port);
         let mut members = Members::fixed(sources + 1, Durability::Quorum, |document| {
-            document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings = settings(max_backlog);
+            static_group(document).settings = settings(max_backlog);
             document.classes.push(Class { name: "b".into(), ..document.classes[0].clone() });
             document.features.upstreams =
                 from_value(json!([{"name": "payouts", "url": url, "timeoutMs": 30_000}])).unwrap();
@@ -74,13 +75,13 @@ impl Engine {
 
     /// Waits for `condition`, and meanwhile restarts the applications whose sidecars ask for that.
     pub(super) fn until(&mut self, what: &str, mut condition: impl FnMut(&Self) -> bool) {
-        let deadline = Instant::now() + TIMEOUT;
+        let deadline = Deadline::after(TIMEOUT).with_interval(POLL_INTERVAL);
         while !condition(self) {
             self.rebuilds +=
                 self.members.all.iter_mut().map(|member| usize::from(member.heal())).sum::<usize>();
             let statuses = || self.members.all.iter().map(Member::status).collect::<Value>();
-            assert!(Instant::now() < deadline, "timed out: {what}: {}", statuses());
-            std::thread::sleep(POLL_INTERVAL);
+            assert!(!deadline.has_passed(), "timed out: {what}: {}", statuses());
+            deadline.blocking_tick(what);
         }
     }
 
@@ -128,19 +129,13 @@ impl Engine {
     }
 
     pub(super) fn restart_sidecars(&mut self) {
-        for member in &mut self.members.all {
-            member.kill();
-        }
+        self.members.kill();
         self.members.start();
     }
 
     pub(super) fn restart_pods(&mut self) {
-        for member in &mut self.members.all {
-            member.kill();
-        }
-        for member in &mut self.members.all {
-            member.restart_application();
-        }
+        self.members.kill();
+        self.members.restart_applications();
         self.members.start();
     }
 
@@ -186,17 +181,17 @@ impl Engine {
 /// Tries one agent after another with the same ID.
 fn commit(apis: &[SocketAddr], number: usize) {
     let id = format!("id-{number}");
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Deadline::after(TIMEOUT).with_interval(POLL_INTERVAL);
     let headers = [("ce-id", id.as_str()), ("prefer", "respond-async")];
     let commits = |api: &SocketAddr| {
         let response = request(*api, "POST", "/v1/commands", &headers, &number.to_string());
         assert!(
-            matches!(response.status, 0 | 200 | 202 | 429 | 503 | 504) && Instant::now() < deadline,
+            matches!(response.status, 0 | 200 | 202 | 429 | 503 | 504) && !deadline.has_passed(),
             "{response:?}"
         );
         matches!(response.status, 200 | 202)
     };
     while !apis.iter().any(commits) {
-        std::thread::sleep(POLL_INTERVAL);
+        deadline.blocking_tick("the command is committed");
     }
 }

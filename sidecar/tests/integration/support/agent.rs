@@ -29,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 use super::batching::{Batches, Batching};
 use super::replica::replica_config;
 use super::settings::{CLUSTER, engine, log_settings};
+use crate::wait::Deadline;
 
 /// Timeout in paused time, long enough for every backoff.
 const LIMIT: Duration = Duration::from_secs(600);
@@ -106,10 +107,9 @@ impl World {
 
     /// Waits until the application has received its first delivery.
     pub(crate) async fn until_first_delivery(&self) {
-        let deadline = tokio::time::Instant::now() + LIMIT;
+        let deadline = Deadline::after(LIMIT);
         while self.app.positions().is_empty() {
-            assert!(tokio::time::Instant::now() < deadline, "nothing was delivered");
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            deadline.tick("the first delivery").await;
         }
     }
 

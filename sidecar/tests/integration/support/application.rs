@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::client::until;
+use crate::wait::until;
 
 /// Runs until it is stopped or the test process exits.
 pub(crate) struct Application {

@@ -2,7 +2,9 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use crate::wait::until_some;
 
 #[derive(Debug)]
 pub(crate) struct TestResponse {
@@ -17,6 +19,11 @@ impl TestResponse {
             let (candidate, value) = line.split_once(':')?;
             candidate.eq_ignore_ascii_case(name).then_some(value.trim())
         })
+    }
+
+    /// The command's position in the log.
+    pub(crate) fn position(&self) -> u64 {
+        self.header("decree-position").unwrap_or_else(|| panic!("{self:?}")).parse().unwrap()
     }
 
     pub(crate) fn json(&self) -> serde_json::Value {
@@ -62,11 +69,16 @@ fn try_request(
     Ok(TestResponse { status, head: head.to_owned(), body: body.to_owned() })
 }
 
-/// Polls until `condition` returns true, and panics on timeout.
-pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(40);
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+/// Repeats a `POST` while its result is unknown. `headers` must give the command an ID.
+pub(crate) fn post_until_result(
+    to: SocketAddr,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &str,
+) -> TestResponse {
+    until_some("the command has a result", || {
+        let response = request(to, "POST", path, headers, body);
+        let is_known = !matches!(response.status, 0 | 503 | 504);
+        is_known.then_some(response)
+    })
 }

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use decree_kafka::{
-    Admin, Connection, Header, NewRecord, NewTopic, Producer, ProducerSettings, PropagationWaiter,
+    Admin, Connection, Header, NewRecord, NewTopic, Producer, ProducerSettings, PropagationWaiter, Reader,
+    ReaderSettings, Record,
 };
 use decree_wire::control::Control;
 use decree_wire::record::encode_control;
@@ -37,4 +38,23 @@ pub(crate) fn provision(brokers: &str, topic: &str, settings: Settings) -> Strin
         producer.send(topic, &record).await.unwrap();
         propagation.wait_created(topic).await.unwrap()
     })
+}
+
+/// The test brokers, as `HOST:PORT,…`.
+pub(crate) fn bootstrap_servers() -> String {
+    std::env::var("DECREE_KAFKA").expect("DECREE_KAFKA names the bootstrap servers")
+}
+
+/// The records that a `read_committed` consumer sees. `timeout` applies to each fetch.
+pub(crate) async fn read_committed(connection: &Connection, topic: &str, timeout: Duration) -> Vec<Record> {
+    let mut reader = Reader::open(connection, ReaderSettings::new(topic, 0, "decree-test")).unwrap();
+    let mut all = Vec::new();
+    loop {
+        let fetched = reader.next(1000, 1 << 20, timeout).await.unwrap();
+        let is_end = fetched.caught_up();
+        all.extend(fetched.records);
+        if is_end {
+            return all;
+        }
+    }
 }

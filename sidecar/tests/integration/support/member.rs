@@ -11,13 +11,14 @@ use decree_wire::group::Durability;
 use decree_wire::identity::Peer;
 use decree_wire::position::{EngineName, Incarnation};
 use decree_wire::settings::Settings;
-use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
 use super::application::Application;
 use super::authority::{Authority, When, peer};
-use super::client::{TestResponse, request, until};
+use super::client::{TestResponse, request};
 use super::ports::free_port;
+use super::process;
 use super::settings::log_settings;
+use crate::wait::{until, until_some};
 
 /// The members of one group and their CA.
 pub(crate) struct Members {
@@ -79,7 +80,7 @@ impl Members {
         Self::fixed(count, Durability::Quorum, |document| {
             document.features = serde_json::from_value(features.clone()).unwrap();
             if document.features.conflict_free.is_some() {
-                let settings = &mut document.group.as_mut().unwrap().fixed.as_mut().unwrap().settings;
+                let settings = &mut static_group(document).settings;
                 settings.level = Some(3);
                 settings.totals = Some(Default::default());
             }
@@ -127,11 +128,28 @@ impl Members {
         }
     }
 
+    pub(crate) fn kill(&mut self) {
+        for member in &mut self.all {
+            member.kill();
+        }
+    }
+
+    pub(crate) fn restart_applications(&mut self) {
+        for member in &mut self.all {
+            member.restart_application();
+        }
+    }
+
+    /// Calls [`Member::extend`] on every member.
+    pub(crate) fn extend(&self, key: &str, value: serde_json::Value) {
+        for member in &self.all {
+            member.extend(key, value.clone());
+        }
+    }
+
     pub(crate) fn until_ready(&self) {
         for member in &self.all {
-            until(&format!("{} is ready", member.pod), || {
-                request(member.health(), "GET", "/readyz", &[], "").status == 200
-            });
+            until(&format!("{} is ready", member.pod), || member.is_ready());
         }
     }
 
@@ -145,12 +163,7 @@ impl Members {
 
     /// Waits for a leader, since there is none during an election.
     pub(crate) fn until_leader(&self) -> usize {
-        let mut leader = None;
-        until("a leader is elected", || {
-            leader = self.leader();
-            leader.is_some()
-        });
-        leader.unwrap()
+        until_some("a leader is elected", || self.leader())
     }
 
     /// The number of voters according to the leader, or 0 without a leader.
@@ -258,12 +271,8 @@ impl Member {
 
     pub(crate) fn start(&mut self) {
         let Peer { namespace, uid, .. } = peer(&self.pod);
-        // Ignore SIGXFSZ, so that a write past the file size limit fails as on a full disk instead of killing
-        // the process.
-        let mut command = Command::new("/bin/sh");
+        let mut command = process::sidecar();
         command
-            .args(["-c", "trap '' XFSZ; exec \"$0\" \"$@\"", env!("CARGO_BIN_EXE_decree-sidecar")])
-            .env_clear()
             .env("DECREE_POD", &self.pod)
             .env("DECREE_POD_UID", uid)
             .env("DECREE_NAMESPACE", namespace)
@@ -297,15 +306,12 @@ impl Member {
 
     /// Sends SIGTERM without waiting for the process to exit.
     pub(crate) fn signal(&self) {
-        let pid = self.child.as_ref().unwrap().id();
-        assert!(Command::new("kill").arg("-TERM").arg(pid.to_string()).status().unwrap().success());
+        process::send_sigterm(self.child.as_ref().unwrap());
     }
 
     /// Makes all further file writes fail, as on a full disk.
     pub(crate) fn refuse_writes(&self) {
-        let child = Pid::from_child(self.child.as_ref().unwrap());
-        let limit = Rlimit { current: Some(1), ..getrlimit(Resource::Fsize) };
-        prlimit(Some(child), Resource::Fsize, limit).unwrap();
+        process::refuse_writes(self.child.as_ref().unwrap());
     }
 
     /// Whether the process has exited with an error.
@@ -365,6 +371,15 @@ impl Member {
         if response.status == 200 { response.json() } else { serde_json::Value::Null }
     }
 
+    pub(crate) fn is_ready(&self) -> bool {
+        request(self.health(), "GET", "/readyz", &[], "").status == 200
+    }
+
+    /// Waits until the member has a snapshot that covers `position`.
+    pub(crate) fn until_snapshot(&self, position: u64) {
+        until("a snapshot", || self.status()["snapshots"]["newest"]["position"].as_u64() >= Some(position));
+    }
+
     pub(crate) fn metrics(&self) -> String {
         request(self.health(), "GET", "/metrics", &[], "").body
     }
@@ -372,14 +387,11 @@ impl Member {
     /// Proposes a command and retries with the same id until it is committed, since leaders change on a busy
     /// machine.
     pub(crate) fn commit(&self, id: &str, body: &str) -> TestResponse {
-        let mut committed = None;
-        until("the command is committed", || {
+        until_some("the command is committed", || {
             let response = self.propose(id, body);
             assert!(matches!(response.status, 200 | 202 | 503 | 504), "{}, {id}: {response:?}", self.pod);
-            committed = matches!(response.status, 200 | 202).then_some(response);
-            committed.is_some()
-        });
-        committed.unwrap()
+            matches!(response.status, 200 | 202).then_some(response)
+        })
     }
 
     /// Sends a request to the local API.
@@ -410,10 +422,7 @@ impl Member {
 
     /// Peak resident memory.
     pub(crate) fn peak_rss_kib(&self) -> u64 {
-        let pid = self.child.as_ref().unwrap().id();
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-        let line = status.lines().find(|line| line.starts_with("VmHWM:")).unwrap();
-        line.split_whitespace().nth(1).unwrap().parse().unwrap()
+        process::memory_kib(self.child.as_ref().unwrap(), "VmHWM")
     }
 }
 
@@ -421,6 +430,11 @@ impl Member {
 pub(crate) fn settings() -> Settings {
     let Peer { cluster, namespace, engine, .. } = peer("any");
     Settings { engine: EngineName { namespace, name: engine }, cluster, ..log_settings() }
+}
+
+/// The static membership and the log's settings in a configuration from [`Members::fixed`].
+pub(crate) fn static_group(document: &mut Document) -> &mut Fixed {
+    document.group.as_mut().unwrap().fixed.as_mut().unwrap()
 }
 
 fn document(port: u16) -> Document {

@@ -9,10 +9,9 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode, Uri};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use tokio::runtime::Runtime;
 use tokio::sync::Barrier;
 
-use super::web;
+use super::web::Server;
 
 /// A request that the model received.
 #[derive(Clone, Debug)]
@@ -24,9 +23,8 @@ pub(crate) struct Call {
 
 /// Dropping it closes its port.
 pub(crate) struct Model {
-    url: String,
     shared: Arc<Shared>,
-    _runtime: Runtime,
+    server: Server,
 }
 
 struct Shared {
@@ -36,17 +34,14 @@ struct Shared {
 
 impl Model {
     pub(crate) fn start() -> Self {
-        let runtime =
-            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let shared = Arc::new(Shared { calls: Mutex::default(), pair: Barrier::new(2) });
-        let address =
-            runtime.block_on(web::serve(Router::new().fallback(respond).with_state(shared.clone())));
-        Self { url: format!("http://{address}"), shared, _runtime: runtime }
+        let server = Server::start(Router::new().fallback(respond).with_state(shared.clone()));
+        Self { shared, server }
     }
 
     /// Its entry in the sidecar configuration's `upstreams`.
     pub(crate) fn upstream(&self, name: &str, timeout: Duration) -> Value {
-        json!({"name": name, "url": self.url, "timeoutMs": timeout.as_millis()})
+        json!({"name": name, "url": self.server.url(), "timeoutMs": timeout.as_millis()})
     }
 
     pub(crate) fn calls(&self) -> Vec<Call> {

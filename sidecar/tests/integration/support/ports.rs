@@ -9,16 +9,11 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use tokio::net::TcpSocket;
 
-use super::client::until;
+use crate::wait::until_some;
 
 /// Listens on `port`, after waiting for an earlier listener to release it.
 pub(crate) fn listen(port: u16) -> TcpListener {
-    let mut listener = None;
-    until(&format!("port {port} is free"), || {
-        listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok();
-        listener.is_some()
-    });
-    listener.unwrap()
+    until_some(&format!("port {port} is free"), || TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok())
 }
 
 /// Like [`listen`], for the current Tokio runtime.

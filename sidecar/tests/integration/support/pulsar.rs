@@ -3,12 +3,13 @@
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use decree_pulsar::{Admin, Connection, LogTopic, Retention, Token, index_topic};
 
 use super::client::request;
 use super::ports::free_port;
+use crate::wait::Deadline;
 
 const START_TIMEOUT: Duration = Duration::from_secs(240);
 /// Small, so that every test crosses ledger rollovers.
@@ -22,10 +23,9 @@ pub(crate) async fn start_log(admin: &Admin, connection: &Connection, topic: &st
         admin.provision(topic, Retention::Unlimited).await?;
         LogTopic::start(connection, topic).await
     };
-    let deadline = Instant::now() + START_TIMEOUT;
+    let deadline = Deadline::after(START_TIMEOUT).with_interval(Duration::from_millis(500));
     while let Err(error) = start().await {
-        assert!(Instant::now() < deadline, "{error}");
-        tokio::time::sleep(Duration::from_millis(500)).await;
+        deadline.tick(&format!("the log starts: {error}")).await;
     }
     admin.provision(&index_topic(topic), Retention::Unlimited).await.unwrap();
 }
@@ -93,12 +93,12 @@ impl Broker {
             .stdout(log.try_clone().unwrap())
             .stderr(log);
         self.child = Some(command.spawn().unwrap());
-        let deadline = Instant::now() + START_TIMEOUT;
+        let deadline = Deadline::after(START_TIMEOUT).with_interval(Duration::from_millis(500));
         while !self.admin("GET", "namespaces/public").1.contains("public/default") {
             let has_exited = self.child.as_mut().unwrap().try_wait().unwrap().is_some();
             let log = || fs::read_to_string(self.folder.path().join("log")).unwrap();
-            assert!(!has_exited && Instant::now() < deadline, "Pulsar did not start:\n{}", log());
-            std::thread::sleep(Duration::from_millis(250));
+            assert!(!has_exited && !deadline.has_passed(), "Pulsar did not start:\n{}", log());
+            deadline.blocking_tick("Pulsar starts");
         }
     }
 

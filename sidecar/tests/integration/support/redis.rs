@@ -3,8 +3,8 @@
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
-use super::client::until;
 use super::ports::free_port;
+use crate::wait::until;
 
 pub(crate) struct Redis {
     pub(crate) port: u16,

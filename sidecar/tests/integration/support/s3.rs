@@ -1,7 +1,6 @@
 //! A minimal S3 server that imitates how some servers treat conditional writes. The cluster tests use a real one.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::Router;
@@ -11,9 +10,9 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use decree_wire::document::snapshots::S3;
 use parking_lot::Mutex;
-use tokio::runtime::Runtime;
 
 use super::member::Member;
+use super::web::Server;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Conditions {
@@ -36,23 +35,19 @@ struct Bucket {
 
 /// Runs until dropped.
 pub(crate) struct S3Server {
-    address: SocketAddr,
     bucket: Arc<Mutex<Bucket>>,
-    _runtime: Runtime,
+    server: Server,
 }
 
 impl S3Server {
     pub(crate) fn start(conditions: Conditions) -> Self {
         let bucket = Arc::new(Mutex::new(Bucket { conditions, ..Bucket::default() }));
-        let runtime =
-            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let address =
-            runtime.block_on(super::web::serve(Router::new().fallback(handle).with_state(bucket.clone())));
-        Self { address, bucket, _runtime: runtime }
+        let server = Server::start(Router::new().fallback(handle).with_state(bucket.clone()));
+        Self { bucket, server }
     }
 
     pub(crate) fn bucket(&self) -> S3 {
-        let endpoint = Some(format!("http://{}", self.address));
+        let endpoint = Some(self.server.url());
         let access_key = Some("s3.json".into());
         S3 { endpoint, bucket: "bucket".into(), access_key, ..S3::default() }
     }

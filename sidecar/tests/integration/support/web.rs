@@ -8,13 +8,50 @@ use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::net::TcpListener;
+use tokio::runtime::{Builder, Runtime};
 use tokio_rustls::TlsAcceptor;
 
 use super::authority::Authority;
+use super::ports::{free_port, listen_async};
+
+/// A server on a thread of its own. Dropping it closes its port and connections, as a process exit would.
+pub(crate) struct Server {
+    address: SocketAddr,
+    _runtime: Runtime,
+}
+
+impl Server {
+    /// Serves plain HTTP on a port that no other test gets, even after the drop.
+    pub(crate) fn start(router: Router) -> Self {
+        Self::at(free_port(), router)
+    }
+
+    pub(crate) fn at(port: u16, router: Router) -> Self {
+        Self::with(async { serve_on(listen_async(port), router) })
+    }
+
+    /// Runs a future such as [`serve_tls`], which spawns the server's tasks and returns its address.
+    pub(crate) fn with(start: impl Future<Output = SocketAddr>) -> Self {
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        Self { address: runtime.block_on(start), _runtime: runtime }
+    }
+
+    pub(crate) fn port(&self) -> u16 {
+        self.address.port()
+    }
+
+    /// The origin of a plain HTTP server.
+    pub(crate) fn url(&self) -> String {
+        format!("http://{}", self.address)
+    }
+}
 
 /// Serves plain HTTP until the current runtime stops.
 pub(crate) async fn serve(router: Router) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    serve_on(TcpListener::bind("127.0.0.1:0").await.unwrap(), router)
+}
+
+fn serve_on(listener: TcpListener, router: Router) -> SocketAddr {
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move { axum::serve(listener, router).await });
     address

@@ -1,0 +1,37 @@
+//! Starts, signals and measures child processes.
+
+use std::process::{Child, Command};
+
+use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, prlimit};
+
+/// Runs the sidecar with an empty environment. It ignores SIGXFSZ, so that [`refuse_writes`] does not kill it.
+pub(crate) fn sidecar() -> Command {
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", "trap '' XFSZ; exec \"$0\" \"$@\"", env!("CARGO_BIN_EXE_decree-sidecar")]);
+    command.env_clear();
+    command
+}
+
+/// Runs the ignored test of this binary that has this full name.
+pub(crate) fn child_test(name: &str) -> Command {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args(["--exact", name, "--ignored"]);
+    command
+}
+
+pub(crate) fn send_sigterm(child: &Child) {
+    kill_process(Pid::from_child(child), Signal::TERM).unwrap();
+}
+
+/// Makes all further file writes fail, as on a full disk, by limiting the file size to one byte.
+pub(crate) fn refuse_writes(child: &Child) {
+    let limit = Rlimit { current: Some(1), ..getrlimit(Resource::Fsize) };
+    prlimit(Some(Pid::from_child(child)), Resource::Fsize, limit).unwrap();
+}
+
+/// Reads a field of `/proc/PID/status`, such as `VmRSS`.
+pub(crate) fn memory_kib(child: &Child, field: &str) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap();
+    let line = status.lines().find(|line| line.starts_with(field)).unwrap();
+    line.split_whitespace().nth(1).unwrap().parse().unwrap()
+}
