@@ -1,5 +1,6 @@
 //! HTTP delivery to the application: request format, connection reuse and failure classification.
 
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -16,6 +17,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
+use crate::support::ports::{free_port, listen_async};
 use crate::support::replica::app_settings;
 use crate::wait::Deadline;
 
@@ -53,7 +55,7 @@ impl Server {
                         sender.send(request).await.unwrap();
                         stream.write_all(response.as_bytes()).await.unwrap();
                         if close {
-                            drop(stream);
+                            close_socket(stream);
                             return closes.send_modify(|count| *count += 1);
                         }
                     }
@@ -93,6 +95,12 @@ impl Server {
     fn apply(&self) -> HttpApp {
         self.app(Target::Apply { path: "/decisions".into() }, None)
     }
+}
+
+/// Closes a socket at once. A drop alone has no effect while another test's new child process has a copy of it.
+fn close_socket(socket: impl AsFd) {
+    // This fails if the peer has already reset the connection.
+    let _ = rustix::net::shutdown(socket, rustix::net::Shutdown::Both);
 }
 
 /// Reads a request and its `Content-Length` body. Returns `None` if the connection closes.
@@ -364,7 +372,7 @@ async fn a_close_before_the_first_byte_is_reported_as_not_connected() {
         "nothing was connected"
     );
     app.connect().await.unwrap();
-    drop(listener.accept().await.unwrap());
+    close_socket(listener.accept().await.unwrap().0);
     // Outlast the time for which the client assumes that a new connection is still open.
     tokio::time::sleep(Duration::from_millis(10)).await;
     assert!(matches!(deliver(&app, &command()).await, Err(DeliveryError::NotConnected(_))));
@@ -422,11 +430,11 @@ async fn a_connect_timeout_is_reported_as_busy_and_not_as_unreachable() {
 
 #[tokio::test]
 async fn connect_reports_the_result_of_the_health_check() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port();
+    let port = free_port();
+    let listener = listen_async(port);
     let app = HttpApp::new(app_settings(port));
     assert_eq!(app.healthy().await, Ok(()), "the port accepts connections");
-    drop(listener);
+    close_socket(listener);
     assert!(matches!(app.connect().await, Err(HealthError::Unreachable { .. })));
     assert!(matches!(app.healthy().await, Err(HealthError::Unreachable { .. })));
 

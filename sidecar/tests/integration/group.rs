@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use decree_wire::pod::env;
 use parking_lot::Mutex;
 
-use crate::support::client;
 use crate::support::member::{self, Members};
+use crate::support::{client, cpu};
 use crate::wait::{Deadline, until};
 
 #[test]
@@ -162,6 +162,7 @@ fn a_member_that_lost_its_disk_rejoins_with_a_new_id_and_does_not_bootstrap() {
 
 #[test]
 fn a_gigabyte_of_garbage_on_the_peer_port_uses_little_memory_and_is_counted() {
+    let _cpu = cpu::reserve();
     let mut members = Members::new(3);
     members.start();
     members.until_ready();

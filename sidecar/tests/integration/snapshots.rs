@@ -21,6 +21,7 @@ use serde_json::json;
 
 use crate::support::authority::{When, peer};
 use crate::support::client::request;
+use crate::support::cpu;
 use crate::wait::until;
 use fixture::{Stores, compacted, enable, endpoints};
 use store_app::StoreApp;
@@ -163,6 +164,7 @@ fn snapshots_can_be_turned_on_for_an_existing_log() {
 fn disk_usage_stays_within_the_volume_while_three_times_its_size_is_written() {
     const VOLUME: usize = 512 << 20;
     const VALUE: usize = 32 << 10;
+    let _cpu = cpu::reserve();
     let mut stores = Stores::new(3, |document| enable(document, 10_000, &compacted()));
     for member in &mut stores.members.all {
         member.environment = vec![("DECREE_STATE_LIMIT", VOLUME.to_string())];

@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::fixture::{agents, send, until_connected, until_delivered, value};
+use crate::support::cpu;
 use crate::support::member::Members;
 use crate::support::redis::Redis;
 use crate::wait::until;
@@ -76,6 +77,7 @@ fn check_deliveries(group: &mut Members, total: u64) {
 
 #[test]
 fn without_faults_the_total_is_exact() {
+    let _cpu = cpu::reserve();
     let redis = Redis::start();
     let mut group = agents(3, &redis);
     let counts = load(&mut group, |_, _| {});
@@ -86,6 +88,7 @@ fn without_faults_the_total_is_exact() {
 
 #[test]
 fn killing_redis_and_a_sidecar_loses_no_acknowledged_increment_and_doubles_none() {
+    let _cpu = cpu::reserve();
     let mut redis = Redis::start();
     let mut group = agents(3, &redis);
     let counts = load(&mut group, |group, after| {

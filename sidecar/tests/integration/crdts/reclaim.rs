@@ -7,6 +7,7 @@ use decree_wire::settings::RECLAIM_LEVEL;
 use serde_json::{Value, json};
 
 use super::fixture::{configured, send, until_connected, until_delivered};
+use crate::support::cpu;
 use crate::support::member::{Member, Members};
 use crate::support::redis::Redis;
 use crate::wait::until;
@@ -138,6 +139,7 @@ fn a_redis_user_that_may_not_delete_keeps_working_and_is_reported() {
 #[ignore = "sends 400,000 updates: cargo verify --full"]
 fn a_set_takes_200_000_additions_and_removals_of_distinct_members() {
     const CLIENTS: usize = 200;
+    let _cpu = cpu::reserve();
     let redis = Redis::start();
     let mut group = reclaiming_agents(3, &redis);
     std::thread::scope(|scope| {

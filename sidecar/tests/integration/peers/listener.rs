@@ -18,6 +18,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use crate::support::ports::{free_port, listen_async};
 use crate::wait::Deadline;
 
 /// Guards against a hang. It is below the server's request timeout, which would otherwise end a stuck call.
@@ -48,11 +49,11 @@ impl Drop for Listener {
 
 impl Listener {
     pub(crate) async fn open(identity: Arc<Identity>) -> Self {
-        Self::open_at(([127, 0, 0, 1], 0).into(), identity).await
+        Self::open_at(([127, 0, 0, 1], free_port()).into(), identity).await
     }
 
     pub(crate) async fn open_at(address: SocketAddr, identity: Arc<Identity>) -> Self {
-        let socket = crate::support::ports::listen_async(address.port());
+        let socket = listen_async(address.port());
         let address = socket.local_addr().unwrap();
         let (identity, identities) = watch::channel(Some(identity));
         let metrics = Metrics::default();

@@ -60,7 +60,9 @@ fn read_acknowledged(folder: &Path) -> BTreeMap<String, Position> {
         let (id, position) = line.split_once(' ').unwrap();
         (id.to_owned(), Position(position.parse().unwrap()))
     };
-    text.lines().map(line).collect()
+    // A concurrent read may see a partial line.
+    let (whole, _) = text.rsplit_once('\n').unwrap_or_default();
+    whole.lines().map(line).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,6 +11,7 @@ use serde_json::{from_value, json};
 use tokio::runtime::Runtime;
 
 use super::fixture::{Engine, report, settings};
+use crate::support::cpu;
 use crate::support::kafka::{bootstrap_servers, provision};
 use crate::support::member::Member;
 use crate::support::pulsar::{Broker, start_log};
@@ -49,6 +50,7 @@ fn check_ten_thousand_commands(mut engine: Engine) {
 
 #[test]
 fn ten_thousand_commands_on_raft_lose_no_event() {
+    let _cpu = cpu::reserve();
     check_ten_thousand_commands(Engine::new(3, None, |_| {}).running());
 }
 

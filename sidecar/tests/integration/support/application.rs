@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::ports::{free_port, listen};
 use crate::wait::until;
 
 /// Runs until it is stopped or the test process exits.
@@ -33,12 +34,11 @@ struct Shared {
 
 impl Application {
     pub(crate) fn start() -> Self {
-        Self::at(0)
+        Self::at(free_port())
     }
 
     pub(crate) fn at(port: u16) -> Self {
-        let listener = super::ports::listen(port);
-        let port = listener.local_addr().unwrap().port();
+        let listener = listen(port);
         let shared = Arc::<Shared>::default();
         let state = Arc::clone(&shared);
         let acceptor = std::thread::spawn(move || {

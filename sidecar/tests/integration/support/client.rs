@@ -53,7 +53,7 @@ fn try_request(
     headers: &[(&str, &str)],
     body: &str,
 ) -> std::io::Result<TestResponse> {
-    let mut stream = TcpStream::connect_timeout(&to, Duration::from_secs(2))?;
+    let mut stream = TcpStream::connect_timeout(&to, Duration::from_secs(10))?;
     stream.set_read_timeout(Some(Duration::from_secs(40)))?;
     let mut text = format!("{method} {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n");
     for (name, value) in headers {
