@@ -85,9 +85,9 @@ fn log() -> MemoryLog {
     filled_log(Settings { dedup, ..log_settings() }, 0..COMMANDS)
 }
 
-fn open(folder: &Path, app: Arc<dyn App>) -> (Replica, decree_sidecar::replica::Handle) {
+fn open(folder: &Path, log: MemoryLog, app: Arc<dyn App>) -> (Replica, decree_sidecar::replica::Handle) {
     let config = replica_config(&folder.join("state"));
-    Replica::open(config, Arc::new(log()), app, Arc::new(ScriptedDetector::new(1))).unwrap()
+    Replica::open(config, Arc::new(log), app, Arc::new(ScriptedDetector::new(1))).unwrap()
 }
 
 #[tokio::test]
@@ -95,7 +95,7 @@ fn open(folder: &Path, app: Arc<dyn App>) -> (Replica, decree_sidecar::replica::
 async fn child_sidecar() {
     let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else { return };
     let lines = OpenOptions::new().create(true).append(true).open(folder.join("lines")).unwrap();
-    let (replica, _handle) = open(&folder, Arc::new(LineApp(lines)));
+    let (replica, _handle) = open(&folder, log(), Arc::new(LineApp(lines)));
     replica.run(CancellationToken::new()).await.unwrap();
 }
 
@@ -126,8 +126,8 @@ fn delivered_in(folder: &Path) -> Vec<u64> {
 
 /// Returns whether the killed sidecar left a delivery in doubt, and how many positions it recorded as
 /// processed.
-async fn inspect_journal(folder: &Path) -> (bool, u64) {
-    let (replica, handle) = open(folder, Arc::new(UnavailableApp));
+async fn inspect_journal(folder: &Path, log: &MemoryLog) -> (bool, u64) {
+    let (replica, handle) = open(folder, log.clone(), Arc::new(UnavailableApp));
     let stop = CancellationToken::new();
     let mut progress = handle.progress();
     let next = progress.borrow().next.0;
@@ -142,6 +142,7 @@ async fn inspect_journal(folder: &Path) -> (bool, u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_sidecar_loses_no_command_and_delivers_none_twice() {
     let mut folder = tempfile::tempdir().unwrap();
+    let log = log();
     let mut seed = 0x5EED_u64;
     let mut doubts = 0;
     let mut applied = 0;
@@ -155,7 +156,7 @@ async fn a_killed_sidecar_loses_no_command_and_delivers_none_twice() {
         let expected: Vec<u64> = (1..=delivered.len() as u64).collect();
         assert_eq!(delivered, expected, "kill {kill}: each position once and in order");
         let last = delivered.last().copied().unwrap_or(0);
-        let (in_doubt, next) = inspect_journal(folder.path()).await;
+        let (in_doubt, next) = inspect_journal(folder.path(), &log).await;
         let recorded = next.saturating_sub(1);
         if in_doubt {
             assert!(last == recorded || last == recorded + 1, "kill {kill}: {last}, {recorded}");

@@ -46,8 +46,11 @@ async fn child_on_a_small_disk() {
             }
         }
         warning = warning.or(log.disk_warning());
-        // Free space is checked once a second, and an unthrottled client would outrun the check.
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        // Free space is checked once a second, and an unthrottled client would outrun the check. That matters
+        // only near the watermarks, of which the first is at 16 MiB.
+        let space = rustix::fs::statvfs(&folder).unwrap();
+        let is_near_watermark = space.f_bavail * space.f_frsize < 22 << 20;
+        tokio::time::sleep(Duration::from_millis(if is_near_watermark { 100 } else { 20 })).await;
     }
     let Some(Error::Unreachable(why)) = refused else {
         panic!("unexpected result on a full disk: {refused:?}")

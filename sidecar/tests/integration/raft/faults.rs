@@ -111,8 +111,8 @@ async fn progress(group: &Group, at: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killing_the_leader_loses_no_acknowledged_entry() {
-    let mut group = Group::of(3).await;
     for round in 0..3 {
+        let mut group = Group::of(3).await;
         let leader = group.leader().await;
         let others: Vec<_> = (0..3).filter(|n| *n != leader).collect();
         let clients: Vec<_> =
@@ -123,11 +123,8 @@ async fn killing_the_leader_loses_no_acknowledged_entry() {
         group.restart(leader).await;
         progress(&group, leader).await;
         assert_consistent(&group, clients).await;
-        // Each round starts with a new log.
         group.close().await;
-        group = Group::of(3).await;
     }
-    group.close().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

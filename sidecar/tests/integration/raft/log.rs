@@ -2,6 +2,7 @@
 //! members.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use decree_sidecar::backend::raft::codec;
@@ -149,17 +150,24 @@ async fn an_rpc_for_another_group_or_member_is_rejected() {
     other.close().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_member_without_a_leader_fails_appends_and_bounds_its_queue() {
     let folder = tempfile::tempdir().unwrap();
     let log = open_member(folder.path(), &genesis(0), Network::default().transport("x")).await.unwrap();
-    let appends = (0..20_000).map(|n| {
+    // Only opening and closing wait for the disk, so they need real time.
+    tokio::time::pause();
+    let mut appends = Vec::new();
+    for n in 0..20_000 {
         let log = log.clone();
-        tokio::spawn(async move { log.append(&command(n)).await })
-    });
+        appends.push(tokio::spawn(async move { log.append(&command(n)).await }));
+        if n % 1_000 == 0 {
+            // Let batches start, so that their limit is reached too.
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
     let mut full = 0;
     let mut unreachable = 0;
-    for append in appends.collect::<Vec<_>>() {
+    for append in appends {
         match tokio::time::timeout(WAIT_TIMEOUT, append).await.expect("in time").unwrap() {
             Err(Error::Full) => full += 1,
             Err(Error::Unreachable(why)) if why.contains("has no leader") => unreachable += 1,
@@ -169,6 +177,7 @@ async fn a_member_without_a_leader_fails_appends_and_bounds_its_queue() {
     assert!(full > 5_000 && unreachable > 4_000, "{full} {unreachable}");
     let head = log.head().await;
     assert!(matches!(head, Err(Error::Unreachable(_))), "{head:?}");
+    tokio::time::resume();
     log.close().await;
 }
 
