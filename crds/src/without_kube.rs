@@ -123,9 +123,9 @@ mod tests {
     #[test]
     fn durations_are_read_and_written_as_kube_does() {
         for text in ["0s", "250ms", "1.5s", "1m30s", "2h", "86400s"] {
-            let own: super::Duration = from_value(json!(text)).unwrap();
+            let substitute: super::Duration = from_value(json!(text)).unwrap();
             let original: kube::core::Duration = from_value(json!(text)).unwrap();
-            assert_eq!(json!(own), json!(original));
+            assert_eq!(json!(substitute), json!(original));
         }
     }
 
@@ -135,9 +135,9 @@ mod tests {
         impl super::CustomResourceExt for Engine {
             const KIND: &str = "DecisionEngine";
         }
-        let own = <Engine as super::CustomResourceExt>::crd().unwrap();
+        let substitute = <Engine as super::CustomResourceExt>::crd().unwrap();
         let original = json!(<crate::DecisionEngine as kube::CustomResourceExt>::crd());
         let pointer = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/upstreams/items/properties/name";
-        assert_eq!(own.pointer(pointer).unwrap(), original.pointer(pointer).unwrap());
+        assert_eq!(substitute.pointer(pointer).unwrap(), original.pointer(pointer).unwrap());
     }
 }

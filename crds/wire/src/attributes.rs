@@ -131,7 +131,9 @@ pub mod header {
     /// Returns whether an application might take the lowercase `header` for one that the sidecar adds to a delivery.
     pub(crate) fn is_set_at_delivery(header: &str) -> bool {
         reserved_suffix(header).is_some_and(|suffix| {
-            [POSITION, TIME, SEED, HOOK, VERSION].iter().any(|own| own.strip_prefix(RESERVED) == Some(suffix))
+            [POSITION, TIME, SEED, HOOK, VERSION]
+                .iter()
+                .any(|reserved| reserved.strip_prefix(RESERVED) == Some(suffix))
         })
     }
 

@@ -244,12 +244,12 @@ mod tests {
     fn an_enriched_command_keeps_the_fingerprint_of_its_original() {
         let original = Command { payload: Bytes::from_static(b"{}"), ..Command::default() }.fingerprint();
         let mut enriched = Command { payload: Bytes::from_static(b"{\"id\":1}"), ..Command::default() };
-        let own = enriched.fingerprint();
+        let of_content = enriched.fingerprint();
         enriched.mark_enriched(original);
         assert_eq!(enriched.fingerprint(), original);
         for malformed in [String::new(), "g".repeat(64), "é".repeat(32), "0".repeat(65)] {
             enriched.extensions.insert(name::ENRICHED.into(), malformed);
-            assert_eq!(enriched.fingerprint(), own);
+            assert_eq!(enriched.fingerprint(), of_content);
         }
     }
 

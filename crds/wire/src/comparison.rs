@@ -122,9 +122,9 @@ mod tests {
             fingerprints: statuses.iter().map(|status| ResponseFingerprint::new(*status, [0; 2])).collect(),
             requests: vec![],
         };
-        let own = responses(10, &[200, 0, 200, 200]);
-        assert_eq!(own.first_difference(&responses(11, &[500, 200, 404, 500])), Some(Position(13)));
-        assert_eq!(own.first_difference(&responses(14, &[500])), None);
-        assert_eq!(own.first_difference(&responses(u64::MAX, &[500, 500])), None);
+        let local = responses(10, &[200, 0, 200, 200]);
+        assert_eq!(local.first_difference(&responses(11, &[500, 200, 404, 500])), Some(Position(13)));
+        assert_eq!(local.first_difference(&responses(14, &[500])), None);
+        assert_eq!(local.first_difference(&responses(u64::MAX, &[500, 500])), None);
     }
 }

@@ -88,7 +88,7 @@ impl Fields {
     pub fn merge(&mut self, other: &Self) {
         for (field, value) in &other.0 {
             match self.0.get_mut(field) {
-                Some(own) => *own = (*own).max(*value),
+                Some(current) => *current = (*current).max(*value),
                 None => _ = self.0.insert(field.clone(), *value),
             }
         }
@@ -203,7 +203,7 @@ impl Shards {
     /// Merges one object, creating it if necessary.
     pub fn merge_object(&mut self, id: &ObjectId, fields: &Fields) {
         match self.0.get_mut(id) {
-            Some(own) => own.merge(fields),
+            Some(existing) => existing.merge(fields),
             None => _ = self.0.insert(id.clone(), fields.clone()),
         }
     }
@@ -221,9 +221,9 @@ impl Shards {
     /// The smallest change that gives `other` everything in this state.
     #[must_use]
     pub fn missing_from(&self, other: &Self) -> Self {
-        let missing = self.0.iter().filter_map(|(id, own)| {
-            let Some(known) = other.0.get(id) else { return Some((id.clone(), own.clone())) };
-            let newer = own.0.iter().filter(|(field, value)| known.0.get(*field) < Some(value));
+        let missing = self.0.iter().filter_map(|(id, fields)| {
+            let Some(known) = other.0.get(id) else { return Some((id.clone(), fields.clone())) };
+            let newer = fields.0.iter().filter(|(field, value)| known.0.get(*field) < Some(value));
             let newer = Fields(newer.map(|(field, value)| (field.clone(), *value)).collect());
             (!newer.0.is_empty()).then(|| (id.clone(), newer))
         });

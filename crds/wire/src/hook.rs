@@ -75,7 +75,7 @@ impl Runtime {
     /// The value of [`Self::variable`] that loads the hook in `directory` and keeps the `existing` value.
     #[must_use]
     pub fn value(self, directory: &str, existing: &str) -> String {
-        let (own, separator) = match self {
+        let (entry, separator) = match self {
             Self::Python => (format!("{directory}/python"), ':'),
             Self::Node => {
                 let escaped = directory.replace('\\', "\\\\").replace('"', "\\\"");
@@ -83,7 +83,7 @@ impl Runtime {
             }
         };
         // An empty entry in `PYTHONPATH` would add the working directory.
-        if existing.is_empty() { own } else { format!("{own}{separator}{existing}") }
+        if existing.is_empty() { entry } else { format!("{entry}{separator}{existing}") }
     }
 
     /// Further variables, with the values that they get unless they are already set.

@@ -140,7 +140,7 @@ impl KeyRule {
     }
 
     fn has_method(&self, method: &str) -> bool {
-        self.methods.iter().any(|own| own.eq_ignore_ascii_case(method))
+        self.methods.iter().any(|listed| listed.eq_ignore_ascii_case(method))
     }
 
     fn key_of(&self, message: &Message<'_>, path: &Path<'_>) -> Option<Key> {

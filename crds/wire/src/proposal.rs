@@ -246,8 +246,11 @@ mod tests {
             adopt_event_identity(&mut command).map(|()| command.id.zip(command.source))
         };
         let event = |id: &str| format!(r#"{{"data": {{"id": "inner"}}, "id": "{id}", "source": "/till"}}"#);
-        let own = Some(("e1".to_owned(), "/till".to_owned()));
-        assert_eq!(identity(None, "Application/CloudEvents+JSON; charset=utf-8", event("e1")), Ok(own));
+        let from_event = Some(("e1".to_owned(), "/till".to_owned()));
+        assert_eq!(
+            identity(None, "Application/CloudEvents+JSON; charset=utf-8", event("e1")),
+            Ok(from_event)
+        );
         assert_eq!(identity(Some("key"), STRUCTURED, event("e1")), Ok(None));
         assert_eq!(identity(None, "application/json", event("e1")), Ok(None));
         assert_eq!(identity(None, STRUCTURED, "{".into()), Ok(None));

@@ -39,7 +39,8 @@ impl Receive {
     /// Returns whether `command` has one of the types, or matches one of the rules.
     #[must_use]
     pub fn selects(&self, command: &Command) -> bool {
-        let request = command.request.as_ref().map(|own| (own.method.as_str(), own.target.as_str()));
+        let request =
+            command.request.as_ref().map(|request| (request.method.as_str(), request.target.as_str()));
         let default_type = if request.is_some() { TYPE_HTTP } else { TYPE_COMMAND };
         self.matches(command.kind.as_deref().unwrap_or(default_type), request)
     }

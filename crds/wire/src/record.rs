@@ -68,7 +68,8 @@ pub fn encode_command(command: &Command) -> Record {
         out.attribute(name::METHOD, Some(copied(&request.method)));
         out.attribute(name::TARGET, Some(copied(&request.target)));
     }
-    for (extension, value) in command.extensions.iter().filter(|(own, _)| *own != name::PROPOSER) {
+    for (extension, value) in command.extensions.iter().filter(|(extension, _)| *extension != name::PROPOSER)
+    {
         out.attribute(extension, Some(copied(value)));
     }
     out.plain(header::PROPOSER, command.proposing_class().map(copied));
@@ -158,7 +159,7 @@ pub fn decode(record: &Record) -> Body {
 /// the log's settings raise the level, or the replicas would diverge.
 pub fn restrict_to_level(body: &mut Body, level: u32) {
     if let Body::Command(Command { kind: Some(kind), .. }) = body
-        && OWN_TYPES.iter().any(|(own, since)| own == kind && level < *since)
+        && OWN_TYPES.iter().any(|(known, since)| known == kind && level < *since)
     {
         *body = Body::Void(reserved_type(kind));
     }
@@ -262,7 +263,7 @@ fn read(record: &Record) -> Result<Body, String> {
             if let Some(control) = kind.strip_prefix(TYPE_CONTROL_PREFIX) {
                 return Ok(Body::Control(Control::decode(control, &command.payload)));
             }
-            if kind.starts_with(TYPE_RESERVED) && OWN_TYPES.iter().all(|(own, _)| *own != kind) {
+            if kind.starts_with(TYPE_RESERVED) && OWN_TYPES.iter().all(|(known, _)| *known != kind) {
                 return Err(reserved_type(kind));
             }
             command.kind = Some(kind.to_owned());

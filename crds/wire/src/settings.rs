@@ -517,7 +517,7 @@ mod tests {
         EngineSettings { read_only: false, imports: true, ..engine }.encode(classes.iter_mut());
         let stored = classes
             .map(|class| class.extensions)
-            .map(|own| (own.schedules.len(), own.read_only, own.imports));
+            .map(|extensions| (extensions.schedules.len(), extensions.read_only, extensions.imports));
         assert_eq!(stored, [(0, false, true), (1, false, true)]);
     }
 }

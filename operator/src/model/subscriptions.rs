@@ -48,8 +48,8 @@ pub(crate) fn request(object: &DecisionEngine) -> Option<Result<(&str, Request),
 /// The report about `name` from the agent that has read the most of the log.
 #[must_use]
 pub fn newest<'a>(name: &str, reports: &[&'a SubscriptionReport]) -> Option<&'a SubscriptionReport> {
-    let own = reports.iter().copied().filter(|report| report.name == name);
-    own.max_by_key(|report| (report.events, report.events.saturating_sub(report.backlog)))
+    let matching = reports.iter().copied().filter(|report| report.name == name);
+    matching.max_by_key(|report| (report.events, report.events.saturating_sub(report.backlog)))
 }
 
 /// The counts in `report`, as the engine's status has them.

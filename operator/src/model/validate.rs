@@ -61,7 +61,11 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
     let services = classes.iter().filter_map(|class| class.service.as_ref()).map(|service| &service.name);
     unique(services, "spec.agents[].replicate.service.name", &mut errors);
     unique(spec.schedules.iter().map(|schedule| &schedule.name), "spec.schedules[].name", &mut errors);
-    unique(spec.subscriptions.iter().map(|own| &own.name), "spec.subscriptions[].name", &mut errors);
+    unique(
+        spec.subscriptions.iter().map(|subscription| &subscription.name),
+        "spec.subscriptions[].name",
+        &mut errors,
+    );
     subscriptions::add(spec, &mut classes, &mut errors);
     let mut shared = EngineSettings::default();
     shared.schedules = schedules::schedules(spec, &mut errors);

@@ -19,7 +19,8 @@ use crate::model::spec::{Class, Engine};
 pub fn isolation(engine: &Engine, class: &Class, others: &BTreeSet<u16>) -> NetworkPolicy {
     let last = u16::MAX;
     // Listed singly, because some network plugins ignore `endPort` and open only the first port of a range.
-    let mut ports = Vec::from([port::HEALTH, port::REPLICATE, port::PEERS].map(|own| range("TCP", own, own)));
+    let mut ports =
+        Vec::from([port::HEALTH, port::REPLICATE, port::PEERS].map(|port| range("TCP", port, port)));
     let mut closed = others.clone();
     closed.insert(class.port);
     let mut from = Some(1);

@@ -109,11 +109,11 @@ fn the_revision_is_the_annotation_or_else_the_templates_hash() {
 #[test]
 fn with_handovers_an_application_without_a_pre_stop_hook_waits_for_the_drain() {
     let drained = json!({"httpGet": {"path": "/drained", "port": 7071}});
-    let own = json!({"sleep": {"seconds": 5}});
+    let user_hook = json!({"sleep": {"seconds": 5}});
     for (before, after) in [
         (Value::Null, json!({"preStop": drained})),
-        (json!({"postStart": own}), json!({"postStart": own, "preStop": drained})),
-        (json!({"preStop": own}), json!({"preStop": own})),
+        (json!({"postStart": user_hook}), json!({"postStart": user_hook, "preStop": drained})),
+        (json!({"preStop": user_hook}), json!({"preStop": user_hook})),
     ] {
         let mut pod: Value = serde_yaml::from_str(&read(&file("smallest", "yaml"))).unwrap();
         pod["metadata"]["labels"]["decree.dev/engine"] = "limits".into();

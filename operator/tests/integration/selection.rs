@@ -233,8 +233,8 @@ fn an_empty_dir_that_another_webhook_adds_later_requires_a_pod_restart() {
 #[test]
 fn pod_level_resources_replace_the_sidecars_defaults() {
     let mut spec = app();
-    let own = injected(&pod(&engine_label("single"), &spec)).unwrap();
-    assert!(own["spec"]["initContainers"][0]["resources"]["requests"].is_object());
+    let with_defaults = injected(&pod(&engine_label("single"), &spec)).unwrap();
+    assert!(with_defaults["spec"]["initContainers"][0]["resources"]["requests"].is_object());
     spec["resources"] = json!({"requests": {"memory": "64Mi"}, "limits": {"memory": "64Mi"}});
     let shared = injected(&pod(&engine_label("single"), &spec)).unwrap();
     assert_eq!(shared["spec"]["initContainers"][0]["resources"], json!({}));

@@ -32,8 +32,12 @@ fn is_in_range(address: IpAddr, range: &str) -> bool {
         return range.parse::<IpAddr>() == Ok(address);
     };
     let shared_bits = match (address, network.parse::<IpAddr>()) {
-        (IpAddr::V4(own), Ok(IpAddr::V4(network))) => (own.to_bits() ^ network.to_bits()).leading_zeros(),
-        (IpAddr::V6(own), Ok(IpAddr::V6(network))) => (own.to_bits() ^ network.to_bits()).leading_zeros(),
+        (IpAddr::V4(address), Ok(IpAddr::V4(network))) => {
+            (address.to_bits() ^ network.to_bits()).leading_zeros()
+        }
+        (IpAddr::V6(address), Ok(IpAddr::V6(network))) => {
+            (address.to_bits() ^ network.to_bits()).leading_zeros()
+        }
         _ => return false,
     };
     length.parse::<u32>().is_ok_and(|length| shared_bits >= length)

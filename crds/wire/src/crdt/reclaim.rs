@@ -65,9 +65,9 @@ fn numbered(text: &str) -> Option<(&str, u64)> {
 /// The number of the next addition by `shard`.
 pub(super) fn next_number(fields: &FieldMap, shard: &str) -> u64 {
     let prefixes = ['+', '-', '~'].map(|sign| format!("{sign}{shard}#"));
-    let own = prefixes.iter().flat_map(|prefix| with_prefix(fields, prefix));
+    let of_shard = prefixes.iter().flat_map(|prefix| with_prefix(fields, prefix));
     let used =
-        own.filter_map(|field| range(field).map(|range| range.2).or_else(|| Some(addition(field.0)?.1)));
+        of_shard.filter_map(|field| range(field).map(|range| range.2).or_else(|| Some(addition(field.0)?.1)));
     used.max().unwrap_or(0).saturating_add(1)
 }
 

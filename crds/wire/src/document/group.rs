@@ -258,21 +258,22 @@ impl Group {
 
 fn subscription_errors(settings: &Settings) -> Vec<String> {
     let all = || settings.classes.values().flat_map(|class| &class.extensions.subscriptions);
-    let errors = all().flat_map(|(name, own)| {
-        let is_unknown = own.class.as_ref().is_some_and(|class| !settings.classes.contains_key(class));
+    let errors = all().flat_map(|(name, subscription)| {
+        let is_unknown =
+            subscription.class.as_ref().is_some_and(|class| !settings.classes.contains_key(class));
         let found = [
             (settings.level() < SUBSCRIPTIONS_LEVEL)
                 .then_some("group.fixed.settings.level must be at least 14"),
             (all().filter(|(other, _)| *other == name).count() > 1)
                 .then_some("several classes use this name"),
             is_unknown.then_some("class must be in group.fixed.settings.classes"),
-            (own.max_backlog == Some(0)).then_some("maxBacklog must be at least 1"),
-            own.path.as_deref().and_then(path_error),
+            (subscription.max_backlog == Some(0)).then_some("maxBacklog must be at least 1"),
+            subscription.path.as_deref().and_then(path_error),
         ];
         found
             .into_iter()
             .flatten()
-            .chain(own.filter_errors())
+            .chain(subscription.filter_errors())
             .map(move |error| format!("subscription {name}: {error}"))
     });
     errors.collect()

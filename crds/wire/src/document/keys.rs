@@ -32,7 +32,7 @@ impl Concurrency {
                 KeySource::Header(name) => {
                     check_header(&mut errors, &field("key.header"), name);
                     errors.require(
-                        !FIELD_HEADERS.iter().any(|own| own.eq_ignore_ascii_case(name)),
+                        !FIELD_HEADERS.iter().any(|header| header.eq_ignore_ascii_case(name)),
                         &field("key.header"),
                         &format!("cannot be {name:?}, which is stored separately from the other headers"),
                     );

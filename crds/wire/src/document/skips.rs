@@ -130,15 +130,15 @@ mod tests {
         let text = r#"{"withheld":{"log":"a","position":7,"asked":1},"skipped":[{"log":"a","position":3}]}"#;
         let mut skips: Skips = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_string(&skips).unwrap(), text);
-        let own = Incarnation("a".into());
+        let current = Incarnation("a".into());
         let other = Incarnation("b".into());
         let at = |skips: &Skips, log, position| {
             (skips.holds_back(log, Position(position)), skips.skips(log, Position(position)))
         };
-        assert_eq!((at(&skips, &own, 3), at(&skips, &own, 7)), ((true, true), (true, false)));
-        assert_eq!((at(&skips, &other, 3), at(&skips, &own, 4)), ((false, false), (false, false)));
+        assert_eq!((at(&skips, &current, 3), at(&skips, &current, 7)), ((true, true), (true, false)));
+        assert_eq!((at(&skips, &other, 3), at(&skips, &current, 4)), ((false, false), (false, false)));
         skips.withheld.as_mut().unwrap().released = true;
-        assert_eq!(at(&skips, &own, 7), (false, false));
+        assert_eq!(at(&skips, &current, 7), (false, false));
         assert!(!skips.is_empty() && serde_json::from_str::<Skips>("{}").unwrap().is_empty());
     }
 }

@@ -207,9 +207,10 @@ mod tests {
 
     #[test]
     fn the_injected_probe_keeps_the_users_initial_delay_and_grace_period() {
-        let own =
+        let user_probe =
             json!({"tcpSocket": {"port": 1}, "initialDelaySeconds": 7, "terminationGracePeriodSeconds": 3});
-        let LivenessMode::Sidecar { probe, .. } = mode_of(&json!({"livenessProbe": own}), &json!({})) else {
+        let LivenessMode::Sidecar { probe, .. } = mode_of(&json!({"livenessProbe": user_probe}), &json!({}))
+        else {
             panic!()
         };
         assert_eq!(
@@ -239,8 +240,8 @@ mod tests {
                 other => panic!("{container}: {other:?}"),
             }
         }
-        let own = mode_of(&json!({"restartPolicy": "Always"}), &json!({"restartPolicy": "Never"}));
-        assert_eq!(own.restart(), Restart::Container, "the container's policy takes precedence");
+        let overridden = mode_of(&json!({"restartPolicy": "Always"}), &json!({"restartPolicy": "Never"}));
+        assert_eq!(overridden.restart(), Restart::Container, "the container's policy takes precedence");
     }
 
     #[test]

@@ -267,7 +267,9 @@ fn check_conflicts(spec: &PodSpec, application: &Container) -> Result<(), Refusa
     }
     for container in all_containers(spec) {
         let mut ports = container.ports.iter().flatten().map(|port| port.container_port);
-        if let Some(port) = ports.find(|port| pod::port::ALL.iter().any(|own| i32::from(*own) == *port)) {
+        if let Some(port) =
+            ports.find(|port| pod::port::ALL.iter().any(|reserved| i32::from(*reserved) == *port))
+        {
             return Err(Refusal::PortTaken { container: container.name.clone(), port });
         }
     }

@@ -17,7 +17,7 @@ pub(crate) fn is_needed(agent: &Agent) -> bool {
 pub(crate) fn is_injected(pod: &Pod) -> bool {
     // Cached pods have no volumes.
     let containers = pod.spec.iter().flat_map(|spec| &spec.init_containers).flatten();
-    containers.flat_map(|own| &own.env).flatten().any(|variable| variable.name == SERVICE_ACCOUNT)
+    containers.flat_map(|container| &container.env).flatten().any(|variable| variable.name == SERVICE_ACCOUNT)
 }
 
 pub(super) fn volume() -> Value {

@@ -73,7 +73,7 @@ impl Sidecar {
             // Replace as a whole: an engine's request could exceed a default limit, making the pod invalid.
             resources: resources
                 .clone()
-                .filter(|own| *own != ResourceRequirements::default())
+                .filter(|resources| *resources != ResourceRequirements::default())
                 .unwrap_or_else(|| self.resources.clone()),
             volume: volume.as_ref().map(|volume| volume.name.clone()),
             user: self.user,
@@ -143,14 +143,14 @@ mod tests {
     #[test]
     fn an_engine_overrides_only_the_sidecar_settings_that_it_sets() {
         let defaults = Sidecar::new("decree/sidecar:1");
-        let own = ResourceRequirements {
+        let requirements = ResourceRequirements {
             requests: Some(quantities(&[("memory", "256Mi")])),
             ..ResourceRequirements::default()
         };
-        let spec = Spec { resources: Some(own.clone()), ..Spec::default() };
+        let spec = Spec { resources: Some(requirements.clone()), ..Spec::default() };
         let overlaid = defaults.with_overrides(&spec);
         assert_eq!(overlaid.image, "decree/sidecar:1");
-        assert_eq!(overlaid.resources, own);
+        assert_eq!(overlaid.resources, requirements);
         assert_eq!(defaults.with_overrides(&Spec::default()), defaults);
         let image = |image: &str| Spec { image: Some(image.into()), ..Spec::default() };
         assert_eq!(defaults.with_overrides(&image("own/sidecar:2")).image, "own/sidecar:2");

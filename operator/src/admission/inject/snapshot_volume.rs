@@ -88,12 +88,16 @@ pub(super) fn find(
         mounts.iter().map(|mount| mount.sub_path.as_deref().unwrap_or_default()).collect();
     let sub_path =
         paths.first().filter(|path| paths.len() == 1 && !path.is_empty()).map(|path| (*path).to_owned());
-    let own = application.security_context.as_ref();
-    let shared = spec.security_context.as_ref();
-    let user = own.and_then(|own| own.run_as_user).or(shared.and_then(|shared| shared.run_as_user));
+    let of_container = application.security_context.as_ref();
+    let of_pod = spec.security_context.as_ref();
+    let user = of_container
+        .and_then(|context| context.run_as_user)
+        .or(of_pod.and_then(|context| context.run_as_user));
     let user = user
         .ok_or_else(|| Refusal::SnapshotUserUnknown { container: container.clone(), volume: name.clone() })?;
-    let group = own.and_then(|own| own.run_as_group).or(shared.and_then(|shared| shared.run_as_group));
+    let group = of_container
+        .and_then(|context| context.run_as_group)
+        .or(of_pod.and_then(|context| context.run_as_group));
     Ok(Some(SnapshotVolume { name: name.clone(), kind, sub_path, user, group }))
 }
 

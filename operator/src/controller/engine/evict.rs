@@ -123,16 +123,16 @@ async fn member(
         let agent = agent(pod, &engine.name.name)?;
         context.calls.get::<Member>(&agent, path::MEMBER).await.ok()
     };
-    let own = query(pod).await?;
-    let id = own.id;
-    let leader = own.leader.filter(|leader| *leader != own.id);
-    let place = leader.and_then(|leader| own.membership.as_ref()?.members.get(&leader));
+    let member = query(pod).await?;
+    let id = member.id;
+    let leader = member.leader.filter(|leader| *leader != member.id);
+    let place = leader.and_then(|leader| member.membership.as_ref()?.members.get(&leader));
     let leader_pod = place.and_then(|place| pods.iter().find(|pod| pod.name_any() == place.pod));
     let leader = match leader_pod {
         Some(pod) => query(pod).await,
         None => None,
     };
-    Some((id, leader.unwrap_or(own)))
+    Some((id, leader.unwrap_or(member)))
 }
 
 /// Transfers leadership away from a pod before its eviction, so that proposals do not wait for an election.

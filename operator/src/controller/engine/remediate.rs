@@ -150,12 +150,13 @@ fn group<'a>(
 ) -> Option<evict::Group<'a>> {
     let object = fetched.group.as_ref()?.object.as_ref()?;
     let mut budget = protection::budget_of_group(engine, disruption_allowance(fetched)?, all);
-    let own = budgets.iter().find(|own| {
-        own.metadata.name == budget.metadata.name && resources::belongs_to(own.meta(), &engine.name.name)
+    let existing = budgets.iter().find(|existing| {
+        existing.metadata.name == budget.metadata.name
+            && resources::belongs_to(existing.meta(), &engine.name.name)
     });
     // Pin the UID, so that a budget that was removed in favor of the user's own is not recreated.
-    let budget = own.map(|own| {
-        budget.metadata.uid = own.uid();
+    let budget = existing.map(|existing| {
+        budget.metadata.uid = existing.uid();
         budget
     });
     Some(evict::Group { pods: all, budget, election_timeout: object.spec.election_timeout.into() })
@@ -425,14 +426,15 @@ mod tests {
     #[tokio::test]
     async fn consumer_groups_of_a_same_named_engine_on_another_cluster_are_kept() {
         let cluster = MemoryTopics::default();
-        let own = ["decree.shop.policy.ended", "decree.shop.policy.missed", "decree.shop.policy.runs"];
-        own.iter().for_each(|group| cluster.commit(group, "log", false));
+        let engine_groups =
+            ["decree.shop.policy.ended", "decree.shop.policy.missed", "decree.shop.policy.runs"];
+        engine_groups.iter().for_each(|group| cluster.commit(group, "log", false));
         cluster.commit("decree.shop.policy.other", "log-of-another", false);
         let name = EngineName { namespace: "shop".into(), name: "policy".into() };
         let [gone, existing] = ["ended", "runs"].map(|pod| BTreeSet::from([pod.to_owned()]));
         let mut deleted = groups_of_gone_pods(&name, "log", &gone, Some(existing), &cluster).await.unwrap();
         deleted.dedup();
-        assert_eq!(deleted, own[..2]);
+        assert_eq!(deleted, engine_groups[..2]);
         let left = ["decree.shop.policy.other", "decree.shop.policy.runs"];
         assert_eq!(cluster.groups("decree.").await.unwrap(), left);
     }

@@ -31,7 +31,7 @@ pub(crate) fn stateful_pod(ordinal: usize, revision: &str, ready: bool) -> Pod {
 }
 
 /// A Deployment and its two ReplicaSets with these rollout numbers.
-pub(crate) fn deployment(own: u64, [v1, v2]: [u64; 2]) -> Workloads {
+pub(crate) fn deployment(deployment_number: u64, [v1, v2]: [u64; 2]) -> Workloads {
     let numbered = |number: u64| ObjectMeta {
         annotations: Some([(ROLLOUT_NUMBER.to_owned(), number.to_string())].into()),
         ..ObjectMeta::default()
@@ -41,7 +41,7 @@ pub(crate) fn deployment(own: u64, [v1, v2]: [u64; 2]) -> Workloads {
         |number| ObjectMeta { owner_references: from_value(owners.clone()).unwrap(), ..numbered(number) };
     Workloads {
         replica_sets: [("v1".to_owned(), set(v1)), ("v2".to_owned(), set(v2))].into(),
-        deployments: [("opa".to_owned(), numbered(own))].into(),
+        deployments: [("opa".to_owned(), numbered(deployment_number))].into(),
         ..Workloads::default()
     }
 }

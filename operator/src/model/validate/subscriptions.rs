@@ -67,7 +67,8 @@ fn reference_errors(spec: &DecisionEngineSpec, subscription: &Subscription) -> V
             errors.push(format!("{field}.class {class} is not in spec.agents, which has {known}"));
         }
     }
-    let unknown = to.upstream.as_ref().filter(|name| spec.upstreams.iter().all(|own| own.name != **name));
+    let unknown =
+        to.upstream.as_ref().filter(|name| spec.upstreams.iter().all(|upstream| upstream.name != **name));
     errors.extend(unknown.map(|name| format!("to.upstream {name} is not in spec.upstreams")));
     let is_class = to.class.is_some();
     let replicates = to.class.as_ref().and_then(agent).map(|agent| agent.replicate.is_some());
@@ -97,7 +98,8 @@ pub fn subscription_warning(spec: &DecisionEngineSpec) -> Option<String> {
     let is_unfiltered = |Source { methods, path_prefix, statuses, types, .. }: &Source| {
         methods.is_empty() && path_prefix.is_none() && statuses.is_empty() && types.is_empty()
     };
-    let edges: Vec<_> = spec.subscriptions.iter().filter(|own| is_unfiltered(&own.from)).collect();
+    let edges: Vec<_> =
+        spec.subscriptions.iter().filter(|subscription| is_unfiltered(&subscription.from)).collect();
     let cyclic = edges.iter().filter(|first| {
         let mut reached: BTreeSet<&String> = first.to.class.iter().collect();
         for edge in edges.iter().cycle().take(edges.len().pow(2)) {
@@ -107,7 +109,7 @@ pub fn subscription_warning(spec: &DecisionEngineSpec) -> Option<String> {
         }
         reached.contains(&first.from.class)
     });
-    let names = format_names(cyclic.map(|own| own.name.as_str()));
+    let names = format_names(cyclic.map(|subscription| subscription.name.as_str()));
     (!names.is_empty()).then(|| {
         format!(
             "spec.subscriptions has a cycle without a filter ({names}), so events can cause each other for {MAX_HOPS} \

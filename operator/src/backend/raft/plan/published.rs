@@ -179,8 +179,9 @@ pub(super) fn restoring_member(facts: &Facts, genesis: &Genesis, last: Option<Lo
     // A log that ends at the same index, possibly with a different entry, would be mistaken for a complete
     // one.
     let ends_at_last = |response: &Member| last.is_some_and(|last| response.last == Some(last.index));
-    let is_from_earlier_epoch =
-        |response: &Member| response.genesis.as_ref().is_some_and(|own| belongs(genesis, &own.incarnation));
+    let is_from_earlier_epoch = |response: &Member| {
+        response.genesis.as_ref().is_some_and(|stored| belongs(genesis, &stored.incarnation))
+    };
     let can_restore = |response: &Member| {
         blank(response) || (response.held && is_from_earlier_epoch(response) && !ends_at_last(response))
     };
@@ -204,11 +205,11 @@ pub(super) fn wait_for_pod() -> Plan {
 /// Whether the epoch's first member lacks the log that it must start with, and so has to restore it.
 pub(super) fn is_missing(response: &Member, genesis: &Genesis) -> bool {
     let Some(end) = ancestor::last(&genesis.ancestors) else { return false };
-    let own = response.genesis.as_ref();
+    let stored = response.genesis.as_ref();
     // Compare both index and position: an epoch known only from its topic numbers its entries differently
     // than its members did.
-    let last = own.zip(response.last).map(|(own, last)| (last, own.position(last)));
-    own != Some(genesis) && last != Some(end)
+    let last = stored.zip(response.last).map(|(stored, last)| (last, stored.position(last)));
+    stored != Some(genesis) && last != Some(end)
 }
 
 /// Asks the first member to restore the log from S3 or the topic and start the epoch, or waits for the restore to

@@ -116,7 +116,9 @@ pub(super) fn next_epoch(facts: &Facts, genesis: &Genesis) -> Plan {
     }
     let first = match &best {
         Some(survivor) => Some(survivor.member.id),
-        None => blank_member(facts, |own| own.as_ref().is_none_or(|own| belongs(genesis, &own.incarnation))),
+        None => blank_member(facts, |stored| {
+            stored.as_ref().is_none_or(|stored| belongs(genesis, &stored.incarnation))
+        }),
     };
     let Some(first) = first else {
         let message = "No copy of the log remains, and no pod has a responding sidecar. The group restarts \
@@ -160,15 +162,16 @@ pub(super) fn members_to_reset(view: &View<'_>, genesis: &Genesis) -> Vec<String
     let end = ancestor::first(&genesis.ancestors);
     let has_all = |id: &&MemberId| view.matched(**id).is_some_and(|last| last + 1 >= end);
     let is_safe = end == 0 || view.membership.members.keys().filter(has_all).count() > 1;
-    let belongs =
-        |response: &Member| response.genesis.as_ref().is_none_or(|own| belongs(genesis, &own.incarnation));
+    let belongs = |response: &Member| {
+        response.genesis.as_ref().is_none_or(|stored| belongs(genesis, &stored.incarnation))
+    };
     let can_join = |pod: &&Pod| {
         let is_other = pod.name != view.pod.name && Some(pod.name.as_str()) != kept;
         is_other && pod.place.is_some() && !pod.ending && pod.answer.as_ref().is_some_and(belongs)
     };
     let can_wait = view.facts.pods.iter().any(|pod| can_join(&pod));
     let is_superseded = |response: &Member| {
-        response.genesis.as_ref().is_some_and(|own| genesis.descends_from(&own.incarnation))
+        response.genesis.as_ref().is_some_and(|stored| genesis.descends_from(&stored.incarnation))
     };
     let pods = view.facts.pods.iter().filter(|pod| pod.place.is_some());
     pods.filter(|pod| pod.answer.as_ref().is_some_and(is_superseded))

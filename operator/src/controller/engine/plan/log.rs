@@ -339,7 +339,7 @@ mod tests {
         Scan::Settings { position: 0, settings: Box::new(settings) }
     }
 
-    fn own() -> Scan {
+    fn matching_scan() -> Scan {
         scan_of(example().settings("cluster"))
     }
 
@@ -359,8 +359,11 @@ mod tests {
     fn a_recorded_log_is_identified_by_its_topic_id() {
         assert_eq!(verdict(None, None), Verdict::Absent);
         assert_eq!(reason(verdict(Some(&recorded()), None)), "LogLost");
-        assert_eq!(reason(verdict(Some(&recorded()), Some((topic("two", 1), own())))), "LogReplaced");
-        for scan in [own(), Scan::None { next: 0 }, Scan::None { next: 7 }] {
+        assert_eq!(
+            reason(verdict(Some(&recorded()), Some((topic("two", 1), matching_scan())))),
+            "LogReplaced"
+        );
+        for scan in [matching_scan(), Scan::None { next: 0 }, Scan::None { next: 7 }] {
             let settings = match &scan {
                 Scan::Settings { position, settings } => Some((*position, settings.clone())),
                 _ => None,
@@ -374,7 +377,7 @@ mod tests {
 
     #[test]
     fn the_all_zero_id_starts_no_log_and_replaces_none() {
-        let found = || Some((topic(NO_TOPIC_ID, 1), own()));
+        let found = || Some((topic(NO_TOPIC_ID, 1), matching_scan()));
         assert_eq!(reason(verdict(None, found())), "TopicIdMissing");
         assert_eq!(reason(verdict(Some(&recorded()), found())), "TopicIdMissing");
         let running = TopicStatus { id: NO_TOPIC_ID.into(), ..recorded() };
@@ -385,7 +388,9 @@ mod tests {
     fn an_unrecorded_log_is_identified_by_its_contents() {
         let adopted = TopicStatus { created: false, ..recorded() };
         let first = |scan| verdict(None, Some((topic("one", 1), scan)));
-        assert!(matches!(first(own()), Verdict::Ours { topic, settings: Some(_) } if topic == adopted));
+        assert!(
+            matches!(first(matching_scan()), Verdict::Ours { topic, settings: Some(_) } if topic == adopted)
+        );
         assert!(matches!(first(Scan::None { next: 0 }), Verdict::Ours { settings: None, .. }));
         assert_eq!(reason(first(Scan::None { next: 7 })), "TopicConflict");
         assert_eq!(first(Scan::Unfinished { next: 7, end: 9 }), Verdict::Reading(7));
@@ -405,7 +410,7 @@ mod tests {
             classify(&example().name, &example_kafka(), "cluster", &evidence)
         };
         for requested in [true, false] {
-            for scan in [Scan::None { next: 0 }, own()] {
+            for scan in [Scan::None { next: 0 }, matching_scan()] {
                 let verdict = classify_with(requested, scan);
                 assert!(
                     matches!(&verdict, Verdict::Ours { topic, .. } if topic.created == requested),
@@ -424,7 +429,7 @@ mod tests {
     fn a_lost_log_is_reported_with_the_command_that_accepts_the_loss() {
         let command =
             "kubectl -n shop annotate decisionengine policy --overwrite decree.dev/accept-new-log=one";
-        for found in [None, Some((topic("two", 1), own()))] {
+        for found in [None, Some((topic("two", 1), matching_scan()))] {
             let Verdict::Refused(refused) = verdict(Some(&recorded()), found) else {
                 panic!("expected a lost log");
             };
@@ -435,7 +440,7 @@ mod tests {
     #[test]
     fn several_partitions_are_refused() {
         for status in [None, Some(&recorded())] {
-            assert_eq!(reason(verdict(status, Some((topic("one", 2), own())))), "TopicConflict");
+            assert_eq!(reason(verdict(status, Some((topic("one", 2), matching_scan())))), "TopicConflict");
         }
     }
 
@@ -542,7 +547,7 @@ mod tests {
 
     #[test]
     fn a_log_that_was_trimmed_without_snapshots_is_refused() {
-        for scan in [own(), Scan::None { next: 7 }] {
+        for scan in [matching_scan(), Scan::None { next: 7 }] {
             let found = (topic("one", 1), scan);
             let evidence = Evidence {
                 remembered: Some(&recorded()),
@@ -574,7 +579,10 @@ mod tests {
     fn a_trim_is_accepted_if_it_is_recorded_or_covered_by_snapshots() {
         let classify_with = |trimmed, covered, snapshots| {
             let recorded = TopicStatus { trimmed, ..recorded() };
-            trimmed_topic(own(), Evidence { remembered: Some(&recorded), snapshots, covered, ..PLAIN })
+            trimmed_topic(
+                matching_scan(),
+                Evidence { remembered: Some(&recorded), snapshots, covered, ..PLAIN },
+            )
         };
         assert_eq!(classify_with(Some(60), None, true), Ok(Some(60)));
         assert_eq!(classify_with(Some(40), Some(50), true), Ok(Some(50)));

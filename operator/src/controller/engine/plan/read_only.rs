@@ -54,19 +54,19 @@ fn await_commands(fetched: &Fetched, effective_at: u64) -> Alert {
     let spec = &fetched.object.spec;
     let shift = import::first_position(spec).filter(|_| spec.consensus_group.is_none()).unwrap_or_default();
     let agents = || running(fetched).filter_map(|pod| agent_of(fetched, pod));
-    let reports = agents().flat_map(|agent| &agent.heartbeat).flat_map(|own| &own.subscriptions);
+    let reports = agents().flat_map(|agent| &agent.heartbeat).flat_map(|heartbeat| &heartbeat.subscriptions);
     let last_commands = reports.filter_map(|report| report.last_command);
     let end = last_commands.fold(Position(effective_at.saturating_add(shift.0)), Ord::max);
     let is_finished = |agent: &AgentView| {
-        agent.heartbeat.as_ref().is_some_and(|own| {
-            own.position >= Some(end) && own.subscriptions.iter().all(|report| report.drained)
+        agent.heartbeat.as_ref().is_some_and(|heartbeat| {
+            heartbeat.position >= Some(end) && heartbeat.subscriptions.iter().all(|report| report.drained)
         })
     };
     let is_class_finished = |class: &str| agents().any(|agent| agent.class == class && is_finished(agent));
     // An agent that starts or rebuilds gets the responses that another one of its class has recorded.
     let is_awaited = |agent: &AgentView| {
         let is_running = agent.liveness == Liveness::Live
-            && agent.heartbeat.as_ref().is_some_and(|own| own.state == State::Running);
+            && agent.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.state == State::Running);
         let is_spare =
             agent.is_idle() && agents().any(|other| other.class == agent.class && !other.is_idle());
         !is_spare

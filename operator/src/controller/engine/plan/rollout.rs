@@ -49,20 +49,20 @@ pub(crate) fn plan(engine: &Engine, fetched: &Fetched, workloads: &Workloads) ->
     let now = u64::try_from(fetched.now.as_millisecond()).unwrap_or(0);
     for agent in &fetched.object.spec.agents {
         let Some((class, mut rollout)) = extensions::rollout(agent) else { continue };
-        let own = pods_of(engine, fetched, |other| other.name == class);
+        let class_pods = pods_of(engine, fetched, |other| other.name == class);
         let found = match agent.handover().and_then(|spec| spec.revision.clone()) {
             Some(pinned) => Ok(Some(pinned)),
-            None => workloads.updated_pod(&own).map(|pod| pod.and_then(pods::revision)),
+            None => workloads.updated_pod(&class_pods).map(|pod| pod.and_then(pods::revision)),
         };
         (rollout.generation, rollout.wanted) = previous(fetched, &class);
-        plan.alerts.extend(revision_unknown(&class, found.as_ref().err(), &own));
+        plan.alerts.extend(revision_unknown(&class, found.as_ref().err(), &class_pods));
         if let Some(new) = found.ok().flatten().filter(|found| Some(found) != rollout.wanted.as_ref()) {
             // The log remembers generations even if the Secret and the status are lost.
             (rollout.generation, rollout.wanted) = (now.max(rollout.generation.saturating_add(1)), Some(new));
         }
-        rollout.forwarder = forwarder::choose(&rollout, &own, &fetched.view, workloads, now);
+        rollout.forwarder = forwarder::choose(&rollout, &class_pods, &fetched.view, workloads, now);
         plan.alerts.extend(failure(fetched, &class, &rollout));
-        plan.alerts.extend(pre_stop_missing(&own));
+        plan.alerts.extend(pre_stop_missing(&class_pods));
         plan.classes.insert(class, rollout);
     }
     plan
@@ -71,13 +71,18 @@ pub(crate) fn plan(engine: &Engine, fetched: &Fetched, workloads: &Workloads) ->
 /// The last generation and its revision. The write of either the Secret or the status may have failed.
 fn previous(fetched: &Fetched, class: &str) -> (u64, Option<String>) {
     let stored = fetched.stored_extensions().and_then(|mut stored| stored.rollouts.remove(class));
+    let recorded = fetched
+        .object
+        .status
+        .iter()
+        .flat_map(|status| &status.rollouts)
+        .find(|rollout| rollout.class == class);
     let recorded =
-        fetched.object.status.iter().flat_map(|status| &status.rollouts).find(|own| own.class == class);
-    let recorded = recorded.map(|own| (u64::try_from(own.generation).unwrap_or(0), own.wanted.clone()));
-    stored.map(|own| (own.generation, own.wanted)).max(recorded).unwrap_or_default()
+        recorded.map(|rollout| (u64::try_from(rollout.generation).unwrap_or(0), rollout.wanted.clone()));
+    stored.map(|rollout| (rollout.generation, rollout.wanted)).max(recorded).unwrap_or_default()
 }
 
-fn revision_unknown(class: &str, cause: Option<&String>, own: &[&Pod]) -> Option<Alert> {
+fn revision_unknown(class: &str, cause: Option<&String>, class_pods: &[&Pod]) -> Option<Alert> {
     let message = match cause {
         Some(cause) => format!(
             "The wanted revision of class {class} is unknown, because {cause}. Give its pod templates the annotation \
@@ -86,7 +91,7 @@ fn revision_unknown(class: &str, cause: Option<&String>, own: &[&Pod]) -> Option
         None => format!(
             "These pods have no revision: {}. Recreate them, with the annotation decree.dev/revision unless a \
              Deployment or StatefulSet owns them.",
-            names(own, |pod| pods::revision(pod).is_none())?
+            names(class_pods, |pod| pods::revision(pod).is_none())?
         ),
     };
     Some(Alert { reason: "RevisionUnknown", message })
@@ -107,7 +112,7 @@ fn failure(fetched: &Fetched, class: &str, rollout: &Rollout) -> Option<Alert> {
     })
 }
 
-fn pre_stop_missing(own: &[&Pod]) -> Option<Alert> {
+fn pre_stop_missing(class_pods: &[&Pod]) -> Option<Alert> {
     let lacks_hook = |pod: &Pod| {
         let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
         !containers.filter_map(|container| container.lifecycle.as_ref()).any(awaits_drain)
@@ -115,14 +120,15 @@ fn pre_stop_missing(own: &[&Pod]) -> Option<Alert> {
     let message = format!(
         "The application in {} may exit before its final snapshot. If it has its own preStop hook, make that request \
          http://localhost:{}{DRAINED}. Otherwise the next rollout adds the hook.",
-        names(own, lacks_hook)?,
+        names(class_pods, lacks_hook)?,
         port::HEALTH
     );
     Some(Alert { reason: "PreStopMissing", message })
 }
 
-fn names(own: &[&Pod], is_listed: impl Fn(&Pod) -> bool) -> Option<String> {
-    let listed = own.iter().filter(|pod| is_listed(pod)).filter_map(|pod| pod.metadata.name.as_deref());
+fn names(class_pods: &[&Pod], is_listed: impl Fn(&Pod) -> bool) -> Option<String> {
+    let listed =
+        class_pods.iter().filter(|pod| is_listed(pod)).filter_map(|pod| pod.metadata.name.as_deref());
     Some(pods::format_names(listed)).filter(|names| !names.is_empty())
 }
 

@@ -37,7 +37,7 @@ pub(super) fn plan(
     let origin = plan.topic.as_ref().and_then(|topic| topic.cluster.as_ref());
     let document = sidecar_config::render(engine, origin.unwrap_or(&fetched.cluster), config);
     let stored_skips = resources::secret::skips(&engine.name.name, fetched.secret.as_ref());
-    let log = epoch.as_ref().map(|own| skip::Log { own, ancestors: &ancestors });
+    let log = epoch.as_ref().map(|epoch| skip::Log { own: epoch, ancestors: &ancestors });
     let document = Document { skips: skip::plan(engine, fetched, &stored_skips, log, plan), ..document };
     let mut extensions = extensions::render(&fetched.object);
     let mut files = files(document.files().chain(extensions.files()), fetched);

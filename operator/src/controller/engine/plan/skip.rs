@@ -95,8 +95,13 @@ pub fn passed(fetched: &Fetched, log: Log<'_>) -> Option<Place> {
     let heartbeats =
         heartbeats.chain(&fetched.view.departed).filter(|heartbeat| log.is_followed_by(heartbeat));
     let heartbeats: Vec<&Heartbeat> = heartbeats.collect();
-    let furthest =
-        |class: &str| heartbeats.iter().filter(|own| own.class == class).filter_map(|own| own.position).max();
+    let furthest = |class: &str| {
+        heartbeats
+            .iter()
+            .filter(|heartbeat| heartbeat.class == class)
+            .filter_map(|heartbeat| heartbeat.position)
+            .max()
+    };
     let spec = &fetched.object.spec;
     let slowest = spec.agents.iter().filter_map(|agent| furthest(&agent.class)).min();
     let positions = heartbeats.iter().filter_map(|heartbeat| match before {
@@ -126,8 +131,9 @@ pub fn in_doubt_is_skipped(fetched: &Fetched, uid: &str) -> bool {
     let ancestors = genesis.map_or(&[][..], |genesis| &genesis.ancestors);
     let mut skips = Skips::default();
     merge_from_status(&mut skips, fetched);
-    in_doubt
-        .is_some_and(|(own, position)| skips.skips(ancestor::epoch_at(own, ancestors, position), position))
+    in_doubt.is_some_and(|(epoch, position)| {
+        skips.skips(ancestor::epoch_at(epoch, ancestors, position), position)
+    })
 }
 
 /// Computes the next skip state from `stored`, the state in the current sidecar configuration. `log` is `None`
@@ -797,7 +803,7 @@ mod tests {
             fixture.heartbeat("a").position = Some(Position(6));
             let other = fixture.heartbeat("b");
             (other.class, other.position, other.poisoned) = ("other".into(), Some(Position(20)), None);
-            fixture.fetched.view.agents.values_mut().find(|own| own.pod == "b").unwrap().class =
+            fixture.fetched.view.agents.values_mut().find(|agent| agent.pod == "b").unwrap().class =
                 "other".into();
             fixture.reconcile();
             assert_eq!(fixture.is_withheld(), is_held, "{fields}");
@@ -1016,7 +1022,7 @@ mod tests {
     fn a_poison_event_is_skipped_automatically_although_its_source_has_passed_it() {
         let mut fixture = Fixture::new(&["a", "source"]);
         fixture.engine.classes[0].skips = true;
-        fixture.fetched.view.agents.values_mut().find(|own| own.pod == "source").unwrap().class =
+        fixture.fetched.view.agents.values_mut().find(|agent| agent.pod == "source").unwrap().class =
             "rules".into();
         let source = fixture.heartbeat("source");
         (source.class, source.state, source.poisoned) = ("rules".into(), State::Running, None);

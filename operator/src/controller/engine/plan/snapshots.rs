@@ -81,8 +81,12 @@ fn live(fetched: &Fetched) -> impl Iterator<Item = &Heartbeat> {
 fn newest(class: &str, fetched: &Fetched) -> Option<Position> {
     let heartbeats = fetched.view.agents.values().filter_map(|agent| agent.heartbeat.as_ref());
     let reports = heartbeats.chain(&fetched.view.departed).filter(|heartbeat| heartbeat.class == class);
-    let recorded =
-        fetched.object.status.iter().flat_map(|status| &status.snapshots).filter(|own| own.class == class);
+    let recorded = fetched
+        .object
+        .status
+        .iter()
+        .flat_map(|status| &status.snapshots)
+        .filter(|snapshot| snapshot.class == class);
     let recorded = recorded.filter_map(|snapshot| u64::try_from(snapshot.position).ok().map(Position));
     reports.filter_map(|heartbeat| Some(heartbeat.snapshot?.position)).chain(recorded).max()
 }
@@ -109,8 +113,8 @@ pub(super) fn stranded_by_skip<'a>(
     position: Position,
 ) -> Vec<&'a str> {
     let is_stranded = |class: &&str| {
-        let own = live(fetched).filter(|heartbeat| heartbeat.class == *class);
-        let reports = own.filter_map(|heartbeat| {
+        let heartbeats = live(fetched).filter(|heartbeat| heartbeat.class == *class);
+        let reports = heartbeats.filter_map(|heartbeat| {
             let mut report = heartbeat.snapshot?;
             report.trim_before = report.trim_before.max(heartbeat.skip.oldest_snapshot);
             Some(report)

@@ -35,7 +35,7 @@ pub(crate) fn update(
         previous.conditions.iter().find(|c| c.type_ == CONDITION && c.observed_generation == generation);
     let is_due = progress_due || current.is_some_and(|current| current.reason != reason);
     let progress = object.spec.subscriptions.iter().filter_map(|subscription| {
-        let recorded = previous.subscriptions.iter().find(|own| own.name == subscription.name);
+        let recorded = previous.subscriptions.iter().find(|recorded| recorded.name == subscription.name);
         let report = newest(&subscription.name, &reports).filter(|_| is_due || recorded.is_none());
         report.map(progress).or(recorded.cloned())
     });
@@ -61,10 +61,11 @@ pub(crate) fn update(
 }
 
 fn message(object: &DecisionEngine, findings: &[Alert], progress: &[SubscriptionStatus]) -> String {
-    let waiting = progress.iter().filter(|own| own.backlog > 0);
-    let backlogs: Vec<_> = waiting.map(|own| format!("{} for {}", own.backlog, own.name)).collect();
+    let waiting = progress.iter().filter(|status| status.backlog > 0);
+    let backlogs: Vec<_> = waiting.map(|status| format!("{} for {}", status.backlog, status.name)).collect();
     let backlog = if backlogs.is_empty() { "none".to_owned() } else { backlogs.join(", ") };
-    let mut sentences: Vec<_> = findings.iter().take(MAX_FINDINGS).map(|own| own.message.clone()).collect();
+    let mut sentences: Vec<_> =
+        findings.iter().take(MAX_FINDINGS).map(|finding| finding.message.clone()).collect();
     sentences.push(format!("Backlog: {backlog}."));
     sentences.extend(subscription_warning(&object.spec));
     sentences.join(" ")

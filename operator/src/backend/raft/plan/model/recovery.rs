@@ -52,18 +52,18 @@ impl World {
 
     pub(super) fn recover(&mut self, name: &str, genesis: &Genesis) {
         let Some(agent) = self.pods.get(name).cloned() else { return };
-        let Some(own) = agent.genesis.clone().filter(|own| own != genesis) else { return };
-        let last = agent.last.map(|last| (last, own.position(last)));
+        let Some(stored) = agent.genesis.clone().filter(|stored| stored != genesis) else { return };
+        let last = agent.last.map(|last| (last, stored.position(last)));
         let continues_log =
-            genesis.descends_from(&own.incarnation) && ancestor::last(&genesis.ancestors) == last;
+            genesis.descends_from(&stored.incarnation) && ancestor::last(&genesis.ancestors) == last;
         if agent.id != genesis.first || !agent.held || !continues_log {
             return;
         }
-        let others = self.pods.values().filter(|other| other.is_in_epoch(Some(&own.incarnation)));
+        let others = self.pods.values().filter(|other| other.is_in_epoch(Some(&stored.incarnation)));
         let is_most_up_to_date = others.map(|other| other.last).max() <= Some(agent.last);
         assert!(is_most_up_to_date || self.published, "recovery uses the most up-to-date log");
         assert!(
-            self.has_lost_quorum() || self.is_fenced(&own.incarnation),
+            self.has_lost_quorum() || self.is_fenced(&stored.incarnation),
             "the previous epoch must be unable to continue"
         );
         let Some(last) = agent.last else {
@@ -71,7 +71,7 @@ impl World {
             (agent.genesis, agent.held, agent.membership) = (Some(genesis.clone()), false, None);
             return;
         };
-        assert!(genesis.position(last + 1) > own.position(last + 1), "no position is assigned twice");
+        assert!(genesis.position(last + 1) > stored.position(last + 1), "no position is assigned twice");
         self.start_single_member(name, genesis, last);
     }
 
@@ -105,7 +105,7 @@ impl World {
     /// The first member starts an epoch from the published entries.
     pub(super) fn restore(&mut self, name: &str, genesis: &Genesis) {
         let Some(agent) = self.pods.get(name) else { return };
-        let can_restore = |own: &Genesis| agent.held && genesis.descends_from(&own.incarnation);
+        let can_restore = |stored: &Genesis| agent.held && genesis.descends_from(&stored.incarnation);
         if agent.id != genesis.first || !agent.genesis.as_ref().is_none_or(can_restore) {
             return;
         }
@@ -118,7 +118,7 @@ impl World {
         self.last_id += 1;
         let id = MemberId(self.last_id);
         let Some(agent) = self.pods.get_mut(name) else { return };
-        let before = agent.genesis.as_ref().is_some_and(|own| genesis.descends_from(&own.incarnation));
+        let before = agent.genesis.as_ref().is_some_and(|stored| genesis.descends_from(&stored.incarnation));
         if before && agent.id != genesis.first {
             (agent.id, agent.genesis, agent.held) = (id, Some(genesis.clone()), false);
             (agent.last, agent.membership) = (None, None);

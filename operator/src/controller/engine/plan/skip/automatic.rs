@@ -48,9 +48,10 @@ pub(super) fn automatic_skip(
     // Such an agent names only the oldest command that was in flight. It cannot be replaced to find the right one,
     // because the halted agents use up `maxUnavailable`.
     let may_have_crashed_at = |agent: &AgentView, position: Position| {
-        let evicting = log.heartbeat_of(agent).filter(|own| own.calls_for == Some(CallsFor::Eviction));
+        let evicting =
+            log.heartbeat_of(agent).filter(|heartbeat| heartbeat.calls_for == Some(CallsFor::Eviction));
         class(agent).is_some_and(|class| class.settings.extensions.concurrency.is_some())
-            && evicting.and_then(|own| own.in_doubt).is_some_and(|oldest| oldest < position)
+            && evicting.and_then(|heartbeat| heartbeat.in_doubt).is_some_and(|oldest| oldest < position)
     };
     let blocks_whole_classes = |position: &Position| {
         let matching = live().filter(|agent| blocked_at(agent) == Some(*position));
