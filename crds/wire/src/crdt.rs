@@ -215,7 +215,11 @@ impl Shards {
 
     /// Calls [`Fields::reclaim`] on every set.
     pub fn reclaim(&mut self) {
-        self.0.iter_mut().filter(|(id, _)| id.kind == Kind::Set).for_each(|(_, fields)| fields.reclaim());
+        for (id, fields) in &mut self.0 {
+            if id.kind == Kind::Set {
+                fields.reclaim();
+            }
+        }
     }
 
     /// The smallest change that gives `other` everything in this state.

@@ -53,7 +53,10 @@ pub(crate) fn rewrite_documents(body: &[u8], mut rewrite: impl FnMut(&RawValue, 
 /// Writes `value` without what `paths` point to. It parses only the containers on those paths.
 fn write(value: &RawValue, paths: &[&[String]], out: &mut Vec<u8>) {
     let text = value.get();
-    let children = match text.as_bytes().first().filter(|_| !paths.is_empty()) {
+    if paths.is_empty() {
+        return out.extend_from_slice(text.as_bytes());
+    }
+    let children = match text.as_bytes().first() {
         Some(b'{') => serde_json::Deserializer::from_str(text).deserialize_map(Members).ok(),
         Some(b'[') => serde_json::from_str::<Vec<&RawValue>>(text)
             .ok()

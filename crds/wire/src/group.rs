@@ -37,8 +37,10 @@ impl FromStr for MemberId {
 
     fn from_str(text: &str) -> Result<Self, NoMemberId> {
         let digits = text.len() == 16 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-        let id = u64::from_str_radix(text, 16).ok().filter(|_| digits);
-        id.map(Self).ok_or_else(|| NoMemberId(text.to_owned()))
+        match u64::from_str_radix(text, 16) {
+            Ok(id) if digits => Ok(Self(id)),
+            _ => Err(NoMemberId(text.to_owned())),
+        }
     }
 }
 

@@ -149,7 +149,9 @@ impl Heartbeat {
             return Err(serde::de::Error::custom(format!("a name is longer than {MAX_NAME} bytes")));
         }
         heartbeat.troubles.truncate(MAX_TROUBLES);
-        heartbeat.troubles.iter_mut().for_each(Trouble::truncate_to_limits);
+        for trouble in &mut heartbeat.troubles {
+            trouble.truncate_to_limits();
+        }
         heartbeat.comparison.truncate_to_limits();
         for problem in heartbeat.subscriptions.iter_mut().flat_map(|report| &mut report.problem) {
             truncate(problem, MAX_MESSAGE);

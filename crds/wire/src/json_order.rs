@@ -26,8 +26,8 @@ pub fn sorted(body: &[u8]) -> Option<Vec<u8>> {
 fn write(value: &RawValue, levels: usize, out: &mut Vec<u8>) {
     let text = value.get();
     let mut separator = None;
-    let first = text.bytes().next().filter(|_| levels > 0);
-    if first == Some(b'{')
+    if levels > 0
+        && text.starts_with('{')
         && let Ok(mut fields) = serde_json::Deserializer::from_str(text).deserialize_map(Members)
     {
         fields.sort_by(|(a, _), (b, _)| a.cmp(b));
@@ -40,7 +40,8 @@ fn write(value: &RawValue, levels: usize, out: &mut Vec<u8>) {
             write(field, levels - 1, out);
         }
         out.push(b'}');
-    } else if first == Some(b'[')
+    } else if levels > 0
+        && text.starts_with('[')
         && let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(text)
     {
         out.push(b'[');

@@ -42,7 +42,9 @@ impl Origin {
         self.skipped.retain(|position| *position < gap.start);
         self.accepted_replay = self.accepted_replay.map(|accepted| accepted.min(gap.start));
         self.gaps.retain(|earlier| earlier.start < gap.start);
-        self.gaps.iter_mut().for_each(|earlier| earlier.end = earlier.end.min(gap.start));
+        for earlier in &mut self.gaps {
+            earlier.end = earlier.end.min(gap.start);
+        }
         self.gaps.push(gap);
     }
 
@@ -71,7 +73,9 @@ mod tests {
 
     fn origin(gaps: &[Range<u64>]) -> Origin {
         let mut origin = Origin::new(EngineName { namespace: "n".into(), name: "e".into() });
-        gaps.iter().for_each(|gap| origin.add_gap(Position(gap.start)..Position(gap.end)));
+        for gap in gaps {
+            origin.add_gap(Position(gap.start)..Position(gap.end));
+        }
         origin
     }
 

@@ -124,7 +124,11 @@ fn unquote(text: &str) -> Cow<'_, str> {
     let mut content = String::new();
     let mut chars = quoted.chars();
     while let Some(next) = chars.next() {
-        let literal = if next == '\\' { chars.next() } else { Some(next).filter(|next| *next != '"') };
+        let literal = match next {
+            '\\' => chars.next(),
+            '"' => None,
+            _ => Some(next),
+        };
         let Some(literal) = literal else { return text.into() };
         content.push(literal);
     }

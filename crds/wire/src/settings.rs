@@ -104,13 +104,13 @@ impl Settings {
     /// The settings for totals records, if the log accepts them.
     #[must_use]
     pub fn enabled_totals(&self) -> Option<&TotalsSettings> {
-        self.totals.as_ref().filter(|_| self.level() >= TOTALS_LEVEL)
+        if self.level() >= TOTALS_LEVEL { self.totals.as_ref() } else { None }
     }
 
     /// The engine's schedules with their names, if the log accepts triggers.
     pub fn schedules(&self) -> impl Iterator<Item = (&String, &Schedule)> {
-        let classes = self.classes.values().filter(|_| self.level() >= SCHEDULES_LEVEL);
-        classes.flat_map(|class| &class.extensions.schedules)
+        let classes = (self.level() >= SCHEDULES_LEVEL).then(|| self.classes.values());
+        classes.unwrap_or_default().flat_map(|class| &class.extensions.schedules)
     }
 
     /// The names of the classes with [`ClassExtensions::starts_now`].

@@ -20,9 +20,10 @@ impl ClassSettings {
     #[must_use]
     pub fn treatment(&self, command: &Command) -> Treatment<'_> {
         let mut treatment = Treatment { digest: self.digest, final_statuses: &self.final_statuses };
-        let Some(request) = command.request.as_ref().filter(|_| !self.rules.is_empty()) else {
+        if self.rules.is_empty() {
             return treatment;
-        };
+        }
+        let Some(request) = &command.request else { return treatment };
         let matched = self.matching_rule(request);
         if let Some(rule) = matched.map(|(index, _)| &self.rules[index]) {
             treatment.digest = rule.digest.unwrap_or(self.digest);
@@ -44,7 +45,10 @@ impl ClassSettings {
     #[must_use]
     pub fn ignored_fields(&self, command: &Command) -> &[String] {
         let by_rule = &self.extensions.digest_ignore;
-        let request = command.request.as_ref().filter(|_| !by_rule.is_empty());
+        if by_rule.is_empty() {
+            return &[];
+        }
+        let request = command.request.as_ref();
         request.and_then(|request| by_rule.get(self.matching_rule(request)?.0)).map_or(&[], Vec::as_slice)
     }
 

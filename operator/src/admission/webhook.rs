@@ -93,7 +93,7 @@ impl Config {
             image: defaults.image,
             volume: None,
             env: Vec::new(),
-            user: defaults.user.filter(|_| !self.cluster_gives_users),
+            user: if self.cluster_gives_users { None } else { defaults.user },
         }
     }
 }

@@ -220,7 +220,9 @@ async fn pause(name: &GroupName, fetched: &Fetched, context: &Context) -> Result
     }
     let written = apply::status(name, &paused, context).await;
     written.map_err(|error| Error::Status(name.clone(), Box::new(error)))?;
-    if let Some(valid) = valid.filter(|_| paused.leader != previous.leader) {
+    if let Some(valid) = valid
+        && paused.leader != previous.leader
+    {
         context.trigger_reconcile(engine_of(name, &valid));
     }
     Ok(())
@@ -270,7 +272,9 @@ async fn write(
         pending.extend(events::changes(&fetched.object, previous, &status));
         // The engine may need to contact a new leader or update the sidecar configuration.
         let engine = outcome.valid.as_ref().map(|valid| engine_of(name, valid));
-        if let Some(engine) = engine.filter(|_| concerns_engine(previous, &status)) {
+        if let Some(engine) = engine
+            && concerns_engine(previous, &status)
+        {
             context.trigger_reconcile(engine);
         }
     }

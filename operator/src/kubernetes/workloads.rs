@@ -102,11 +102,14 @@ impl Workloads {
 
     fn updated_in_stateful_set<'a>(&self, pods: &[&'a Pod]) -> Option<&'a Pod> {
         let set = pods.iter().find_map(|pod| self.stateful_set(pod))?;
-        let status = set.status.as_ref().filter(|_| is_observed(set))?;
+        let status = set.status.as_ref()?;
+        if !is_observed(set) {
+            return None;
+        }
         let with = |hash: Option<&String>| pods.iter().copied().find(|pod| template_hash(pod) == hash);
         let updates_none = partition(set) >= Some(set.spec.as_ref()?.replicas.unwrap_or(1));
-        with(status.update_revision.as_ref())
-            .or(with(status.current_revision.as_ref()).filter(|_| updates_none))
+        let updated = with(status.update_revision.as_ref());
+        if updates_none { updated.or(with(status.current_revision.as_ref())) } else { updated }
     }
 
     fn stateful_set(&self, pod: &Pod) -> Option<&StatefulSet> {

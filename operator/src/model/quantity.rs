@@ -22,9 +22,9 @@ pub(crate) fn error(field: &str, Quantity(text): &Quantity) -> String {
     let unit = (written.trim() == "m")
         .then_some("m")
         .or(units.into_iter().find(|unit| unit.eq_ignore_ascii_case(stem)));
-    let advice = match unit.filter(|_| parse(number).is_some()) {
-        Some(unit) => format!("write {number}{unit}"),
-        None => "write a number, optionally followed by m, k, M, G, Ki, Mi or Gi".to_owned(),
+    let advice = match unit {
+        Some(unit) if parse(number).is_some() => format!("write {number}{unit}"),
+        _ => "write a number, optionally followed by m, k, M, G, Ki, Mi or Gi".to_owned(),
     };
     format!("{field} must be a quantity with a Kubernetes unit, not {text:?}: {advice}")
 }

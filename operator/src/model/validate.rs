@@ -50,7 +50,9 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
         spec.agents.iter().filter_map(|agent| class::class(agent, generation, &mut errors)).collect();
     let recorded =
         spec.upstreams.iter().filter(|upstream| upstream.record).map(|upstream| upstream.name.clone());
-    classes.iter_mut().for_each(|class| class.settings.extensions.recorded = recorded.clone().collect());
+    for class in &mut classes {
+        class.settings.extensions.recorded = recorded.clone().collect();
+    }
     class::check_enrichments(spec, &mut errors);
     errors.require(
         spec.restrict_local_api || spec.agents.iter().all(|agent| agent.local_api.is_none()),

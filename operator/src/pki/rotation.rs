@@ -269,7 +269,10 @@ mod tests {
             let trusts = self.bundle == updated.ca_bundle();
             self.bundle = updated.ca_bundle();
             self.now += STEP;
-            let known = trusted.filter(|_| trusts).map_or(STEP, |trusted| trusted + STEP);
+            let known = match trusted {
+                Some(trusted) if trusts => trusted + STEP,
+                _ => STEP,
+            };
             (killed != Some(Killed::AfterBundle)).then_some(known)
         }
     }

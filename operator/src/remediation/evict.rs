@@ -160,7 +160,7 @@ fn decide_class(
     now: Instant,
     decision: &mut Decision,
 ) {
-    let cause_of = |pod: &Pod| causes.get(&uid(pod)).filter(|_| !pods::is_terminating(pod));
+    let cause_of = |pod: &Pod| if pods::is_terminating(pod) { None } else { causes.get(&uid(pod)) };
     let is_leaving = |pod: &Pod| pods::is_terminating(pod) || history.was_evicted(&uid(pod), now);
     // An uninjected pod was never an agent, so it does not count as unavailable.
     let is_unavailable = |pod: &&&Pod| {

@@ -58,7 +58,7 @@ impl EvictionHistory {
     /// suggests that evictions are not helping.
     pub fn record_eviction(&mut self, pod: &str, owner: &str, now: Instant) {
         self.evicted.insert(pod.to_owned(), now);
-        let previous = self.owners.get(owner).copied().filter(|_| !self.ready.contains(pod));
+        let previous = if self.ready.contains(pod) { None } else { self.owners.get(owner).copied() };
         self.owners.insert(owner.to_owned(), Backoff::after(previous, now));
         self.refused.remove(pod);
     }

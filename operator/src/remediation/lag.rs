@@ -18,7 +18,10 @@ pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The agents to evict for their lag, by pod UID. `backend_up` is whether the backend is known to work.
 pub(crate) fn evictions(engine: &Engine, view: &View, backend_up: bool) -> BTreeMap<String, Cause> {
-    let Some(max_lag) = engine.max_lag.filter(|_| backend_up) else { return BTreeMap::new() };
+    if !backend_up {
+        return BTreeMap::new();
+    }
+    let Some(max_lag) = engine.max_lag else { return BTreeMap::new() };
     let cause = |uid: &String, sustained: &SustainedLag| {
         let agent = view.agents.get(uid)?;
         let class = engine.classes.iter().find(|class| class.name == agent.class)?;

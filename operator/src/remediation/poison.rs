@@ -33,8 +33,11 @@ impl InDoubtDelivery {
     /// The in-doubt delivery for which this agent requests eviction, if any.
     #[must_use]
     pub fn of(agent: &AgentView) -> Option<Self> {
-        let heartbeat = agent.heartbeat.as_ref().filter(|_| !agent.is_idle())?;
-        let position = heartbeat.in_doubt.filter(|_| heartbeat.calls_for == Some(CallsFor::Eviction))?;
+        let heartbeat = agent.heartbeat.as_ref()?;
+        if agent.is_idle() || heartbeat.calls_for != Some(CallsFor::Eviction) {
+            return None;
+        }
+        let position = heartbeat.in_doubt?;
         let log = heartbeat.incarnation.as_ref().map(|incarnation| incarnation.0.clone());
         Some(Self { class: agent.class.clone(), log, position })
     }
@@ -73,7 +76,7 @@ impl Attempts {
         }
         let existing: BTreeSet<String> = existing.collect();
         for AttemptsStatus { class, log, position, times } in stored {
-            let log = Some(log.clone()).filter(|log| !log.is_empty());
+            let log = (!log.is_empty()).then(|| log.clone());
             let position = Position(u64::try_from(*position).unwrap_or_default());
             let times = u32::try_from(*times).unwrap_or_default();
             let count = AttemptCount { times, existing: existing.clone(), last: now };

@@ -95,7 +95,7 @@ pub fn plan(
         let others = selecting(engine, &checked, policies, |policy| {
             let spec = policy.spec.as_ref()?;
             let ingress = spec.policy_types.as_ref().is_none_or(|types| types.iter().any(|t| t == "Ingress"));
-            spec.pod_selector.as_ref().filter(|_| ingress)
+            if ingress { spec.pod_selector.as_ref() } else { None }
         });
         if others.is_empty() {
             wanted_policies.push(resources::network_policy::isolation(engine, class, &pinned_ports(&pods)));
@@ -285,7 +285,7 @@ fn isolation_missing(class: &Class, pinned: &BTreeSet<u16>, others: &[String]) -
 pub fn engine_of(meta: &ObjectMeta) -> Option<&String> {
     let labels = meta.labels.as_ref()?;
     let is_managed = labels.get(labels::MANAGED_BY).is_some_and(|by| by == labels::FIELD_MANAGER);
-    labels.get(labels::ENGINE).filter(|_| is_managed)
+    if is_managed { labels.get(labels::ENGINE) } else { None }
 }
 
 #[cfg(test)]

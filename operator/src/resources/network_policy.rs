@@ -67,7 +67,9 @@ mod tests {
         let engine = example();
         let mut policy = isolation(&engine, &engine.classes[0], &BTreeSet::new());
         let ports = policy.spec.as_mut().unwrap().ingress.as_mut().unwrap()[0].ports.as_mut().unwrap();
-        ports.iter_mut().for_each(|port| port.end_port = None);
+        for port in ports {
+            port.end_port = None;
+        }
         assert_eq!([7071, 7072, 7073, 8181].map(|port| allows(&policy, port)), [true, true, true, false]);
     }
 

@@ -51,9 +51,10 @@ impl Collector for Conditions {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let help = "Problems and warnings that an engine or its group reports";
         let mut family = encoder.encode_descriptor("condition", help, None, MetricType::Gauge)?;
-        self.current().into_iter().try_for_each(|(engine, type_)| {
-            ConstGauge::new(1_i64).encode(family.encode_family(&[("engine", engine), ("type", type_)])?)
-        })
+        for (engine, type_) in self.current() {
+            ConstGauge::new(1_i64).encode(family.encode_family(&[("engine", engine), ("type", type_)])?)?;
+        }
+        Ok(())
     }
 }
 

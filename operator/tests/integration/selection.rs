@@ -481,7 +481,9 @@ fn stripped(mut pod: Value) -> Value {
 fn without_port(handler: &mut Value) {
     let Some(handler) = handler.as_object_mut() else { return };
     handler.remove("port");
-    handler.values_mut().for_each(without_port);
+    for value in handler.values_mut() {
+        without_port(value);
+    }
 }
 
 /// Removes nulls and empty lists, which are equivalent to absent fields.

@@ -64,7 +64,9 @@ impl Target {
             for seed in seeds {
                 assert!((format.check)(&seed), "{} rejects {}", format.name, seed.escape_ascii());
                 let input = [vec![selector], seed].concat();
-                (0..input.len()).step_by(step).for_each(|end| self.check(&input[..end]));
+                for end in (0..input.len()).step_by(step) {
+                    self.check(&input[..end]);
+                }
             }
         }
     }

@@ -137,7 +137,10 @@ impl AsciiChart {
 
 impl fmt::Display for AsciiChart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|(name, stats)| writeln!(f, "{name}: {stats}"))
+        for (name, stats) in &self.0 {
+            writeln!(f, "{name}: {stats}")?;
+        }
+        Ok(())
     }
 }
 
@@ -160,7 +163,9 @@ mod tests {
     fn percentiles_are_accurate_to_their_bucket() {
         let mut histogram = Histogram::<()>::new();
         assert_eq!(histogram.percentile_stats().p50, 0);
-        (1..=1000).for_each(|value| histogram.record(value));
+        for value in 1..=1000 {
+            histogram.record(value);
+        }
         let stats = histogram.percentile_stats();
         assert_eq!(stats.samples, 1000);
         assert!((384..=500).contains(&stats.p50) && (768..=990).contains(&stats.p99), "{stats:?}");

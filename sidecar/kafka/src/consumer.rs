@@ -151,7 +151,8 @@ pub(crate) fn partition_list(topic: &str, offset: Offset) -> KafkaResult<TopicPa
 pub(crate) fn changed_id(message: &str, topic: &str) -> Option<String> {
     let change = message.split_once(&format!("Topic {topic} changed id from "))?.1;
     let (_, found) = change.split_once(" to ")?;
-    Some(to_url_safe_base64(found.trim())).filter(|id| id != NO_TOPIC_ID)
+    let id = to_url_safe_base64(found.trim());
+    (id != NO_TOPIC_ID).then_some(id)
 }
 
 #[cfg(test)]

@@ -120,7 +120,7 @@ fn parse_entity(response: &mut Decoder) -> Result<Option<String>, Failure> {
     for _ in 0..components {
         let kind = response.string()?;
         let name = response.string()?;
-        client_id = name.filter(|_| components == 1 && kind.as_deref() == Some(CLIENT_ID));
+        client_id = if components == 1 && kind.as_deref() == Some(CLIENT_ID) { name } else { None };
     }
     Ok(client_id)
 }

@@ -121,10 +121,10 @@ impl Admin {
             return Ok(status.is_success().then_some(json));
         }
         // A server error's reason has a stack trace, which differs between attempts.
-        let reason =
-            json["reason"].as_str().filter(|_| status.is_client_error()).and_then(|text| text.lines().next());
-        let reason =
-            reason.map(|reason| format!(": {}", decree_wire::shown::truncate(reason))).unwrap_or_default();
+        let reason = match json["reason"].as_str().and_then(|text| text.lines().next()) {
+            Some(line) if status.is_client_error() => format!(": {}", decree_wire::shown::truncate(line)),
+            _ => String::new(),
+        };
         let text = format!("the admin API returned {status} for {method} {topic}{path}{reason}");
         Err(match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Error::Refused(text),

@@ -54,7 +54,7 @@ impl ProxyConnector {
     pub fn proxy_for(&self, url: &Uri) -> Option<String> {
         let is_proxied = url.scheme_str() == Some("https")
             && !is_exempt(url.host()?, url.port_u16().unwrap_or(443), &self.no_proxy);
-        self.proxy.clone().filter(|_| is_proxied)
+        if is_proxied { self.proxy.clone() } else { None }
     }
 }
 

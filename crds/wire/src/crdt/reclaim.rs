@@ -14,16 +14,15 @@ type FieldMap = BTreeMap<String, u64>;
 struct Ranges(BTreeMap<String, Vec<(u64, u64)>>);
 
 impl Ranges {
-    fn new<'a>(ranges: impl Iterator<Item = (&'a str, u64, u64)>) -> Self {
-        let mut sorted = ranges.collect::<Vec<_>>();
+    fn new(mut ranges: Vec<(&str, u64, u64)>) -> Self {
         let mut joined = Self::default();
-        sorted.sort_unstable();
-        for of_shard in sorted.chunk_by(|a, b| a.0 == b.0) {
-            let ranges = joined.0.entry(of_shard[0].0.to_owned()).or_default();
+        ranges.sort_unstable();
+        for of_shard in ranges.chunk_by(|a, b| a.0 == b.0) {
+            let merged = joined.0.entry(of_shard[0].0.to_owned()).or_default();
             for &(_, first, last) in of_shard {
-                match ranges.last_mut() {
+                match merged.last_mut() {
                     Some((_, end)) if first <= end.saturating_add(1) => *end = last.max(*end),
-                    _ => ranges.push((first, last)),
+                    _ => merged.push((first, last)),
                 }
             }
         }
@@ -73,9 +72,12 @@ pub(super) fn next_number(fields: &FieldMap, shard: &str) -> u64 {
 
 /// Joins the ranges, and drops the fields that they cover. With `extend`, the ranges first take in every removal.
 pub(super) fn apply_ranges(fields: &mut FieldMap, extend: bool) {
-    let removals = with_prefix(fields, "-").take_while(|_| extend).filter(|(_, count)| **count > 0);
-    let removals = removals.filter_map(|(field, _)| addition(field)).map(|(shard, n)| (shard, n, n));
-    let ranges = Ranges::new(with_prefix(fields, "~").filter_map(range).chain(removals));
+    let mut ranges: Vec<_> = with_prefix(fields, "~").filter_map(range).collect();
+    if extend {
+        let removals = with_prefix(fields, "-").filter(|(_, count)| **count > 0);
+        ranges.extend(removals.filter_map(|(field, _)| addition(field)).map(|(shard, n)| (shard, n, n)));
+    }
+    let ranges = Ranges::new(ranges);
     if ranges.0.is_empty() {
         return;
     }

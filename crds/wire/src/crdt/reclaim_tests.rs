@@ -94,7 +94,9 @@ proptest! {
         prop_assert_eq!(&merged(&mut history.iter().rev()).fields, &all.fields);
 
         // Without members, what remains is one range for each shard and the removals of unnumbered additions.
-        all.added.clone().values().for_each(|member| all.remove(member));
+        for member in all.added.clone().values() {
+            all.remove(member);
+        }
         all.fields.reclaim();
         let remains = |field: &String| match field.split_once(':') {
             Some((addition, _)) => addition.starts_with('-') && !addition.contains('#'),

@@ -176,7 +176,8 @@ impl Extensions {
         for (name, Webhook { upstream, path, .. }) in &extensions.webhooks {
             let unknown =
                 (!upstreams.contains(&upstream.as_str())).then_some("upstream must be in upstreams");
-            let found = unknown.into_iter().chain(path_error(path).filter(|_| !path.is_empty()));
+            let invalid_path = if path.is_empty() { None } else { path_error(path) };
+            let found = unknown.into_iter().chain(invalid_path);
             errors.extend(found.map(|error| format!("webhooks.{name}.{error}")));
         }
         if !extensions.streams.values().all(StreamLimits::is_valid) {

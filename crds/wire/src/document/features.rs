@@ -235,8 +235,12 @@ impl Features {
     #[must_use]
     pub fn validation_errors(&self) -> Vec<String> {
         let mut errors = ValidationErrors(Vec::new());
-        self.conflict_free.iter().for_each(|settings| errors.conflict_free(settings));
-        self.upstreams.iter().for_each(|upstream| errors.upstream(upstream));
+        if let Some(settings) = &self.conflict_free {
+            errors.conflict_free(settings);
+        }
+        for upstream in &self.upstreams {
+            errors.upstream(upstream);
+        }
         errors.unique("upstreams[].name", self.upstreams.iter().map(|upstream| &upstream.name));
         if let Some(Telemetry { otlp, sample_ratio }) = &self.telemetry {
             errors.url("telemetry.otlp.endpoint", &otlp.endpoint, "http", otlp.tls.as_ref());
@@ -248,7 +252,9 @@ impl Features {
             let enough = bytes_per_second.is_none_or(|bytes| bytes >= 1024);
             errors.require(enough, "quota.bytesPerSecond", "must be a quantity of at least 1Ki, such as 5Mi");
         }
-        self.snapshots.iter().for_each(|settings| errors.snapshots(settings));
+        if let Some(settings) = &self.snapshots {
+            errors.snapshots(settings);
+        }
         if let Some(events) = &self.events {
             let is_name =
                 events.topic.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));

@@ -157,7 +157,9 @@ impl Group {
                     check(false, &format!("schedule {name}: {error}"));
                 }
             }
-            subscription_errors(settings).iter().for_each(|error| check(false, error));
+            for error in &subscription_errors(settings) {
+                check(false, error);
+            }
             let has_extensions = settings.classes.values().any(|class| !class.extensions.is_empty());
             check(
                 !has_extensions || settings.level() >= DETERMINISTIC_LEVEL,

@@ -59,7 +59,7 @@ impl<'a> Message<'a> {
         let &(sent, value) = spellings.next()?;
         let is_single =
             spellings.next().is_none() && sent.eq_ignore_ascii_case(name) && !value.contains(&b',');
-        std::str::from_utf8(value).ok().filter(|_| is_single)
+        if is_single { std::str::from_utf8(value).ok() } else { None }
     }
 
     /// The string or number at `pointer` in the body.

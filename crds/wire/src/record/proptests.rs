@@ -175,7 +175,7 @@ prop_compose! {
         payload in vec(any::<u8>(), 0..64),
     ) -> Command {
         // A replicated request always has Decree's reserved type.
-        let kind = kind.filter(|_| request.is_none());
+        let kind = if request.is_some() { None } else { kind };
         Command {
             id, source, kind, time, content_type, version, traceparent, tracestate, head, extensions, request,
             payload: payload.into(),

@@ -113,7 +113,10 @@ fn number(text: &str) -> Option<u64> {
 }
 
 fn without_plus(text: &str) -> &str {
-    text.strip_prefix('+').filter(|_| number(text).is_some()).unwrap_or(text)
+    match text.strip_prefix('+') {
+        Some(unsigned) if number(text).is_some() => unsigned,
+        _ => text,
+    }
 }
 
 /// For an expression that may have been written for a scheduler in which Sunday is 1.

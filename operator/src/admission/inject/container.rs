@@ -112,7 +112,9 @@ fn environment(injection: &Injection) -> Vec<EnvVar> {
     if let Some(limits) = injection.pinned.batch {
         variables.push(literal(env::APPLY_BATCH, &limits.to_string()));
     }
-    if let Some(bytes) = injection.state_limit.filter(|_| injection.member) {
+    if injection.member
+        && let Some(bytes) = injection.state_limit
+    {
         variables.push(literal(env::STATE_LIMIT, &bytes.to_string()));
         variables.push(from_resource(env::DISK_LIMIT, "limits.ephemeral-storage"));
     }

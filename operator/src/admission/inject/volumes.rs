@@ -81,11 +81,14 @@ fn token_location() -> (&'static str, &'static str) {
 /// updates.
 #[must_use]
 pub fn of_sidecar(member: bool, user_volume: Option<&str>) -> Vec<VolumeMount> {
-    let token = VolumeMount { read_only: Some(true), ..mount(TOKEN, token_location().0) };
-    let of_member = [token, mount(IDENTITY, path::IDENTITY)].into_iter().filter(|_| member);
     let document = VolumeMount { read_only: Some(true), ..mount(CONFIG, path::DOCUMENT) };
     let state = mount(user_volume.unwrap_or(STATE), path::STATE);
-    [document, state, mount(RUN, path::RUN)].into_iter().chain(of_member).collect()
+    let mut mounts = vec![document, state, mount(RUN, path::RUN)];
+    if member {
+        mounts.push(VolumeMount { read_only: Some(true), ..mount(TOKEN, token_location().0) });
+        mounts.push(mount(IDENTITY, path::IDENTITY));
+    }
+    mounts
 }
 
 /// The name of the PersistentVolumeClaim behind `volume`, or `None` if it is not backed by one.

@@ -47,7 +47,10 @@ pub(crate) fn restore_deadlock(pod: &Pod, injection: Option<&Injection>) -> Opti
 pub(crate) fn shows_duplicate_port(pod: &Pod, injection: &Injection) -> bool {
     let is_standalone =
         pod.metadata.owner_references.iter().flatten().all(|owner| owner.controller != Some(true));
-    let redirected = application(pod, injection).zip(injection.replicated).filter(|_| is_standalone);
+    if !is_standalone {
+        return false;
+    }
+    let redirected = application(pod, injection).zip(injection.replicated);
     redirected.is_some_and(|(application, port)| ports::redirected(application, port).next().is_some())
 }
 

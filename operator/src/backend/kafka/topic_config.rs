@@ -107,7 +107,9 @@ fn in_sync(replication: i32) -> &'static str {
 #[must_use]
 pub fn config_drift(kafka: &Kafka, wanted: &NewTopic, topic: &Topic) -> BTreeMap<String, String> {
     let mut config = wanted.config.clone();
-    if let Some(value) = config.get_mut(IN_SYNC).filter(|_| !kafka.config.contains_key(IN_SYNC)) {
+    if let Some(value) = config.get_mut(IN_SYNC)
+        && !kafka.config.contains_key(IN_SYNC)
+    {
         in_sync(topic.replication).clone_into(value);
     }
     // A lower `maxBodySize` must not block the publication of an entry that was committed under the earlier one.

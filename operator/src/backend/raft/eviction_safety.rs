@@ -56,8 +56,10 @@ pub(crate) fn can_restart(
     election_timeout: Duration,
 ) -> bool {
     let Ok((membership, available)) = available_members(leader, election_timeout) else { return false };
-    let pod_of =
-        |id: &MemberId| Some(membership.members.get(id)?.pod.as_str()).filter(|_| available.contains(id));
+    let pod_of = |id: &MemberId| {
+        let member = membership.members.get(id)?;
+        available.contains(id).then_some(member.pod.as_str())
+    };
     let mut voters = membership.voters.iter().flatten();
     let can_leave = pods.len() > 1 && voters.all(|id| pod_of(id).is_some_and(|pod| pods.contains(&pod)));
     (is_durable || can_leave) && pods.iter().all(|pod| available.iter().any(|id| pod_of(id) == Some(*pod)))

@@ -96,7 +96,7 @@ impl AclChecker {
         let state = engines.get_mut(name);
         let due = state.as_ref().is_none_or(|state| state.is_due(hash, unhealthy, now));
         if due && self.queue.try_send((name.clone(), check.clone())).is_ok() {
-            let backoff = state.as_ref().and_then(|state| state.backoff.filter(|_| state.hash == hash));
+            let backoff = state.as_ref().filter(|state| state.hash == hash).and_then(|state| state.backoff);
             let result = state.map_or(Ok(()), |state| std::mem::replace(&mut state.result, Ok(())));
             let denied = result.is_err();
             engines.insert(name.clone(), CheckState { hash, unhealthy, since: None, result, backoff });

@@ -208,10 +208,10 @@ impl EngineCache {
         if let Some(permits) = self.limiter.try_acquire(&brokers, engine.failures > 0) {
             return QueryPermit::Ask(permits);
         }
-        match brokers.unreachable_error().filter(|_| engine.failures == 0) {
+        match brokers.unreachable_error() {
             // These brokers did not respond to other engines, so assume the same for this one.
-            Some(error) => engine.record_response(Err(error), now),
-            None => engine.next = Some(now + PERMIT_RETRY_DELAY),
+            Some(error) if engine.failures == 0 => engine.record_response(Err(error), now),
+            _ => engine.next = Some(now + PERMIT_RETRY_DELAY),
         }
         QueryPermit::Later(engine.response.clone())
     }
@@ -223,6 +223,7 @@ impl EngineCache {
         if engine.generation == *generation {
             return false;
         }
+        let is_recreated = engine.generation.0 != generation.0;
         // Keep the client open until the next query, which probably goes to the same cluster.
         **engine = CacheEntry {
             generation: generation.clone(),
@@ -230,7 +231,7 @@ impl EngineCache {
             cluster: engine.cluster.take(),
             writes: engine.writes,
             // A create request survives a spec change, but does not carry over to a recreated engine.
-            create_request: engine.create_request.take().filter(|_| engine.generation.0 == generation.0),
+            create_request: if is_recreated { None } else { engine.create_request.take() },
             ..CacheEntry::default()
         };
         engine.writes.progress = None;
@@ -278,7 +279,7 @@ impl EngineCache {
         let engines = self.engines.lock();
         let engine = engines.get(name)?;
         let fresh = engine.next.is_some_and(|next| now < next);
-        engine.response.clone().filter(|_| fresh)
+        if fresh { engine.response.clone() } else { None }
     }
 
     /// The cached scan for the first settings entry of this topic ID. Trimming may delete that entry, but it
@@ -329,7 +330,9 @@ impl EngineCache {
     /// Advances the settings scan.
     pub fn advance_settings_scan(&self, name: &EngineName, id: &str, scan: Scan) {
         if let Some(engine) = self.engines.lock().get_mut(name) {
-            engine.unread_since = engine.unread_since.filter(|_| !matches!(scan, Scan::Settings { .. }));
+            if matches!(scan, Scan::Settings { .. }) {
+                engine.unread_since = None;
+            }
             let (_, mut progress) = engine.scan.take().filter(|(epoch, _)| epoch == id).unwrap_or_default();
             progress.advance(scan);
             engine.scan = Some((id.to_owned(), progress));

@@ -40,9 +40,9 @@ impl Secrets {
         let mut secrets = credentials::Secrets::new();
         for name in names {
             let key = (namespace.to_owned(), name.clone());
-            let data = match self.cached(&key).filter(|_| !refresh) {
-                Some(data) => data,
-                None => {
+            let data = match self.cached(&key) {
+                Some(data) if !refresh => data,
+                _ => {
                     let secret = Api::<Secret>::namespaced(client.clone(), namespace).get_opt(&name).await?;
                     let data = secret.map(|secret| {
                         let data = secret.data.unwrap_or_default().into_iter();

@@ -136,7 +136,7 @@ async fn mark_settings_in_doubt(
 }
 
 fn expected(engine: &Engine, pod: &Pod) -> ExpectedPod {
-    let only_class = engine.classes.first().filter(|_| engine.classes.len() == 1);
+    let only_class = if engine.classes.len() == 1 { engine.classes.first() } else { None };
     let class = pod.labels().get(labels::CLASS).or(only_class.map(|class| &class.name));
     let containers = pod.status.as_ref().and_then(|status| status.init_container_statuses.as_deref());
     let sidecar = containers.unwrap_or_default().iter().find(|c| c.name == decree_wire::pod::CONTAINER);

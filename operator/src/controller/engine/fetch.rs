@@ -117,7 +117,9 @@ async fn credentials(
     let secrets = context.secrets.get(&context.client, &name.namespace, referenced, refresh).await?;
     let mut credentials = credentials::resolve(spec, &secrets);
     feature_files::resolve(spec, &secrets, &mut credentials);
-    spec.pulsar.iter().for_each(|spec| pulsar::resolve(spec, &secrets, &mut credentials));
+    if let Some(spec) = &spec.pulsar {
+        pulsar::resolve(spec, &secrets, &mut credentials);
+    }
     let token = secrets.get(&api_secret).and_then(|data| data.as_ref()?.get(labels::API_TOKEN_KEY));
     local_api::add_token(spec, token.map(Vec::as_slice), &mut credentials.files);
     Ok(credentials)

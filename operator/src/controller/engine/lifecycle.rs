@@ -170,7 +170,8 @@ pub async fn finalize(
             });
             // Someone recreated the topic. Neither it nor its heartbeats topic belongs to this engine.
             let replaced = matches!(deleted, Err(topics::Error::Replaced(_)));
-            match deleted.err().filter(|_| !replaced) {
+            let failure = if replaced { None } else { deleted.err() };
+            match failure {
                 Some(error) if deadline_passed(object, Timestamp::now()) => Some(topics_left(format!(
                     "The engine's topics could not be deleted within {} s and were left behind: {error}. \
                      Delete them with Kafka's tools.",

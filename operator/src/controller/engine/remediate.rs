@@ -180,7 +180,9 @@ async fn replace(
             Ok(None) => result.again = Some(STALE_CACHE_DELAY),
             Err(error) => {
                 let affected = decision.outstanding.iter_mut().filter(|pending| pending.uid == uid);
-                affected.for_each(|pending| pending.hindrance = Some(error.clone()));
+                for pending in affected {
+                    pending.hindrance = Some(error.clone());
+                }
                 context.engine_cache().with_eviction_history(&engine.name, |history| {
                     history.record_refusal(&uid, error.clone(), Instant::now())
                 });
@@ -220,7 +222,9 @@ fn decide_eviction(
         history.match_replacements(engine, all);
         let complete = protection::complete_classes(engine, all, budgets);
         let present = without_replaced(engine, all, &complete);
-        complete.iter().for_each(|class| history.mark_complete(class, &present));
+        for class in &complete {
+            history.mark_complete(class, &present);
+        }
         let status = fetched.object.status.as_ref();
         let recorded = status.map(|status| status.attempts.as_slice()).unwrap_or_default();
         history.attempts.resume(recorded, all.iter().filter_map(|pod| pod.uid()), now);
@@ -428,7 +432,9 @@ mod tests {
         let cluster = MemoryTopics::default();
         let engine_groups =
             ["decree.shop.policy.ended", "decree.shop.policy.missed", "decree.shop.policy.runs"];
-        engine_groups.iter().for_each(|group| cluster.commit(group, "log", false));
+        for group in &engine_groups {
+            cluster.commit(group, "log", false);
+        }
         cluster.commit("decree.shop.policy.other", "log-of-another", false);
         let name = EngineName { namespace: "shop".into(), name: "policy".into() };
         let [gone, existing] = ["ended", "runs"].map(|pod| BTreeSet::from([pod.to_owned()]));

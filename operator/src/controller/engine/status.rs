@@ -76,8 +76,10 @@ pub fn status(inputs: &StatusInputs<'_>) -> DecisionEngineStatus {
     // With no agents left, `head` and `slowest` keep their last values. A group uses them to detect that its
     // decisions topic is missing the end of the log.
     let slowest = previous.agents.as_ref().and_then(|agents| agents.slowest.clone());
-    agents.slowest = agents.slowest.filter(|_| inputs.numbers).or(slowest);
+    agents.slowest = if inputs.numbers { agents.slowest.or(slowest) } else { slowest };
     let earlier = previous.passed.as_ref();
+    // Write the first value immediately: until one is recorded, the whole log counts as passed.
+    let passed = if inputs.numbers || earlier.is_none() { inputs.passed.or(earlier) } else { earlier };
     if !inputs.numbers {
         head = previous.head;
         lag = previous.lag.clone();
@@ -99,8 +101,7 @@ pub fn status(inputs: &StatusInputs<'_>) -> DecisionEngineStatus {
         digests: Some(reported.digests),
         attempts: inputs.attempts.unwrap_or(&previous.attempts).to_vec(),
         skipped: inputs.skipped.unwrap_or(&previous.skipped).to_vec(),
-        // Write the first value immediately: until one is recorded, the whole log counts as passed.
-        passed: inputs.passed.filter(|_| inputs.numbers || earlier.is_none()).or(earlier).cloned(),
+        passed: passed.cloned(),
         broker_quota_pods: inputs.broker_quota_pods.unwrap_or(&previous.broker_quota_pods).to_vec(),
         snapshots: snapshots::newest(&previous.snapshots, inputs.view, log, inputs.numbers),
         rollouts: rollouts::reported(&previous.rollouts, inputs.view, log),

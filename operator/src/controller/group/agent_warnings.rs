@@ -26,7 +26,9 @@ pub fn reported_warnings(view: &View, existing: &[Condition]) -> Vec<Alert> {
     for reason in REPORTED_REASONS {
         let condition = existing.iter().find(|condition| condition.type_ == reason);
         let is_reported = alerts.iter().any(|alert| alert.reason == reason);
-        if let Some(condition) = condition.filter(|_| !is_reported && (has_no_heartbeats || persists(reason)))
+        if let Some(condition) = condition
+            && !is_reported
+            && (has_no_heartbeats || persists(reason))
         {
             alerts.push(Alert { reason, message: condition.message.clone() });
         }

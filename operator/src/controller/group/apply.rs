@@ -281,8 +281,10 @@ async fn allow_exit(
 /// old values are removed.
 fn genesis_patch(genesis: GenesisStatus) -> Value {
     let mut patch = json!(genesis);
-    for absent in ["ending", "lost", "ancestors"] {
-        patch.as_object_mut().into_iter().for_each(|patch| _ = patch.entry(absent).or_insert(Value::Null));
+    if let Some(fields) = patch.as_object_mut() {
+        for absent in ["ending", "lost", "ancestors"] {
+            fields.entry(absent).or_insert(Value::Null);
+        }
     }
     patch
 }

@@ -13,9 +13,12 @@ use crate::kubernetes::pods;
 pub(super) async fn look_up(queried: &[QueriedPod], peers: &PeerClient) -> Archive {
     let has_leader =
         queried.iter().filter_map(|pod| pod.answer.as_ref()).any(|member| member.role == Role::Leader);
+    if has_leader {
+        return Archive::Unknown(None);
+    }
     let responding = queried.iter().filter(|pod| pod.answer.is_some() && !pods::is_terminating(&pod.pod));
     let newest = responding.max_by_key(|pod| pod.answer.as_ref().map(|member| member.level));
-    let Some(agent) = newest.and_then(|pod| pod.agent.as_ref()).filter(|_| !has_leader) else {
+    let Some(agent) = newest.and_then(|pod| pod.agent.as_ref()) else {
         return Archive::Unknown(None);
     };
     match peers.get::<Option<Archived>>(agent, path::ARCHIVE).await {

@@ -35,7 +35,10 @@ pub fn select_engine(
     let is_recreated =
         |engine: &&Arc<DecisionEngine>| bound.is_some_and(|bound| bound.name == engine.name_any());
     let oldest = || {
-        candidates.iter().filter(|_| !started || bound.is_none()).min_by_key(|engine| {
+        if started && bound.is_some() {
+            return None;
+        }
+        candidates.iter().min_by_key(|engine| {
             let created = engine.metadata.creation_timestamp.as_ref().map(|time| time.0);
             (created.is_none(), created, engine.name_any())
         })

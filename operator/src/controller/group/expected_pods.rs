@@ -43,9 +43,10 @@ pub fn wanted(
 }
 
 fn includes(set: &StatefulSet, pod: &str) -> bool {
-    let Some(spec) = set.spec.as_ref().filter(|_| set.metadata.deletion_timestamp.is_none()) else {
+    let Some(spec) = &set.spec else { return false };
+    if set.metadata.deletion_timestamp.is_some() {
         return false;
-    };
+    }
     let first = spec.ordinals.as_ref().and_then(|ordinals| ordinals.start).unwrap_or(0);
     let pods = first..first.saturating_add(spec.replicas.unwrap_or(1));
     split_ordinal(pod).is_some_and(|(_, ordinal)| pods.contains(&ordinal))

@@ -130,7 +130,10 @@ pub async fn fetch(name: &GroupName, context: &Context) -> Result<Option<Fetched
         engine.as_ref().map(|engine| known_positions(name, engine, context)).unwrap_or_default();
     let fresh = Incarnation(uuid::Uuid::new_v4().to_string());
     let survey = survey(name, &object, context);
-    let decisions = engine.as_ref().filter(|_| kafka).and_then(|engine| {
+    let decisions = engine.as_ref().and_then(|engine| {
+        if !kafka {
+            return None;
+        }
         let engine = EngineName { namespace: name.namespace.clone(), name: engine.name.clone() };
         let (topic, _) = topics::decisions(&engine, &object.spec, None)?;
         let uid = object.uid().unwrap_or_default();

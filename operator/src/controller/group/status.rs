@@ -85,7 +85,7 @@ fn members(view: &View<'_>, genesis: &Genesis, facts: &Facts<'_>) -> Vec<MemberS
     let member = |(id, pod): (MemberId, &str)| {
         let name = id.to_string();
         let role = if voters.contains(&id) { Role::Voter } else { Role::Learner };
-        let recorded = previous_members.get(name.as_str()).filter(|_| !facts.numbers);
+        let recorded = if facts.numbers { None } else { previous_members.get(name.as_str()) };
         let (matched, last_seen) = match recorded {
             Some(recorded) => (recorded.matched, recorded.last_seen.clone()),
             None => {

@@ -47,7 +47,7 @@ pub fn claim(
     }
     let previous = observed.map(|observed| &observed.spec);
     let transitions = previous.and_then(|spec| spec.lease_transitions).unwrap_or(0);
-    let acquired = previous.filter(|_| is_holder).and_then(|spec| spec.acquire_time.clone());
+    let acquired = if is_holder { previous.and_then(|spec| spec.acquire_time.clone()) } else { None };
     Some(LeaseSpec {
         holder_identity: Some(identity.to_owned()),
         lease_duration_seconds: i32::try_from(DURATION.as_secs()).ok(),

@@ -90,8 +90,12 @@ fn amounts<'a>(
         );
         // The API server ignores surrounding spaces, and reads a unit without a number as zero.
         let text = amount.0.trim();
-        let value = quantity::parse(text).or_else(|| quantity::parse(&format!("0{text}")));
-        match value.filter(|_| !text.is_empty()) {
+        let value = if text.is_empty() {
+            None
+        } else {
+            quantity::parse(text).or_else(|| quantity::parse(&format!("0{text}")))
+        };
+        match value {
             None => errors.require(false, quantity::error(&field, amount)),
             Some(value) if value < 0.0 => errors.require(false, format!("{field} must not be negative")),
             Some(value) => _ = valid.insert(name.as_str(), value),

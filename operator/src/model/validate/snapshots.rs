@@ -84,7 +84,8 @@ pub(super) fn max_lag(spec: &DecisionEngineSpec, errors: &mut ValidationErrors) 
     let Some(configured) = spec.failure_detection.max_lag else {
         return spec.snapshots.as_ref().map(|_| DEFAULT_MAX_LAG);
     };
-    let max_lag = Some(Duration::from(configured)).filter(|lag| !lag.is_zero());
+    let lag = Duration::from(configured);
+    let max_lag = (!lag.is_zero()).then_some(lag);
     errors.require(
         max_lag.is_none_or(|lag| !configured.is_negative() && lag >= Duration::from_secs(1)),
         "spec.failureDetection.maxLag must be at least 1s, or 0s to turn off restarts for lag",

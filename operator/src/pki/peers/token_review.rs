@@ -155,7 +155,7 @@ fn agent(cluster: &str, bearer: Bearer, pod: Option<&Pod>) -> Result<Peer, Refus
     if pods::is_terminating(pod) {
         return Err(Refusal::Ending(qualified_name));
     }
-    let engine = pod.labels().get(labels::ENGINE).filter(|_| pods::is_injected(pod));
+    let engine = if pods::is_injected(pod) { pod.labels().get(labels::ENGINE) } else { None };
     let engine = engine.cloned().ok_or(Refusal::NoAgent(qualified_name))?;
     Ok(Peer { cluster: cluster.to_owned(), namespace, engine, pod: name, uid })
 }

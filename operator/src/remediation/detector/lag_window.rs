@@ -23,7 +23,7 @@ pub struct SustainedLag {
 /// The agent's lag, or the age of its overdue delivery if that is more. With keys, a command that hangs adds no lag.
 pub(crate) fn lag_of(heartbeat: &Heartbeat) -> Option<Duration> {
     let is_overdue = heartbeat.troubles.iter().any(|trouble| trouble.reason == reason::APPLICATION_OVERDUE);
-    let overdue = heartbeat.delivery_ms.filter(|_| is_overdue).unwrap_or(0);
+    let overdue = if is_overdue { heartbeat.delivery_ms.unwrap_or(0) } else { 0 };
     Some(Duration::from_millis(heartbeat.lag_ms?.max(overdue)))
 }
 

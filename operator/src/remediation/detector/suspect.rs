@@ -223,7 +223,9 @@ impl Detector {
     /// Sets the lag above which agents are watched. A change restarts their observation windows.
     pub(crate) fn set_max_lag(&mut self, max_lag: Option<Duration>) {
         if std::mem::replace(&mut self.max_lag, max_lag) != max_lag {
-            self.agents.values_mut().for_each(|agent| agent.lag = LagWindow::default());
+            for agent in self.agents.values_mut() {
+                agent.lag = LagWindow::default();
+            }
         }
     }
 
@@ -235,7 +237,9 @@ impl Detector {
                 agent.suspected = Some(now);
             }
         }
-        self.agents.values_mut().for_each(|agent| agent.lag = LagWindow::default());
+        for agent in self.agents.values_mut() {
+            agent.lag = LagWindow::default();
+        }
         self.last_any = None;
     }
 
@@ -346,13 +350,13 @@ impl Detector {
     #[must_use]
     pub fn view(&self, now: Instant) -> View {
         let is_recent = |since: Instant| now.saturating_duration_since(since) <= self.timeout;
-        let receiving_since = self.receiving_since.filter(|_| self.last_any.is_some_and(is_recent));
+        let receiving_since = if self.last_any.is_some_and(is_recent) { self.receiving_since } else { None };
         let agents = self
             .agents
             .iter()
             .map(|(uid, agent)| (uid.clone(), self.agent(agent, receiving_since, now)))
             .collect();
-        let since = |agent: &Agent| agent.running_since.filter(|_| agent.last.is_none());
+        let since = |agent: &Agent| if agent.last.is_none() { agent.running_since } else { None };
         let awaiting_first = self.agents.iter().filter_map(|(uid, agent)| Some((uid, since(agent)?)));
         let awaiting_first =
             awaiting_first.map(|(uid, since)| (uid.clone(), now.saturating_duration_since(since)));
@@ -626,7 +630,9 @@ mod tests {
         let start = Instant::now();
         let mut detector = detector(&["a", "b"], start);
         detector.record_heartbeat(heartbeat("b"), start);
-        (0..=4).for_each(|second| detector.record_heartbeat(heartbeat("a"), start + SECOND * second));
+        for second in 0..=4 {
+            detector.record_heartbeat(heartbeat("a"), start + SECOND * second);
+        }
         let suspect = [Liveness::Live, Liveness::Suspect];
         assert_eq!(liveness(&detector, start + SECOND * 4), suspect);
         // Two interruptions: the leader is lost, then a new one is elected.
@@ -684,7 +690,9 @@ mod tests {
         let starting = ExpectedPod { runs: false, ..expected("b") };
         detector.expect(vec![expected("a"), starting], start);
         let send_heartbeats = |detector: &mut Detector, from: u32, to: u32| {
-            (from..=to).for_each(|second| detector.record_heartbeat(heartbeat("a"), start + SECOND * second));
+            for second in from..=to {
+                detector.record_heartbeat(heartbeat("a"), start + SECOND * second);
+            }
         };
         send_heartbeats(&mut detector, 0, 10);
         assert_eq!(liveness(&detector, start + SECOND * 10), [Liveness::Live, Liveness::Unknown]);

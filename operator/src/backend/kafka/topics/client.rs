@@ -284,7 +284,9 @@ impl Topics for KafkaTopics {
             match self.request(self.admin.delete_group(group)).await {
                 Ok(()) => {
                     let mut cached = self.groups.lock().await;
-                    cached.iter_mut().for_each(|(_, listed)| listed.retain(|kept| kept != group));
+                    if let Some((_, listed)) = cached.as_mut() {
+                        listed.retain(|kept| kept != group);
+                    }
                 }
                 Err(Error::InUse(_)) => {}
                 Err(error) => return Err(error),

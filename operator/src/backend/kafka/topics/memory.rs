@@ -173,8 +173,8 @@ impl Topics for MemoryTopics {
             return Err(Error::Replaced(name.to_owned()));
         }
         let from = from.unwrap_or(0);
-        let mut entries = (0_u64..).zip(records.iter());
-        let found = entries.find_map(|(at, entry)| Some((at, entry.as_ref().filter(|_| at >= from)?)));
+        let mut entries = (0_u64..).zip(records.iter()).filter(|(at, _)| *at >= from);
+        let found = entries.find_map(|(at, entry)| Some((at, entry.as_ref()?)));
         Ok(match found {
             Some((position, settings)) => Scan::Settings { position, settings: Box::new(settings.clone()) },
             None => Scan::None { next: u64::try_from(records.len()).unwrap_or(u64::MAX) },

@@ -44,8 +44,9 @@ fn start_time(facts: &Facts, genesis: &Genesis, Lost { from, known }: Lost) -> O
     }
     // The log has everything that was committed when the old epoch's progress was last recorded.
     let is_old_epoch = facts.remembered_of.as_ref().is_some_and(|epoch| genesis.descends_from(epoch));
-    let time = facts.seen.filter(|_| is_old_epoch && known < from)?;
-    Some(format!("Writes acknowledged after about {time} may have been lost. "))
+    let time = facts.seen?;
+    (is_old_epoch && known < from)
+        .then(|| format!("Writes acknowledged after about {time} may have been lost. "))
 }
 
 /// Keeps the `stored` message if it has a start time for the same loss, because nothing else records that time.

@@ -64,12 +64,12 @@ fn is_only_copy(facts: &Facts, genesis: &Genesis) -> bool {
 /// Advice to switch to exactly-once publishing, if only that prevents recovery from the topic. Otherwise
 /// empty. The text starts with a space.
 pub(super) fn remedy(facts: &Facts, genesis: &Genesis) -> String {
-    let decisions = facts.decisions.as_ref().filter(|_| !facts.published_once);
+    let Some(DecisionsTopic { topic, .. }) = &facts.decisions else { return String::new() };
     let would_recover =
         || next_epoch(&Facts { published_once: true, ..facts.clone() }, genesis, true).is_some();
-    let Some(DecisionsTopic { topic, .. }) = decisions.filter(|_| would_recover()) else {
+    if facts.published_once || !would_recover() {
         return String::new();
-    };
+    }
     // If the loss is accepted before the pods see the new setting, the group starts without the topic.
     format!(
         " Before accepting a loss, set spec.publish.guarantee on the ConsensusGroup to ExactlyOnce and wait \

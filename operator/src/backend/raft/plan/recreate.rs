@@ -22,7 +22,10 @@ pub(super) fn before_new_log(facts: &Facts, member: MemberId) -> Option<Plan> {
     let DecisionsTopic { topic, found, due, why } = facts.decisions.as_ref()?;
     let is_member = |response: &decree_wire::member::Member| response.id == member;
     let pod = facts.pods.iter().find(|pod| pod.answer.as_ref().is_some_and(is_member));
-    let find = pod.filter(|_| *due).map(|pod| Step::Find { pod: pod.name.clone(), topic: topic.clone() });
+    let find = match pod {
+        Some(pod) if *due => Some(Step::Find { pod: pod.name.clone(), topic: topic.clone() }),
+        _ => None,
+    };
     match found {
         Some(Found::Nothing) => None,
         None => {

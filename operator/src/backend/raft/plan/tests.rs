@@ -536,7 +536,9 @@ fn fewer_healthy_voters_than_desired_raises_a_warning() {
     assert!(!warns(&facts));
     assert!(!warns(&group(&[1, 2, 3], &[])));
     let mut on_volumes = group(&[1, 2, 3], &[]);
-    on_volumes.pods.iter_mut().for_each(|pod| pod.claim = Some(format!("state-{}", pod.name)));
+    for pod in &mut on_volumes.pods {
+        pod.claim = Some(format!("state-{}", pod.name));
+    }
     assert_eq!(
         plan(&on_volumes),
         Plan { opens: vec!["opa-1".into(), "opa-2".into(), "opa-3".into()], ..Plan::default() }

@@ -29,7 +29,9 @@ fn since(object: &DecisionEngine, old: &RolloutStatus, report: &RolloutReport) -
     // A handover can start and end between two heartbeats.
     let mut events = Vec::new();
     let mut is_announced = old.step.is_some();
-    if let Some(revision) = revision.as_deref().filter(|_| i64::from(*number) > old.activation) {
+    if let Some(revision) = revision.as_deref()
+        && i64::from(*number) > old.activation
+    {
         events.extend((!is_announced).then(|| started(*number, revision)));
         let message = format!(
             "Revision {revision} of class {class} is active from position {first}. Handover {number} took {pause_ms} ms."

@@ -62,7 +62,7 @@ impl LogBackend for KafkaLog<'_> {
         other_topics::plan_events_and_access(engine, &GroupTopics::default(), fetched, plan);
         let has_topic = plan.topic.is_some()
             || matches!(&fetched.topics, Some(Ok(ObservedTopics { heartbeats: Some(_), .. })));
-        let connection = plan.connection.clone().filter(|_| has_topic);
+        let connection = if has_topic { plan.connection.clone() } else { None };
         LogPlan::of_topic(
             plan,
             connection.map(|connection| Source::Topic { connection, topic: kafka.heartbeats.clone() }),

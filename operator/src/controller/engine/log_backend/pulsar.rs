@@ -50,7 +50,7 @@ impl LogBackend for PulsarLog<'_> {
             Some(Ok(topics)) => plan::topics(engine, pulsar, fetched, topics, plan),
         }
         let connection =
-            fetched.credentials.pulsar.clone().and_then(Result::ok).filter(|_| plan.topic.is_some());
+            if plan.topic.is_some() { fetched.credentials.pulsar.clone().and_then(Result::ok) } else { None };
         LogPlan::of_topic(
             plan,
             connection.map(|connection| Source::Pulsar { connection, topic: pulsar.heartbeats.clone() }),

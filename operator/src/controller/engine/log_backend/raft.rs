@@ -96,7 +96,10 @@ impl LogBackend for RaftLog<'_> {
             let is_for_brokers = matches!(action, Action::CreateTopic(..) | Action::SetConfig(..));
             if !is_for_brokers && leader.is_ok() {
                 leader = execute_on_leader(self.group, action, round, applied).await;
-            } else if let Some(kafka) = self.engine.kafka().filter(|_| is_for_brokers && brokers.is_ok()) {
+            } else if is_for_brokers
+                && brokers.is_ok()
+                && let Some(kafka) = self.engine.kafka()
+            {
                 brokers = provision::execute(kafka, action, round, applied).await;
             }
         }
@@ -146,19 +149,12 @@ impl RaftLog<'_> {
         let mut recorded = plan.log.take().filter(|log| log.incarnation == id).and_then(|log| log.settings);
         match verdict {
             Verdict::Settled(position, first) => {
-                match import::group_conflict(fetched, genesis.position(0), &first)
-                    .filter(|_| recorded.is_none())
+                if recorded.is_none()
+                    && let Some(problem) = import::group_conflict(fetched, genesis.position(0), &first)
                 {
-                    Some(problem) => plan.problems.push(problem),
-                    None => {
-                        _ = settings::plan(
-                            self.engine,
-                            fetched,
-                            (position, &first),
-                            (&id, &mut recorded),
-                            plan,
-                        )
-                    }
+                    plan.problems.push(problem);
+                } else {
+                    settings::plan(self.engine, fetched, (position, &first), (&id, &mut recorded), plan);
                 }
             }
             Verdict::Unsettled => {

@@ -16,9 +16,12 @@ pub(crate) fn steps(engine: &Engine, group: &GroupTopics, fetched: &Fetched) -> 
     let Some((kafka, events)) = engine.kafka().zip(engine.features.events.as_ref()) else { return steps };
     let Events { topic } = events;
     let cursors = events.cursors_topic();
-    let log_topics = [kafka.topic.as_str(), &kafka.heartbeats];
-    let log_topics = log_topics.into_iter().filter(|_| matches!(engine.order, Backend::Kafka(_)));
-    if let Some(taken) = log_topics.chain(group.names()).find(|name| name == topic || *name == cursors) {
+    let mut other_topics: Vec<&str> = Vec::new();
+    if matches!(engine.order, Backend::Kafka(_)) {
+        other_topics.extend([kafka.topic.as_str(), kafka.heartbeats.as_str()]);
+    }
+    other_topics.extend(group.names());
+    if let Some(taken) = other_topics.into_iter().find(|name| name == topic || *name == cursors) {
         let message = format!(
             "Topic {taken} is needed for events, but the engine has another use for it. Change {FIELD}."
         );

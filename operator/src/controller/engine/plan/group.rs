@@ -148,7 +148,7 @@ mod tests {
         });
         let status = group.as_ref().and_then(|group| group.status.clone()).unwrap_or_default();
         let genesis = status.genesis.as_ref().map(|genesis| genesis::from_status(genesis).unwrap());
-        let started = genesis.clone().filter(|_| !status.members.is_empty());
+        let started = if status.members.is_empty() { None } else { genesis.clone() };
         let leader = started.as_ref().map(|_| Agent {
             namespace: "shop".into(),
             engine: "policy".into(),

@@ -63,7 +63,9 @@ pub(super) fn await_hooks(mut wanted: Settings, fetched: &Fetched, effective: Op
     for (name, class) in &mut wanted.classes {
         let before = effective.and_then(|settings| settings.classes.get(name));
         let is_on = before.is_some_and(|class| class.extensions.deterministic.is_some());
-        class.extensions.deterministic.take_if(|_| !is_on && outdated::lacks_hook(&fetched.pods, name));
+        if class.extensions.deterministic.is_some() && !is_on && outdated::lacks_hook(&fetched.pods, name) {
+            class.extensions.deterministic = None;
+        }
     }
     wanted
 }

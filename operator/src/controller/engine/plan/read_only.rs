@@ -52,11 +52,14 @@ pub(super) fn await_agents(
 /// The condition of a log whose settings at `effective_at` are read-only. Once true, it stays true.
 fn await_commands(fetched: &Fetched, effective_at: u64) -> Alert {
     let spec = &fetched.object.spec;
-    let shift = import::first_position(spec).filter(|_| spec.consensus_group.is_none()).unwrap_or_default();
+    let shift = match import::first_position(spec) {
+        Some(first) if spec.consensus_group.is_none() => first.0,
+        _ => 0,
+    };
     let agents = || running(fetched).filter_map(|pod| agent_of(fetched, pod));
     let reports = agents().flat_map(|agent| &agent.heartbeat).flat_map(|heartbeat| &heartbeat.subscriptions);
     let last_commands = reports.filter_map(|report| report.last_command);
-    let end = last_commands.fold(Position(effective_at.saturating_add(shift.0)), Ord::max);
+    let end = last_commands.fold(Position(effective_at.saturating_add(shift)), Ord::max);
     let is_finished = |agent: &AgentView| {
         agent.heartbeat.as_ref().is_some_and(|heartbeat| {
             heartbeat.position >= Some(end) && heartbeat.subscriptions.iter().all(|report| report.drained)
@@ -74,7 +77,9 @@ fn await_commands(fetched: &Fetched, effective_at: u64) -> Alert {
             && agent.halted().is_none()
             && (is_running || !is_class_finished(&agent.class))
     };
-    if let Some(names) = pod_names(fetched, is_awaited).filter(|_| !was_in_effect(fetched)) {
+    if let Some(names) = pod_names(fetched, is_awaited)
+        && !was_in_effect(fetched)
+    {
         let work = match spec.subscriptions.is_empty() {
             true => format!("the commands before position {end}"),
             false => "their commands and append their events".into(),

@@ -129,7 +129,8 @@ fn pre_stop_missing(class_pods: &[&Pod]) -> Option<Alert> {
 fn names(class_pods: &[&Pod], is_listed: impl Fn(&Pod) -> bool) -> Option<String> {
     let listed =
         class_pods.iter().filter(|pod| is_listed(pod)).filter_map(|pod| pod.metadata.name.as_deref());
-    Some(pods::format_names(listed)).filter(|names| !names.is_empty())
+    let names = pods::format_names(listed);
+    (!names.is_empty()).then_some(names)
 }
 
 #[cfg(test)]

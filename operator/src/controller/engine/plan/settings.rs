@@ -66,7 +66,7 @@ pub(crate) fn plan(
     let (version, version_alert) = version::next(engine, fetched, supported, known);
     let known_level = level::known(recorded.as_ref(), scan).max(first.1.level);
     let (level, level_alert) = level::next(engine, fetched, known_level);
-    let totals = engine.totals.clone().filter(|_| level >= Some(TOTALS_LEVEL));
+    let totals = if level >= Some(TOTALS_LEVEL) { engine.totals.clone() } else { None };
     let wanted = Settings { version, totals, ..engine.settings_at(&first.1.cluster, level) };
     let scanned = scan.and_then(|scan| scan.last.as_ref()).map(|(_, settings)| &**settings);
     let wanted = level::await_hooks(wanted, fetched, scanned.or(recorded.is_none().then_some(first.1)));

@@ -482,7 +482,9 @@ mod tests {
             let log = Incarnation("one".into());
             let mut fixture =
                 Self { engine: example(), fetched: fetched(None), stored: Skips::default(), log };
-            names.iter().for_each(|name| fixture.join(name));
+            for name in names {
+                fixture.join(name);
+            }
             fixture
         }
 
@@ -639,7 +641,9 @@ mod tests {
                 ("other".into(), None, report(20, oldest));
             fixture.annotate("7");
             fixture.reconcile();
-            ["a", "b"].into_iter().for_each(|pod| fixture.respond(pod, false));
+            for pod in ["a", "b"] {
+                fixture.respond(pod, false);
+            }
             let expected = if can_rebuild { vec![] } else { vec!["SkipRefused"] };
             assert_eq!(
                 (fixture.reconcile(), fixture.is_skipped(), fixture.is_withheld()),
@@ -770,7 +774,9 @@ mod tests {
         assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipPending"], true));
         fixture.heartbeat("b").poisoned = None; // its pod was recreated in the meantime
         assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipPending"], true));
-        fixture.fetched.view.agents.values_mut().for_each(|agent| agent.liveness = Liveness::Unknown);
+        for agent in fixture.fetched.view.agents.values_mut() {
+            agent.liveness = Liveness::Unknown;
+        }
         assert_eq!(
             (fixture.reconcile(), fixture.is_withheld()),
             (vec!["SkipPending"], true),
@@ -1011,7 +1017,9 @@ mod tests {
         let mut fixture = Fixture::new(&["a", "b"]);
         fixture.annotate("7");
         fixture.reconcile();
-        ["a", "b"].into_iter().for_each(|pod| fixture.respond(pod, false));
+        for pod in ["a", "b"] {
+            fixture.respond(pod, false);
+        }
         let facts = &mut fixture.heartbeat("b").skip;
         (facts.command, facts.has_event) = (Some(POISON), true);
         assert_eq!(fixture.reconcile(), ["SkipRefused"]);
@@ -1031,7 +1039,9 @@ mod tests {
         let facts = &mut fixture.heartbeat("a").skip;
         (facts.command, facts.is_event) = (Some(POISON), true);
         assert_eq!(fixture.reconcile(), ["SkipPending"]);
-        ["a", "source"].into_iter().for_each(|pod| fixture.respond(pod, false));
+        for pod in ["a", "source"] {
+            fixture.respond(pod, false);
+        }
         assert_eq!((fixture.reconcile(), fixture.is_skipped()), (vec![], true));
     }
 
@@ -1079,7 +1089,9 @@ mod tests {
         facts.command = Some(POISON);
         facts.is_unaffected = true;
         assert_eq!((fixture.reconcile(), fixture.is_withheld()), (vec!["SkipPending"], true));
-        ["a", "b"].into_iter().for_each(|pod| fixture.respond(pod, false));
+        for pod in ["a", "b"] {
+            fixture.respond(pod, false);
+        }
         assert_skipped_without_the_other_class(&mut fixture);
     }
 

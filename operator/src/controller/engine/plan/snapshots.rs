@@ -198,9 +198,9 @@ mod tests {
     #[test]
     fn previous_buckets_are_kept_until_the_agents_report_the_current_one() {
         let mut fetched = fetched(Some(Ok(provisioned())));
-        ["old", "typo", "new", "new"]
-            .into_iter()
-            .for_each(|bucket| drop(reconcile(&mut fetched, Some(bucket))));
+        for bucket in ["old", "typo", "new", "new"] {
+            reconcile(&mut fetched, Some(bucket));
+        }
         for (reported, expected) in [("typo", vec!["new", "typo", "old"]), ("new", vec!["new"])] {
             let troubles = vec![snapshots(reported).moved_report()];
             let heartbeat = Some(Heartbeat { troubles, ..suspect::example("uid") });

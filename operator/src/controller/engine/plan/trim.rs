@@ -64,8 +64,12 @@ pub(crate) fn plan(
     let recorded =
         fetched.recorded_topic().filter(|stored| stored.id == topic.id).and_then(|stored| stored.trimmed);
     let recorded = recorded.map_or(0, position);
-    let failure = fetched.trims.failure.as_ref().filter(|_| engine.trim_log && recorded > start);
-    plan.alerts.extend(failure.map(|error| warning(&topic.name, error)));
+    if let Some(error) = &fetched.trims.failure
+        && engine.trim_log
+        && recorded > start
+    {
+        plan.alerts.push(warning(&topic.name, error));
+    }
     let (Some(effective), Some(entry)) = (effective, &topic.settings) else { return };
     let bound = bound(engine, &fetched.view, &topic.id).and_then(|bound| offset(bound, fetched));
     let offsets = Offsets { start, recorded, settings: position(entry.position), bound };
@@ -111,7 +115,10 @@ fn covered(engine: &Engine, view: &View, log: &str) -> Option<u64> {
 /// Agents that are applying the log must not need to restore a snapshot. Their last processed entry is kept,
 /// because a replica reads it again when it resumes.
 fn bound(engine: &Engine, view: &View, log: &str) -> Option<u64> {
-    let covered = covered(engine, view, log).filter(|_| engine.trim_log)?;
+    if !engine.trim_log {
+        return None;
+    }
+    let covered = covered(engine, view, log)?;
     // An agent that restores a snapshot needs the log after it, however long that takes. One that unpacks
     // an import needs the log's start.
     let live = view.agents.values().filter(|agent| agent.liveness == Liveness::Live);
@@ -138,7 +145,10 @@ fn step(offsets: Offsets, attempts: &TrimAttempts) -> Option<Step> {
         // Someone else deleted the entry, along with records that the snapshots cover.
         return may_renew.then_some(Step::RenewSettings);
     }
-    let bound = bound.filter(|_| due(attempts.since_deletion))?;
+    let bound = bound?;
+    if !due(attempts.since_deletion) {
+        return None;
+    }
     // Under load the bound can pass the entry that was just appended. Trimming up to it still makes progress.
     let target = bound.min(settings);
     if recorded.min(target) > start {
@@ -264,7 +274,9 @@ mod tests {
             .append_settings("log", &Settings { level: Some(4), ..engine.settings("cluster") })
             .await
             .unwrap();
-        (0..100).for_each(|_| kafka.append_command("log"));
+        for _ in 0..100 {
+            kafka.append_command("log");
+        }
         let cache = EngineCache::default();
         let mut status = None;
         for round in 0..16 {

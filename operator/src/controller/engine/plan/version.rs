@@ -77,9 +77,11 @@ fn blocker(engine: &Engine, fetched: &Fetched, level: u32, wanted: u32) -> Optio
                 .into(),
         );
     }
-    let classes = engine.classes.iter().filter(|_| wanted > MIN_VERSION);
+    if wanted <= MIN_VERSION {
+        return None;
+    }
     let insufficient: Vec<String> =
-        classes.filter_map(|class| shortfall(engine, class, fetched, wanted)).collect();
+        engine.classes.iter().filter_map(|class| shortfall(engine, class, fetched, wanted)).collect();
     (!insufficient.is_empty()).then(|| {
         format!(
             "ready agents with a decree.dev/version annotation of {wanted} or higher: {}",

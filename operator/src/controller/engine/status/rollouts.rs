@@ -26,7 +26,7 @@ pub(super) fn reported(previous: &[RolloutStatus], view: &View, log: Option<&str
         (status.active, status.activation) = (active.revision.clone(), active.number.into());
         status.first_position = active.revision.as_ref().map(|_| number(active.first.0));
         status.origin = active.origin.map(|origin| number(origin.0));
-        status.step = step.filter(|_| incoming.is_some()).map(|step| format!("{step:?}"));
+        status.step = if incoming.is_some() { step.map(|step| format!("{step:?}")) } else { None };
     }
     all
 }
@@ -35,7 +35,9 @@ pub(super) fn reported(previous: &[RolloutStatus], view: &View, log: Option<&str
 /// because its origin still limits skips.
 pub(crate) fn set_wanted(all: &mut Vec<RolloutStatus>, classes: &BTreeMap<String, Rollout>) {
     all.retain(|status| status.activation > 0 || classes.contains_key(&status.class));
-    all.iter_mut().for_each(|status| status.wanted = None);
+    for status in all.iter_mut() {
+        status.wanted = None;
+    }
     for (class, rollout) in classes {
         let status = entry(all, class);
         (status.wanted, status.generation) = (rollout.wanted.clone(), number(rollout.generation));

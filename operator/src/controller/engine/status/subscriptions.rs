@@ -36,8 +36,10 @@ pub(crate) fn update(
     let is_due = progress_due || current.is_some_and(|current| current.reason != reason);
     let progress = object.spec.subscriptions.iter().filter_map(|subscription| {
         let recorded = previous.subscriptions.iter().find(|recorded| recorded.name == subscription.name);
-        let report = newest(&subscription.name, &reports).filter(|_| is_due || recorded.is_none());
-        report.map(progress).or(recorded.cloned())
+        match newest(&subscription.name, &reports) {
+            Some(report) if is_due || recorded.is_none() => Some(progress(report)),
+            _ => recorded.cloned(),
+        }
     });
     status.subscriptions = progress.collect();
 
@@ -45,7 +47,9 @@ pub(crate) fn update(
     let is_known = !reports.is_empty()
         && !status.subscriptions.is_empty()
         && status.subscriptions.len() == object.spec.subscriptions.len();
-    if let Some(kept) = current.filter(|_| !is_due || reports.is_empty()) {
+    if let Some(kept) = current
+        && (!is_due || reports.is_empty())
+    {
         status.conditions.push(kept.clone());
     } else if is_known || !findings.is_empty() {
         let mut conditions = Conditions::new(&previous.conditions, generation, now);

@@ -106,7 +106,8 @@ fn unreadable_warning(name: &GroupName, error: &Error, genesis: &Genesis) -> Ale
 pub(super) fn genesis_message(new: &Genesis, lost: Option<Lost>, is_successor: bool) -> String {
     let incarnation = &new.incarnation;
     let first = new.first;
-    match (new.parent().filter(|_| is_successor), lost) {
+    let parent = if is_successor { new.parent() } else { None };
+    match (parent, lost) {
         (None, _) => format!("Created incarnation {incarnation} with first member {first}."),
         (Some(parent), Some(_)) => format!(
             "Continuing as incarnation {incarnation} with first member {first}. The data loss in incarnation {} \

@@ -63,8 +63,12 @@ impl World {
 
     /// Publishes the committed entries, unless the epoch is fenced on the topic.
     pub(super) fn publish(&mut self) {
-        let epoch = self.epochs.last().filter(|_| self.published && self.fenced != self.epoch).cloned();
-        self.topic = epoch.map(|epoch| (epoch, self.commit_index)).or(self.topic.take());
+        if let Some(epoch) = self.epochs.last()
+            && self.published
+            && self.fenced != self.epoch
+        {
+            self.topic = Some((epoch.clone(), self.commit_index));
+        }
     }
 
     pub(super) fn elect(&mut self, choice: u8) {
@@ -148,7 +152,7 @@ impl World {
         self.membership = Some(Membership { at, committed: true, voters: vec![vec![id]], members });
         (self.head, self.commit_index, self.term) = (1, 1, 1);
         self.pods.get_mut(pod).unwrap().membership = self.membership.clone();
-        self.leader = Some(id).filter(|id| self.is_reachable(*id));
+        self.leader = self.is_reachable(id).then_some(id);
         self.publish();
     }
 

@@ -18,7 +18,9 @@ impl World {
     pub(super) fn scale(&mut self, size: u8) {
         self.replicas = Some(size);
         let more: Vec<String> = self.pods.keys().filter(|pod| !self.wants(pod)).cloned().collect();
-        more.iter().for_each(|pod| self.pods.get_mut(pod).unwrap().terminating = true);
+        for pod in &more {
+            self.pods.get_mut(pod).unwrap().terminating = true;
+        }
     }
 
     /// Whether a pod with this name should exist.
@@ -57,7 +59,9 @@ impl World {
 /// A stable group of three voters on volumes.
 pub(super) fn three_voters() -> World {
     let mut world = World { voters: 3, replicas: Some(3), ..World::default() };
-    (0..3).for_each(|number| world.create(number, number));
+    for number in 0..3 {
+        world.create(number, number);
+    }
     world.converge();
     assert_complete(&world);
     world.replicas = Some(3);
@@ -77,7 +81,9 @@ impl StatefulSet {
     fn run_round(&mut self) -> bool {
         let world = &mut self.world;
         world.elect(0);
-        (0..3).for_each(|choice| world.advance(choice));
+        for choice in 0..3 {
+            world.advance(choice);
+        }
         let observation = world.facts();
         let plan = world.act(&observation, false);
         world.record_members();
@@ -87,7 +93,9 @@ impl StatefulSet {
             !agent.terminating || voters.contains(&agent.id) && !agent.released
         };
         let exiting: Vec<String> = world.pods.keys().filter(|name| !must_stay(name)).cloned().collect();
-        exiting.iter().for_each(|name| world.remove_pod(name));
+        for name in &exiting {
+            world.remove_pod(name);
+        }
         let created = self.create_pods();
         plan.step.is_some()
             || !plan.opens.is_empty()
@@ -156,7 +164,9 @@ fn restarted(pods: &[u8], ordered: bool) -> World {
     assert_eq!(timed_out, usize::from(ordered && pods.len() == 2), "{pods:?}, ordered: {ordered}");
     let terminating =
         group.world.pods.iter().filter(|(_, agent)| agent.terminating).map(|(name, _)| name.clone());
-    terminating.collect::<Vec<_>>().iter().for_each(|name| group.world.remove_pod(name));
+    for name in terminating.collect::<Vec<_>>() {
+        group.world.remove_pod(&name);
+    }
     assert_eq!(group.run_until_stable(), 0);
     assert_eq!(group.world.voter_sets(), before, "{pods:?}, ordered: {ordered}");
     assert_complete(&group.world);

@@ -460,7 +460,10 @@ impl World {
     }
 
     pub(super) fn record_members(&mut self) {
-        let Some(membership) = self.membership.as_ref().filter(|_| self.leader.is_some()) else { return };
+        if self.leader.is_none() {
+            return;
+        }
+        let Some(membership) = &self.membership else { return };
         let is_voter = |id: &MemberId| membership.voters.iter().flatten().any(|voter| voter == id);
         let members = membership.members.iter();
         self.recorded = members

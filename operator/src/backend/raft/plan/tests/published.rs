@@ -130,7 +130,9 @@ fn the_topic_is_surveyed_only_after_survivors_are_held_and_by_a_running_pod() {
         survey("opa-2", &facts),
         "entries that only unresponsive members hold were never acknowledged"
     );
-    facts.pods.iter_mut().for_each(|pod| pod.ending = true);
+    for pod in &mut facts.pods {
+        pod.ending = true;
+    }
     let waiting = plan(&facts);
     assert_eq!(
         (waiting.step.clone(), waiting.waiting, reasons(&waiting)),

@@ -20,7 +20,9 @@ fn with_survivors(ids: &[u64]) -> Facts {
 /// Adds a surviving learner.
 fn with_learner(mut facts: Facts, id: u64) -> Facts {
     let mut learner = group(&[1], &[id]).without_pod(1).pods;
-    learner.iter_mut().filter_map(|pod| pod.answer.as_mut()).for_each(|response| response.membership = None);
+    for response in learner.iter_mut().filter_map(|pod| pod.answer.as_mut()) {
+        response.membership = None;
+    }
     facts.pods.extend(learner);
     facts
 }
@@ -31,7 +33,9 @@ fn set_last_entry(facts: &mut Facts, id: u64, term: u64, last: u64) {
 }
 
 fn hold(facts: &mut Facts) {
-    facts.pods.iter_mut().filter_map(|pod| pod.answer.as_mut()).for_each(|response| response.held = true);
+    for response in facts.pods.iter_mut().filter_map(|pod| pod.answer.as_mut()) {
+        response.held = true;
+    }
 }
 
 fn record_voters(facts: &mut Facts, claims: bool) {

@@ -26,7 +26,7 @@ pub(super) fn plan(
     let verdict = log::classify(&engine.name, kafka, &fetched.cluster, &evidence);
     let verdict = import::check_topic(verdict, fetched, (kafka.adopt, "spec.kafka.topic.adopt"));
     let lacks_topic = matches!(verdict, Verdict::Absent) || topics.heartbeats.is_none();
-    if let Some(problem) = replication::insufficient_brokers(kafka, topics.brokers).filter(|_| lacks_topic) {
+    if lacks_topic && let Some(problem) = replication::insufficient_brokers(kafka, topics.brokers) {
         return plan.problems.push(problem);
     }
     if matches!(verdict, Verdict::Absent | Verdict::Ours { .. }) {

@@ -45,7 +45,7 @@ pub(crate) async fn execute(
             let name = log.clone();
             let id = created.id;
             let status = TopicStatus { name, id, created: true, ..TopicStatus::default() };
-            applied.made = Some(status).filter(|status| status.id != NO_TOPIC_ID);
+            applied.made = (status.id != NO_TOPIC_ID).then_some(status);
         }
         Action::CreateTopic(name, new) => {
             topic_settings::create(cluster.as_ref(), kafka, name, new).await?;
