@@ -272,11 +272,12 @@ async fn record_result(result: Reconciled, engines: &Store<DecisionEngine>, cont
 
 /// Runs the group controller. A group is reconciled when it, its engine or one of its pods changes.
 async fn run_group_controller(
-    (groups, stream): watches::Watch<ConsensusGroup>,
+    watch: watches::Watch<ConsensusGroup>,
     group_triggers: mpsc::Receiver<GroupName>,
     context: Arc<Context>,
     stop: CancellationToken,
 ) {
+    let (groups, stream) = watch;
     let group_triggers =
         ReceiverStream::new(group_triggers).map(|name| ObjectRef::new(&name.name).within(&name.namespace));
     let leadership = context.leads.clone();

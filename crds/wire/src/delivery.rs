@@ -145,8 +145,8 @@ fn append(out: &mut HeaderMap, header: &str, value: &[u8]) {
     if header::is_set_at_delivery(header) {
         return;
     }
-    if let (Ok(header), Ok(value)) =
-        (HeaderName::from_bytes(header.as_bytes()), HeaderValue::from_bytes(value))
+    if let Ok(header) = HeaderName::from_bytes(header.as_bytes())
+        && let Ok(value) = HeaderValue::from_bytes(value)
     {
         out.append(header, value);
     }

@@ -228,7 +228,8 @@ impl EngineSettings {
         let all: Vec<_> = classes.map(|class| &mut class.extensions).collect();
         let holder = all.iter().position(|extensions| !extensions.schedules.is_empty()).unwrap_or(0);
         for (index, extensions) in all.into_iter().enumerate() {
-            (extensions.read_only, extensions.imports) = (self.read_only, self.imports);
+            extensions.read_only = self.read_only;
+            extensions.imports = self.imports;
             extensions.origin = self.origin.take().map(Box::new);
             extensions.schedules = if index == holder { self.schedules.clone() } else { BTreeMap::new() };
         }
@@ -416,7 +417,8 @@ impl ClassSettings {
             self.extensions.subscriptions.clear();
         }
         if level < CLASSES_LEVEL {
-            (self.extensions.receive, self.extensions.starts_now) = (None, false);
+            self.extensions.receive = None;
+            self.extensions.starts_now = false;
         }
         if level < CONCURRENCY_LEVEL {
             self.extensions.concurrency = None;

@@ -304,7 +304,8 @@ mod tests {
                 if lease["metadata"]["resourceVersion"] != version {
                     return (delay, 409, json!({"status": "Failure", "reason": "Conflict", "code": 409}));
                 }
-                (self.spec, self.version) = (lease["spec"].take(), self.version + 1);
+                self.spec = lease["spec"].take();
+                self.version += 1;
             }
             let metadata = json!({"name": "decree", "resourceVersion": self.version.to_string()});
             (delay, 200, json!({"metadata": metadata, "spec": self.spec}))
@@ -347,7 +348,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_leader_keeps_the_lease_after_a_renewal_that_was_written_but_timed_out() {
         let stall = |server: &mut Server| {
-            (server.stall, server.latency) = (Some(RENEW_DEADLINE), Duration::from_secs(1));
+            server.stall = Some(RENEW_DEADLINE);
+            server.latency = Duration::from_secs(1);
         };
         assert!(leads_after(RENEW_DEADLINE * 6, stall).await);
     }

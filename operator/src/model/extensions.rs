@@ -69,7 +69,8 @@ pub(crate) fn rollout(agent: &Agent) -> Option<(String, Rollout)> {
 fn webhook(object: &DecisionEngine, subscription: &Subscription) -> Option<(String, Webhook)> {
     let Subscription { name, to, .. } = subscription;
     let mut webhook = Webhook::default();
-    (webhook.upstream, webhook.path) = (to.upstream.clone()?, to.path.clone().unwrap_or_default());
+    webhook.upstream = to.upstream.clone()?;
+    webhook.path = to.path.clone().unwrap_or_default();
     webhook.paused = subscriptions::is_paused(&object.spec, subscription);
     webhook.structured = to.content_mode == Some(ContentMode::Structured);
     if let Some(Ok((subscription, request))) = subscriptions::request(object)
@@ -86,7 +87,8 @@ pub(crate) fn egress(upstream: &Upstream) -> Egress {
     egress.use_proxy = upstream.use_proxy;
     if let Some(spec) = &upstream.sigv4 {
         let sigv4 = egress.sigv4.insert(Default::default());
-        (sigv4.service, sigv4.region) = (spec.service.clone(), spec.region.clone());
+        sigv4.service = spec.service.clone();
+        sigv4.region = spec.region.clone();
         sigv4.access_key = spec.secret.as_ref().map(|_| feature_files::upstream_access_key(&upstream.name));
     }
     egress

@@ -38,8 +38,10 @@ fn jwt(agent: &Agent) -> Option<Jwt> {
     let authorize = agent.replicate.as_ref()?.authorize.as_ref()?;
     let source = authorize.jwt.clone()?;
     let mut jwt = Jwt::default();
-    (jwt.audiences, jwt.subjects) = (source.audiences, source.subjects);
-    (jwt.issuer, jwt.jwks_url) = (source.issuer, source.jwks_url);
+    jwt.audiences = source.audiences;
+    jwt.subjects = source.subjects;
+    jwt.issuer = source.issuer;
+    jwt.jwks_url = source.jwks_url;
     jwt.subject_header = source.subject_header;
     jwt.tls = authorize.tls.as_ref().map(|tls| Server::Authorize(&agent.class).tls_files(tls));
     Some(jwt)

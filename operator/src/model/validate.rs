@@ -71,7 +71,8 @@ pub fn validate(object: &DecisionEngine) -> Result<Engine, Problem> {
     subscriptions::add(spec, &mut classes, &mut errors);
     let mut shared = EngineSettings::default();
     shared.schedules = schedules::schedules(spec, &mut errors);
-    (shared.read_only, shared.imports) = (spec.read_only, spec.import.is_some());
+    shared.read_only = spec.read_only;
+    shared.imports = spec.import.is_some();
     shared.encode(classes.iter_mut().map(|class| &mut class.settings));
     let heartbeat = Duration::from(spec.failure_detection.heartbeat);
     errors.require(
@@ -216,7 +217,10 @@ fn topics(
         );
         let oauth = access.and_then(|access| access.oauth.as_ref());
         errors.require(
-            oauth.iter().flat_map(|oauth| &oauth.extensions).all(is_sasl_extension),
+            oauth
+                .iter()
+                .flat_map(|oauth| &oauth.extensions)
+                .all(|(name, value)| is_sasl_extension(name, value)),
             format!(
                 "{field}.sasl.oauth.extensions must have names of letters, other than auth, and values of \
                  printable ASCII"
@@ -233,8 +237,8 @@ fn topics(
     Kafka { servers, access, admin, replication, topic, heartbeats, config, adopt, delete, max_record }
 }
 
-fn is_sasl_extension((name, value): (&String, &String)) -> bool {
-    !["", "auth"].contains(&name.as_str())
+fn is_sasl_extension(name: &str, value: &str) -> bool {
+    !["", "auth"].contains(&name)
         && name.bytes().all(|byte| byte.is_ascii_alphabetic())
         && value.bytes().all(|byte| matches!(byte, b' '..=b'~'))
 }

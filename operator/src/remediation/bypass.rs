@@ -86,7 +86,9 @@ fn bypassing_services(
             let selected: Vec<&Pod> = agents.iter().copied().filter(|pod| selects(service, pod)).collect();
             let ports = service.spec.as_ref()?.ports.as_deref().unwrap_or_default();
             let port = ports.iter().find(|port| targets_port(port, class.port, &selected))?;
-            let (name, class, app) = (service.name_any(), &class.name, class.port);
+            let name = service.name_any();
+            let app = class.port;
+            let class = &class.name;
             Some(format!(
                 "Service {name} (port {} targets application port {app} of class {class})",
                 port.port

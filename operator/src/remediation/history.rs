@@ -84,7 +84,8 @@ impl EvictionHistory {
     /// rollout changes the owner. Each new pod replaces only one evicted pod.
     pub fn match_replacements(&mut self, engine: &Engine, all_pods: &[Arc<Pod>]) {
         for pod in all_pods.iter().filter(|pod| pods::is_injected(pod) && !pods::is_terminal(pod)) {
-            let (Some(uid), Some(class)) = (pod.uid(), pods::class(pod, engine)) else { continue };
+            let Some(uid) = pod.uid() else { continue };
+            let Some(class) = pods::class(pod, engine) else { continue };
             let is_replacement =
                 |awaited: &AwaitedReplacement| awaited.class == class.name && !awaited.there.contains(&uid);
             let Some(evicted) = self.awaited.iter().find(|(_, awaited)| is_replacement(awaited)) else {

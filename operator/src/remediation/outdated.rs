@@ -96,7 +96,8 @@ pub fn pods(object: &DecisionEngine, all_pods: &[Arc<Pod>], defaults: &Sidecar) 
     for pod in running {
         let Some(status) = Status::of(pod) else { continue };
         let agent = object.spec.agents.iter().find(|agent| agent.class == status.class);
-        let (Some(agent), Some(pinned)) = (agent, &status.pinned) else { continue };
+        let Some(agent) = agent else { continue };
+        let Some(pinned) = &status.pinned else { continue };
         let mut fields = pinned.differing_fields(&current_pinned(agent, &status.application, &sidecar));
         if hook(pod) != agent.app.deterministic.as_ref().map(|settings| settings.runtime.into()) {
             fields.push("app.deterministic");

@@ -18,13 +18,14 @@ use crate::model::spec::Engine;
 /// # Errors
 /// Fails if the configuration cannot be serialized.
 pub fn secret(engine: &Engine, document: &Document, files: &Data) -> Result<Secret, serde_json::Error> {
-    secret_with_extensions(engine, (document, &Extensions::default()), files)
+    secret_with_extensions(engine, document, &Extensions::default(), files)
 }
 
 /// Like [`secret`], with the configuration's extensions.
 pub(crate) fn secret_with_extensions(
     engine: &Engine,
-    (document, extensions): (&Document, &Extensions),
+    document: &Document,
+    extensions: &Extensions,
     files: &Data,
 ) -> Result<Secret, serde_json::Error> {
     let document = (FILE.to_owned(), ByteString(extensions.encode_with(document)?));

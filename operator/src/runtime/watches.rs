@@ -111,13 +111,15 @@ pub(super) fn create(client: &Client, namespaces: Option<&BTreeSet<String>>) -> 
 fn slim_service(service: &mut Service) {
     let Some(spec) = service.spec.take() else { return };
     let kept = service.spec.insert(Default::default());
-    (kept.selector, kept.ports) = (spec.selector, spec.ports);
+    kept.selector = spec.selector;
+    kept.ports = spec.ports;
     service.status = None;
 }
 
 fn slim_policy(policy: &mut NetworkPolicy) {
     let Some(spec) = &mut policy.spec else { return };
-    (spec.ingress, spec.egress) = (None, None);
+    spec.ingress = None;
+    spec.egress = None;
 }
 
 fn watch<K>(
@@ -190,7 +192,8 @@ fn trim_unmanaged<K: Resource>(slim: impl Fn(&mut K)) -> impl FnMut(&mut K) {
 fn trim_budget(budget: &mut PodDisruptionBudget) {
     trim_unmanaged(|budget: &mut PodDisruptionBudget| budget.status = None)(budget);
     if let Some(status) = &mut budget.status {
-        (status.conditions, status.disrupted_pods) = (None, None);
+        status.conditions = None;
+        status.disrupted_pods = None;
     }
 }
 

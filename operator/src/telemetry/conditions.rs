@@ -95,7 +95,8 @@ mod tests {
         assert_eq!(series(), format!(r#"{{engine="shop/policy",type="Diverged"}} 1{lost}"#));
         for (reason, is_problem) in [("Paused", false), ("Stalled", true)] {
             let condition = &mut engine.status.as_mut().unwrap().conditions[0];
-            (condition.status, condition.reason) = ("False".into(), reason.into());
+            condition.status = "False".into();
+            condition.reason = reason.into();
             engine_writer.apply_watcher_event(&Event::Apply(engine.clone()));
             assert_eq!(series().contains("Subscriptions"), is_problem);
         }

@@ -130,13 +130,15 @@ fn only_a_sidecar_that_verifies_service_account_jwts_gets_api_server_credentials
             json!({"rules": [{"methods": ["PUT"], "pathPrefix": "/"}], "authorize": {"jwt": jwt}});
         let mut engines = engines();
         for agent in engines.iter_mut().flat_map(|engine| &mut engine.spec.agents) {
-            (agent.apply, agent.replicate) = (None, serde_json::from_value(replicate.clone()).unwrap());
+            agent.apply = None;
+            agent.replicate = serde_json::from_value(replicate.clone()).unwrap();
         }
         let mut pod: Value = serde_yaml::from_str(&read(&file("smallest", "yaml"))).unwrap();
         let admission = admit(&Pod::deserialize(&pod).unwrap(), "shop", &engines, &defaults());
         let Admission::Injected { patch, .. } = admission else { panic!("{admission:?}") };
         json_patch::patch(&mut pod, &patch).unwrap();
-        let (spec, sidecar) = (&pod["spec"], &pod["spec"]["initContainers"][0]);
+        let spec = &pod["spec"];
+        let sidecar = &spec["initContainers"][0];
         let has_credentials = |part: &Value| part.to_string().contains("decree-service-account");
         let found = [&spec["volumes"], &sidecar["volumeMounts"], &sidecar["env"]].map(has_credentials);
         assert_eq!(found, [issuer.is_none(); 3]);

@@ -64,7 +64,8 @@ fn check(input: &[u8]) -> bool {
 fn check_subscription(input: &[u8]) -> bool {
     let mut settings = samples::settings();
     let mut subscription = Subscription::default();
-    (subscription.class, subscription.path) = (Some("other".into()), Some("/events".into()));
+    subscription.class = Some("other".into());
+    subscription.path = Some("/events".into());
     settings
         .classes
         .entry("app".into())

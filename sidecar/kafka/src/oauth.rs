@@ -24,7 +24,9 @@ pub(crate) fn keep_authenticated<T: Send + Sync + 'static, C: ClientContext + 's
     client: fn(&T) -> &Client<C>,
 ) {
     let sasl = connection.sasl.as_ref().filter(|sasl| sasl.mechanism == Mechanism::OAuthBearer);
-    if let (Some(sasl), Ok(runtime)) = (sasl, tokio::runtime::Handle::try_current()) {
+    if let Some(sasl) = sasl
+        && let Ok(runtime) = tokio::runtime::Handle::try_current()
+    {
         runtime.spawn(supply_tokens(sasl.clone(), Arc::downgrade(owner), client));
     }
 }
@@ -39,7 +41,7 @@ async fn supply_tokens<T: Send + Sync + 'static, C: ClientContext + 'static>(
         let token = token::get(&sasl).await;
         let Some(alive) = owner.upgrade() else { return };
         let supplied = token.and_then(|token| {
-            native::set_token(client_of(&alive), (&token.value, token.expires), &sasl.username, &extensions)?;
+            native::set_token(client_of(&alive), &token.value, token.expires, &sasl.username, &extensions)?;
             Ok(token.refresh)
         });
         if let Err(reason) = &supplied {

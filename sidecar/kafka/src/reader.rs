@@ -194,7 +194,8 @@ impl Reader {
         self.consumer = Consumer::open(&self.connection, &self.config)?;
         self.assign(position)?;
         self.next = position;
-        (self.end, self.stalled_checks) = (None, 0);
+        self.end = None;
+        self.stalled_checks = 0;
         self.stopped = None;
         self.mark_active();
         self.deferred = None;
@@ -273,14 +274,16 @@ impl Reader {
             match event {
                 Event::Record { topic, record } if topic == self.topic && record.offset >= self.next => {
                     self.next = record.offset + 1;
-                    (self.end, self.stalled_checks) = (None, 0);
+                    self.end = None;
+                    self.stalled_checks = 0;
                     self.mark_active();
                     bytes += record.size();
                     records.push(record);
                 }
                 Event::End { topic, offset } if topic == self.topic && offset >= self.next => {
                     self.next = offset;
-                    (self.end, self.stalled_checks) = (Some(offset), 0);
+                    self.end = Some(offset);
+                    self.stalled_checks = 0;
                     self.mark_active();
                 }
                 Event::Failed { topic, error } => match self.fail(topic, error) {
@@ -304,7 +307,9 @@ impl Reader {
 
     /// Records a response from the leader: resets the idle timer and discards any pending watermark query.
     fn mark_active(&mut self) {
-        (self.outage_reported, self.last_active, self.end_query) = (None, Instant::now(), None);
+        self.outage_reported = None;
+        self.last_active = Instant::now();
+        self.end_query = None;
     }
 
     /// Records an error and returns it if it must be reported immediately.

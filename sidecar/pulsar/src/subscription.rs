@@ -84,7 +84,7 @@ impl Subscription {
     }
 
     pub(crate) async fn open(connection: &Connection, topic: &str, start: Start) -> Result<Self, Error> {
-        client::with_timeout(topic, Self::subscribe(connection, topic, start, (PREFETCH, 1))).await
+        client::with_timeout(topic, Self::subscribe(connection, topic, start, PREFETCH, 1)).await
     }
 
     /// Subscribes at the start of the topic. Also returns the ID of its last entry, or `None` if it is empty.
@@ -93,7 +93,7 @@ impl Subscription {
         topic: &str,
     ) -> Result<(Self, Option<MessageId>), Error> {
         client::with_timeout(topic, async {
-            let mut probe = Self::subscribe(connection, topic, Start::Earliest, (1, PROBE_QUEUE)).await?;
+            let mut probe = Self::subscribe(connection, topic, Start::Earliest, 1, PROBE_QUEUE).await?;
             let last = Box::pin(probe.consumer.get_last_message_id())
                 .await
                 .map_err(|error| Error::of(topic, &error))?;
@@ -106,7 +106,8 @@ impl Subscription {
         connection: &Connection,
         topic: &str,
         start: Start,
-        (prefetch, queue): (u32, u32),
+        prefetch: u32,
+        queue: u32,
     ) -> Result<Self, Error> {
         let (initial_position, start_message_id) = match start {
             Start::Earliest => (InitialPosition::Earliest, None),

@@ -119,7 +119,8 @@ async fn read_log(mut reader: LogReader, progress: watch::Sender<Progress>) -> I
     loop {
         match reader.next().await {
             Ok(messages) => progress.send_modify(|progress| {
-                (progress.counter, progress.error) = (*reader.counter(), None);
+                progress.counter = *reader.counter();
+                progress.error = None;
                 progress.bytes = progress.bytes.wrapping_add(messages.iter().map(LogMessage::size).sum());
                 for LogMessage { starts, position, .. } in messages {
                     let Some(id) = starts else { continue };

@@ -51,9 +51,9 @@ fn addition(field: &str) -> Option<(&str, u64)> {
 }
 
 /// The shard, first number and last number of a `~` field.
-fn range<'a>((field, last): (&'a String, &u64)) -> Option<(&'a str, u64, u64)> {
+fn range(field: &str, last: u64) -> Option<(&str, u64, u64)> {
     let (shard, first) = numbered(field.strip_prefix('~')?)?;
-    (first <= *last).then_some((shard, first, *last))
+    (first <= last).then_some((shard, first, last))
 }
 
 fn numbered(text: &str) -> Option<(&str, u64)> {
@@ -65,14 +65,17 @@ fn numbered(text: &str) -> Option<(&str, u64)> {
 pub(super) fn next_number(fields: &FieldMap, shard: &str) -> u64 {
     let prefixes = ['+', '-', '~'].map(|sign| format!("{sign}{shard}#"));
     let of_shard = prefixes.iter().flat_map(|prefix| with_prefix(fields, prefix));
-    let used =
-        of_shard.filter_map(|field| range(field).map(|range| range.2).or_else(|| Some(addition(field.0)?.1)));
+    let used = of_shard.filter_map(|(field, value)| match range(field, *value) {
+        Some((_, _, last)) => Some(last),
+        None => addition(field).map(|(_, number)| number),
+    });
     used.max().unwrap_or(0).saturating_add(1)
 }
 
 /// Joins the ranges, and drops the fields that they cover. With `extend`, the ranges first take in every removal.
 pub(super) fn apply_ranges(fields: &mut FieldMap, extend: bool) {
-    let mut ranges: Vec<_> = with_prefix(fields, "~").filter_map(range).collect();
+    let mut ranges: Vec<_> =
+        with_prefix(fields, "~").filter_map(|(field, last)| range(field, *last)).collect();
     if extend {
         let removals = with_prefix(fields, "-").filter(|(_, count)| **count > 0);
         ranges.extend(removals.filter_map(|(field, _)| addition(field)).map(|(shard, n)| (shard, n, n)));
@@ -83,7 +86,7 @@ pub(super) fn apply_ranges(fields: &mut FieldMap, extend: bool) {
     }
     fields.retain(|field, value| match addition(field) {
         Some((shard, number)) => !ranges.contains(shard, number),
-        None => range((field, &*value)).is_none(),
+        None => range(field, *value).is_none(),
     });
     for (shard, ranges) in ranges.0 {
         fields.extend(ranges.into_iter().map(|(first, last)| (format!("~{shard}#{first}"), last)));

@@ -70,7 +70,9 @@ proptest! {
             let source = replicas[other].clone();
             let (state, model) = &mut replicas[at];
             let fields = |kind| state.0.get(&id(kind)).cloned().unwrap_or_default();
-            let (counter, set, shard) = (fields(Kind::Counter), fields(Kind::Set), at.to_string());
+            let counter = fields(Kind::Counter);
+            let set = fields(Kind::Set);
+            let shard = at.to_string();
             match operation {
                 0 => {
                     state.merge_object(&id(Kind::Counter), &counter.increment(&shard, tag as u64));

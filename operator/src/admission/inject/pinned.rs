@@ -108,7 +108,8 @@ mod tests {
         assert_eq!(read.differing_fields(&after), ["app.port", "apply.path", "sidecar.image"]);
         let batching = Pinned { batch: Some(BatchLimits::default()), ..before.clone() };
         assert_eq!(read.differing_fields(&batching), ["apply.batch"]);
-        (after.mode, after.path) = ("replicate".into(), None);
+        after.mode = "replicate".into();
+        after.path = None;
         assert_eq!(read.differing_fields(&after), ["app.port", "replicate or apply", "sidecar.image"]);
     }
 }

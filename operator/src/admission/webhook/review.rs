@@ -138,8 +138,9 @@ impl Reviewer {
         let mut response = AdmissionResponse::from(&request);
         // A new pod often omits its namespace, but the request always has it.
         let namespace = request.namespace.as_deref().unwrap_or_default();
-        if let (Operation::Delete, Some(pod), Some(pacer)) =
-            (&request.operation, &request.old_object, &self.pacing)
+        if matches!(request.operation, Operation::Delete)
+            && let Some(pod) = &request.old_object
+            && let Some(pacer) = &self.pacing
         {
             return Ok(match pacer.review(namespace, pod).await {
                 Some(objection) => response.deny(objection),

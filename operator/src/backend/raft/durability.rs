@@ -66,7 +66,8 @@ pub fn alerts(spec: &ConsensusGroupSpec, kafka: bool, genesis: Option<&Genesis>)
         Wanted::Quorum => Durability::Quorum,
         Wanted::Published => Durability::Published,
     };
-    if let (Some(wanted), Some(genesis)) = (spec.durability.map(to_wire), genesis)
+    if let Some(wanted) = spec.durability.map(to_wire)
+        && let Some(genesis) = genesis
         && wanted != genesis.durability
     {
         alerts.push(Alert {

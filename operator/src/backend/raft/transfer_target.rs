@@ -40,7 +40,8 @@ mod tests {
         let mut leader = leader();
         let set = |leader: &mut Member, id: u64, matched: u64, seen_ms: Option<u64>| {
             let other = leader.leads.as_mut().unwrap().others.get_mut(&MemberId(id)).unwrap();
-            (other.matched, other.seen_ms) = (Some(matched), seen_ms);
+            other.matched = Some(matched);
+            other.seen_ms = seen_ms;
         };
         set(&mut leader, 2, 10, Some(5));
         set(&mut leader, 3, 11, Some(90));

@@ -87,11 +87,18 @@ impl SettingsScan {
         match scan {
             Scan::Settings { position, settings } => {
                 self.last = Some((position, settings));
-                (self.next, self.end) = (position + 1, false);
+                self.next = position + 1;
+                self.end = false;
             }
             Scan::Unreadable(reason) => self.unreadable = Some(reason),
-            Scan::None { next } => (self.next, self.end) = (next, true),
-            Scan::Unfinished { next, .. } => (self.next, self.end) = (next, false),
+            Scan::None { next } => {
+                self.next = next;
+                self.end = true;
+            }
+            Scan::Unfinished { next, .. } => {
+                self.next = next;
+                self.end = false;
+            }
         }
     }
 }
@@ -256,7 +263,8 @@ impl EngineCache {
             engine.brokers = Some(self.limiter.brokers(connection));
             let had_connection = engine.connection.replace(connection.clone()).is_some();
             if had_connection {
-                (engine.next, engine.failures) = (None, 0);
+                engine.next = None;
+                engine.failures = 0;
             }
         }
     }
@@ -384,7 +392,9 @@ impl EngineCache {
     pub(crate) fn record_trim(&self, name: &EngineName, result: Result<u64, Error>, now: Instant) {
         let mut engines = self.engines.lock();
         let Some(engine) = engines.get_mut(name) else { return };
-        if let (Ok(start), Some(Ok(observed))) = (&result, &mut engine.response) {
+        if let Ok(start) = &result
+            && let Some(Ok(observed)) = &mut engine.response
+        {
             observed.start = observed.start.max(*start);
         }
         engine.trimmed = Some((now, result.err()));

@@ -120,7 +120,8 @@ impl GroupCache {
     /// Drops the cached topic state, because the group has a leader that may publish more.
     pub fn clear_topic_state(&self, name: &GroupName) {
         if let Some(entry) = self.0.lock().get_mut(name) {
-            (entry.survey, entry.decisions) = (None, None);
+            entry.survey = None;
+            entry.decisions = None;
         }
     }
 

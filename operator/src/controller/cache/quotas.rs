@@ -169,7 +169,8 @@ impl State {
             Some(Ok(outcome)) => self.finish(outcome, now),
             // The task panicked.
             Some(Err(TryRecvError::Closed)) => {
-                (self.in_flight, self.next) = (None, Some(now + MAX_RETRY_DELAY))
+                self.in_flight = None;
+                self.next = Some(now + MAX_RETRY_DELAY);
             }
             Some(Err(TryRecvError::Empty)) | None => {}
         }
@@ -177,9 +178,14 @@ impl State {
     }
 
     fn finish(&mut self, outcome: Outcome, now: Instant) {
-        (self.in_flight, self.unwritten) = (None, outcome.pods);
+        self.in_flight = None;
+        self.unwritten = outcome.pods;
         match outcome.result {
-            Ok(()) => (self.failures, self.alert, self.next) = (0, None, Some(now + RESYNC_INTERVAL)),
+            Ok(()) => {
+                self.failures = 0;
+                self.alert = None;
+                self.next = Some(now + RESYNC_INTERVAL);
+            }
             Err(error) => {
                 let delay = RETRY_BACKOFF.build().nth(self.failures as usize);
                 self.next = Some(now + delay.unwrap_or(MAX_RETRY_DELAY));

@@ -89,7 +89,8 @@ pub(super) async fn evict_pod(
         Err(refused @ Error::Budget(_)) if !pods::is_ready(pod) => refused,
         evicted => return evicted.map(|()| transferred_to),
     };
-    let (Some((id, leader)), Some(budget)) = (member, &group.budget) else { return Err(refused) };
+    let Some((id, leader)) = member else { return Err(refused) };
+    let Some(budget) = &group.budget else { return Err(refused) };
     if !is_inactive {
         group.can_spare(id, &leader).map_err(Error::Needed)?;
     }

@@ -182,7 +182,8 @@ pub async fn finalize(
                         "Failed to delete the engine's topics: {error}. The operator retries for up to {} s.",
                         DELETION_DEADLINE.as_secs()
                     );
-                    set_condition(name, object, ("Deleting", true, "Deleting"), message, context).await?;
+                    let condition = ConditionState { type_: "Deleting", is_true: true, reason: "Deleting" };
+                    set_condition(name, object, condition, message, context).await?;
                     return Ok(Some(RETRY_DELAY));
                 }
                 None if replaced => {
@@ -275,7 +276,8 @@ pub async fn pause(
         name.name,
         labels::PAUSED
     );
-    set_condition(name, object, ("Paused", true, "Paused"), message, context).await
+    let condition = ConditionState { type_: "Paused", is_true: true, reason: "Paused" };
+    set_condition(name, object, condition, message, context).await
 }
 
 /// Sets `Ready` to `False` after a failed reconcile and changes nothing else.
@@ -290,11 +292,17 @@ pub async fn set_not_ready(
 ) -> Result<(), apply::Error> {
     // Bypass the watch cache: a status older than our last write could lose the log's identity.
     let Some(object) = writes::read_engine(name, context).await? else { return Ok(()) };
-    set_condition(name, &object, ("Ready", false, reason), message, context).await
+    let condition = ConditionState { type_: "Ready", is_true: false, reason };
+    set_condition(name, &object, condition, message, context).await
 }
 
 /// A condition's type, status and reason.
-type ConditionState<'a> = (&'a str, bool, &'a str);
+#[derive(Clone, Copy)]
+struct ConditionState<'a> {
+    type_: &'a str,
+    is_true: bool,
+    reason: &'a str,
+}
 
 /// Sets one condition, replacing any of the same type and keeping the others.
 async fn set_condition(
@@ -316,13 +324,13 @@ async fn set_condition(
 
 fn with_condition(
     previous: &DecisionEngineStatus,
-    (type_, is_true, reason): ConditionState<'_>,
+    condition: ConditionState<'_>,
     message: String,
     generation: Option<i64>,
     now: Timestamp,
 ) -> DecisionEngineStatus {
     let mut conditions = Conditions::new(&previous.conditions, generation, now);
-    conditions.push(type_, is_true, reason, message);
+    conditions.push(condition.type_, condition.is_true, condition.reason, message);
     DecisionEngineStatus { conditions: conditions.merge(), ..previous.clone() }
 }
 
@@ -404,7 +412,7 @@ mod tests {
         let delete = Step::DeleteTopics { topic: "t".into(), id: "one".into() };
         assert_eq!(step(&created), delete);
         let now = at(1_000);
-        let condition = ("Deleting", true, "Deleting");
+        let condition = ConditionState { type_: "Deleting", is_true: true, reason: "Deleting" };
         let status =
             with_condition(created.status.as_ref().unwrap(), condition, "timed out".into(), None, now);
         let deleting = DecisionEngine { status: Some(status), ..created.clone() };
@@ -476,14 +484,15 @@ mod tests {
             observed_generation: Some(1),
             last_transition_time: Time(at(0)),
         });
-        let condition = ("Paused", true, "Paused");
+        let condition = ConditionState { type_: "Paused", is_true: true, reason: "Paused" };
         let paused = with_condition(&previous, condition, "p".into(), Some(2), at(5));
         assert_eq!(paused.conditions.len(), 2);
         assert!(paused.conditions.contains(&previous.conditions[0]));
         assert_eq!(paused.observed_generation, previous.observed_generation, "the spec was not reconciled");
         assert_eq!(with_condition(&paused, condition, "p".into(), Some(2), at(9)), paused);
         // Reporting a failed reconcile also keeps the other conditions.
-        let failed = with_condition(&paused, ("Ready", false, "FetchFailed"), "f".into(), Some(2), at(7));
+        let not_ready = ConditionState { type_: "Ready", is_true: false, reason: "FetchFailed" };
+        let failed = with_condition(&paused, not_ready, "f".into(), Some(2), at(7));
         assert_eq!(failed.conditions.len(), 2);
         assert_eq!(failed.conditions[0], paused.conditions[0]);
         let ready = &failed.conditions[1];

@@ -49,7 +49,7 @@ pub(super) fn plan_with_rollouts(engine: &Engine, fetched: &Fetched, rollouts: &
     plan.alerts.extend(import::pending(fetched));
     plan.alerts.extend(suspect_schedules(fetched));
     plan.alerts.extend_from_slice(&rollouts.alerts);
-    secret::plan(engine, fetched, (backend.as_ref(), log), &locations, rollouts, &mut plan);
+    secret::plan(engine, fetched, backend.as_ref(), log, &locations, rollouts, &mut plan);
     services::plan(engine, fetched, &mut plan);
     plan.actions.extend(log_actions);
     plan

@@ -371,7 +371,8 @@ async fn clean_consumer_groups(
     result: &mut RemediationResult,
 ) {
     let log = fetched.object.status.as_ref().and_then(|status| status.topic.as_ref());
-    let (Some(log), Some(cluster)) = (log, context.engine_cache().kafka_client(&engine.name)) else { return };
+    let Some(log) = log else { return };
+    let Some(cluster) = context.engine_cache().kafka_client(&engine.name) else { return };
     if !matches!(fetched.topics, Some(Ok(_))) {
         return;
     }

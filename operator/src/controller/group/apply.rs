@@ -141,7 +141,7 @@ async fn step(name: &GroupName, step: Option<&Step>, fetched: &Fetched, context:
         Some(Step::Find { pod, topic }) => {
             let Some(agent) = fetched.agent(pod) else { return applied };
             let uid = fetched.object.uid().unwrap_or_default();
-            applied.look_again = recover::find(name, agent, (uid, topic.as_str()), context).await;
+            applied.look_again = recover::find(name, agent, uid, topic.as_str(), context).await;
         }
         Some(Step::Resume { genesis, last }) => {
             let started = GenesisStatus { asked: 1, ..genesis::to_status(genesis, None) };

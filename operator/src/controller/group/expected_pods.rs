@@ -64,10 +64,12 @@ mod tests {
 
     use super::*;
 
-    fn pod(name: &str, (version, kind): (&str, &str), terminating: bool) -> Pod {
+    fn pod(name: &str, version: &str, kind: &str, terminating: bool) -> Pod {
         let mut pod = pods::example(name, true);
         let owner = &mut pod.metadata.owner_references.as_mut().unwrap()[0];
-        (owner.api_version, owner.kind, owner.name) = (version.into(), kind.into(), "opa".into());
+        owner.api_version = version.into();
+        owner.kind = kind.into();
+        owner.name = "opa".into();
         pod.metadata.deletion_timestamp =
             terminating.then(|| serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap());
         pod
@@ -78,11 +80,10 @@ mod tests {
         BTreeMap::from([("opa".to_owned(), serde_json::from_value(set).unwrap())])
     }
 
-    const SET: (&str, &str) = ("apps/v1", "StatefulSet");
-
     #[test]
     fn the_replicas_and_ordinals_of_a_stateful_set_decide_its_expected_pods() {
-        let all = [pod("opa-0", SET, false), pod("opa-1", SET, true)];
+        let all =
+            [pod("opa-0", "apps/v1", "StatefulSet", false), pod("opa-1", "apps/v1", "StatefulSet", true)];
         let owners = stateful_sets(&all.each_ref(), ["opa-0", "opa-2", "other-7", "lone"].into_iter());
         let spec = |more: Value| {
             let mut spec = json!({"selector": {}, "serviceName": "opa", "template": {}});
@@ -99,10 +100,14 @@ mod tests {
 
     #[test]
     fn pods_of_other_controllers_are_expected_until_they_terminate() {
-        for other in [("apps.kruise.io/v1beta1", "StatefulSet"), ("apps/v1", "ReplicaSet")] {
-            let all = [pod("opa-0", other, false), pod("opa-1", other, true)];
+        for (version, kind) in [("apps.kruise.io/v1beta1", "StatefulSet"), ("apps/v1", "ReplicaSet")] {
+            let all = [pod("opa-0", version, kind, false), pod("opa-1", version, kind, true)];
             let owners = stateful_sets(&all.each_ref(), std::iter::empty());
-            assert_eq!(wanted(&owners, &BTreeMap::new()), BTreeSet::from(["opa-0".to_owned()]), "{other:?}");
+            assert_eq!(
+                wanted(&owners, &BTreeMap::new()),
+                BTreeSet::from(["opa-0".to_owned()]),
+                "{version} {kind}"
+            );
         }
     }
 }

@@ -254,7 +254,8 @@ mod tests {
         let mut more = group(&[1, 2, 3], &[]);
         for pod in &mut more.pods {
             let response = pod.answer.as_mut().unwrap();
-            (response.last, response.committed) = (Some(6000), Some(6000));
+            response.last = Some(6000);
+            response.committed = Some(6000);
         }
         assert_eq!(status_at(&more, &first, false, 1010), first);
         assert_eq!(status_at(&more, &first, true, 1030).committed, Some(6000));

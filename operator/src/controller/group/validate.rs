@@ -69,7 +69,9 @@ pub fn validate(fetched: &Fetched) -> Result<Valid, Problem> {
     })?;
     let errors = spec_errors(&object.spec);
     // A started group is reconciled despite an invalid spec. Otherwise its membership would go unmanaged.
-    if let (None, Some(errors)) = (&parsed, &errors) {
+    if parsed.is_none()
+        && let Some(errors) = &errors
+    {
         return Err(Problem::needs_action("InvalidSpec", errors.clone()));
     }
     let start_requested = recorded.is_some_and(|genesis| genesis.asked > 0);

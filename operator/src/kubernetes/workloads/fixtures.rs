@@ -25,7 +25,8 @@ pub(crate) fn pod(name: &str, revision: &str, ready: bool) -> Pod {
 pub(crate) fn stateful_pod(ordinal: usize, revision: &str, ready: bool) -> Pod {
     let mut pod = pod(&format!("opa-{ordinal}"), revision, ready);
     let owner = &mut pod.owner_references_mut()[0];
-    (owner.kind, owner.name) = ("StatefulSet".into(), "opa".into());
+    owner.kind = "StatefulSet".into();
+    owner.name = "opa".into();
     pod.labels_mut().insert(labels::CONTROLLER_REVISION_HASH.into(), revision.into());
     pod
 }

@@ -37,7 +37,8 @@ fn settings(Subscription { from, to, max_backlog, .. }: &Subscription) -> wire::
     settings.statuses = from.statuses.iter().map(|status| status_range(status).unwrap_or_default()).collect();
     settings.types.clone_from(&from.types);
     if to.class.is_some() {
-        (settings.class, settings.path) = (to.class.clone(), to.path.clone());
+        settings.class = to.class.clone();
+        settings.path = to.path.clone();
     } else {
         settings.max_backlog = Some(max_backlog.map_or(DEFAULT_MAX_BACKLOG, i64::unsigned_abs));
     }

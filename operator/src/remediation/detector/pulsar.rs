@@ -25,14 +25,15 @@ pub async fn run(heartbeats: Heartbeats, stop: CancellationToken) {
         running.retain(|name, (source, task)| wanted.get(name) == Some(source) && !task.is_finished());
         for (name, source) in wanted {
             running.entry(name.clone()).or_insert_with(|| {
-                let task = tokio::spawn(keep_reading(name, source.clone(), heartbeats.clone()));
+                let (connection, topic) = source.clone();
+                let task = tokio::spawn(keep_reading(name, connection, topic, heartbeats.clone()));
                 (source, AbortOnDropHandle::new(task))
             });
         }
     }
 }
 
-async fn keep_reading(name: EngineName, (connection, topic): (Connection, String), heartbeats: Heartbeats) {
+async fn keep_reading(name: EngineName, connection: Connection, topic: String, heartbeats: Heartbeats) {
     loop {
         let Err(error) = read(&name, &connection, &topic, &heartbeats).await;
         tracing::debug!(engine = %name, %error, "cannot read heartbeats");

@@ -14,7 +14,8 @@ use super::error::{strings, text};
 /// Sets the token for new connections and for reauthentication.
 pub(crate) fn set_token<C: ClientContext>(
     client: &Client<C>,
-    (token, expires): (&str, SystemTime),
+    token: &str,
+    expires: SystemTime,
     principal: &str,
     extensions: &BTreeMap<String, String>,
 ) -> Result<(), String> {

@@ -56,7 +56,8 @@ impl Counter {
 
     /// Prepares for a new subscription, and returns the entry at which it must start.
     pub(super) fn restart(&mut self) -> MessageId {
-        (self.next, self.undecodable) = (None, 0);
+        self.next = None;
+        self.undecodable = 0;
         self.cursor.id
     }
 
@@ -116,7 +117,8 @@ impl Counter {
         if is_last {
             self.complete = Some(id);
         }
-        (self.next, self.counted) = (Some(next), self.counted.max(next));
+        self.next = Some(next);
+        self.counted = self.counted.max(next);
         Step::Continue
     }
 

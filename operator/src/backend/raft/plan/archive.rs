@@ -66,7 +66,9 @@ pub(super) fn without_loss(facts: &Facts, genesis: &Genesis, cause: &str) -> Opt
 
 /// The plan for an accepted loss once the survivors are held, or `None` if S3 has no more than they have.
 pub(super) fn with_loss(facts: &Facts, genesis: &Genesis) -> Option<Plan> {
-    if let (Archive::Unknown(why), None) = (&facts.archive, survivors(facts, genesis).next()) {
+    if let Archive::Unknown(why) = &facts.archive
+        && survivors(facts, genesis).next().is_none()
+    {
         return Some(Plan { waiting: Some(CHECKING), ..no_quorum("QuorumLost", unknown(why.as_deref())) });
     }
     let archived = best_copy(facts, genesis)?;

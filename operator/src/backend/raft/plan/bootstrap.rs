@@ -154,7 +154,7 @@ fn start_first_member(facts: &Facts, first: &Pod, response: &Member, genesis: &G
         return Plan { step: Some(Step::Hold { pods }), ..waiting("Stopping the previous incarnation.") };
     }
     if published::is_missing(response, genesis) {
-        return published::restore(facts, (first, response), genesis, archive::is_source(facts, genesis));
+        return published::restore(facts, first, response, genesis, archive::is_source(facts, genesis));
     }
     let Some(place) = first.place.clone() else {
         return waiting("Waiting for the first member to get an address.");

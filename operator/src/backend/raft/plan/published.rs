@@ -216,7 +216,8 @@ pub(super) fn is_missing(response: &Member, genesis: &Genesis) -> bool {
 /// finish.
 pub(super) fn restore(
     facts: &Facts,
-    (first, response): (&Pod, &Member),
+    first: &Pod,
+    response: &Member,
     genesis: &Genesis,
     from_s3: bool,
 ) -> Plan {

@@ -108,7 +108,9 @@ pub(crate) fn group(voters: &[u64], learners: &[u64]) -> Facts {
         let response = pod.answer.as_mut().unwrap();
         response.genesis = Some(genesis("one"));
         response.role = if voters.contains(id) { Role::Follower } else { Role::Learner };
-        (response.term, response.last, response.committed) = (2, Some(5000), Some(5000));
+        response.term = 2;
+        response.last = Some(5000);
+        response.committed = Some(5000);
         response.last_term = Some(2);
         response.membership = Some(membership.clone());
     }
@@ -195,7 +197,8 @@ fn no_group_starts_while_an_unresponsive_pod_may_hold_an_earlier_log() {
     let mut facts = facts(vec![blank(1), blank(2)]);
     facts.pods[1].answer = None;
     assert_eq!((plan(&facts).step, plan(&facts).waiting.is_some()), (None, true));
-    (facts.pods[1].begun, facts.pods[1].claim) = (false, Some("state-opa-2".into()));
+    facts.pods[1].begun = false;
+    facts.pods[1].claim = Some("state-opa-2".into());
     assert_eq!(plan(&facts).step, None, "its volume predates the group, and its sidecar has not started");
     let (_, message) = plan(&facts).no_quorum.unwrap();
     assert!(message.contains("opa-2, on volume state-opa-2, may"), "{message}");
@@ -362,7 +365,8 @@ fn a_terminating_voter_keeps_voting_until_a_learner_replaces_it() {
     alone.pod(2).ending = true;
     assert_eq!(leader_request(&plan(&alone)), remove(2, true), "the remaining voter would have no quorum");
     let mut first = group(&[1, 2, 3], &[]);
-    (first.pod(1).ending, first.pod(2).ending) = (true, true);
+    first.pod(1).ending = true;
+    first.pod(2).ending = true;
     first.other(3).matched = Some(0);
     assert_eq!(leader_request(&plan(&first)), None, "the leader stays until it has a transfer target");
     first.other(3).matched = Some(5000);
@@ -406,7 +410,8 @@ fn a_lost_member_is_replaced_or_removed() {
     // A replacement pod with the same name has a different disk.
     let mut recreated = group(&[1, 2, 3], &[]);
     let next = recreated.member(3);
-    (next.id, next.genesis) = (MemberId(9), None);
+    next.id = MemberId(9);
+    next.genesis = None;
     assert_eq!(plan(&recreated).joins, ["opa-3"]);
     assert_eq!(
         leader_request(&plan(&recreated)),
@@ -428,7 +433,8 @@ fn a_terminating_leader_transfers_leadership_first() {
     facts.other(2).matched = Some(4900);
     assert_eq!(leader_request(&plan(&facts)), Some(LeaderRequest::HandOver { to: MemberId(3) }));
     let mut alone = group(&[1], &[4]);
-    (alone.voters, alone.pod(1).ending) = (1, true);
+    alone.voters = 1;
+    alone.pod(1).ending = true;
     assert_eq!(leader_request(&plan(&alone)), promote(4, Some(1)));
 }
 
@@ -504,7 +510,9 @@ fn each_closed_gate_has_a_reason() {
 fn requests_go_to_the_newest_leader_only_while_it_has_a_quorum() {
     let mut facts = group(&[1, 2, 3], &[4]).without_pod(4);
     let mut elected = facts.member(1).clone();
-    (elected.id, elected.pod, elected.term) = (MemberId(2), "opa-2".into(), 3);
+    elected.id = MemberId(2);
+    elected.pod = "opa-2".into();
+    elected.term = 3;
     *facts.member(2) = elected;
     let step = plan(&facts).step;
     assert!(matches!(&step, Some(Step::Lead { pod, .. }) if pod == "opa-2"), "{step:?}");

@@ -71,7 +71,7 @@ impl LogBackend for PulsarLog<'_> {
         let cache = round.context.engine_cache();
         for action in actions {
             let result =
-                provision::execute((round.name, self.pulsar), connection, action, cache, applied).await;
+                provision::execute(round.name, self.pulsar, connection, action, cache, applied).await;
             result.inspect_err(|error| applied.problems.push(Problem::pulsar(error)))?;
         }
         Ok(())

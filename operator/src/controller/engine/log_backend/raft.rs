@@ -116,7 +116,9 @@ impl LogBackend for RaftLog<'_> {
             }
             Ok(()) => {}
         }
-        if let (Err(error), Some(kafka)) = (&brokers, self.engine.kafka()) {
+        if let Err(error) = &brokers
+            && let Some(kafka) = self.engine.kafka()
+        {
             applied.problems.push(Problem::kafka(error, &kafka.servers));
         }
         brokers
@@ -126,9 +128,8 @@ impl LogBackend for RaftLog<'_> {
 impl RaftLog<'_> {
     /// Plans the group's proposals and decisions topics, and returns which they are.
     fn plan_topics(&self, fetched: &Fetched, plan: &mut Plan) -> GroupTopics {
-        let (Some(kafka), Some(group)) = (self.engine.kafka(), &fetched.group) else {
-            return GroupTopics::default();
-        };
+        let Some(kafka) = self.engine.kafka() else { return GroupTopics::default() };
+        let Some(group) = &fetched.group else { return GroupTopics::default() };
         let topics = wanted(&self.engine.name, group);
         other_topics::add_steps(mirror::steps(kafka, &topics, fetched), plan);
         topics
@@ -154,7 +155,7 @@ impl RaftLog<'_> {
                 {
                     plan.problems.push(problem);
                 } else {
-                    settings::plan(self.engine, fetched, (position, &first), (&id, &mut recorded), plan);
+                    settings::plan(self.engine, fetched, position, &first, &id, &mut recorded, plan);
                 }
             }
             Verdict::Unsettled => {

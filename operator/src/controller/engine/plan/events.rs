@@ -31,8 +31,8 @@ pub(crate) fn steps(engine: &Engine, group: &GroupTopics, fetched: &Fetched) -> 
     if let Some(topics) = steps.observed(kafka, fetched) {
         let enforced = topic_config::enforced_events(kafka);
         let cursors_config = topic_config::cursors(kafka);
-        steps.topic(kafka, (topic, FIELD), (topic_config::events(kafka), &enforced), topics);
-        steps.topic(kafka, (&cursors, FIELD), (cursors_config.clone(), &cursors_config), topics);
+        steps.topic(kafka, topic, FIELD, topic_config::events(kafka), &enforced, topics);
+        steps.topic(kafka, &cursors, FIELD, cursors_config.clone(), &cursors_config, topics);
     }
     steps
 }

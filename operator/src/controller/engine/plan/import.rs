@@ -17,11 +17,7 @@ fn is_for_import(settings: &Settings) -> Option<bool> {
 }
 
 /// Refuses a topic whose positions would change under this spec. The agents then do not get its ID, and so do not use it.
-pub(crate) fn check_topic(
-    verdict: Verdict,
-    fetched: &Fetched,
-    (adopt, adopt_field): (bool, &str),
-) -> Verdict {
+pub(crate) fn check_topic(verdict: Verdict, fetched: &Fetched, adopt: bool, adopt_field: &str) -> Verdict {
     let Verdict::Ours { topic, settings: Some((_, first)) } = &verdict else { return verdict };
     // The spec cannot gain or lose its import, so a topic is checked only until the status has its settings.
     if topic.settings.is_some() {
@@ -141,7 +137,7 @@ mod tests {
     fn an_unmarked_log_at_level_10_needs_a_status_an_adoption_or_no_other_reason_for_that_level() {
         let is_accepted = |first: Settings, topic: TopicStatus, adopt| {
             let verdict = Verdict::Ours { topic, settings: Some((0, Box::new(first.clone()))) };
-            check_topic(verdict.clone(), &recreated(first), (adopt, "adopt")) == verdict
+            check_topic(verdict.clone(), &recreated(first), adopt, "adopt") == verdict
         };
         let plain = || engine().settings_at("cluster", Some(10));
         let new = TopicStatus::default;

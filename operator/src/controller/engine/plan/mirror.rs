@@ -62,7 +62,7 @@ pub fn steps(kafka: &Kafka, group_topics: &GroupTopics, fetched: &Fetched) -> St
     let Some(observed) = steps.observed(kafka, fetched) else { return steps };
     if let Some(name) = &group_topics.proposals {
         let enforced = topic_config::enforced_proposals(kafka);
-        steps.topic(kafka, (name, FIELD), (topic_config::proposals(kafka), &enforced), observed);
+        steps.topic(kafka, name, FIELD, topic_config::proposals(kafka), &enforced, observed);
     }
     if let Some((name, _)) = &group_topics.decisions {
         let enforced = topic_config::decisions(kafka);
@@ -70,7 +70,7 @@ pub fn steps(kafka: &Kafka, group_topics: &GroupTopics, fetched: &Fetched) -> St
         // Until the group has a genesis, an existing topic may belong to someone else, so leave its
         // configuration alone.
         if group_topics.decided || !exists {
-            steps.topic(kafka, (name, FIELD), (enforced.clone(), &enforced), observed);
+            steps.topic(kafka, name, FIELD, enforced.clone(), &enforced, observed);
         }
     }
     steps
@@ -91,8 +91,10 @@ impl Steps {
     pub(super) fn topic(
         &mut self,
         kafka: &Kafka,
-        (name, field): (&str, &str),
-        (new, enforced): (NewTopic, &NewTopic),
+        name: &str,
+        field: &str,
+        new: NewTopic,
+        enforced: &NewTopic,
         observed: &ObservedTopics,
     ) {
         match observed.mirrored.get(name) {
@@ -101,11 +103,11 @@ impl Steps {
                 Some(problem) => self.problems.push(problem),
                 None => self.steps.push((name.to_owned(), Step::Make(new))),
             },
-            Some(Some(topic)) => self.enforce(kafka, (name, field), enforced, topic),
+            Some(Some(topic)) => self.enforce(kafka, name, field, enforced, topic),
         }
     }
 
-    fn enforce(&mut self, kafka: &Kafka, (name, field): (&str, &str), enforced: &NewTopic, topic: &Topic) {
+    fn enforce(&mut self, kafka: &Kafka, name: &str, field: &str, enforced: &NewTopic, topic: &Topic) {
         if topic.partitions != 1 {
             let partitions = topic.partitions;
             let reason = "TopicConflict";
@@ -256,7 +258,8 @@ mod tests {
         let (ingest, publish) = sidecar_topics(&both(), &existing);
         let mut group =
             resources::group::group("policy", &decree_crds::ConsensusGroupSpec::default(), None, "i:1", None);
-        (group.ingest, group.publish) = (ingest, publish);
+        group.ingest = ingest;
+        group.publish = publish;
         let mirrors = Some(Box::new(example_kafka()));
         let engine =
             crate::model::spec::Engine { order: Backend::Group("policy".into()), mirrors, ..example() };

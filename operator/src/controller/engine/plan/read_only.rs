@@ -36,7 +36,8 @@ pub(super) fn writable(mut settings: Settings) -> Settings {
 pub(super) fn await_agents(
     wanted: Settings,
     fetched: &Fetched,
-    (is_in_effect, effective_at): (Option<bool>, u64),
+    is_in_effect: Option<bool>,
+    effective_at: u64,
     alerts: &mut Vec<Alert>,
 ) -> Settings {
     if !fetched.object.spec.read_only || is_in_effect == Some(true) {
@@ -245,8 +246,9 @@ mod tests {
         let mut fetched = observed(read_only(), &[("a", true), ("b", true)]);
         for (agent, (class, state, position)) in fetched.view.agents.values_mut().zip(agents) {
             let heartbeat = agent.heartbeat.as_mut().unwrap();
-            (agent.class, heartbeat.state, heartbeat.position) =
-                (class.into(), state, Some(Position(position)));
+            agent.class = class.into();
+            heartbeat.state = state;
+            heartbeat.position = Some(Position(position));
         }
         fetched
     }

@@ -58,7 +58,8 @@ pub(crate) fn plan(engine: &Engine, fetched: &Fetched, workloads: &Workloads) ->
         plan.alerts.extend(revision_unknown(&class, found.as_ref().err(), &class_pods));
         if let Some(new) = found.ok().flatten().filter(|found| Some(found) != rollout.wanted.as_ref()) {
             // The log remembers generations even if the Secret and the status are lost.
-            (rollout.generation, rollout.wanted) = (now.max(rollout.generation.saturating_add(1)), Some(new));
+            rollout.generation = now.max(rollout.generation.saturating_add(1));
+            rollout.wanted = Some(new);
         }
         rollout.forwarder = forwarder::choose(&rollout, &class_pods, &fetched.view, workloads, now);
         plan.alerts.extend(failure(fetched, &class, &rollout));
@@ -181,7 +182,8 @@ mod tests {
         assert_eq!(reconcile(&mut state, &forward), ("v2".into(), 1000, false));
         state.now = Timestamp::UNIX_EPOCH;
         assert_eq!(reconcile(&mut state, &undone), ("v1".into(), 1001, true));
-        (state.secret, state.now) = (None, Timestamp::from_second(2).unwrap());
+        state.secret = None;
+        state.now = Timestamp::from_second(2).unwrap();
         assert_eq!(reconcile(&mut state, &undone), ("v1".into(), 2000, true));
         state.object.status =
             from_value(json!({"rollouts": [{"class": "opa", "wanted": "v2", "generation": 3000}]})).unwrap();

@@ -27,7 +27,8 @@ use crate::resources;
 pub(super) fn plan(
     engine: &Engine,
     fetched: &Fetched,
-    (backend, log): (&dyn LogBackend, LogPlan),
+    backend: &dyn LogBackend,
+    log: LogPlan,
     locations: &Locations<'_>,
     rollouts: &RolloutPlan,
     plan: &mut Plan,
@@ -50,15 +51,15 @@ pub(super) fn plan(
     extensions.max_lag_ms = engine.max_lag.and_then(|lag| u64::try_from(lag.as_millis()).ok());
     files.extend(locations.files.clone());
     plan.alerts.extend(invalid_acceptance(fetched));
-    let mut desired =
-        match resources::secret::secret_with_extensions(engine, (&document, &extensions), &files) {
-            Ok(desired) => desired,
-            Err(error) => {
-                let message = format!("Failed to render the sidecar configuration: {error}");
-                plan.problems.push(Problem::needs_action("InvalidSpec", message));
-                return;
-            }
-        };
+    let mut desired = match resources::secret::secret_with_extensions(engine, &document, &extensions, &files)
+    {
+        Ok(desired) => desired,
+        Err(error) => {
+            let message = format!("Failed to render the sidecar configuration: {error}");
+            plan.problems.push(Problem::needs_action("InvalidSpec", message));
+            return;
+        }
+    };
     let certified = certified.map(|text| BTreeMap::from([(labels::CERTIFIED.to_owned(), text)]));
     desired.metadata.annotations = certified;
     let stored_owners =

@@ -38,7 +38,7 @@ pub(crate) fn plan_topic(
 ) -> Option<Settings> {
     let effective = match first {
         Some((position, first)) => {
-            self::plan(engine, fetched, (position, &first), (&topic.id, &mut topic.settings), plan)
+            self::plan(engine, fetched, position, &first, &topic.id, &mut topic.settings, plan)
         }
         None => {
             plan.actions.push(Action::AppendSettings(level::first_settings(engine, fetched)));
@@ -54,27 +54,30 @@ pub(crate) fn plan_topic(
 pub(crate) fn plan(
     engine: &Engine,
     fetched: &Fetched,
-    first: (u64, &Settings),
-    (id, recorded): (&str, &mut Option<SettingsStatus>),
+    first_position: u64,
+    first: &Settings,
+    id: &str,
+    recorded: &mut Option<SettingsStatus>,
     plan: &mut Plan,
 ) -> Option<Settings> {
     let scan = fetched.read.as_ref();
     // In a trimmed log, the first entry can be the only one that has the version and the level.
-    let known = version::known(recorded.as_ref(), scan).max(first.1.version);
+    let known = version::known(recorded.as_ref(), scan).max(first.version);
     // If the log already has a version, every agent that follows it supports versions.
     let supported = outdated::level(&fetched.view, &fetched.pods).max(known.map_or(0, |_| VERSION_LEVEL));
     let (version, version_alert) = version::next(engine, fetched, supported, known);
-    let known_level = level::known(recorded.as_ref(), scan).max(first.1.level);
+    let known_level = level::known(recorded.as_ref(), scan).max(first.level);
     let (level, level_alert) = level::next(engine, fetched, known_level);
     let totals = if level >= Some(TOTALS_LEVEL) { engine.totals.clone() } else { None };
-    let wanted = Settings { version, totals, ..engine.settings_at(&first.1.cluster, level) };
+    let wanted = Settings { version, totals, ..engine.settings_at(&first.cluster, level) };
     let scanned = scan.and_then(|scan| scan.last.as_ref()).map(|(_, settings)| &**settings);
-    let wanted = level::await_hooks(wanted, fetched, scanned.or(recorded.is_none().then_some(first.1)));
-    let is_in_effect = is_read_only(&wanted, first.1, recorded.as_ref(), fetched);
+    let wanted = level::await_hooks(wanted, fetched, scanned.or(recorded.is_none().then_some(first)));
+    let is_in_effect = is_read_only(&wanted, first, recorded.as_ref(), fetched);
     let recorded_at = recorded.as_ref().and_then(|recorded| u64::try_from(recorded.position).ok());
-    let effective_at = scan.and_then(|scan| Some(scan.last.as_ref()?.0)).max(recorded_at).unwrap_or(first.0);
-    let wanted = read_only::await_agents(wanted, fetched, (is_in_effect, effective_at), &mut plan.alerts);
-    let step = step(&wanted, first, recorded.as_ref(), scan);
+    let effective_at =
+        scan.and_then(|scan| Some(scan.last.as_ref()?.0)).max(recorded_at).unwrap_or(first_position);
+    let wanted = read_only::await_agents(wanted, fetched, is_in_effect, effective_at, &mut plan.alerts);
+    let step = step(&wanted, (first_position, first), recorded.as_ref(), scan);
     // The log's version and level are unknown until the scan finishes.
     if !matches!(step, Step::Read(_)) {
         plan.alerts.extend(version_alert.into_iter().chain(level_alert));

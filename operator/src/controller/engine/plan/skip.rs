@@ -335,7 +335,9 @@ fn hold_responses(
         let response = heartbeat.and_then(|heartbeat| heartbeat.withheld).filter(|response| {
             response.asked == withheld.asked && response.position == withheld.place.position
         });
-        if let (Some(heartbeat), Some(_)) = (heartbeat, response) {
+        if let Some(heartbeat) = heartbeat
+            && response.is_some()
+        {
             responses.classes.insert(heartbeat.class.clone());
         }
         match response {
@@ -535,8 +537,8 @@ mod tests {
             self.stored = next.skips;
             let passed = passed(&self.fetched, Log { own: &self.log, ancestors: &[] });
             let status = self.fetched.object.status.get_or_insert_default();
-            (status.skipped, status.passed) =
-                (skipped_status(&self.stored), passed.as_ref().map(super::status));
+            status.skipped = skipped_status(&self.stored);
+            status.passed = passed.as_ref().map(super::status);
             next.alerts.iter().map(|alert| alert.reason).filter(|reason| *reason != "AgentHalted").collect()
         }
 
@@ -632,13 +634,14 @@ mod tests {
                 let trim_before = oldest.map(Position);
                 Some(decree_wire::snapshot::SnapshotReport { position, bytes: 1, time: 0, trim_before })
             };
-            (fixture.heartbeat("a").class, fixture.heartbeat("a").snapshot) =
-                ("opa".into(), report(5, Some(3)));
+            fixture.heartbeat("a").class = "opa".into();
+            fixture.heartbeat("a").snapshot = report(5, Some(3));
             // This pod is still restoring a snapshot that includes the command.
             let restoring = fixture.heartbeat("b");
             restoring.skip.oldest_snapshot = after_backlog.map(Position);
-            (restoring.class, restoring.poisoned, restoring.snapshot) =
-                ("other".into(), None, report(20, oldest));
+            restoring.class = "other".into();
+            restoring.poisoned = None;
+            restoring.snapshot = report(20, oldest);
             fixture.annotate("7");
             fixture.reconcile();
             for pod in ["a", "b"] {
@@ -753,7 +756,8 @@ mod tests {
             let mut fixture = Fixture::new(&["a", "b"]);
             fixture.engine.classes[0].skips = automatic;
             let heartbeat = fixture.heartbeat("b");
-            (heartbeat.incarnation, heartbeat.poisoned) = (Some(Incarnation("zero".into())), None);
+            heartbeat.incarnation = Some(Incarnation("zero".into()));
+            heartbeat.poisoned = None;
             if !automatic {
                 fixture.annotate("7");
             }
@@ -808,7 +812,9 @@ mod tests {
                 Some(PlaceStatus { log: "one".into(), position: 1 });
             fixture.heartbeat("a").position = Some(Position(6));
             let other = fixture.heartbeat("b");
-            (other.class, other.position, other.poisoned) = ("other".into(), Some(Position(20)), None);
+            other.class = "other".into();
+            other.position = Some(Position(20));
+            other.poisoned = None;
             fixture.fetched.view.agents.values_mut().find(|agent| agent.pod == "b").unwrap().class =
                 "other".into();
             fixture.reconcile();
@@ -824,14 +830,18 @@ mod tests {
         let at = |position| Some(Position(position));
         for name in ["a", "b"] {
             let heartbeat = fixture.heartbeat(name);
-            (heartbeat.incarnation, heartbeat.head, heartbeat.position) = (log.clone(), at(20), at(6));
+            heartbeat.incarnation = log.clone();
+            heartbeat.head = at(20);
+            heartbeat.position = at(6);
         }
         for _ in 0..2 {
             assert!(fixture.reconcile().is_empty() && fixture.stored.is_empty(), "it may be an old log");
         }
         for name in ["a", "b"] {
             let heartbeat = fixture.heartbeat(name);
-            (heartbeat.head, heartbeat.position, heartbeat.poisoned) = (at(30), at(24), at(25));
+            heartbeat.head = at(30);
+            heartbeat.position = at(24);
+            heartbeat.poisoned = at(25);
         }
         assert_eq!(
             (fixture.reconcile(), fixture.stored.holds_back(&fixture.log, Position(25))),
@@ -859,7 +869,9 @@ mod tests {
         fixture.fetched.object.status =
             Some(DecisionEngineStatus { passed, ..DecisionEngineStatus::default() });
         let heartbeat = fixture.heartbeat("b");
-        (heartbeat.incarnation, heartbeat.position, heartbeat.poisoned) = (log, at(8), at(9));
+        heartbeat.incarnation = log;
+        heartbeat.position = at(8);
+        heartbeat.poisoned = at(9);
         fixture.fetched.view.agents.get_mut("uid-b").unwrap().class = "ml".into();
         assert_eq!(
             (fixture.reconcile(), fixture.stored.holds_back(&fixture.log, Position(9))),
@@ -887,8 +899,8 @@ mod tests {
             Some(DecisionEngineStatus { skipped, ..DecisionEngineStatus::default() });
         for (log, in_doubt, is_skipped) in [("one", 7, true), ("one", 8, false), ("two", 7, false)] {
             let heartbeat = fixture.heartbeat("a");
-            (heartbeat.incarnation, heartbeat.in_doubt) =
-                (Some(Incarnation(log.into())), Some(Position(in_doubt)));
+            heartbeat.incarnation = Some(Incarnation(log.into()));
+            heartbeat.in_doubt = Some(Position(in_doubt));
             assert_eq!(in_doubt_is_skipped(&fixture.fetched, "uid-a"), is_skipped, "{log} {in_doubt}");
         }
     }
@@ -918,8 +930,8 @@ mod tests {
             let mut fixture = Fixture::new(&["a"]);
             fixture.engine.classes[0].skips = true;
             let heartbeat = fixture.heartbeat("a");
-            (heartbeat.poisoned, heartbeat.refused) =
-                (None, Some(Refused { position: POISON, counted: false }));
+            heartbeat.poisoned = None;
+            heartbeat.refused = Some(Refused { position: POISON, counted: false });
             heartbeat.troubles = vec![Trouble { reason: cause.into(), message: String::new() }];
             if is_requested {
                 fixture.annotate("7");
@@ -992,11 +1004,13 @@ mod tests {
     fn with_keys_only_the_command_that_crashes_replacement_pods_is_skipped() {
         let mut fixture = Fixture::new(&["a", "b"]);
         let class = &mut fixture.engine.classes[0];
-        (class.skips, class.settings.max_attempts) = (true, 1);
+        class.skips = true;
+        class.settings.max_attempts = 1;
         class.settings.extensions.concurrency = Some(decree_wire::key::Concurrency::new(8));
         for name in ["a", "b"] {
             let crashed = fixture.heartbeat(name);
-            (crashed.poisoned, crashed.in_doubt) = (None, Some(Position(5)));
+            crashed.poisoned = None;
+            crashed.in_doubt = Some(Position(5));
             crashed.calls_for = Some(heartbeat::CallsFor::Eviction);
         }
         let evicted = |position, times| decree_crds::engine::status::AttemptsStatus {
@@ -1021,7 +1035,8 @@ mod tests {
             fixture.respond(pod, false);
         }
         let facts = &mut fixture.heartbeat("b").skip;
-        (facts.command, facts.has_event) = (Some(POISON), true);
+        facts.command = Some(POISON);
+        facts.has_event = true;
         assert_eq!(fixture.reconcile(), ["SkipRefused"]);
         assert!(!fixture.is_skipped() && !fixture.is_withheld());
     }
@@ -1033,11 +1048,15 @@ mod tests {
         fixture.fetched.view.agents.values_mut().find(|agent| agent.pod == "source").unwrap().class =
             "rules".into();
         let source = fixture.heartbeat("source");
-        (source.class, source.state, source.poisoned) = ("rules".into(), State::Running, None);
-        (source.position, source.head) = (Some(Position(20)), Some(Position(21)));
+        source.class = "rules".into();
+        source.state = State::Running;
+        source.poisoned = None;
+        source.position = Some(Position(20));
+        source.head = Some(Position(21));
         assert!(fixture.reconcile().is_empty() && fixture.stored.is_empty());
         let facts = &mut fixture.heartbeat("a").skip;
-        (facts.command, facts.is_event) = (Some(POISON), true);
+        facts.command = Some(POISON);
+        facts.is_event = true;
         assert_eq!(fixture.reconcile(), ["SkipPending"]);
         for pod in ["a", "source"] {
             fixture.respond(pod, false);

@@ -70,7 +70,8 @@ pub(crate) fn plan(
     {
         plan.alerts.push(warning(&topic.name, error));
     }
-    let (Some(effective), Some(entry)) = (effective, &topic.settings) else { return };
+    let Some(effective) = effective else { return };
+    let Some(entry) = &topic.settings else { return };
     let bound = bound(engine, &fetched.view, &topic.id).and_then(|bound| offset(bound, fetched));
     let offsets = Offsets { start, recorded, settings: position(entry.position), bound };
     match step(offsets, &fetched.trims) {
@@ -286,13 +287,14 @@ mod tests {
             cache.observe_generation(&engine.name, &("uid".into(), 1));
             let mut topics = provisioned();
             let (topic, scan) = topics.log.as_mut().unwrap();
-            (topic.id, *scan) = (id.clone(), kafka.scan("log", &id, None).await.unwrap());
+            topic.id = id.clone();
+            *scan = kafka.scan("log", &id, None).await.unwrap();
             topics.start = kafka.start("log").await.unwrap();
             let mut fetched = fetched(Some(Ok(topics)));
             fetched.object.status.get_or_insert_default().topic.clone_from(&status);
             fetched.view = example_view([agent("a", Some(70))]);
-            (fetched.read, fetched.trims) =
-                (cache.settings_scan(&engine.name, &id), cache.trims(&engine.name, now));
+            fetched.read = cache.settings_scan(&engine.name, &id);
+            fetched.trims = cache.trims(&engine.name, now);
             let plan = plan(&engine, &fetched);
             assert_eq!(plan.problems, []);
             for action in &plan.actions {
@@ -341,13 +343,15 @@ mod tests {
     /// at offset 5000, and the status records the trim `trimmed`.
     fn plan_imported(
         first_position: Option<i64>,
-        (start, trimmed): (u64, Option<i64>),
+        start: u64,
+        trimmed: Option<i64>,
         heartbeats: Vec<Heartbeat>,
     ) -> Plan {
         let mut topics = provisioned();
         let (topic, first) = topics.log.as_mut().unwrap();
         let settings = Box::new(trimming().settings_at("cluster", Some(10)));
-        (topic.id, *first) = ("id-1".into(), Scan::Settings { position: 5000, settings });
+        topic.id = "id-1".into();
+        *first = Scan::Settings { position: 5000, settings };
         topics.start = start;
         let mut fetched = importing(first_position, fetched(Some(Ok(topics))));
         let settings = Some(SettingsStatus { position: 5000, level: Some(10), ..SettingsStatus::default() });
@@ -370,13 +374,13 @@ mod tests {
     #[test]
     fn the_topic_of_an_imported_engine_is_trimmed_by_offsets() {
         let agents = || vec![agent_at("a", 1100, 1070)];
-        assert_eq!(plan_imported(Some(1000), (0, None), agents()).topic.unwrap().trimmed, Some(70));
+        assert_eq!(plan_imported(Some(1000), 0, None, agents()).topic.unwrap().trimmed, Some(70));
         for (recorded, before) in [(70, 70), (40, 40), (1070, 70)] {
-            let planned = plan_imported(Some(1000), (0, Some(recorded)), agents());
+            let planned = plan_imported(Some(1000), 0, Some(recorded), agents());
             assert_eq!(planned.actions.last(), Some(&Action::TrimLog { id: "id-1".into(), before }));
         }
         let slow = vec![agent_at("a", 1100, 1070), agent_at("b", 1020, 1070)];
-        assert_eq!(plan_imported(Some(1000), (0, None), slow).topic.unwrap().trimmed, Some(20));
+        assert_eq!(plan_imported(Some(1000), 0, None, slow).topic.unwrap().trimmed, Some(20));
     }
 
     #[test]
@@ -389,7 +393,7 @@ mod tests {
             ("an agent unpacks them", Some(1000), vec![agent_at("a", 1100, 1070), unpacking]),
             ("the first position is unknown", None, vec![agent_at("a", 1100, 1070)]),
         ] {
-            let planned = plan_imported(first_position, (0, Some(10)), agents);
+            let planned = plan_imported(first_position, 0, Some(10), agents);
             assert_eq!(action_names(&planned), ["secret", "hurry", "service"], "{why}");
             assert_eq!((planned.problems, planned.topic.unwrap().trimmed), (vec![], Some(10)), "{why}");
         }
@@ -398,7 +402,7 @@ mod tests {
     #[test]
     fn records_that_an_imported_engine_lost_are_compared_with_its_snapshots_by_offsets() {
         let problem = |start, trim_before| {
-            let planned = plan_imported(Some(1000), (start, None), vec![agent_at("a", 1100, trim_before)]);
+            let planned = plan_imported(Some(1000), start, None, vec![agent_at("a", 1100, trim_before)]);
             planned.problems.first().map(|problem| problem.reason)
         };
         let problems = [problem(70, 1070), problem(71, 1070), problem(1, 600)];
@@ -408,7 +412,8 @@ mod tests {
     /// A topic without agents that starts at position 70, and whose first scan has this result.
     fn trimmed(first: Scan) -> Fetched {
         let mut topics = provisioned();
-        (topics.start, topics.log.as_mut().unwrap().1) = (70, first);
+        topics.start = 70;
+        topics.log.as_mut().unwrap().1 = first;
         fetched(Some(Ok(topics)))
     }
 

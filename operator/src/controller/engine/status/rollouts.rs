@@ -22,8 +22,10 @@ pub(super) fn reported(previous: &[RolloutStatus], view: &View, log: Option<&str
         if status.log.as_deref() == Some(log) && position < status.observed_position {
             continue;
         }
-        (status.log, status.observed_position) = (Some(log.to_owned()), position);
-        (status.active, status.activation) = (active.revision.clone(), active.number.into());
+        status.log = Some(log.to_owned());
+        status.observed_position = position;
+        status.active = active.revision.clone();
+        status.activation = active.number.into();
         status.first_position = active.revision.as_ref().map(|_| number(active.first.0));
         status.origin = active.origin.map(|origin| number(origin.0));
         status.step = if incoming.is_some() { step.map(|step| format!("{step:?}")) } else { None };
@@ -40,7 +42,8 @@ pub(crate) fn set_wanted(all: &mut Vec<RolloutStatus>, classes: &BTreeMap<String
     }
     for (class, rollout) in classes {
         let status = entry(all, class);
-        (status.wanted, status.generation) = (rollout.wanted.clone(), number(rollout.generation));
+        status.wanted = rollout.wanted.clone();
+        status.generation = number(rollout.generation);
     }
 }
 

@@ -117,7 +117,8 @@ mod tests {
         assert_eq!(reconcile(object, &pay("backlog: 4, problem: slow"), false), stalled);
         assert_eq!(reconcile(object, "[]", true), stalled, "the operator has restarted");
 
-        (object.spec.subscriptions, object.metadata.generation) = (vec![], Some(2));
+        object.spec.subscriptions = vec![];
+        object.metadata.generation = Some(2);
         let removed = reconcile(object, &pay("full: true"), false);
         assert!(removed.conditions.is_empty() && removed.subscriptions.is_empty());
     }

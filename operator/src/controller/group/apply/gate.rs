@@ -10,19 +10,20 @@ use crate::backend::raft::step::GateReason;
 
 /// The patch that opens the gate.
 pub(super) fn open(pod: &Pod, now: Timestamp) -> Value {
-    let reason = ("CaughtUp", "The member has caught up with the log, and no promotion is pending.");
-    condition(pod, "True", reason, now)
+    let message = "The member has caught up with the log, and no promotion is pending.";
+    condition(pod, "True", "CaughtUp", message, now)
 }
 
 /// The patch that records why the gate is closed, or `None` if the pod already has that reason.
 ///
 /// The patch is conditional on the pod's resource version. A concurrent write may have opened the gate, and
 /// an open gate must stay open.
-pub(super) fn closed(pod: &Pod, reason: GateReason, now: Timestamp) -> Option<Value> {
+pub(super) fn closed(pod: &Pod, gate_reason: GateReason, now: Timestamp) -> Option<Value> {
+    let (reason, message) = gate_reason;
     let is_same = |condition: &PodCondition| {
-        condition.reason.as_deref() == Some(reason.0) && condition.message.as_deref() == Some(reason.1)
+        condition.reason.as_deref() == Some(reason) && condition.message.as_deref() == Some(message)
     };
-    let mut patch = condition(pod, "False", reason, now);
+    let mut patch = condition(pod, "False", reason, message, now);
     patch["metadata"]["resourceVersion"] = json!(pod.resource_version());
     (!current(pod).is_some_and(is_same)).then_some(patch)
 }
@@ -32,7 +33,7 @@ fn current(pod: &Pod) -> Option<&PodCondition> {
     conditions.iter().find(|condition| condition.type_ == labels::MEMBER_GATE)
 }
 
-fn condition(pod: &Pod, status: &str, (reason, message): GateReason, now: Timestamp) -> Value {
+fn condition(pod: &Pod, status: &str, reason: &str, message: &str, now: Timestamp) -> Value {
     let same = current(pod).filter(|before| before.status == status);
     let since = same.and_then(|before| before.last_transition_time.as_ref()).map_or(now, |since| since.0);
     json!({

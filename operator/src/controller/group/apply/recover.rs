@@ -42,7 +42,8 @@ pub(super) async fn hold(
 pub(super) async fn find(
     name: &GroupName,
     agent: &Agent,
-    (uid, topic): (String, &str),
+    uid: String,
+    topic: &str,
     context: &Context,
 ) -> bool {
     let body = Find { topic: topic.to_owned() };

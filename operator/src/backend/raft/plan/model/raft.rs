@@ -22,7 +22,8 @@ impl World {
         let head = self.head;
         let membership = self.membership.clone();
         if let Some(agent) = self.pods.values_mut().find(|agent| agent.id == to) {
-            (agent.last, agent.membership) = (Some(head), membership);
+            agent.last = Some(head);
+            agent.membership = membership;
         }
         self.commit();
     }
@@ -110,7 +111,9 @@ impl World {
         {
             agent.last = Some(head);
         }
-        (self.head, self.leader, self.term) = (head + 1, Some(leader), self.term + 1);
+        self.head = head + 1;
+        self.leader = Some(leader);
+        self.term += 1;
         self.append(leader);
         true
     }
@@ -130,7 +133,8 @@ impl World {
             .filter(in_epoch)
             .filter(|agent| agent.last >= Some(undone.at.index))
         {
-            (agent.last, agent.membership) = (Some(undone.at.index - 1), before.clone());
+            agent.last = Some(undone.at.index - 1);
+            agent.membership = before.clone();
         }
         self.membership = before;
         true
@@ -147,10 +151,13 @@ impl World {
         let id = agent.id;
         let members = [(id, place.clone())].into();
         let at = LogId { term: 1, index: 1 };
-        (agent.genesis, agent.last) = (Some(genesis.clone()), Some(1));
+        agent.genesis = Some(genesis.clone());
+        agent.last = Some(1);
         self.start_epoch(genesis);
         self.membership = Some(Membership { at, committed: true, voters: vec![vec![id]], members });
-        (self.head, self.commit_index, self.term) = (1, 1, 1);
+        self.head = 1;
+        self.commit_index = 1;
+        self.term = 1;
         self.pods.get_mut(pod).unwrap().membership = self.membership.clone();
         self.leader = self.is_reachable(id).then_some(id);
         self.publish();
@@ -180,7 +187,8 @@ impl World {
                 }
                 self.leader = None;
                 self.append(*to);
-                (self.leader, self.term) = (Some(*to), self.term + 1);
+                self.leader = Some(*to);
+                self.term += 1;
                 self.append(*to);
                 return true;
             }

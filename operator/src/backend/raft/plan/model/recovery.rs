@@ -30,7 +30,8 @@ impl World {
         }
         self.epochs.push(genesis.clone());
         self.epoch = Some(genesis.incarnation.clone());
-        (self.previous_membership, self.leader) = (None, None);
+        self.previous_membership = None;
+        self.leader = None;
     }
 
     /// Whether the most recently started epoch has permanently lost its quorum.
@@ -68,7 +69,9 @@ impl World {
         );
         let Some(last) = agent.last else {
             let agent = self.pods.get_mut(name).unwrap();
-            (agent.genesis, agent.held, agent.membership) = (Some(genesis.clone()), false, None);
+            agent.genesis = Some(genesis.clone());
+            agent.held = false;
+            agent.membership = None;
             return;
         };
         assert!(genesis.position(last + 1) > stored.position(last + 1), "no position is assigned twice");
@@ -82,11 +85,15 @@ impl World {
         let members = [(agent.id, place(name, agent))].into();
         let at = LogId { term: self.term + 1, index: last + 1 };
         self.membership = Some(Membership { at, committed: true, voters: vec![vec![agent.id]], members });
-        (self.head, self.commit_index, self.term) = (last + 1, last + 1, self.term + 1);
+        self.head = last + 1;
+        self.commit_index = last + 1;
+        self.term += 1;
         let membership = self.membership.clone();
         let agent = self.pods.get_mut(name).unwrap();
-        (agent.genesis, agent.held) = (Some(genesis.clone()), false);
-        (agent.last, agent.membership) = (Some(last + 1), membership);
+        agent.genesis = Some(genesis.clone());
+        agent.held = false;
+        agent.last = Some(last + 1);
+        agent.membership = membership;
         self.publish();
     }
 
@@ -120,8 +127,11 @@ impl World {
         let Some(agent) = self.pods.get_mut(name) else { return };
         let before = agent.genesis.as_ref().is_some_and(|stored| genesis.descends_from(&stored.incarnation));
         if before && agent.id != genesis.first {
-            (agent.id, agent.genesis, agent.held) = (id, Some(genesis.clone()), false);
-            (agent.last, agent.membership) = (None, None);
+            agent.id = id;
+            agent.genesis = Some(genesis.clone());
+            agent.held = false;
+            agent.last = None;
+            agent.membership = None;
         }
     }
 }

@@ -103,8 +103,14 @@ pub(super) struct World {
     pub(super) committed: Option<Position>,
 }
 
-/// An operator's snapshot: the facts, the status version and the number of changes so far.
-pub(super) type Observation = (Facts, u64, u64);
+/// An operator's snapshot of the world.
+pub(super) struct Observation {
+    facts: Facts,
+    /// The version of the status.
+    version: u64,
+    /// The number of changes so far.
+    changes: u64,
+}
 
 impl World {
     pub(super) fn name(&self, choice: u8) -> Option<String> {
@@ -157,9 +163,10 @@ impl World {
                 self.update_agent(choice, |agent| agent.partitioned = true);
                 self.leader = self.leader.filter(|leader| self.is_reachable(*leader));
             }
-            ModelEvent::Heal(choice) => {
-                self.update_agent(choice, |agent| (agent.unresponsive, agent.partitioned) = (false, false))
-            }
+            ModelEvent::Heal(choice) => self.update_agent(choice, |agent| {
+                agent.unresponsive = false;
+                agent.partitioned = false;
+            }),
             ModelEvent::Propose(count) => self.propose(u64::from(count)),
             ModelEvent::Advance(choice) => self.advance(choice),
             ModelEvent::Elect(choice) => self.elect(choice),
@@ -188,9 +195,15 @@ impl World {
     }
 
     fn recreate_group(&mut self) {
-        (self.status, self.start_requests, self.version) = (None, 0, self.version + 1);
-        (self.lost, self.recover, self.surveyed, self.committed) = (None, None, None, None);
-        (self.epoch_ending, self.recorded_of) = (false, None);
+        self.status = None;
+        self.start_requests = 0;
+        self.version += 1;
+        self.lost = None;
+        self.recover = None;
+        self.surveyed = None;
+        self.committed = None;
+        self.epoch_ending = false;
+        self.recorded_of = None;
         self.recorded.clear();
     }
 
@@ -278,7 +291,7 @@ impl World {
             pods: pods.collect(),
             fresh: Incarnation(format!("history-{}", self.observations)),
         };
-        (facts, self.version, self.changes)
+        Observation { facts, version: self.version, changes: self.changes }
     }
 
     fn surveyed(&self) -> Option<Surveyed> {
@@ -335,7 +348,8 @@ impl World {
     }
 
     /// Executes the plan for a snapshot that may be stale.
-    pub(super) fn act(&mut self, (facts, version, changes): &Observation, joint: bool) -> Plan {
+    pub(super) fn act(&mut self, observation: &Observation, joint: bool) -> Plan {
+        let Observation { facts, version, changes } = observation;
         let plan = plan(facts);
         let fresh = *changes == self.changes && *version == self.version;
         for name in &plan.opens {
@@ -371,12 +385,14 @@ impl World {
             }
             Some(Step::Recover { pod, genesis, .. }) => {
                 if *version == self.version {
-                    (self.start_requests, self.version) = (self.start_requests + 1, self.version + 1);
+                    self.start_requests += 1;
+                    self.version += 1;
                     match self.pods.get(pod) {
                         Some(_) if joint => {}
                         Some(_) => self.recover(pod, genesis),
                         None if self.start_requests == 1 => {
-                            (self.start_requests, self.version) = (0, self.version + 1)
+                            self.start_requests = 0;
+                            self.version += 1;
                         }
                         None => {}
                     }
@@ -393,26 +409,30 @@ impl World {
                         self.start_requests == 0 || unknown,
                         "an epoch that may have started must not be replaced"
                     );
-                    (self.status, self.start_requests, self.version) =
-                        (Some(genesis.clone()), 1, self.version + 1);
+                    self.status = Some(genesis.clone());
+                    self.start_requests = 1;
+                    self.version += 1;
                     self.committed = last.or(self.committed);
                 }
             }
             Some(Step::Survey { genesis, .. }) => {
                 assert!(self.published, "only a publishing group surveys its topic");
                 if *version == self.version {
-                    (self.epoch_ending, self.version) = (true, self.version + 1);
+                    self.epoch_ending = true;
+                    self.version += 1;
                     self.survey(genesis);
                 }
             }
             Some(Step::Restore { pod, genesis, .. }) => {
                 if *version == self.version {
-                    (self.start_requests, self.version) = (self.start_requests + 1, self.version + 1);
+                    self.start_requests += 1;
+                    self.version += 1;
                     match self.pods.get(pod) {
                         Some(_) if joint => {}
                         Some(_) => self.restore(pod, genesis),
                         None if self.start_requests == 1 => {
-                            (self.start_requests, self.version) = (0, self.version + 1)
+                            self.start_requests = 0;
+                            self.version += 1;
                         }
                         None => {}
                     }
@@ -420,14 +440,16 @@ impl World {
             }
             Some(Step::Initialize { pod, genesis, place }) => {
                 if *version == self.version {
-                    (self.start_requests, self.version) = (self.start_requests + 1, self.version + 1);
+                    self.start_requests += 1;
+                    self.version += 1;
                     match self.pods.get(pod) {
                         // The operator crashed before it sent the request.
                         Some(_) if joint => {}
                         Some(_) => self.initialize(pod, genesis, place),
                         // Neither this request nor an earlier one was sent.
                         None if self.start_requests == 1 => {
-                            (self.start_requests, self.version) = (0, self.version + 1)
+                            self.start_requests = 0;
+                            self.version += 1;
                         }
                         None => {}
                     }
@@ -455,8 +477,11 @@ impl World {
             assert!(known, "a genesis that may have started is never replaced");
             assert_eq!(self.start_requests, 0);
         }
-        (self.status, self.start_requests, self.version) = (Some(genesis.clone()), 0, self.version + 1);
-        (self.lost, self.epoch_ending) = (lost, false);
+        self.status = Some(genesis.clone());
+        self.start_requests = 0;
+        self.version += 1;
+        self.lost = lost;
+        self.epoch_ending = false;
     }
 
     pub(super) fn record_members(&mut self) {
@@ -480,7 +505,8 @@ impl World {
     /// Clears all faults and runs the group and one operator until they converge.
     pub(super) fn converge(&mut self) -> Plan {
         for agent in self.pods.values_mut() {
-            (agent.unresponsive, agent.partitioned) = (false, false);
+            agent.unresponsive = false;
+            agent.partitioned = false;
         }
         for name in self.pods.keys().cloned().collect::<Vec<_>>() {
             if self.pods[&name].terminating {
@@ -504,7 +530,7 @@ impl World {
                 return plan;
             }
         }
-        panic!("the operator does not converge: {:?}", plan(&self.facts().0).step);
+        panic!("the operator does not converge: {:?}", plan(&self.facts().facts).step);
     }
 }
 

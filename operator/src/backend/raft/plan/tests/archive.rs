@@ -87,9 +87,11 @@ fn no_empty_log_starts_while_s3_cannot_be_read() {
 fn the_longer_of_the_archive_and_a_surviving_log_is_used() {
     for (survived, inherited) in [(5000, 6000), (7000, 7000)] {
         let mut facts = accepted(group(&[1, 2, 3], &[]).without_pod(1).without_pod(3));
-        (facts.archive, facts.asked) = (Archive::Found(archived(false)), true);
+        facts.archive = Archive::Found(archived(false));
+        facts.asked = true;
         let survivor = facts.member(2);
-        (survivor.held, survivor.last) = (true, Some(survived));
+        survivor.held = true;
+        survivor.last = Some(survived);
         assert_eq!(next_epoch(&facts).unwrap().0, Some(inherited));
     }
 }
@@ -99,7 +101,8 @@ fn the_recovered_condition_leads_with_the_loss_and_keeps_its_start_time() {
     let before = accepted(replaced(Archive::Found(archived(false))));
     let Some(Step::Remember { genesis, lost }) = plan(&before).step else { panic!("no genesis is recorded") };
     let mut facts = Facts { genesis: Some(genesis.clone()), lost, asked: false, ..before };
-    (facts.remembered_of, facts.seen) = (Some(Incarnation("one".into())), Some(Timestamp::UNIX_EPOCH));
+    facts.remembered_of = Some(Incarnation("one".into()));
+    facts.seen = Some(Timestamp::UNIX_EPOCH);
     let message = |facts: &Facts, stored: &str| {
         let mut alerts = plan(facts).alerts;
         loss::keep_start_time(&mut alerts, stored);

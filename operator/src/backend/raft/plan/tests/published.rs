@@ -40,8 +40,10 @@ fn one_survivor(term: u64, last: u64) -> Facts {
     let mut facts = published(group(&[1, 2, 3], &[]).without_pod(1).without_pod(3));
     facts.pods.push(blank(7));
     let response = facts.member(2);
-    (response.held, response.last_term, response.last, response.committed) =
-        (true, Some(term), Some(last), None);
+    response.held = true;
+    response.last_term = Some(term);
+    response.last = Some(last);
+    response.committed = None;
     facts
 }
 
@@ -59,8 +61,11 @@ fn next_genesis(facts: &Facts) -> Genesis {
 
 /// Stores the genesis in the status, with no member asked to start it yet.
 fn store_genesis(facts: &mut Facts, genesis: &Genesis) {
-    (facts.genesis, facts.asked, facts.surveyed) = (Some(genesis.clone()), false, None);
-    (facts.remembered_of, facts.fresh) = (Some(Incarnation("one".into())), Incarnation("fresher".into()));
+    facts.genesis = Some(genesis.clone());
+    facts.asked = false;
+    facts.surveyed = None;
+    facts.remembered_of = Some(Incarnation("one".into()));
+    facts.fresh = Incarnation("fresher".into());
 }
 
 fn needs_approval(facts: &Facts) -> bool {
@@ -79,7 +84,8 @@ fn losing_a_voter_during_a_joint_configuration_recovers_automatically() {
     let both = [[1, 2], [1, 3]].map(|set| set.map(MemberId).to_vec()).to_vec();
     for response in facts.pods.iter_mut().filter_map(|pod| pod.answer.as_mut()) {
         response.membership.as_mut().unwrap().voters = both.clone();
-        (response.role, response.leads) = (Role::Follower, None);
+        response.role = Role::Follower;
+        response.leads = None;
     }
     let facts = facts.without_pod(2);
     assert!(matches!(plan(&facts).step, Some(Step::Hold { .. })), "{:?}", plan(&facts));
@@ -187,7 +193,8 @@ fn a_topic_that_ends_before_the_known_position_needs_an_accepted_loss() {
     let genesis = next_genesis(&facts);
     facts.dealt = Some(Position(6000));
     assert!(needs_approval(&facts), "processed entries must have been published");
-    (facts.heard, facts.dealt) = (Some(Position(50_000)), None);
+    facts.heard = Some(Position(50_000));
+    facts.dealt = None;
     assert!(needs_approval(&facts), "a newly configured topic may not be backfilled yet");
     facts.recover = Some(Incarnation("one".into()));
     let accepted = plan(&facts);
@@ -198,7 +205,9 @@ fn a_topic_that_ends_before_the_known_position_needs_an_accepted_loss() {
     assert_eq!(short.parent().unwrap().fork, Some(Position(5000)), "the topic has more than any survivor");
     assert_eq!((lost.from, lost.known), (Position(5001), Position(50_000)));
     store_genesis(&mut facts, &genesis);
-    (facts.heard, facts.asked, facts.recover) = (Some(genesis.position(5004)), true, None);
+    facts.heard = Some(genesis.position(5004));
+    facts.asked = true;
+    facts.recover = None;
     facts = facts.without_pod(7);
     set_survey(&mut facts, Some(LAST), true);
     assert_eq!(

@@ -29,7 +29,8 @@ fn with_learner(mut facts: Facts, id: u64) -> Facts {
 
 fn set_last_entry(facts: &mut Facts, id: u64, term: u64, last: u64) {
     let response = facts.member(id);
-    (response.last_term, response.last) = (Some(term), Some(last));
+    response.last_term = Some(term);
+    response.last = Some(last);
 }
 
 fn hold(facts: &mut Facts) {
@@ -74,7 +75,8 @@ fn survivors_are_held_before_the_most_up_to_date_one_is_chosen() {
     hold(&mut facts);
     set_last_entry(&mut facts, 2, 2, 6000);
     set_last_entry(&mut facts, 4, 3, 5500);
-    (facts.committed, facts.heard) = (Some(Position(5400)), Some(Position(5600)));
+    facts.committed = Some(Position(5400));
+    facts.heard = Some(Position(5600));
     let step = plan(&facts).step;
     let Some(Step::Remember { genesis, lost }) = &step else { panic!("{step:?}") };
     assert_eq!((genesis.first, &genesis.incarnation), (MemberId(4), &incarnation("fresh")), "a later term");
@@ -113,7 +115,9 @@ fn recovery_waits_while_the_most_up_to_date_survivor_is_terminating() {
     assert!(waiting.problems[0].message.contains("opa-2 holds the log up to position 6000"), "{waiting:?}");
     facts.pod(2).ending = false;
     let Some(Step::Remember { genesis, lost }) = plan(&facts).step else { panic!("{:?}", plan(&facts)) };
-    (facts.genesis, facts.lost, facts.asked) = (Some(genesis), lost, false);
+    facts.genesis = Some(genesis);
+    facts.lost = lost;
+    facts.asked = false;
     facts.pod(2).ending = true;
     assert_eq!(plan(&facts).step, None, "the epoch is not replanned until the pod is gone");
     let lost_first = plan(&facts.without_pod(2)).step;
@@ -131,7 +135,9 @@ fn the_first_member_of_the_next_epoch_is_replaced_only_if_it_was_never_asked_to_
     record_voters(&mut facts, false);
     facts.remembered_of = Some(incarnation("one"));
     let Some(Step::Remember { genesis, lost }) = plan(&facts).step else { panic!("no genesis is recorded") };
-    (facts.genesis, facts.lost, facts.asked) = (Some(genesis.clone()), lost, false);
+    facts.genesis = Some(genesis.clone());
+    facts.lost = lost;
+    facts.asked = false;
     facts.fresh = incarnation("fresher");
     let step = plan(&facts).step;
     let is_recover = |step: &Option<Step>| match step {
@@ -166,11 +172,15 @@ fn a_survivor_that_was_still_catching_up_starts_the_next_epoch_from_its_partial_
     facts.member(2).genesis = Some(two.clone());
     set_last_entry(&mut facts, 2, 1, 3000);
     hold(&mut facts);
-    (facts.genesis, facts.asked, facts.recover) = (Some(two), true, Some(incarnation("two")));
+    facts.genesis = Some(two);
+    facts.asked = true;
+    facts.recover = Some(incarnation("two"));
     let Some(Step::Remember { genesis, lost }) = plan(&facts).step else { panic!("{:?}", plan(&facts)) };
     let forks: Vec<_> = genesis.ancestors.iter().map(|epoch| epoch.fork).collect();
     assert_eq!(forks, [Some(Position(3000)), None]);
-    (facts.genesis, facts.asked, facts.lost) = (Some(genesis), false, lost);
+    facts.genesis = Some(genesis);
+    facts.asked = false;
+    facts.lost = lost;
     let starting = plan(&facts).step;
     assert!(matches!(&starting, Some(Step::Recover { pod, .. }) if pod == "opa-2"), "{starting:?}");
 }
@@ -199,7 +209,8 @@ fn old_members_are_reset_once_the_inherited_log_is_safe_or_cannot_be_copied() {
 fn an_empty_log_replaces_a_fully_lost_one_only_after_approval() {
     let mut facts = Facts { genesis: Some(genesis("one")), asked: true, ..facts(vec![blank(7), blank(8)]) };
     record_voters(&mut facts, false);
-    (facts.committed, facts.seen) = (Some(Position(900)), Some(Timestamp::UNIX_EPOCH));
+    facts.committed = Some(Position(900));
+    facts.seen = Some(Timestamp::UNIX_EPOCH);
     let lost = plan(&facts);
     assert_eq!((lost.step.clone(), reasons(&lost)), (None, vec!["QuorumLost"]));
     let message = &lost.problems[0].message;
@@ -216,7 +227,9 @@ fn an_empty_log_replaces_a_fully_lost_one_only_after_approval() {
         (Position(900 + WIDE_MARGIN), Position(0)),
         "entries may have been ordered that the operator never saw"
     );
-    (facts.genesis, facts.lost, facts.asked) = (Some(genesis), lost, false);
+    facts.genesis = Some(genesis);
+    facts.lost = lost;
+    facts.asked = false;
     facts.remembered_of = Some(incarnation("one"));
     assert!(matches!(plan(&facts).step, Some(Step::Initialize { pod, .. }) if pod == "opa-7"));
     facts.member(7).genesis = Some(super::genesis("one"));
@@ -244,7 +257,8 @@ fn unresponsive_voters_are_reported_with_their_nodes_and_the_remedy() {
         let mut facts = Facts { recover: Some(incarnation("one")), asked: true, ..group(&[1, 2, 3], &[]) };
         for id in ids {
             let pod = facts.pod(*id);
-            (pod.ending, pod.answer) = (true, None);
+            pod.ending = true;
+            pod.answer = None;
         }
         let plan = plan(&facts);
         let early = plan.alerts.into_iter().find(|alert| alert.reason == "RecoverTooEarly").unwrap();
@@ -276,7 +290,8 @@ fn a_returning_members_gate_opens_without_a_leader_if_the_other_pods_wait_for_it
         for pod in &mut facts.pods {
             pod.claim = Some(format!("state-{}", pod.name));
             let response = pod.answer.as_mut().unwrap();
-            (response.role, response.leads) = (Role::Follower, None);
+            response.role = Role::Follower;
+            response.leads = None;
         }
         facts
     };
@@ -305,7 +320,8 @@ fn members_whose_addresses_all_changed_are_sent_the_new_ones() {
     let mut facts = group(&[1, 2, 3], &[]);
     for pod in &mut facts.pods {
         let response = pod.answer.as_mut().unwrap();
-        (response.role, response.leads) = (Role::Follower, None);
+        response.role = Role::Follower;
+        response.leads = None;
         let place = pod.place.as_mut().unwrap();
         place.address = format!("10.1.0.{}:7073", response.id.0);
     }
@@ -349,12 +365,14 @@ fn a_learners_outdated_membership_is_not_taken_for_quorum_loss() {
     facts.remembered.retain(|member| member.id == MemberId(2));
     let place = group(&[1], &[]).pods[0].place.clone().unwrap();
     let old = facts.member(3).membership.as_mut().unwrap();
-    (old.voters, old.members) = (vec![vec![MemberId(1)]], BTreeMap::from([(MemberId(1), place)]));
+    old.voters = vec![vec![MemberId(1)]];
+    old.members = BTreeMap::from([(MemberId(1), place)]);
     facts.pod(2).answer = None;
     assert_eq!(reasons(&plan(&facts)), [""; 0]);
     let mut three = facts.clone();
     record_voters(&mut three, false);
-    (three.remembered[2].id, three.remembered[2].pod) = (MemberId(4), "opa-4".into());
+    three.remembered[2].id = MemberId(4);
+    three.remembered[2].pod = "opa-4".into();
     assert_eq!(reasons(&plan(&three)), ["QuorumLost"], "one of three recorded voters is no quorum");
     assert_eq!(reasons(&plan(&facts.without_pod(2))), ["QuorumLost"]);
 }

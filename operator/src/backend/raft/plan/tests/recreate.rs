@@ -22,7 +22,9 @@ fn log(durability: Durability) -> Option<Found> {
 fn apply_resume(facts: &mut Facts) {
     let plan = plan(facts);
     let Some(Step::Resume { genesis, last }) = plan.step else { panic!("{plan:?}") };
-    (facts.genesis, facts.asked, facts.committed) = (Some(genesis), true, last);
+    facts.genesis = Some(genesis);
+    facts.asked = true;
+    facts.committed = last;
 }
 
 #[test]
@@ -79,7 +81,9 @@ fn resuming_a_quorum_durability_topic_needs_approval_and_reuses_no_position() {
     };
     assert_eq!((genesis.parent().unwrap().fork, lost.from), (Some(Position(4999)), Position(5000)));
     assert_eq!(genesis.durability, Durability::Published, "the new epoch takes its durability from the spec");
-    (readable.genesis, readable.asked, readable.lost) = (Some(genesis), false, Some(lost));
+    readable.genesis = Some(genesis);
+    readable.asked = false;
+    readable.lost = Some(lost);
     assert!(matches!(plan(&readable).step, Some(Step::Restore { .. })), "{readable:?}");
     facts.published_once = false;
     let Some(Step::Remember { genesis, lost: Some(_) }) = plan(&facts).step else { panic!("{facts:?}") };

@@ -10,7 +10,9 @@ fn terminating(voters: &[u64], learners: &[u64], ids: &[u64]) -> Facts {
     for pod in &mut facts.pods {
         let id = pod.answer.as_ref().unwrap().id;
         let claim = format!("state-{}", pod.name);
-        (pod.open, pod.ending, pod.claim) = (true, ids.contains(&id.0), Some(claim.clone()));
+        pod.open = true;
+        pod.ending = ids.contains(&id.0);
+        pod.claim = Some(claim.clone());
         facts.remembered.push(RecordedMember {
             id,
             pod: pod.name.clone(),
@@ -78,7 +80,8 @@ fn voters_that_the_quorum_needs_are_released_one_at_a_time() {
     assert_eq!(released(&two), Vec::<String>::new());
     assert_eq!(released(&two.clone().without_pod(2)), Vec::<String>::new());
     let mut returned = two;
-    (returned.pod(2).ending, returned.member(2).let_go) = (false, Some(false));
+    returned.pod(2).ending = false;
+    returned.member(2).let_go = Some(false);
     assert_eq!(released(&returned), ["opa-3"]);
     let all = terminating(&[1, 2, 3], &[], &[1, 2, 3]);
     assert_eq!(released(&all), ["opa-1", "opa-2", "opa-3"], "no voter stays to order entries");

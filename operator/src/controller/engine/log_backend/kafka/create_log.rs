@@ -12,8 +12,10 @@ use crate::model::spec::Kafka;
 /// # Errors
 /// Same as [`Topics::create`].
 pub(super) async fn create_log_topic(
-    (engine, kafka): (&EngineName, &Kafka),
-    (log, new): (&str, &NewTopic),
+    engine: &EngineName,
+    kafka: &Kafka,
+    log: &str,
+    new: &NewTopic,
     request: CreateRequest,
     cluster: &dyn Topics,
     cache: &EngineCache,
@@ -45,9 +47,8 @@ mod tests {
         let request = || CreateRequest::new(&Connection::plain(["a:1"], "test"), None);
         let new = NewTopic { replication: 1, config: BTreeMap::new() };
         let kafka = crate::model::spec::example_kafka();
-        let create = async |log: &str| {
-            create_log_topic((&engine, &kafka), (log, &new), request(), &topics, &cache).await
-        };
+        let create =
+            async |log: &str| create_log_topic(&engine, &kafka, log, &new, request(), &topics, &cache).await;
 
         topics.create("foreign", &new).await.unwrap();
         topics.set_drops_create_responses(true);

@@ -24,7 +24,7 @@ pub(super) fn plan(
     let covered = log.and_then(|log| trim::covered_offset(engine, fetched, &log.id));
     let evidence = Evidence { covered, ..Evidence::of(engine, fetched, topics) };
     let verdict = log::classify(&engine.name, kafka, &fetched.cluster, &evidence);
-    let verdict = import::check_topic(verdict, fetched, (kafka.adopt, "spec.kafka.topic.adopt"));
+    let verdict = import::check_topic(verdict, fetched, kafka.adopt, "spec.kafka.topic.adopt");
     let lacks_topic = matches!(verdict, Verdict::Absent) || topics.heartbeats.is_none();
     if lacks_topic && let Some(problem) = replication::insufficient_brokers(kafka, topics.brokers) {
         return plan.problems.push(problem);

@@ -32,7 +32,7 @@ pub(crate) async fn topics(
         Ok(connection) => {
             let cache = context.engine_cache();
             let clusters = context.clusters.as_ref();
-            query_topics(name, (&fetched.object, group), connection, cache, clusters).await
+            query_topics(name, &fetched.object, group, connection, cache, clusters).await
         }
         Err(problem) => Some(Err(query::no_credentials(problem))),
     }
@@ -40,7 +40,8 @@ pub(crate) async fn topics(
 
 async fn query_topics(
     name: &EngineName,
-    (object, group): (&DecisionEngine, Option<&GroupTopics>),
+    object: &DecisionEngine,
+    group: Option<&GroupTopics>,
     connection: &Connection,
     cache: &EngineCache,
     clusters: &dyn Clusters,
@@ -226,7 +227,7 @@ mod tests {
         let queries = engines.iter().map(async |(name, object)| {
             let servers = object.spec.kafka.clone().unwrap().bootstrap_servers;
             let connection = Connection::plain(servers, &name.name);
-            (name, query_topics(name, (object, None), &connection, cache, &HangingButOne).await)
+            (name, query_topics(name, object, None, &connection, cache, &HangingButOne).await)
         });
         let start = tokio::time::Instant::now();
         let mut responses = futures::stream::iter(queries).buffer_unordered(WORKERS);

@@ -37,9 +37,8 @@ pub(crate) async fn execute(
     match action {
         Action::CreateLog(new) => {
             let request = CreateRequest::new(connection, plan.topic.as_ref());
-            let wanted = (log.as_str(), new);
             let created =
-                create_log::create_log_topic((engine, kafka), wanted, request, cluster.as_ref(), cache)
+                create_log::create_log_topic(engine, kafka, log, new, request, cluster.as_ref(), cache)
                     .await?;
             applied.told.push(("TopicCreated", format!("Created topic {log} with ID {}.", created.id)));
             let name = log.clone();
@@ -51,8 +50,9 @@ pub(crate) async fn execute(
             topic_settings::create(cluster.as_ref(), kafka, name, new).await?;
         }
         Action::SetConfig(name, entries) => {
-            let of = (engine, kafka);
-            applied.told.extend(topic_settings::restore(cluster.as_ref(), of, (name, entries), cache).await?);
+            let events =
+                topic_settings::restore(cluster.as_ref(), engine, kafka, name, entries, cache).await?;
+            applied.told.extend(events);
         }
         Action::AppendSettings(settings) => {
             // Record this first: the append may succeed even if the call fails, so the log must be rescanned.

@@ -33,8 +33,10 @@ pub(super) async fn create(
 /// Same as [`Topics::set_config`].
 pub(super) async fn restore(
     cluster: &dyn Topics,
-    (engine, kafka): (&EngineName, &Kafka),
-    (name, entries): (&str, &Config),
+    engine: &EngineName,
+    kafka: &Kafka,
+    name: &str,
+    entries: &Config,
     cache: &EngineCache,
 ) -> Result<Vec<(&'static str, String)>, Error> {
     let (preferred, mut restored): (Config, Config) =
@@ -104,7 +106,7 @@ mod tests {
             let differences =
                 async || drift(&wanted.config, &topics.topic("log").await.unwrap().unwrap().config);
             let reconcile =
-                async || restore(&topics, (&engine, &kafka), ("log", &differences().await), &cache).await;
+                async || restore(&topics, &engine, &kafka, "log", &differences().await, &cache).await;
 
             let events = reconcile().await.unwrap();
             assert!(events[0].0 == "TopicSettingUnsupported" && events[0].1.contains(UNCLEAN), "{events:?}");

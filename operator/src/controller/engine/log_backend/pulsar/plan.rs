@@ -48,7 +48,7 @@ fn classify(engine: &Engine, pulsar: &Pulsar, fetched: &Fetched, topics: &Observ
     };
     let verdict =
         log::classify_topic(&engine.name, spec, &fetched.cluster, &Evidence::of(engine, fetched, topics));
-    import::check_topic(verdict, fetched, (spec.adopt, spec.adopt_field))
+    import::check_topic(verdict, fetched, spec.adopt, spec.adopt_field)
 }
 
 /// The topics that are missing or may lose messages. A log that does not exist yet is not among them.

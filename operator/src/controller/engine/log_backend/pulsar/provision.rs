@@ -14,7 +14,8 @@ use crate::controller::engine::plan::action::Action;
 use crate::model::spec::Pulsar;
 
 pub(super) async fn execute(
-    (engine, pulsar): (&EngineName, &Pulsar),
+    engine: &EngineName,
+    pulsar: &Pulsar,
     connection: &Connection,
     action: &Action,
     cache: &EngineCache,
