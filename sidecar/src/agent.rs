@@ -23,15 +23,13 @@ use crate::config::Pod;
 use crate::config::watcher::ConfigUpdates;
 use crate::log::Log;
 use crate::log::failures::BlockedOperations;
-use crate::proposal::barrier;
-use crate::proposal::{self, Proposer};
+use crate::proposal::{self, Proposer, barrier};
 use crate::replica::{self, ApplicationHealth, Progress};
 use crate::telemetry::metrics::Metrics;
 
 mod features;
 pub(crate) mod lag;
 pub mod readiness;
-mod rollout;
 pub mod shutdown;
 pub mod status;
 mod traffic;

@@ -6,12 +6,13 @@
 use decree_wire::command::Command;
 use decree_wire::entry::Entry;
 
+use crate::protocol::subscriptions::ledger::Ledger;
+
 pub use crate::backend::raft::archive::fuzz::{archive_head, encode_seal, import_archive_segment};
 pub use crate::backend::raft::storage::log_store::fuzz::{raft_entry, raft_prefix, repair_raft_journal};
 pub use crate::backup::fuzz::{
     encode_export_entry, export_entry, export_with_entries, export_with_files, export_with_header,
 };
-use crate::events::subscriptions::ledger::Ledger;
 pub use crate::replica::fuzz::{
     apply_result, checkpoint, import_journal_rows, intent_slot, open_journal_rows, snapshot_values,
 };

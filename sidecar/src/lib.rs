@@ -45,21 +45,17 @@ pub mod app;
 pub mod backend;
 #[doc(hidden)]
 pub mod backup;
-mod calls;
 pub mod config;
-mod crdt;
-mod events;
-mod handover;
+mod features;
 pub mod hook;
 #[doc(hidden)]
 pub mod inspect;
 pub mod log;
 pub mod mask;
 pub mod proposal;
+mod protocol;
 pub mod replica;
-mod revisions;
 pub mod runtime;
-mod scheduler;
 pub mod server;
 mod snapshot;
 pub mod telemetry;

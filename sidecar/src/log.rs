@@ -19,7 +19,6 @@ pub mod conformance;
 pub mod failures;
 pub(crate) mod follower;
 pub mod memory;
-pub(crate) mod note;
 pub(crate) mod shifted;
 pub mod switch;
 

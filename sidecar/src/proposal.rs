@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::app::Outcome;
 use crate::app::http::live::{LiveBody, LiveResponse, LiveResponses};
-use crate::events::Events;
+use crate::features::events::Events;
 use crate::log::{self, Log, NewEntry};
 use crate::replica::{self, KnownCommand, Progress, Resolution};
 use crate::telemetry::metrics::{Metrics, ProposalResult};

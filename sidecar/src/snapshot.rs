@@ -19,6 +19,8 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot, watch};
 
 use crate::log::Log;
+use crate::protocol::rounds::Rounds;
+use crate::protocol::vote::Vote;
 
 mod build;
 pub(crate) mod candidate;
@@ -27,9 +29,9 @@ pub(crate) mod catalog;
 pub(crate) mod checked_json;
 pub(crate) mod command;
 mod compaction;
+mod confirmed;
 pub(crate) mod error;
 pub(crate) mod fuzz;
-mod handover;
 pub(crate) mod local;
 pub(crate) mod manifest;
 pub(crate) mod observe;
@@ -38,7 +40,6 @@ mod publish;
 mod relocate;
 mod restorable;
 pub(crate) mod retention;
-mod rounds;
 #[cfg(not(decree_quickstart))]
 pub(crate) mod s3;
 mod save;
@@ -49,7 +50,6 @@ pub(crate) mod status;
 pub(crate) mod store;
 mod transfer;
 pub(crate) mod volume;
-pub(crate) mod vote;
 #[cfg(decree_quickstart)]
 pub(crate) mod without_s3;
 
@@ -58,12 +58,11 @@ use catalog::Catalog;
 use error::Error;
 use local::LocalStore;
 use manifest::{Lineage, Manifest};
-use rounds::Rounds;
 use s3::S3Store;
 use settings::{Bucket, Settings};
 use staging::StagingArea;
 use store::Store;
-use vote::Vote;
+
 #[cfg(decree_quickstart)]
 pub(crate) use without_s3 as s3;
 

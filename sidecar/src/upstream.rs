@@ -23,7 +23,6 @@ mod error;
 mod guard;
 #[cfg(not(decree_quickstart))]
 mod sigv4;
-pub(crate) mod webhooks;
 #[cfg(decree_quickstart)]
 mod without_sigv4;
 

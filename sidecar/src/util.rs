@@ -23,3 +23,9 @@ pub fn left_out(what: &str) -> String {
          `cargo install --locked --path operator/cli`"
     )
 }
+
+/// Whether `content_type` is `application/json` or has the suffix `+json`.
+pub(crate) fn is_json(content_type: &str) -> bool {
+    let media = content_type.split(';').next().unwrap_or_default().trim();
+    media.rsplit(['/', '+']).next().is_some_and(|format| format.eq_ignore_ascii_case("json"))
+}

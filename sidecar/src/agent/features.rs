@@ -11,23 +11,23 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::lag::PeerLag;
-use super::rollout::RolloutState;
 use super::traffic::Traffic;
 use crate::app::http::live::LiveResponses;
 use crate::backup::import::Import;
-use crate::calls::Calls;
 use crate::config::Pod;
 use crate::config::api_access::ApiAccess;
 use crate::config::credentials::{FeatureCredentials, LoadedJwt};
 use crate::config::watcher::LoadedExtensions;
-use crate::crdt::{self, Crdts};
-use crate::events::Events;
+use crate::features::calls::Calls;
+use crate::features::counters::{self, Crdts};
+use crate::features::events::Events;
+use crate::features::handover::wiring::RolloutState;
+use crate::features::subscriptions::webhooks::Webhooks;
 use crate::proposal::{RateLimit, WriteGate};
 use crate::snapshot::retention::Retention;
 use crate::snapshot::{self, Snapshots};
 use crate::telemetry::trace::{self, Environment, Tracing};
 use crate::upstream::Upstreams;
-use crate::upstream::webhooks::Webhooks;
 
 /// Each feature is off, and has no thread, connection or file, until it is configured.
 #[derive(Debug, Default)]

@@ -34,7 +34,6 @@ pub(crate) mod stream;
 mod tls;
 
 use connection::{Connection, Failure, IDLE_TIMEOUT};
-pub(crate) use events::is_json;
 use hook::HookClient;
 use live::{BodyWriter, LiveResponses};
 use rotation::{Rotation, Selection};

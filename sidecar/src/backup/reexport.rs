@@ -14,7 +14,7 @@ use super::export::request::Request;
 use super::export::source::Source;
 use super::import::{self, Import, Target};
 use super::overlay::Overlay;
-use crate::events::Events;
+use crate::features::events::Events;
 use crate::snapshot::Snapshots;
 use crate::snapshot::staging::StagingArea;
 use crate::snapshot::store::Store;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use decree_wire::entry::Entry;
 use decree_wire::position::Position;
 
-use crate::log::note::{Content, HistoryRecord, Note};
+use crate::protocol::note::{Content, HistoryRecord, Note};
 
 /// The status with which each class first responded to each command. Its size grows with the changes of status.
 #[derive(Debug, Default)]

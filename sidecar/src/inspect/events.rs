@@ -8,8 +8,8 @@ use decree_wire::position::Position;
 
 use super::shown::MAX_ITEMS;
 use super::story::{Delivery, Event, Payload, Story};
-use crate::events::subscriptions::ledger::{ActiveSubscription, Ledger};
-use crate::events::subscriptions::record::{Append, Cursor, Record, Step};
+use crate::protocol::subscriptions::ledger::{ActiveSubscription, Ledger};
+use crate::protocol::subscriptions::record::{Append, Cursor, Record, Step};
 
 pub(super) struct EventTracker {
     cause: Position,

@@ -17,9 +17,9 @@ use super::query::{Error, Lookup, Query, RowOutcome};
 use super::scan::{NoState, Scan};
 use super::story::{Call, Cause, ClassStory, CommandResult, Story};
 use super::{shown, trimmed};
-use crate::calls::Transcript;
-use crate::events::subscriptions::ledger::Ledger;
-use crate::events::subscriptions::record::{Record, Step};
+use crate::protocol::calls::transcript::Transcript;
+use crate::protocol::subscriptions::ledger::Ledger;
+use crate::protocol::subscriptions::record::{Record, Step};
 use crate::replica::log_index::weight;
 use crate::replica::{Decided, IdentityKey};
 

@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use super::shown;
 use crate::app::Outcome;
-use crate::events::subscriptions::record::{ControlStep, Record, Step};
+use crate::protocol::subscriptions::record::{ControlStep, Record, Step};
 
 /// Largest payload included in a stream. For larger ones only the size is reported, because JSON escaping
 /// takes up to six times the memory, per stream. No sidecar proposes this much. If a topic allows larger

@@ -10,7 +10,7 @@ use super::query::{Error, RowOutcome};
 use super::scan::Scan;
 use super::story::CommandResult;
 use crate::backup::RecordedStatuses;
-use crate::log::note::{Content, Note};
+use crate::protocol::note::{Content, Note};
 
 #[derive(Default)]
 pub(super) struct Outcomes {

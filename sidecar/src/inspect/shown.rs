@@ -10,9 +10,9 @@ use percent_encoding::percent_decode_str;
 use super::story::{AddedValue, Call, Payload, Request, Response, Story};
 use super::{answer, enrichment};
 use crate::app::Outcome;
-use crate::calls::{MAX_RESPONSE_BYTES, RecordedResponse};
-use crate::log::note::CallId;
 use crate::mask;
+use crate::protocol::calls::message::{MAX_RESPONSE_BYTES, RecordedResponse};
+use crate::protocol::note::CallId;
 use crate::util::decompress::decompress;
 
 /// Limit on a story's events, and on each class's calls.

@@ -7,12 +7,12 @@ use decree_wire::subscription::MAX_HOPS;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::events::subscriptions::backlog::{Backlog, Logged};
-use crate::events::subscriptions::controls::Listed;
-use crate::events::subscriptions::ledger::ActiveSubscription;
-use crate::events::subscriptions::record::{Details, Reason};
-use crate::events::subscriptions::state::SendFailure;
+use crate::features::subscriptions::backlog::{Backlog, Logged};
+use crate::features::subscriptions::state::SendFailure;
 use crate::log::{self, Log};
+use crate::protocol::subscriptions::controls::Listed;
+use crate::protocol::subscriptions::ledger::ActiveSubscription;
+use crate::protocol::subscriptions::record::{Details, Reason};
 
 /// Limits on the search for waiting events, which may lie far apart in the log.
 const MAX_WAITING: usize = 20;

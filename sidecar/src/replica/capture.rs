@@ -6,19 +6,24 @@ use decree_wire::heartbeat::reason;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::checkpointer::Current;
 use super::context::Context;
-use super::export::ReplicaExport;
+use super::core::current::Current;
+use super::core::values::Values;
+use super::ports::snapshots::SnapshotAccess;
 use super::schema::{Checkpoint, LastEntry};
-use super::snapshot::{SnapshotAccess, Values};
 use crate::app::instance::verdict::Observation;
+use crate::protocol::vote::Vote;
 use crate::snapshot::capture::{Capture, CapturedState};
 use crate::snapshot::error::{Error, blocking};
 use crate::snapshot::manifest::{AppState, SnapshotId};
 use crate::snapshot::observe::Task;
 use crate::snapshot::part::PartWriter;
 use crate::snapshot::staging::Staging;
-use crate::snapshot::vote::Vote;
+
+pub(crate) mod class_start;
+pub(crate) mod export;
+
+use export::ReplicaExport;
 
 /// Does what the round at the replica's position requires, if anything.
 pub(super) async fn take_part(context: &mut Context, stop: &CancellationToken) {

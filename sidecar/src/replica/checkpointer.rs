@@ -6,56 +6,26 @@ use decree_wire::position::{Incarnation, Position};
 use tokio::time::Instant;
 
 use super::config::Config;
-use super::core::Core;
 use super::core::applied::Applied;
-use super::core::decision::{ActiveSettings, Decider, LogState, Role};
-use super::core::schedules::ActiveSchedules;
-use super::core::totals::AppliedTotals;
+use super::core::current::Current;
+use super::core::decision::{ActiveSettings, LogState};
+use super::core::values::Values;
 use super::delivery::Dispatcher;
 use super::halt::Halt;
-use super::handle::resolution;
 use super::journal::Error;
 use super::journal::record::Update;
-use super::publisher::Writer;
-use super::replay_rate::ReplayEstimator;
-use super::resolution::Resolution;
+use super::journal::resolve::resolution;
 use super::resume::{self, ResumePoint};
 use super::schema::{ApplyResult, Attempts, Checkpoint, DigestMismatch, ReplayTarget};
-use super::snapshot::Values;
 use super::state::ReplicaState;
+use super::status::publisher::Writer;
+use super::status::replay_rate::ReplayEstimator;
+use super::status::resolution::Resolution;
+use super::status::waiters::Watermarks;
 use super::status::{CatchUp, Digests, StartHead};
-use super::waiters::Watermarks;
 use crate::app::instance::InstanceId;
-use crate::events::subscriptions::ledger::Ledger;
+use crate::protocol::subscriptions::ledger::Ledger;
 use crate::snapshot::manifest::Lineage;
-
-/// The checkpoint, and the settings, totals, schedules and subscriptions in effect there.
-#[derive(Debug)]
-pub(super) struct Current {
-    pub(super) checkpoint: Checkpoint,
-    pub(super) settings: Arc<ActiveSettings>,
-    pub(super) totals: Arc<AppliedTotals>,
-    pub(super) schedules: Arc<ActiveSchedules>,
-    pub(super) subscriptions: Ledger,
-}
-
-impl Current {
-    /// A core that continues from here.
-    pub(super) fn core(&self, role: Role) -> Core {
-        Core::new(Decider::new(role, self.log_state()), self.checkpoint.last, self.checkpoint.chain.clone())
-    }
-
-    pub(super) fn log_state(&self) -> LogState {
-        LogState {
-            log_time: self.checkpoint.log_time,
-            floor: self.checkpoint.floor,
-            settings: Arc::clone(&self.settings),
-            totals: Arc::clone(&self.totals),
-            schedules: Arc::clone(&self.schedules),
-            subscriptions: self.subscriptions.clone(),
-        }
-    }
-}
 
 /// The only writer of the checkpoint and the replay target.
 #[derive(Debug)]

@@ -27,10 +27,13 @@ use crate::app::Outcome;
 use crate::log::StoredEntry;
 
 pub(super) mod applied;
+pub(crate) mod audience;
+pub(crate) mod current;
 pub(super) mod decision;
 mod digest;
 mod idempotent;
 pub(super) mod identity;
+pub(crate) mod log_index;
 mod overlap;
 pub(super) mod policy;
 pub(super) mod restore;
@@ -40,6 +43,7 @@ mod step;
 #[cfg(test)]
 pub(super) mod tests;
 pub(super) mod totals;
+pub(crate) mod values;
 
 use applied::Applied;
 use decision::{Decided, Decider, Input};

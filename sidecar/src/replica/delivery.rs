@@ -10,28 +10,30 @@ use decree_wire::position::Position;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::batch_size::BatchSize;
 use super::core::policy::RetryPolicy;
 use super::halt::{Backoff, Halt};
-use super::publisher::Writer;
 use super::schema::{Attempts, DeliveryIntent, FailedBatch};
 use super::state::ReplicaState;
+use super::status::publisher::Writer;
 use super::status::{DeliveryStatus, Findings, Poison, Problem};
 use super::{diagnosis, journal};
 use crate::app::classify::DeliveryMode;
 use crate::app::instance::InstanceId;
 use crate::app::{App, DeliveryError, Outcome};
-use crate::calls::Calls;
-use crate::handover::Handover;
+use crate::features::calls::Calls;
+use crate::features::handover::Handover;
 use crate::snapshot::manifest::Lineage;
 
 mod batch;
+pub(crate) mod batch_size;
 mod connection;
 pub(super) mod lanes;
 mod recorded;
 mod report;
 mod single;
+pub(crate) mod streams;
 
+use batch_size::BatchSize;
 use connection::{Connection, Peer};
 
 /// Delivers commands over one connection, one at a time. Those that overlap each get a [`Lane`].

@@ -19,18 +19,22 @@ use super::core::schedules::ActiveSchedules;
 use super::core::totals::LogTotals;
 use super::diagnosis;
 use super::journal::Error;
-use super::progress::{ApplicationHealth, Progress};
-use super::read_gate::PrefixGuard;
-use super::resolution::{KnownCommand, Resolution};
+use super::journal::resolve::resolution;
 use super::schema::ApplyResult;
 use super::state::ReplicaState;
-use super::traffic::PassThroughGuard;
-use super::waiters::{Until, Wait, Watermarks};
+use super::state::read_gate::PrefixGuard;
+use super::state::traffic::PassThroughGuard;
+use super::status::progress::{ApplicationHealth, Progress};
+use super::status::resolution::{KnownCommand, Resolution};
+use super::status::waiters::{Until, Wait, Watermarks};
 use crate::app::instance::verdict::{Observation, RecordedState, Verdict, verdict};
 use crate::app::instance::{InstanceDetector, InstanceId};
-use crate::events::subscriptions::AgentFacts;
-use crate::handover::ReplicaFacts;
+use crate::features::handover::ReplicaFacts;
+use crate::features::subscriptions::AgentFacts;
 use crate::util::ambient::spawn_blocking;
+
+pub(crate) mod history_writer;
+pub(crate) mod journal_reader;
 
 /// The time within which an outcome is usually recorded.
 const RECORD_LATENCY: Duration = Duration::from_millis(100);
@@ -433,23 +437,4 @@ impl Handle {
             None => Resolution::Forgotten,
         })
     }
-}
-
-/// Converts a stored result to a [`Resolution`]. `earlier` looks up the original of a duplicate.
-pub(super) fn resolution(
-    position: Position,
-    result: ApplyResult,
-    earlier: impl FnOnce(Position) -> Result<Option<ApplyResult>, Error>,
-) -> Result<Resolution, Error> {
-    Ok(match result {
-        ApplyResult::Applied(outcome) => Resolution::Applied { outcome },
-        ApplyResult::Duplicate(of) => match earlier(of)? {
-            Some(ApplyResult::Applied(outcome)) => Resolution::Duplicate { of, outcome: Some(outcome) },
-            Some(ApplyResult::Skipped) => Resolution::Skipped { of },
-            _ => Resolution::Duplicate { of, outcome: None },
-        },
-        ApplyResult::Reused(of) => Resolution::Reused { of },
-        ApplyResult::Void(why) => Resolution::Void(why),
-        ApplyResult::Skipped => Resolution::Skipped { of: position },
-    })
 }

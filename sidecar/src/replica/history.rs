@@ -13,16 +13,17 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::recent::RecentResponses;
-use crate::log::note::HistoryRecord;
+use crate::protocol::note::HistoryRecord;
 
 mod early;
 mod limits;
+pub(crate) mod recent;
 #[cfg(test)]
 mod tests;
 
 use early::EarlyStatuses;
 use limits::{MAX_COMMANDS, MAX_ITEMS};
+use recent::RecentResponses;
 
 /// How long the agent that appended the last record collects statuses for the next one.
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);

@@ -15,7 +15,7 @@ use super::core::identity::IdentityKey;
 use super::schema::{
     ApplyResult, Attempts, Checkpoint, Contradiction, DeliveryIntent, DigestMismatch, ReplayTarget,
 };
-use crate::events::subscriptions::ledger::Ledger;
+use crate::protocol::subscriptions::ledger::Ledger;
 use crate::util::file_lock::FileLock;
 
 pub(crate) mod crash;
@@ -28,6 +28,7 @@ mod intent;
 pub(super) mod open;
 mod owner;
 pub(super) mod record;
+pub(crate) mod resolve;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -169,7 +170,10 @@ impl Journal {
         })
     }
 
-    pub(super) fn save_revisions(&self, revisions: &crate::revisions::StoredRevisions) -> Result<(), Error> {
+    pub(super) fn save_revisions(
+        &self,
+        revisions: &crate::protocol::revisions::StoredRevisions,
+    ) -> Result<(), Error> {
         self.write(|batch| put(batch, REVISIONS, revisions))
     }
 

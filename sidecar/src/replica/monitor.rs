@@ -12,9 +12,9 @@ use tokio::time::Instant;
 
 use super::diagnosis;
 use super::journal::Error;
-use super::publisher::Writer;
 use super::schema::ApplyResult;
 use super::state::ReplicaState;
+use super::status::publisher::Writer;
 use super::status::{Checks, LogEnd, Status};
 use crate::app::{App, HealthError};
 use crate::log::Log;

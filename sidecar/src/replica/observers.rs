@@ -2,28 +2,26 @@
 
 use decree_wire::position::Position;
 
+use super::checks::replay::ReplayCheck;
+use super::checks::state::StateChecks;
 use super::core::applied::Applied;
 use super::core::decision::Decided;
 use super::journal::Error;
-use super::observer::{Observer, Reset};
-use super::publisher::Writer;
+use super::ports::observer::{Observer, Reset};
+use super::status::publisher::Writer;
 use super::status::{Findings, LogFacts};
 use crate::app::Outcome;
-use crate::events::Events;
+use crate::features::events::Events;
 
 mod events;
 mod log_state;
 pub(super) mod outcome_file;
-pub(super) mod replay_check;
 pub(super) mod snapshots;
-pub(super) mod state_checks;
 mod streams;
 
 use log_state::LogStatePublisher;
 use outcome_file::OutcomeFile;
-use replay_check::ReplayCheck;
 use snapshots::SnapshotRounds;
-use state_checks::StateChecks;
 use streams::StreamReports;
 
 /// Every observer. One whose feature is off does nothing.

@@ -12,10 +12,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::context::Context;
 use super::halt::{Halt, sleep_or_stop};
-use super::snapshot::SnapshotAccess;
+use super::ports::snapshots::SnapshotAccess;
 use super::status::Halted;
 use super::{diagnosis, resume, rollout};
-use crate::handover::View;
+use crate::features::handover::View;
 use crate::log::Log;
 use crate::snapshot::candidate::Candidate;
 use crate::snapshot::error::Error;

@@ -12,8 +12,8 @@ use super::context::Context;
 use super::halt::{Halt, POLL_INTERVAL};
 use super::resume;
 use super::schema::Checkpoint;
-use crate::handover::{Handover, Holding, View};
-use crate::revisions::Phase;
+use crate::features::handover::{Handover, Holding, View};
+use crate::protocol::revisions::Phase;
 use crate::util::now_ms;
 
 mod incoming;

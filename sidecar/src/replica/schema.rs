@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
 use decree_wire::heartbeat;
 use decree_wire::position::{Incarnation, Position};
 use serde::{Deserialize, Serialize};
 
-use super::progress::Tally;
 use crate::app::instance::{self, verdict};
 use crate::app::{Omitted, Outcome};
 use crate::log::EntryFingerprint;
@@ -429,6 +428,18 @@ fn decode_outcome(bytes: &mut Bytes) -> Option<Outcome> {
 fn part(bytes: &mut Bytes) -> Option<Bytes> {
     let length = bytes.try_get_u32().ok()? as usize;
     (length <= bytes.len()).then(|| bytes.split_to(length))
+}
+
+/// Counts of rebuilds and deliveries in doubt since the pod's journal was created.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Tally {
+    /// Deliveries that the application may or may not have processed.
+    pub doubts: u64,
+    /// Deliveries in doubt that were repeated to the same instance because the command is idempotent.
+    pub redelivered: u64,
+    /// Rebuilds started.
+    pub rebuilds: u64,
 }
 
 #[cfg(test)]

@@ -7,11 +7,15 @@ use tokio::sync::{Semaphore, watch};
 
 use super::history::SharedHistory;
 use super::journal::Journal;
-use super::publisher::{Publisher, Writers};
-use super::read_gate::ReadGate;
-use super::traffic::Traffic;
+use super::status::publisher::{Publisher, Writers};
 use crate::app::instance::InstanceDetector;
 use crate::app::instance::verdict::{Observation, RecordedState};
+
+pub(crate) mod read_gate;
+pub(crate) mod traffic;
+
+use read_gate::ReadGate;
+use traffic::Traffic;
 
 /// Maximum concurrent journal reads. The blocking thread pool is shared with the Raft log.
 const MAX_CONCURRENT_READS: usize = 4;

@@ -4,7 +4,6 @@ use decree_wire::heartbeat::{SkipFacts, State, Trouble, Withheld};
 use tokio::time::Instant;
 
 use super::diagnosis;
-use super::progress::{ApplicationHealth, Counts, Progress};
 use crate::util::now_ms;
 
 mod catch_up;
@@ -12,30 +11,36 @@ mod delivery;
 mod findings;
 mod halts;
 mod log_facts;
+pub(crate) mod progress;
+pub(crate) mod publisher;
+pub(crate) mod replay_rate;
+pub(crate) mod resolution;
+pub(crate) mod waiters;
 
-pub(super) use catch_up::{CatchUp, Digests, LogEnd, StartHead};
-pub(super) use delivery::{Activity, BLOCKED_AFTER, DeliveryStatus, LaneStatus, Poison, Problem};
-pub(super) use findings::Findings;
-pub(super) use halts::{Halted, Halts};
-pub(super) use log_facts::LogFacts;
+pub(crate) use catch_up::{CatchUp, Digests, LogEnd, StartHead};
+pub(crate) use delivery::{Activity, BLOCKED_AFTER, DeliveryStatus, LaneStatus, Poison, Problem};
+pub(crate) use findings::Findings;
+pub(crate) use halts::{Halted, Halts};
+pub(crate) use log_facts::LogFacts;
+use progress::{ApplicationHealth, Counts, Progress};
 
 #[derive(Debug, Default)]
-pub(super) struct Status {
-    pub(super) catch_up: CatchUp,
-    pub(super) delivery: DeliveryStatus,
-    pub(super) halts: Halts,
-    pub(super) log: LogFacts,
-    pub(super) checks: Checks,
-    pub(super) end: LogEnd,
-    pub(super) findings: Findings,
+pub(crate) struct Status {
+    pub(crate) catch_up: CatchUp,
+    pub(crate) delivery: DeliveryStatus,
+    pub(crate) halts: Halts,
+    pub(crate) log: LogFacts,
+    pub(crate) checks: Checks,
+    pub(crate) end: LogEnd,
+    pub(crate) findings: Findings,
 }
 
 /// The latest results of the monitor's checks.
 #[derive(Debug, Default)]
-pub(super) struct Checks {
-    pub(super) health: Option<Result<(), Trouble>>,
-    pub(super) withheld: Option<Withheld>,
-    pub(super) skip: SkipFacts,
+pub(crate) struct Checks {
+    pub(crate) health: Option<Result<(), Trouble>>,
+    pub(crate) withheld: Option<Withheld>,
+    pub(crate) skip: SkipFacts,
 }
 
 impl Default for Progress {
@@ -46,7 +51,7 @@ impl Default for Progress {
 
 impl Status {
     /// Why clients need not wait for an outcome.
-    pub(super) fn refusal(&self) -> Option<&Trouble> {
+    pub(crate) fn refusal(&self) -> Option<&Trouble> {
         self.halt().or(self.halts.inactive.as_ref())
     }
 
@@ -59,7 +64,7 @@ impl Status {
         }
     }
 
-    pub(super) fn halt(&self) -> Option<&Trouble> {
+    pub(crate) fn halt(&self) -> Option<&Trouble> {
         match (&self.halts.halted, self.poison()) {
             (Some(Halted::Local(trouble) | Halted::Shared(trouble)), _)
             | (None, Some(Poison::Halting(_, trouble))) => Some(trouble),
@@ -67,7 +72,7 @@ impl Status {
         }
     }
 
-    pub(super) fn progress(&mut self, now: Instant) -> Progress {
+    pub(crate) fn progress(&mut self, now: Instant) -> Progress {
         let remaining_ms = self.catch_up.estimate(now);
         let Self { catch_up, delivery, halts, log, checks, end, findings } = &*self;
         let is_active = halts.inactive.is_none();

@@ -10,14 +10,14 @@ use decree_wire::probe::Restart;
 use decree_wire::settings::Dedup;
 use tokio::sync::watch;
 
+use super::checks::replay::ReplayCheck;
 use super::config::Config;
 use super::core::applied::Applied;
 use super::core::tests::{command, decider};
 use super::journal::Journal;
 use super::observers::Observers;
-use super::observers::replay_check::ReplayCheck;
-use super::publisher::Publisher;
-use crate::calls::Calls;
+use super::status::publisher::Publisher;
+use crate::features::calls::Calls;
 use crate::log::memory::MemoryLog;
 
 #[tokio::test]

@@ -24,15 +24,15 @@ use crate::app::instance::InstanceDetector;
 use crate::app::instance::system::KernelDetector;
 use crate::backend::heartbeat::Publish;
 use crate::backend::raft::member::LocalMember;
-use crate::calls::Calls;
 use crate::config::Locations;
 use crate::config::watcher::ConfigUpdates;
-use crate::crdt::LogAccess;
+use crate::features::calls::Calls;
+use crate::features::counters::LogAccess;
+use crate::features::schedules::Scheduler;
 use crate::log::Log;
 use crate::proposal::Proposer;
 use crate::proposal::barrier::Barriers;
 use crate::replica::{self, HistoryWriter, Replica, SnapshotAccess, StateChecker, Streams};
-use crate::scheduler::Scheduler;
 use crate::telemetry::metrics::timed::TimedApp;
 use crate::telemetry::traced_app::TracedApp;
 

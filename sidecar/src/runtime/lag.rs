@@ -11,7 +11,7 @@ use crate::agent::shutdown::Phase;
 use crate::agent::{Agent, Engine};
 use crate::log::Error;
 use crate::log::follower::Follower;
-use crate::log::note::{Content, Note};
+use crate::protocol::note::{Content, Note};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 

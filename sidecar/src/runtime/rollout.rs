@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout_at};
 
 use crate::agent::shutdown::Phase;
 use crate::agent::{Agent, Engine};
-use crate::handover::{Handover, Participant};
+use crate::features::handover::{Handover, Participant};
 use crate::log::Log;
 use crate::replica::Replica;
 

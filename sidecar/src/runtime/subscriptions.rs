@@ -10,10 +10,10 @@ use decree_wire::subscription::Request;
 use tokio::time::{sleep, timeout};
 
 use crate::agent::{Agent, Engine};
-use crate::events::subscriptions::record::Event;
-use crate::events::subscriptions::session::Session;
-use crate::events::subscriptions::state::State;
-use crate::events::subscriptions::{AgentFacts, Host, Response};
+use crate::features::subscriptions::session::Session;
+use crate::features::subscriptions::state::State;
+use crate::features::subscriptions::{AgentFacts, Host, Response};
+use crate::protocol::subscriptions::record::Event;
 
 /// How long a stopping agent waits for its subscriptions, before SIGTERM and after it.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);

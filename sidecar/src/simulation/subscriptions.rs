@@ -12,9 +12,9 @@ use decree_wire::position::Position;
 use decree_wire::rollout::Role;
 use decree_wire::subscription::Request;
 
-use crate::events::subscriptions::record::{Event, Record, Step};
-use crate::events::subscriptions::{AgentFacts, Host, Response};
-use crate::handover::Handover;
+use crate::features::handover::Handover;
+use crate::features::subscriptions::{AgentFacts, Host, Response};
+use crate::protocol::subscriptions::record::{Event, Record, Step};
 use crate::replica::Handle;
 use crate::snapshot::Snapshots;
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use decree_wire::position::Position;
 
-use crate::calls::{self, Calls, RecordedResponse, RequestHash};
+use crate::features::calls::{self, Calls};
+use crate::protocol::calls::message::{RecordedResponse, RequestHash};
 
 /// A sidecar's endpoint for recorded calls.
 #[derive(Clone, Debug)]

@@ -9,7 +9,7 @@ use super::error::Error;
 use super::manifest::{Manifest, REJECTED_SUFFIX};
 use super::staging::Staging;
 use super::store::{self, Store};
-use crate::log::note::Content;
+use crate::protocol::note::Content;
 
 /// A snapshot of this agent's class, and where it is.
 #[derive(Clone, Debug)]

@@ -12,8 +12,8 @@ use super::error::Error;
 use super::manifest::{AppState, LoggedEvents, SnapshotId};
 use super::part::PartWriter;
 use super::staging::Staging;
-use super::vote::Vote;
-use crate::revisions::StoredRevisions;
+use crate::protocol::revisions::StoredRevisions;
+use crate::protocol::vote::Vote;
 
 /// A replica's state at one position. The replica has already moved on.
 #[derive(Debug)]

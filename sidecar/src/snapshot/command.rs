@@ -11,8 +11,9 @@ use decree_wire::record::MAX_HEADERS;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::calls::{Recording, Responses};
-use crate::log::note::StreamStop;
+use crate::protocol::calls::Recording;
+use crate::protocol::calls::records::Responses;
+use crate::protocol::note::StreamStop;
 
 /// The version byte in front of the [`OriginalResponse`] and the aborted status. Those of another version are ignored.
 const RESPONSE_FORMAT: u8 = 1;
@@ -204,7 +205,7 @@ fn take_or_default<T: Default + DeserializeOwned>(rest: &[u8]) -> io::Result<(T,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::note::CallId;
+    use crate::protocol::note::CallId;
 
     #[test]
     fn format_1_is_stable() {

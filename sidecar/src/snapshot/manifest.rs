@@ -18,7 +18,7 @@ use sha2::{Digest, Sha256};
 use super::checked_json;
 use super::error::Error;
 use super::part::Part;
-use crate::revisions::StoredRevisions;
+use crate::protocol::revisions::StoredRevisions;
 use crate::util::ambient::random_id;
 
 pub(super) const MANIFEST_SUFFIX: &str = ".manifest";

@@ -12,9 +12,9 @@ use tokio::time::Instant;
 use super::Snapshots;
 use super::capture::Capture;
 use super::error::Error;
-use super::rounds::{Duty, Rounds};
-use super::vote::Vote;
-use crate::log::note::{CallNote, Content, Note};
+use crate::protocol::note::{CallNote, Content, Note};
+use crate::protocol::rounds::{Duty, Rounds};
+use crate::protocol::vote::Vote;
 
 /// Limit on the rejections that wait to be marked in the store.
 const MAX_REJECTIONS: usize = 256;

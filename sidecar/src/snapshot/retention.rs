@@ -66,7 +66,7 @@ impl Retention {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::revisions::{Format, Revisions, StoredRevisions};
+    use crate::protocol::revisions::{Format, Revisions, StoredRevisions};
     use crate::snapshot::manifest::tests::manifest;
 
     const HOUR: i64 = 3_600_000;

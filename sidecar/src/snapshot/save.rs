@@ -16,11 +16,11 @@ use super::Snapshots;
 use super::capture::Capture;
 use super::error::{Error, blocking};
 use super::publish::Published;
-use super::rounds::{LEASE, Usage};
 use super::settings::Settings;
-use super::vote::Vote;
 use crate::log::NewEntry;
-use crate::log::note::{Content, Note};
+use crate::protocol::note::{Content, Note};
+use crate::protocol::rounds::{LEASE, Usage};
+use crate::protocol::vote::Vote;
 use crate::util::ambient::{now_ms, random_id};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -8,7 +8,7 @@ use decree_wire::position::{EngineName, Position};
 
 use super::manifest::Manifest;
 use super::retention::Retention;
-use super::rounds::Usage;
+use crate::protocol::rounds::Usage;
 
 /// The snapshot settings of one agent.
 #[derive(Clone, Debug, PartialEq, Eq)]

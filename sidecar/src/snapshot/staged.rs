@@ -15,7 +15,7 @@ use super::manifest::{AppState, LoggedEvents, Manifest, START_AGENT, SnapshotId}
 use super::part::{Part, PartReader, PartWriter};
 use super::staging::Staging;
 use super::store::{Files, fetch_or_mark};
-use crate::revisions::StoredRevisions;
+use crate::protocol::revisions::StoredRevisions;
 
 /// These methods may be called from any runtime.
 impl Snapshots {

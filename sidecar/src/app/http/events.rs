@@ -14,6 +14,7 @@ use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use crate::app::Delivery;
+use crate::util::is_json;
 
 pub(super) const MEDIA_TYPE: &str = "application/cloudevents-batch+json";
 /// Members that a command's extension attributes must not replace.
@@ -39,12 +40,6 @@ pub(super) fn encode(batch: &[Delivery<'_>]) -> serde_json::Result<Vec<u8>> {
     let mut json = serde_json::Serializer::new(Vec::with_capacity(size));
     json.collect_seq(batch.iter().map(Event))?;
     Ok(json.into_inner())
-}
-
-/// Whether `content_type` is `application/json` or has the suffix `+json`.
-pub(crate) fn is_json(content_type: &str) -> bool {
-    let media = content_type.split(';').next().unwrap_or_default().trim();
-    media.rsplit(['/', '+']).next().is_some_and(|format| format.eq_ignore_ascii_case("json"))
 }
 
 struct Event<'a>(&'a Delivery<'a>);

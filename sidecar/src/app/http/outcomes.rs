@@ -7,9 +7,9 @@ use http::HeaderValue;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::events::is_json;
 use super::response::BODY_LIMIT;
 use crate::app::Outcome;
+use crate::util::is_json;
 
 /// One outcome. Its body has the same members as the data of a CloudEvent.
 #[derive(Deserialize)]

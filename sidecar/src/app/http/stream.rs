@@ -17,7 +17,7 @@ use hyper::body::Body;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::connection::describe;
-use crate::log::note::StreamStop;
+use crate::protocol::note::StreamStop;
 
 #[cfg(test)]
 mod tests;

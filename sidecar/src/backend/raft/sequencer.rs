@@ -17,7 +17,7 @@ use super::codec::{self, DecodedPayload};
 use super::node::RaftNode;
 use super::transport::rpc::ProposeResult;
 use super::types::{Fatal, Proposal, TypeConfig};
-use crate::log::note::{Content, Note};
+use crate::protocol::note::{Content, Note};
 use crate::util::now_ms;
 
 /// Timeout for replicating a batch to a quorum's disks.
@@ -185,7 +185,7 @@ mod tests {
     use decree_wire::position::Position;
 
     use super::*;
-    use crate::log::note::{Ballot, CallId, CallNote, HandoverNote};
+    use crate::protocol::note::{Ballot, CallId, CallNote, HandoverNote};
 
     #[test]
     fn a_nearly_full_disk_admits_only_what_a_snapshot_or_a_purge_waits_for() {

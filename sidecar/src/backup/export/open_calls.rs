@@ -18,7 +18,7 @@ use super::reader::ExportReader;
 use super::source::{Agents, Source};
 use crate::backup::error::Error;
 use crate::backup::format::header::Header;
-use crate::log::note::{Content, Note};
+use crate::protocol::note::{Content, Note};
 use crate::util::ambient::now_ms;
 
 /// How long an export waits, for all its commands together. The client gets no data meanwhile.

@@ -21,9 +21,9 @@ use super::source::Source;
 use crate::backup::error::Error;
 use crate::backup::format::header::{Header, Trailer};
 use crate::backup::format::revisions::RevisionTracker;
-use crate::events::subscriptions::ledger::Ledger;
-use crate::log::note::{CallNote, Content, Note};
 use crate::log::{NewEntry, StoredEntry};
+use crate::protocol::note::{CallNote, Content, Note};
+use crate::protocol::subscriptions::ledger::Ledger;
 use crate::replica::audience::may_receive;
 
 /// How long to wait at the log's end for the record of the last commands' statuses.

@@ -16,10 +16,10 @@ use super::Export;
 use super::request::{Point, Request};
 use super::source::{Agents, OwnReplica, Source};
 use crate::backup::error::Error;
-use crate::events::fixtures::event_record;
 use crate::log::memory::MemoryLog;
-use crate::log::note::{Content, Note};
 use crate::log::{Log, NewEntry};
+use crate::protocol::note::{Content, Note};
+use crate::protocol::subscriptions::fixtures::event_record;
 use crate::util::ambient::simulate;
 
 impl OwnReplica for Mutex<Option<Position>> {

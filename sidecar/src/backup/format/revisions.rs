@@ -10,7 +10,7 @@ use decree_wire::rollout::Activation;
 use serde::{Deserialize, Serialize};
 
 use super::header::Header;
-use crate::revisions::{Phase, Revisions};
+use crate::protocol::revisions::{Phase, Revisions};
 use crate::snapshot::manifest::Manifest;
 
 const MAX_CLASSES: usize = 1024;

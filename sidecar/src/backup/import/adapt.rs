@@ -15,8 +15,8 @@ use crate::backup::error::Error;
 use crate::backup::format::classes::Classes;
 use crate::backup::format::entry::fingerprint;
 use crate::backup::format::header::{Content, Header};
-use crate::log::note::Note;
 use crate::log::{NewEntry, StoredEntry};
+use crate::protocol::note::Note;
 use crate::snapshot::manifest::AppState;
 
 /// Makes imported entries and settings the new engine's own.

@@ -18,8 +18,8 @@ use crate::backup::format::classes::Classes;
 use crate::backup::format::frame::{Chain, Kind};
 use crate::backup::format::header::{Header, Trailer};
 use crate::log::follower::Follower;
-use crate::log::note::{Content, Note};
 use crate::log::{self, Batch};
+use crate::protocol::note::{Content, Note};
 
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
 const LOG_RETRY_DELAY: Duration = Duration::from_millis(250);

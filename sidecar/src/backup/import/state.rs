@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::content::ImportedContent;
 use crate::backup::format::frame::Chain;
-use crate::events::Events;
+use crate::features::events::Events;
 use crate::log::shifted::ShiftedLog;
 use crate::log::{self, Log};
 use crate::snapshot::Snapshots;

@@ -15,8 +15,8 @@ use crate::backup::export::Export;
 use crate::backup::export::source::{Agents, Source};
 use crate::backup::format::verify::verify;
 use crate::log::memory::MemoryLog;
-use crate::log::note::{Content, Note};
 use crate::log::{Log, NewEntry};
+use crate::protocol::note::{Content, Note};
 use crate::snapshot::Snapshots;
 use crate::snapshot::staging::StagingArea;
 

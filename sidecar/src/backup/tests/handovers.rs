@@ -5,7 +5,7 @@ use decree_wire::position::Position;
 use super::engine::{BEFORE_STORED, Engine, at};
 use crate::backup::export::request::Point;
 use crate::backup::format::verify::verify;
-use crate::log::note::{self, Content, HandoverNote, Note};
+use crate::protocol::note::{self, Content, HandoverNote, Note};
 
 impl Engine {
     /// Revision `v1` is active from position 1. Commands are at 2, 3 and 5, and a handover to `v2` begins at 4.

@@ -8,9 +8,9 @@ use super::engine::{BEFORE_STORED, Engine, at};
 use crate::backup::export::request::Point;
 use crate::backup::format::verify::{inspect, verify};
 use crate::backup::seed::seed_from_requests;
-use crate::events::fixtures::event_record;
-use crate::events::subscriptions::ledger::Ledger;
 use crate::log::NewEntry;
+use crate::protocol::subscriptions::fixtures::event_record;
+use crate::protocol::subscriptions::ledger::Ledger;
 
 async fn subscribed(class: &'static str) -> Engine {
     let mut engine = Engine::with_empty_log(class);

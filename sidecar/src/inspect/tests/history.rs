@@ -10,12 +10,12 @@ use decree_wire::position::Position;
 use serde_json::{Value, json};
 
 use crate::backup::tests::engine::Engine;
-use crate::calls::RecordedResponse;
-use crate::events::subscriptions::record::{Record, Sent, Step};
 use crate::inspect::export::ExportFile;
 use crate::log::NewEntry;
 use crate::log::memory::MemoryLog;
-use crate::log::note::{CallId, CallNote, Content, HistoryRecord, Note, ResponsePart};
+use crate::protocol::calls::message::RecordedResponse;
+use crate::protocol::note::{CallId, CallNote, Content, HistoryRecord, Note, ResponsePart};
+use crate::protocol::subscriptions::record::{Record, Sent, Step};
 
 /// An entry's log time is ten times its position.
 pub(super) struct History {

@@ -7,7 +7,7 @@ use decree_wire::position::Position;
 
 use super::decision::Decided;
 use crate::app::{Delivery, Outcome};
-use crate::log::note::Note;
+use crate::protocol::note::Note;
 use crate::replica::schema::{ApplyResult, Chain};
 
 /// A processed entry.

@@ -21,9 +21,9 @@ use super::schedules::{ActiveSchedules, Fired};
 use super::step::{self, Action, Context};
 use super::totals::{self, AppliedTotals};
 use crate::app::Delivery;
-use crate::calls::Recording;
-use crate::events::subscriptions::ledger::Ledger;
 use crate::log::{EntryFingerprint, StoredEntry};
+use crate::protocol::calls::Recording;
+use crate::protocol::subscriptions::ledger::Ledger;
 use crate::replica::schema::{ApplyResult, LastEntry};
 use crate::snapshot::manifest::Lineage;
 

@@ -8,7 +8,7 @@ use decree_wire::settings::ClassSettings;
 use super::idempotent::idempotent;
 use crate::app::classify::{Counted, DeliveryMode, Disposition, classify};
 use crate::app::{DeliveryError, Outcome};
-use crate::calls::FailedCall;
+use crate::protocol::calls::FailedCall;
 
 /// How one attempt at a command ended.
 #[derive(Debug)]

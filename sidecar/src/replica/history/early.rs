@@ -7,7 +7,7 @@ use decree_wire::position::Position;
 use tokio::time::Instant;
 
 use super::limits::{MAX_COMMANDS, MAX_ITEMS};
-use crate::log::note::HistoryRecord;
+use crate::protocol::note::HistoryRecord;
 
 /// How long statuses are collected. The rest of a second is for the writer's poll and the append.
 const INTERVAL: Duration = Duration::from_millis(800);

@@ -16,13 +16,13 @@ use super::{
     TOTALS, format, put,
 };
 use crate::app::instance::InstanceId;
-use crate::events::subscriptions::ledger::Ledger;
+use crate::protocol::revisions::StoredRevisions;
+use crate::protocol::subscriptions::ledger::Ledger;
 use crate::replica::core::schedules::ActiveSchedules;
 use crate::replica::core::totals::AppliedTotals;
 use crate::replica::schema::{
     Attempts, Checkpoint, Contradiction, DeliveryIntent, DigestMismatch, ReplayTarget,
 };
-use crate::revisions::StoredRevisions;
 use crate::util::file_lock::FileLock;
 
 /// The state recovered from the previous sidecar process.

@@ -16,7 +16,7 @@ use crate::replica::core::tests::{command, decider, outcome};
 use crate::replica::handle::Handle;
 use crate::replica::schema::{EarlyResult, Retained};
 use crate::replica::state::ReplicaState;
-use crate::replica::waiters::Watermarks;
+use crate::replica::status::waiters::Watermarks;
 
 const BOUNDS: Dedup = Dedup { window: 10, outcomes: 5, outcome_bytes: 1 << 20 };
 

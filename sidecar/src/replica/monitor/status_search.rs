@@ -13,11 +13,11 @@ use decree_wire::position::Position;
 use decree_wire::settings::Settings;
 use tokio::time::timeout;
 
-use crate::events::subscriptions::record::{Record, Step};
 use crate::log::follower::Follower;
-use crate::log::note::{Content, Note};
 use crate::log::{self, Log};
-use crate::replica::audience::may_receive;
+use crate::protocol::note::{Content, Note};
+use crate::protocol::subscriptions::record::{Record, Step};
+use crate::replica::core::audience::may_receive;
 
 const READ_TIMEOUT: Duration = Duration::from_millis(200);
 /// Limit on one part of a search. The next one continues from there.
@@ -123,10 +123,10 @@ impl StatusSearch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::events::fixtures::event_record;
     use crate::log::NewEntry;
     use crate::log::memory::MemoryLog;
-    use crate::log::note::HistoryRecord;
+    use crate::protocol::note::HistoryRecord;
+    use crate::protocol::subscriptions::fixtures::event_record;
     use crate::replica::core::tests::decider;
 
     async fn record_status(log: &MemoryLog, class: &str, command: Position) {

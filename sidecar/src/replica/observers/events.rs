@@ -6,15 +6,15 @@ use decree_wire::position::Position;
 use decree_wire::subscription::Subscription;
 
 use crate::app::{Delivery, Outcome};
-use crate::events::Events;
-use crate::events::outbox::AppliedCommand;
-use crate::events::records::Origin;
-use crate::events::subscriptions::Subscriptions;
-use crate::events::subscriptions::state::State;
-use crate::log::note::{Content, DigestVote, Note};
+use crate::features::events::Events;
+use crate::features::events::outbox::AppliedCommand;
+use crate::features::events::records::Origin;
+use crate::features::subscriptions::Subscriptions;
+use crate::features::subscriptions::state::State;
+use crate::protocol::note::{Content, DigestVote, Note};
 use crate::replica::core::applied::Applied;
 use crate::replica::journal::Error;
-use crate::replica::observer::{Observer, Reset};
+use crate::replica::ports::observer::{Observer, Reset};
 
 impl Observer for Events {
     fn applied(&mut self, applied: &Applied, _is_live: bool) -> Result<(), Error> {

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use crate::log::note::{Content, Note};
+use crate::protocol::note::{Content, Note};
 use crate::replica::core::applied::Applied;
+use crate::replica::core::log_index::{LogIndex, Sample};
 use crate::replica::journal::Error;
-use crate::replica::log_index::{LogIndex, Sample};
-use crate::replica::observer::{Observer, Reset};
-use crate::replica::publisher::Writer;
+use crate::replica::ports::observer::{Observer, Reset};
 use crate::replica::status::LogFacts;
+use crate::replica::status::publisher::Writer;
 
 #[derive(Debug)]
 pub(super) struct LogStatePublisher(pub(super) Writer<LogFacts>);

@@ -6,19 +6,18 @@ use std::path::Path;
 use std::sync::Arc;
 
 use decree_wire::command::Command;
-use decree_wire::digest_ignore;
 use decree_wire::document::backtest::{ABORTED_BODY, Backtest, CommandOutcome, WholeOutcome};
 use decree_wire::entry::Body;
-use decree_wire::json_order;
 use decree_wire::position::Position;
 use decree_wire::settings::{ClassSettings, DigestOf};
+use decree_wire::{digest_ignore, json_order};
 use sha2::{Digest, Sha256};
 
 use crate::app::Outcome;
-use crate::calls::CallBudget;
+use crate::features::calls::CallBudget;
 use crate::replica::core::applied::Applied;
 use crate::replica::journal::Error;
-use crate::replica::observer::Observer;
+use crate::replica::ports::observer::Observer;
 
 /// A larger body is replaced by its hash.
 const MAX_BODY_BYTES: usize = 64 << 10;

@@ -8,11 +8,11 @@ use decree_wire::position::Position;
 use decree_wire::snapshot::Step;
 use tokio::time::Instant;
 
-use crate::log::note::Note;
+use crate::protocol::note::Note;
 use crate::replica::core::applied::Applied;
 use crate::replica::journal::Error;
-use crate::replica::observer::{Observer, Reset};
-use crate::replica::snapshot::SnapshotAccess;
+use crate::replica::ports::observer::{Observer, Reset};
+use crate::replica::ports::snapshots::SnapshotAccess;
 use crate::snapshot::observe::Task;
 
 #[derive(Debug, Default)]

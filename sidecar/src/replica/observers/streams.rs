@@ -7,12 +7,12 @@ use decree_wire::heartbeat::reason;
 use tokio::time::Instant;
 
 use crate::replica::core::applied::Applied;
+use crate::replica::delivery::streams::Streams;
 use crate::replica::diagnosis;
 use crate::replica::journal::Error;
-use crate::replica::observer::Observer;
-use crate::replica::publisher::Writer;
+use crate::replica::ports::observer::Observer;
 use crate::replica::status::Findings;
-use crate::replica::streams::Streams;
+use crate::replica::status::publisher::Writer;
 
 /// How long a stopped stream is reported.
 const WARNING_TIME: Duration = Duration::from_secs(3600);

@@ -4,11 +4,11 @@ use decree_wire::position::Position;
 use tokio_util::sync::CancellationToken;
 
 use crate::log;
-use crate::replica::class_start::{self, Error};
+use crate::replica::capture::class_start::{self, Error};
 use crate::replica::context::Context;
 use crate::replica::core::decision::Role;
 use crate::replica::halt::Halt;
-use crate::replica::observer::Reset;
+use crate::replica::ports::observer::Reset;
 use crate::replica::{diagnosis, resume};
 use crate::snapshot::error::Error as SnapshotError;
 

@@ -7,12 +7,12 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::messages;
-use crate::handover::{Handover, Holding, View};
-use crate::log::note::HandoverNote;
+use crate::features::handover::{Handover, Holding, View};
+use crate::protocol::note::HandoverNote;
+use crate::protocol::revisions::Phase;
 use crate::replica::context::Context;
 use crate::replica::halt::{Halt, POLL_INTERVAL};
 use crate::replica::status::Halted;
-use crate::revisions::Phase;
 
 /// How long to wait for the application before the revisions are checked again.
 const START_TIMEOUT: Duration = Duration::from_secs(5);

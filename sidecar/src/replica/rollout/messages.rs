@@ -4,7 +4,7 @@ use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::position::{EngineName, Position};
 use decree_wire::rollout::Role;
 
-use crate::handover::View;
+use crate::features::handover::View;
 
 pub(super) const OUTDATED: &str = "its state is from an earlier or aborted handover";
 

@@ -2,12 +2,12 @@
 
 use decree_wire::position::Position;
 
-use crate::handover::{Handover, View};
-use crate::log::note::HandoverNote;
+use crate::features::handover::{Handover, View};
+use crate::protocol::note::HandoverNote;
+use crate::protocol::revisions::Phase;
 use crate::replica::capture::Round;
 use crate::replica::context::Context;
 use crate::replica::halt::Halt;
-use crate::revisions::Phase;
 
 /// Returns once the handover that began at `begin` has ended.
 pub(super) async fn stop(context: &mut Context, handover: &Handover, begin: Position) -> Result<(), Halt> {

@@ -4,8 +4,8 @@ use decree_wire::heartbeat::Digest;
 use decree_wire::position::{Incarnation, Position};
 use tokio::time::Instant;
 
-use crate::replica::progress::Counts;
-use crate::replica::replay_rate::ReplayEstimator;
+use super::progress::Counts;
+use super::replay_rate::ReplayEstimator;
 
 #[derive(Debug, Default)]
 pub(crate) struct CatchUp {

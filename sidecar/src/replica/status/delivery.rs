@@ -9,7 +9,7 @@ use decree_wire::position::Position;
 use tokio::time::Instant;
 
 use crate::app::instance::verdict::RecordedState;
-use crate::replica::progress::Tally;
+use crate::replica::schema::Tally;
 
 /// How long a command with a problem must have been in delivery to block its key. A quick retry does not.
 pub(crate) const BLOCKED_AFTER: Duration = Duration::from_secs(2);

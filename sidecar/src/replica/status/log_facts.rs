@@ -7,9 +7,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::replica::core::decision::ActiveSettings;
+use crate::replica::core::log_index::LogIndex;
 use crate::replica::core::schedules::ActiveSchedules;
 use crate::replica::core::totals::AppliedTotals;
-use crate::replica::log_index::LogIndex;
 
 #[derive(Debug, Default)]
 pub(crate) struct LogFacts {

@@ -6,8 +6,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::agent::Agent;
-use crate::events::emitter::{self, Destination, Origin, ReplicaView};
-use crate::events::subscriptions::AgentFacts;
+use crate::features::events::emitter::{self, Destination, Origin, ReplicaView};
+use crate::features::subscriptions::AgentFacts;
 use crate::runtime::subscriptions::facts;
 use crate::snapshot::manifest::Lineage;
 

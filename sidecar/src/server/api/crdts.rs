@@ -9,7 +9,7 @@ use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
 use super::state::ApiState;
-use crate::crdt::{Error, Reply, Update, Value};
+use crate::features::counters::{Error, Reply, Update, Value};
 use crate::server::problem::Problem;
 
 /// Path parameters, with a rejection that becomes a problem document.

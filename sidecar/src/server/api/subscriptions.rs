@@ -11,10 +11,10 @@ use serde::Deserialize;
 
 use super::state::ApiState;
 use crate::agent::Agent;
-use crate::events::subscriptions::ledger::ActiveSubscription;
-use crate::events::subscriptions::requests::{Accepted, Error, Requests};
-use crate::events::subscriptions::state::SendFailure;
+use crate::features::subscriptions::requests::{Accepted, Error, Requests};
+use crate::features::subscriptions::state::SendFailure;
 use crate::inspect::list_events;
+use crate::protocol::subscriptions::ledger::ActiveSubscription;
 use crate::server::problem::Problem;
 
 #[derive(Deserialize)]

@@ -10,14 +10,14 @@ use tempfile::TempDir;
 use super::*;
 use crate::log::Log;
 use crate::log::memory::MemoryLog;
-use crate::log::note::{Content, Note};
+use crate::protocol::note::{Content, Note};
+use crate::protocol::vote::Vote;
 use crate::snapshot::capture::{CapturedState, Export, RecordVisitor, Visitor};
 use crate::snapshot::catalog::trim_bound;
 use crate::snapshot::command::StoredCommand;
 use crate::snapshot::manifest::{Lineage, LoggedEvents, archive_part_name};
 use crate::snapshot::part::PartWriter;
 use crate::snapshot::retention::Retention;
-use crate::snapshot::vote::Vote;
 
 /// A replica without commands. Its window has a row at each position up to `last`.
 #[derive(Debug, Default)]

@@ -10,8 +10,8 @@ use crate::backend::raft::archive::Archiver;
 use crate::backend::raft::compaction::{Compaction, Consumers};
 use crate::backend::raft::heartbeat::inbox::HeartbeatStore;
 use crate::backend::raft::peers::client::PeerClient;
-use crate::handover::View;
-use crate::revisions::Phase;
+use crate::features::handover::View;
+use crate::protocol::revisions::Phase;
 
 /// Runs until dropped. `stopping` is canceled once the agent has drained.
 pub(super) async fn run(

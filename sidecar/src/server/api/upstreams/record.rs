@@ -16,7 +16,8 @@ use tokio::time::{sleep, timeout};
 
 use super::forward::Destination;
 use super::{location, redirect};
-use crate::calls::{self, Calls, CommandCalls, MAX_RESPONSE_BYTES, RecordedResponse, RequestHash};
+use crate::features::calls::{self, Calls, CommandCalls};
+use crate::protocol::calls::message::{MAX_RESPONSE_BYTES, RecordedResponse, RequestHash};
 use crate::server::body::{BODY_TIMEOUT, body_timeout};
 use crate::server::problem::Problem;
 use crate::upstream::Error;

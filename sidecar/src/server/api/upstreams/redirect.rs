@@ -9,7 +9,7 @@ use url::Url;
 
 use super::forward::Destination;
 use super::location;
-use crate::calls::CommandCalls;
+use crate::features::calls::CommandCalls;
 use crate::upstream::Error;
 
 const MAX_REDIRECTS: usize = 10;

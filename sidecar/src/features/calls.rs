@@ -1,0 +1,278 @@
+//! Recorded calls: one agent calls an upstream on behalf of its class, and every replica and every replay gets the
+//! response from the log.
+//!
+//! ```text
+//!   application ─ call ─▶ lookahead ─┬─ the log has a response ─────────────────────────▶ application
+//!                             ▲      ├─ the log has the command's outcome ─▶ nondeterminism
+//!                             │      └─ neither ─▶ election ─▶ upstream ─┐
+//!                             └───────────────────── log ◀───────────────┘
+//! ```
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use decree_wire::delivery::Place;
+use decree_wire::document::backtest::LiveCalls;
+use decree_wire::heartbeat::{Trouble, reason};
+use decree_wire::position::Position;
+use decree_wire::settings::NORMALIZED_CALLS_LEVEL;
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+
+use crate::log::Log;
+use crate::protocol::calls::message::{self, RecordedResponse, RequestHash};
+use crate::protocol::calls::records::{CommandRecords, Lookup};
+use crate::protocol::calls::{FailedCall, Recording};
+use crate::protocol::note::{CallId, StreamStop};
+
+mod abort;
+mod backtest;
+mod command;
+mod election;
+mod lookahead;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use backtest::CallBudget;
+pub(crate) use command::{AttemptCalls, CommandCalls, Error};
+use election::Candidate;
+pub(crate) use lookahead::Lookahead;
+use lookahead::PinnedRecords;
+
+/// A shorter wait is not reported.
+const REPORT_AFTER: Duration = Duration::from_secs(3);
+/// How long a call continues after its delivery has ended. The other agents may still need the response.
+const ORPHAN_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// One agent's part in the recorded calls of its class.
+#[derive(Debug)]
+pub(crate) struct Calls {
+    agent: String,
+    lookahead: Lookahead,
+    in_delivery: Mutex<BTreeMap<Position, Arc<CommandCalls>>>,
+    needs_level: AtomicBool,
+    backtest: OnceLock<Arc<CallBudget>>,
+}
+
+/// The delivery of a command that may make recorded calls. Dropping it ends the waits of its calls.
+#[derive(Debug)]
+pub(crate) struct RecordedDelivery {
+    calls: Arc<Calls>,
+    pub(crate) command: Arc<CommandCalls>,
+    _records: Option<PinnedRecords>,
+}
+
+impl RecordedDelivery {
+    /// Attributes calls to this command while `attempt` is pending.
+    pub(crate) async fn attempt<T>(&self, attempt: impl Future<Output = T>) -> T {
+        self.calls.in_delivery.lock().insert(self.command.position, Arc::clone(&self.command));
+        let result = attempt.await;
+        self.calls.in_delivery.lock().remove(&self.command.position);
+        result
+    }
+
+    /// Completes once the attempt after `failure` needs no backoff, because some agent has already begun it.
+    pub(crate) async fn retried(&self, FailedCall { retry, .. }: &FailedCall) {
+        if self.command.has_live_calls() {
+            return std::future::pending().await;
+        }
+        let position = self.command.position;
+        let find = |records: &CommandRecords| {
+            (records.claim(retry).is_some() || records.look_up(retry) != Lookup::Open).then_some(())
+        };
+        if self.command.stored.is_none() {
+            self.calls.lookahead.read_until(position, find).await;
+        }
+    }
+}
+
+impl Drop for RecordedDelivery {
+    fn drop(&mut self) {
+        self.calls.in_delivery.lock().remove(&self.command.position);
+        self.command.ended.cancel();
+    }
+}
+
+impl Calls {
+    pub(crate) fn new(log: Arc<dyn Log>, agent: String, class: String) -> Arc<Self> {
+        Arc::new(Self {
+            agent,
+            lookahead: Lookahead::new(log, class),
+            in_delivery: Mutex::default(),
+            needs_level: AtomicBool::default(),
+            backtest: OnceLock::new(),
+        })
+    }
+
+    /// Lets the application depart from the history: it may abort any response, and make the calls that `live` allows.
+    pub(crate) fn start_backtest(&self, live: LiveCalls) -> Arc<CallBudget> {
+        Arc::clone(self.backtest.get_or_init(|| Arc::new(CallBudget::new(live))))
+    }
+
+    /// `None` outside a backtest.
+    pub(crate) fn backtest(&self) -> Option<&CallBudget> {
+        self.backtest.get().map(Arc::as_ref)
+    }
+
+    /// Starts the delivery of a command, unless it has no recorded upstreams.
+    pub(crate) fn begin(
+        self: &Arc<Self>,
+        place: Place<'_>,
+        recording: Recording<'_>,
+    ) -> Option<RecordedDelivery> {
+        self.lookahead.set_has_keys(recording.requires_mark);
+        (!recording.upstreams.is_empty()).then(|| RecordedDelivery {
+            calls: Arc::clone(self),
+            command: Arc::new(CommandCalls::new(place, recording)),
+            _records: recording.stored.is_none().then(|| self.lookahead.pin(place.position)),
+        })
+    }
+
+    /// The command that a call to `upstream` belongs to, if the call is to be recorded. `mark` is the request's
+    /// `decree-command` header.
+    pub(crate) fn command(&self, upstream: &str, mark: Option<&[u8]>) -> Option<Arc<CommandCalls>> {
+        let in_delivery = self.in_delivery.lock();
+        let command = match mark {
+            Some(mark) => in_delivery.get(&Position(std::str::from_utf8(mark).ok()?.parse().ok()?)),
+            None => in_delivery.values().next().filter(|command| !command.requires_mark),
+        };
+        command.filter(|command| command.records(upstream)).cloned()
+    }
+
+    /// Whether the commands in delivery require a call to `upstream` to have a mark.
+    pub(crate) fn requires_mark(&self, upstream: &str) -> bool {
+        self.in_delivery
+            .lock()
+            .values()
+            .next()
+            .is_some_and(|command| command.requires_mark && command.records(upstream))
+    }
+
+    /// When the command at `position` last waited for a call. `None` means the only command in delivery.
+    pub(crate) fn last_wait(&self, position: Option<Position>) -> Option<Instant> {
+        let in_delivery = self.in_delivery.lock();
+        position.map_or(in_delivery.values().next(), |position| in_delivery.get(&position))?.last_wait()
+    }
+
+    /// See [`Lookahead::stream_stop`].
+    pub(crate) async fn stream_stop(&self, position: Position) -> Option<StreamStop> {
+        self.lookahead.stream_stop(position).await
+    }
+
+    /// Notes a call that [`NORMALIZED_CALLS_LEVEL`] would have treated differently.
+    pub(crate) fn request_level(&self) {
+        self.needs_level.store(true, Ordering::Relaxed);
+    }
+
+    /// What to report while the log is below that level.
+    pub(crate) fn level_request(&self) -> Option<Trouble> {
+        self.needs_level.load(Ordering::Relaxed).then(|| Trouble {
+reason: reason::CALLS_NOT_NORMALIZED.into(),
+message: format!(
+                "A recorded call had a Location header or a multipart body, which can make replicas differ. Both are \
+                 handled from protocol level {NORMALIZED_CALLS_LEVEL}. Upgrade any older sidecars."
+),
+})
+    }
+
+    /// Reports a long wait, which explains this agent's lag.
+    pub(crate) fn trouble(&self) -> Option<Trouble> {
+        let in_delivery = self.in_delivery.lock();
+        let command = in_delivery.values().find(|command| command.waiting_for() >= Some(REPORT_AFTER))?;
+        let message = format!(
+            "The command at position {} is waiting for a recorded call. Later commands {}wait too.",
+            command.position,
+            if command.has_key { "with its key " } else { "" }
+        );
+        Some(Trouble { reason: reason::WAITING_FOR_CALL.into(), message })
+    }
+
+    /// Whether the response with `status` that the application has just aborted is the outcome of the command at
+    /// `position`. `has_survived` tells whether the instance that aborted it is still listening.
+    pub(crate) async fn confirm_abort(
+        &self,
+        position: Position,
+        status: u16,
+        has_survived: impl Fn() -> bool,
+    ) -> bool {
+        if self.backtest().is_some() {
+            return abort::survives(has_survived).await;
+        }
+        abort::confirm(&self.lookahead, &self.agent, position, status, has_survived).await
+    }
+
+    /// Returns the recorded response to a call. If this agent is elected, `call_upstream` gets the idempotency key and
+    /// makes the call.
+    pub(crate) async fn call<F: Future<Output = RecordedResponse>>(
+        &self,
+        command: &CommandCalls,
+        request: RequestHash,
+        call_upstream: impl FnOnce(String) -> F,
+    ) -> Result<RecordedResponse, Error> {
+        let may_call_live = self.backtest().is_some_and(|budget| budget.covers(&request.upstream));
+        let pending = command.start(request)?;
+        let mut call_upstream = Some(call_upstream);
+        let encoded = match &command.stored {
+            Some(stored) => stored.get(&pending.id).cloned().ok_or(Error::NotRecorded),
+            None => self.resolve(command, &pending.id, &mut call_upstream).await,
+        };
+        if may_call_live
+            && encoded == Err(Error::NotRecorded)
+            && let Some(call_upstream) = call_upstream
+        {
+            command.set_has_live_calls();
+            let response = Box::pin(call_upstream(self.idempotency_key(command, &pending.id))).await;
+            return pending.finish(Ok(response));
+        }
+        pending.finish(encoded.and_then(|encoded| RecordedResponse::decode(&encoded).ok_or(Error::TooLarge)))
+    }
+
+    fn idempotency_key(&self, command: &CommandCalls, id: &CallId) -> String {
+        message::idempotency_key(&command.epoch, self.lookahead.class(), command.position, id)
+    }
+
+    /// Takes `call_upstream` if this agent is elected.
+    async fn resolve<F: Future<Output = RecordedResponse>>(
+        &self,
+        command: &CommandCalls,
+        id: &CallId,
+        call_upstream: &mut Option<impl FnOnce(String) -> F>,
+    ) -> Result<Bytes, Error> {
+        let mut logged = pin!(self.logged_response(command, id));
+        let candidate = Candidate::new(&self.lookahead, &self.agent, command, id);
+        tokio::select! {
+            biased;
+            result = &mut logged => return result,
+            () = candidate.win() => {}
+        }
+        let Some(call_upstream) = call_upstream.take() else { return logged.await };
+        let key = self.idempotency_key(command, id);
+        let mut calling = pin!(candidate.record(call_upstream(key)));
+        let result = tokio::select! {
+            biased;
+            result = &mut logged => result,
+            () = &mut calling => return logged.await,
+        };
+        if result == Err(Error::Ended) {
+            let _ = timeout(ORPHAN_TIMEOUT, calling).await;
+        }
+        result
+    }
+
+    async fn logged_response(&self, command: &CommandCalls, id: &CallId) -> Result<Bytes, Error> {
+        let find = |records: &CommandRecords| match records.look_up(id) {
+            Lookup::Response(encoded) => Some(Ok(encoded)),
+            Lookup::Finished => Some(Err(Error::NotRecorded)),
+            Lookup::Open => None,
+        };
+        tokio::select! {
+            biased;
+            () = command.ended.cancelled() => Err(Error::Ended),
+            found = self.lookahead.read_until(command.position, find) => found.unwrap_or(Err(Error::Trimmed)),
+        }
+    }
+}

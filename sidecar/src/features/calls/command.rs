@@ -1,0 +1,230 @@
+//! The calls of one command in one replica: how they are numbered, and what became of them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use decree_wire::delivery::Place;
+use decree_wire::position::{Incarnation, Position};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::protocol::calls::message::{RecordedResponse, RequestHash};
+use crate::protocol::calls::records::{MAX_COMMAND_BYTES, Responses};
+use crate::protocol::calls::{FailedCall, Recording};
+use crate::protocol::note::CallId;
+
+/// Limit on the recorded calls in one attempt at a command.
+pub(super) const MAX_CALLS: usize = 1000;
+
+/// Why a call has no recorded response. Each message continues the phrase "the call to upstream NAME".
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("has no record, because its request has changed since this command was first applied")]
+    NotRecorded,
+    #[error("was still pending when the command's delivery ended")]
+    Ended,
+    #[error("exceeds the limit of {MAX_CALLS} recorded calls for one command")]
+    TooMany,
+    #[error("exceeds the limit of {MAX_COMMAND_BYTES} bytes for the compressed responses of one command")]
+    TooLarge,
+    #[error("has its record in a part of the log that was trimmed; this agent will be rebuilt")]
+    Trimmed,
+}
+
+#[derive(Debug)]
+pub(crate) struct CommandCalls {
+    pub(super) epoch: Incarnation,
+    pub(super) position: Position,
+    pub(super) stored: Option<Responses>,
+    pub(super) ended: CancellationToken,
+    pub(crate) normalizes: bool,
+    pub(super) requires_mark: bool,
+    pub(super) has_key: bool,
+    upstreams: Vec<String>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    occurrences: BTreeMap<String, Occurrences>,
+    /// The number of calls in this attempt, and of those that have no result yet.
+    started: usize,
+    pending: usize,
+    /// When `pending` last became positive or zero.
+    changed: Option<Instant>,
+    /// For how long `pending` was positive in this attempt, up to `changed`.
+    waited: Duration,
+    missing: Option<(String, Error)>,
+    /// A backtest has made a call that is not in the log, so the log says nothing about retries.
+    has_live_calls: bool,
+}
+
+/// The numbers of the calls with one hash.
+#[derive(Debug, Default)]
+struct Occurrences {
+    /// The first number in this attempt.
+    first: u32,
+    next: u32,
+    /// Set if the last of them has failed.
+    failure: Option<FailedCall>,
+}
+
+/// What the calls of an attempt contributed to its result.
+#[derive(Debug, Default)]
+pub(crate) struct AttemptCalls {
+    pub(crate) failure: Option<FailedCall>,
+    waited: Duration,
+}
+
+impl AttemptCalls {
+    /// The part of an attempt's duration that its calls do not explain. A failed call explains all of it, because
+    /// clients sleep between their own retries.
+    pub(crate) fn unexplained(&self, took: Duration) -> Duration {
+        if self.failure.is_some() { Duration::ZERO } else { took.saturating_sub(self.waited) }
+    }
+}
+
+/// A call that has no result yet.
+#[derive(Debug)]
+pub(super) struct PendingCall<'a> {
+    pub(super) id: CallId,
+    upstream: String,
+    command: &'a CommandCalls,
+}
+
+impl CommandCalls {
+    pub(super) fn new(
+        place: Place<'_>,
+        Recording { upstreams, stored, normalizes, requires_mark, has_key, .. }: Recording<'_>,
+    ) -> Self {
+        Self {
+            epoch: place.incarnation.clone(),
+            position: place.position,
+            stored: stored.cloned(),
+            ended: CancellationToken::new(),
+            normalizes,
+            requires_mark,
+            has_key,
+            upstreams: upstreams.to_vec(),
+            state: Mutex::default(),
+        }
+    }
+
+    /// Chooses between the hash of a multipart request's bytes and that of its parts. A snapshot does not have each
+    /// command's protocol level, but its responses show which hash was used.
+    pub(crate) fn choose_hash(&self, exact: RequestHash, of_parts: Option<RequestHash>) -> RequestHash {
+        let is_stored = || self.stored.iter().flatten().any(|(id, _)| id.hash == exact.hash);
+        match of_parts {
+            Some(normalized) if self.normalizes && !is_stored() => normalized,
+            _ => exact,
+        }
+    }
+
+    pub(crate) fn records(&self, upstream: &str) -> bool {
+        self.upstreams.iter().any(|recorded| recorded == upstream)
+    }
+
+    pub(super) fn start(
+        &self,
+        RequestHash { upstream, hash }: RequestHash,
+    ) -> Result<PendingCall<'_>, Error> {
+        let mut state = self.state.lock();
+        if state.started == MAX_CALLS {
+            return Err(Error::TooMany);
+        }
+        if state.pending == 0 {
+            state.changed = Some(Instant::now());
+        }
+        state.started += 1;
+        state.pending += 1;
+        let occurrences = state.occurrences.entry(hash.clone()).or_default();
+        let id = CallId { hash, occurrence: occurrences.next };
+        occurrences.next += 1;
+        occurrences.failure = None;
+        Ok(PendingCall { id, upstream, command: self })
+    }
+
+    /// Prepares for another attempt at the command, which gets the same responses again. If the application has
+    /// responded, a call that ended in a failure is made again instead, or the command could never succeed.
+    pub(crate) fn prepare_retry(&self, has_responded: bool) -> AttemptCalls {
+        let mut state = self.state.lock();
+        state.started = 0;
+        let mut ended = AttemptCalls { failure: None, waited: std::mem::take(&mut state.waited) };
+        if state.pending > 0 {
+            // A request timeout may have responded for a handler that continues once it has its answer.
+            ended.waited = Duration::ZERO;
+        }
+        for Occurrences { first, next, failure } in state.occurrences.values_mut() {
+            if let Some(failure) = failure.take()
+                && has_responded
+            {
+                *first = *next;
+                ended.failure = Some(failure);
+            }
+            *next = *first;
+        }
+        ended
+    }
+
+    pub(super) fn set_has_live_calls(&self) {
+        self.state.lock().has_live_calls = true;
+    }
+
+    pub(super) fn has_live_calls(&self) -> bool {
+        self.state.lock().has_live_calls
+    }
+
+    /// The upstream of a call whose record this replica could not get, and why.
+    pub(crate) fn take_missing(&self) -> Option<(String, Error)> {
+        self.state.lock().missing.take()
+    }
+
+    /// When the command last waited for a call. That is now if it still does.
+    pub(crate) fn last_wait(&self) -> Option<Instant> {
+        let state = self.state.lock();
+        if state.pending > 0 { Some(Instant::now()) } else { state.changed }
+    }
+
+    pub(crate) fn waiting_for(&self) -> Option<Duration> {
+        let state = self.state.lock();
+        let since = state.changed?;
+        (state.pending > 0).then(|| since.elapsed())
+    }
+}
+
+impl PendingCall<'_> {
+    pub(super) fn finish(self, result: Result<RecordedResponse, Error>) -> Result<RecordedResponse, Error> {
+        let mut state = self.command.state.lock();
+        match &result {
+            Ok(response) => {
+                let occurrences = state.occurrences.entry(self.id.hash.clone()).or_default();
+                if occurrences.next == self.id.occurrence + 1 {
+                    occurrences.failure = response.is_failure().then(|| FailedCall {
+                        upstream: self.upstream.clone(),
+                        status: response.status,
+                        retry: CallId { occurrence: self.id.occurrence + 1, ..self.id.clone() },
+                    });
+                }
+            }
+            Err(error @ (Error::NotRecorded | Error::Trimmed)) => {
+                state.missing = Some((self.upstream.clone(), *error));
+            }
+            Err(Error::Ended | Error::TooMany | Error::TooLarge) => {}
+        }
+        drop(state);
+        result
+    }
+}
+
+impl Drop for PendingCall<'_> {
+    fn drop(&mut self) {
+        let mut state = self.command.state.lock();
+        state.pending -= 1;
+        if state.pending == 0
+            && let Some(since) = state.changed.replace(Instant::now())
+        {
+            state.waited += since.elapsed();
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! One agent's part in handing its class over to another revision of the application.
+//!
+//! [`crate::protocol::revisions`] has the protocol. This module follows it in the log, even while the replica cannot, and
+//! `replica::rollout` does the steps that involve the application.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use decree_wire::position::Position;
+use decree_wire::rollout::{Role, Rollout, RolloutReport};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::log::{Log, StoredEntry};
+use crate::protocol::note::{Content, HandoverNote, Note, Presence, Request};
+use crate::snapshot::Snapshots;
+
+mod follow;
+mod respond;
+mod view;
+pub(crate) mod wiring;
+
+use view::Shutdown;
+pub(crate) use view::{Holding, Participant, View};
+
+/// How long a roll call waits for further answers after the first.
+const ROLL_CALL_TIME: Duration = Duration::from_millis(1500);
+/// How long it waits for the first before it concludes that no active agent is left.
+const ABSENCE_TIME: Duration = Duration::from_secs(15);
+/// How long to wait for one of this agent's notes to be read back.
+const READ_BACK_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+const MAX_REASON_CHARS: usize = 500;
+
+/// What the replica is doing.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReplicaFacts {
+    /// It has caught up once, and follows the log.
+    pub(crate) is_running: bool,
+    /// Its application is known to be running and to pass its health check.
+    pub(crate) has_application: bool,
+    /// It would read a new note late.
+    pub(crate) is_behind: bool,
+    /// Its responses differ from the history or from the other agents'.
+    pub(crate) is_suspect: bool,
+    /// The command that the application keeps failing or refusing.
+    pub(crate) blocked_at: Option<Position>,
+    /// A command is held until a skip is decided.
+    pub(crate) has_hold: bool,
+    /// Commands after a blocked one may have been acknowledged, so the class cannot hand over before it.
+    pub(crate) has_keys: bool,
+}
+
+impl ReplicaFacts {
+    /// Whether the replica has applied all that it can.
+    fn has_caught_up(self) -> bool {
+        self.is_running || self.blocked_at.is_some()
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Handover {
+    log: Arc<dyn Log>,
+    snapshots: Snapshots,
+    view: watch::Sender<View>,
+}
+
+impl Handover {
+    pub(crate) fn new(participant: Participant, log: Arc<dyn Log>, snapshots: Snapshots) -> Arc<Self> {
+        Arc::new(Self { log, snapshots, view: watch::Sender::new(View::new(participant)) })
+    }
+
+    /// Applies the class's configuration. Call it before the replica runs.
+    pub(crate) fn configure(&self, rollout: Option<Rollout>) {
+        self.change(|view| view.rollout = rollout);
+    }
+
+    /// Sets where the engine's own log starts, which `decree import` may decide after this agent has started. Call it
+    /// before the imported entries become readable.
+    pub(crate) fn set_first_position(&self, first: Position) {
+        self.change(|view| {
+            view.own.first_position = first;
+            view.next = view.next.max(first);
+        });
+    }
+
+    /// Runs until dropped. It does nothing for a class that has never used handovers.
+    pub(crate) async fn run(&self, replica: impl Fn() -> ReplicaFacts) {
+        self.wait(View::is_used).await;
+        tokio::join!(biased; Box::pin(self.follow(&replica)), Box::pin(self.respond(&replica)));
+    }
+
+    /// Do not hold the result across an `await`, or while you call another method.
+    pub(crate) fn view(&self) -> watch::Ref<'_, View> {
+        self.view.borrow()
+    }
+
+    pub(crate) fn change(&self, change: impl FnOnce(&mut View)) {
+        self.view.send_modify(change);
+    }
+
+    /// The caller applies the timeout, unless the handover's own ends the wait.
+    pub(crate) async fn wait(&self, condition: impl FnMut(&View) -> bool) {
+        // Cannot fail, because `self` owns the sender.
+        let _ = self.view.subscribe().wait_for(condition).await;
+    }
+
+    /// `None` for a class that has never used handovers.
+    pub(crate) fn report(&self) -> Option<RolloutReport> {
+        let view = self.view();
+        view.is_used().then(|| view.report())
+    }
+
+    /// Whether the class is paused for a handover.
+    pub(crate) fn is_open(&self) -> bool {
+        self.view().revisions.open.is_some()
+    }
+
+    /// Where the active agents accept forwarded requests, the most promising first. After an undo, this agent may be
+    /// the one that takes over the requests that it holds.
+    pub(crate) fn active_addresses(&self) -> Vec<String> {
+        let view = self.view();
+        let mut peers: Vec<_> = view.peers.iter().filter(|(agent, _)| **agent != view.own.agent).collect();
+        peers.sort_by_key(|(_, (at, peer))| (!peer.can_vote, peer.is_leaving, Reverse(*at)));
+        let mut addresses: Vec<_> =
+            peers.into_iter().filter_map(|(_, (_, peer))| peer.address.clone()).collect();
+        if view.role() == Role::Active {
+            addresses.extend(view.own.address.clone());
+        }
+        addresses
+    }
+
+    /// Takes entries that the replica is about to process.
+    pub(crate) fn observe(&self, entries: &[StoredEntry]) {
+        self.view
+            .send_if_modified(|view| entries.iter().filter(|stored| view.observe(&stored.entry)).count() > 0);
+    }
+
+    /// Appends a note, and waits until the view includes it. After `None`, it may or may not be in the log.
+    pub(crate) async fn append(&self, note: HandoverNote) -> Option<Position> {
+        let Participant { agent, class, .. } = self.view().own.clone();
+        match self.log.append(&Note { agent, class, content: Content::Handover(note) }.entry()).await {
+            Ok(at) => timeout(READ_BACK_TIMEOUT, self.wait(|view| view.next > at)).await.ok().map(|()| at),
+            Err(error) => {
+                // An unavailable log is reported elsewhere.
+                tracing::info!(%error, "cannot append a note about a handover");
+                sleep(RETRY_DELAY).await;
+                None
+            }
+        }
+    }
+
+    /// Repeats a note until it is in the log, or the handover has ended.
+    pub(crate) async fn announce(&self, begin: Position, note: HandoverNote) {
+        let is_open = || self.view().open(begin).is_some();
+        while is_open() && self.append(note.clone()).await.is_none() {}
+    }
+
+    pub(crate) async fn abort(&self, begin: Position, why: &str) {
+        tracing::warn!(%begin, why, "aborting a handover");
+        let why = why.trim_end_matches('.').chars().take(MAX_REASON_CHARS).collect();
+        self.announce(begin, HandoverNote::Abort { begin, why }).await;
+    }
+
+    /// Finds the active agents, without pausing them. Returns `None` if the log is unavailable.
+    pub(crate) async fn roll_call(&self) -> Option<Vec<Presence>> {
+        let call = self.append(HandoverNote::RollCall {}).await?;
+        let is_answered =
+            |view: &View| view.revisions.final_snapshot.is_some() || !view.replies(call).is_empty();
+        let _ = timeout(ABSENCE_TIME, self.wait(is_answered)).await;
+        sleep(ROLL_CALL_TIME).await;
+        Some(self.view().replies(call))
+    }
+
+    /// Begins a handover, unless the revisions have changed since `after` or too few `voters` can vote.
+    pub(crate) async fn begin(
+        &self,
+        after: Position,
+        to: Option<(String, u64)>,
+        voters: &[Presence],
+    ) -> Option<Position> {
+        if !voters.is_empty() && voters.iter().filter(|voter| voter.can_vote).count() * 2 <= voters.len() {
+            return None;
+        }
+        let (revision, generation) = to.unzip();
+        let request = Request { revision, generation: generation.unwrap_or(0), voters: voters.len() };
+        self.append(HandoverNote::Begin { after, request }).await?;
+        let view = self.view();
+        view.revisions.open.as_ref().filter(|open| open.agent == view.own.agent).map(|open| open.begin)
+    }
+
+    /// Records that this agent is shutting down. It keeps applying commands.
+    pub(crate) fn start_leaving(&self) {
+        self.change(|view| {
+            if !view.is_leaving() {
+                view.shutdown = Shutdown::Leaving;
+            }
+        });
+    }
+
+    /// Saves a final snapshot if no active agent stays, so that another revision need not replay anything. The replica
+    /// and the application must still be running. The caller applies the timeout.
+    pub(crate) async fn leave(&self) {
+        self.start_leaving();
+        // The second attempt is for a handover that got in the way and was aborted.
+        for _ in 0..2 {
+            self.wait(|view| view.revisions.open.is_none() || view.role() != Role::Active).await;
+            let Some(report) = self
+                .report()
+                .filter(|report| report.role == Role::Active && report.active.revision.is_some())
+            else {
+                break;
+            };
+            let Some(voters) = self.roll_call().await.filter(|voters| !voters.is_empty()) else { continue };
+            if voters.iter().any(|voter| !voter.is_leaving) {
+                return;
+            }
+            self.begin(report.changed, None, &voters).await;
+        }
+        self.wait(|view| view.revisions.open.is_none() || view.role() != Role::Active).await;
+        let saved = {
+            let view = self.view();
+            if view.shutdown == Shutdown::Left { view.revisions.final_snapshot } else { None }
+        };
+        if let Some(position) = saved {
+            self.snapshots.wait_until_shared(position).await;
+        }
+    }
+}

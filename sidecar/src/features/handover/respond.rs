@@ -1,0 +1,91 @@
+//! Appends the notes that need no work from the replica: claims, answers to roll calls, renewals and aborts.
+
+use std::time::Duration;
+
+use decree_wire::rollout::Role;
+use tokio::time::{Instant, timeout};
+
+use super::{Handover, ReplicaFacts, View};
+use crate::protocol::note::{HandoverNote, Presence};
+use crate::protocol::revisions::Phase;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const RENEW_INTERVAL: Duration = Duration::from_secs(2);
+
+impl Handover {
+    pub(super) async fn respond(&self, replica: &impl Fn() -> ReplicaFacts) {
+        let mut renewed = Instant::now();
+        loop {
+            let facts = replica();
+            self.view.send_if_modified(|view| {
+                let is_new = view.revisions.open.is_some() && view.blocked_at.is_none() && !facts.has_keys;
+                if is_new {
+                    view.blocked_at = facts.blocked_at;
+                }
+                is_new && view.blocked_at.is_some()
+            });
+            self.view.send_if_modified(|view| {
+                let has_caught_up = view.role() == Role::Active && facts.has_caught_up();
+                has_caught_up && std::mem::take(&mut view.was_retired)
+            });
+            let seen = self.view().roll_call;
+            let note = due(&self.view(), facts, renewed.elapsed() >= RENEW_INTERVAL);
+            match note {
+                Some(HandoverNote::Abort { begin, why }) => self.abort(begin, &why).await,
+                Some(note) => {
+                    if matches!(note, HandoverNote::Alive { .. }) {
+                        renewed = Instant::now();
+                    }
+                    self.append(note).await;
+                }
+                None => {}
+            }
+            let _ = timeout(POLL_INTERVAL, self.wait(|view| view.roll_call != seen)).await;
+        }
+    }
+}
+
+fn due(view: &View, replica: ReplicaFacts, is_renewal_due: bool) -> Option<HandoverNote> {
+    let revisions = &view.revisions;
+    let role = view.role();
+    if let Some(open) = &revisions.open {
+        // A skip before the handover's snapshot would leave the new revision without a state to start from.
+        let hold =
+            (replica.has_hold && open.phase != Phase::Replaying).then(|| "a skip is being decided".into());
+        let blocked_at = if replica.has_keys && role == Role::Active { replica.blocked_at } else { None };
+        let blocked = blocked_at.map(|position| {
+            format!(
+                "the class has keys and is blocked at position {position}. Skip that command first, or release the \
+                 fix with rollout.strategy: Replay"
+            )
+        });
+        return match view.objection().or(hold).or(blocked) {
+            Some(why) => Some(HandoverNote::Abort { begin: open.begin, why }),
+            None if is_renewal_due && matches!(role, Role::Active | Role::Incoming) => {
+                Some(HandoverNote::Alive { begin: open.begin })
+            }
+            None => None,
+        };
+    }
+    if role != Role::Active || !revisions.is_enabled {
+        return None;
+    }
+    let can_vote = replica.has_caught_up();
+    let is_leaving = view.is_leaving();
+    if revisions.active.revision.is_none() {
+        // On a log without commands, a replica catches up even if its application never starts.
+        let has_started = replica.has_application || replica.blocked_at.is_some();
+        return (can_vote && has_started && !replica.is_suspect)
+            .then(|| HandoverNote::Claim { revision: view.own.revision.clone() });
+    }
+    let activation = revisions.active.number;
+    let address = view.own.address.clone();
+    let presence = Presence { activation, can_vote, is_leaving, address };
+    // Retired agents learn from these notes where to forward requests.
+    let is_known = view
+        .peers
+        .get(&view.own.agent)
+        .is_some_and(|(at, last)| Some(*at) > view.roll_call && *last == presence);
+    (!is_known || revisions.final_snapshot.is_some() && !is_leaving)
+        .then_some(HandoverNote::Present(presence))
+}

@@ -1,0 +1,312 @@
+//! What one agent knows about its class's revisions, and what follows from that for the agent. No I/O.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use decree_wire::entry::Entry;
+use decree_wire::position::Position;
+use decree_wire::rollout::{Role, Rollout, RolloutReport};
+use tokio::time::Instant;
+
+use crate::protocol::note::{HandoverNote, Presence};
+use crate::protocol::revisions::{Format, OpenHandover, Phase, Revisions, StoredRevisions};
+use crate::snapshot::manifest::{Lineage, Manifest};
+
+/// How long an agent that a handover depends on may stay silent.
+const LEASE: Duration = Duration::from_secs(10);
+/// The wait after the first aborted handover, which doubles up to the maximum.
+const MIN_BACKOFF_MS: i64 = 10_000;
+const MAX_BACKOFF_MS: i64 = 600_000;
+/// Limit on the active agents that are remembered.
+const MAX_PEERS: usize = 256;
+
+/// Who this agent is.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Participant {
+    /// The pod's name.
+    pub(crate) agent: String,
+    pub(crate) class: String,
+    pub(crate) revision: String,
+    /// Where it accepts forwarded requests.
+    pub(crate) address: Option<String>,
+    /// Where the engine's own log starts. The revisions of imported entries are another engine's.
+    pub(crate) first_position: Position,
+}
+
+/// Whose state the agent's application holds, or is about to get.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Holding {
+    #[default]
+    Nothing,
+    /// That of the handover with this `Begin` entry, or of the time before the first.
+    StateOf(Option<Position>),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Shutdown {
+    #[default]
+    Running,
+    Leaving,
+    /// The class has saved its final snapshot, so this agent must apply nothing more.
+    Left,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct View {
+    pub(crate) own: Participant,
+    pub(crate) rollout: Option<Rollout>,
+    pub(crate) revisions: Revisions,
+    /// The first entry that `revisions` does not cover. It is never behind the replica.
+    pub(crate) next: Position,
+    pub(crate) holding: Holding,
+    /// A snapshot shows that the class has used handovers.
+    pub(crate) has_history: bool,
+    /// The agent has retired, and has not caught up as an active one since. It forwards requests even while it is reset.
+    pub(crate) was_retired: bool,
+    /// The command at which the replica was blocked during the open handover.
+    pub(super) blocked_at: Option<Position>,
+    pub(super) shutdown: Shutdown,
+    /// What each active agent last said about itself, and where.
+    pub(super) peers: BTreeMap<String, (Position, Presence)>,
+    pub(super) roll_call: Option<Position>,
+    /// When this agent learned of the open handover, and last heard from each agent about it.
+    opened: Option<(Position, Instant)>,
+    heard: BTreeMap<String, Instant>,
+}
+
+impl View {
+    pub(super) fn new(own: Participant) -> Self {
+        Self { next: own.first_position, own, ..Self::default() }
+    }
+
+    pub(crate) fn is_used(&self) -> bool {
+        self.rollout.is_some() || self.has_history || self.revisions != Revisions::default()
+    }
+
+    pub(crate) fn role(&self) -> Role {
+        let Holding::StateOf(began) = self.holding else { return Role::Standby };
+        let Revisions { began: active, open, .. } = &self.revisions;
+        if began == *active && self.revisions.admits(&self.own.revision) && self.shutdown != Shutdown::Left {
+            Role::Active
+        } else if began <= *active {
+            Role::Retired
+        } else if open.as_ref().is_some_and(|open| Some(open.begin) == began) {
+            Role::Incoming
+        } else {
+            Role::Standby
+        }
+    }
+
+    /// The first position that the replica must not process now.
+    pub(crate) fn limit(&self) -> Option<Position> {
+        match (self.role(), &self.revisions.open) {
+            (Role::Active, None) => None,
+            (Role::Active, Some(open)) => {
+                // An agent that missed the roll call must not pass the position that the others have agreed on.
+                let last = match open.phase {
+                    Phase::Saving(_, position) | Phase::Loading(position) => position,
+                    Phase::Stopping | Phase::Replaying => open.begin,
+                };
+                let promised = open.stop_of(&self.own.agent).unwrap_or(last).next();
+                Some(self.blocked_at.map_or(promised, |blocked| blocked.min(promised)))
+            }
+            (Role::Incoming, Some(open)) if open.phase == Phase::Replaying => Some(open.begin.next()),
+            _ => Some(Position(0)),
+        }
+    }
+
+    /// Whether a replica that waits at a command must stop waiting, to vote or to retire.
+    pub(crate) fn is_interrupted(&self) -> bool {
+        match self.role() {
+            Role::Active => self.blocked_at.is_some(),
+            role => role != Role::Incoming,
+        }
+    }
+
+    /// The handover with this `Begin` entry, until it ends.
+    pub(crate) fn open(&self, begin: Position) -> Option<&OpenHandover> {
+        self.revisions.open.as_ref().filter(|open| open.begin == begin)
+    }
+
+    /// The open handover, if it is to this agent.
+    pub(crate) fn incoming(&self) -> Option<&OpenHandover> {
+        if self.role() == Role::Incoming { self.revisions.open.as_ref() } else { None }
+    }
+
+    /// The generation under which this agent's revision is wanted, if it is.
+    pub(crate) fn wanted(&self) -> Option<u64> {
+        let rollout =
+            self.rollout.as_ref().filter(|rollout| rollout.wanted.as_ref() == Some(&self.own.revision))?;
+        let is_newer = rollout.generation > self.revisions.generation;
+        (is_newer && !self.is_leaving()).then_some(rollout.generation)
+    }
+
+    /// Whether this agent must be reset if it is retired, because its revision is wanted or active again.
+    pub(crate) fn is_needed(&self) -> bool {
+        let forwarder = self.rollout.as_ref().and_then(|rollout| rollout.forwarder.as_ref());
+        let is_active = self.revisions.admits(&self.own.revision) && !self.is_leaving();
+        forwarder != Some(&self.own.agent) && (self.wanted().is_some() || is_active)
+    }
+
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.shutdown != Shutdown::Running
+    }
+
+    /// Whether this agent should ask for the class now.
+    pub(crate) fn is_due(&self, now_ms: i64) -> bool {
+        let failure = self.revisions.failure.as_ref().filter(|last| last.revision == self.own.revision);
+        // Without an active agent, a longer wait would only prolong the outage.
+        let limit = if self.revisions.failed_in_replay { MIN_BACKOFF_MS } else { MAX_BACKOFF_MS };
+        let backoff = |count: u32| (MIN_BACKOFF_MS << (count.clamp(1, 16) - 1)).min(limit);
+        self.wanted().is_some()
+            && !self.revisions.admits(&self.own.revision)
+            && self.revisions.open.is_none()
+            && failure.is_none_or(|last| now_ms.saturating_sub(last.time) >= backoff(last.count))
+    }
+
+    /// The oldest snapshot that the replica may start from. `None` if it may replay the whole log.
+    pub(crate) fn origin(&self) -> Option<Position> {
+        match self.incoming() {
+            Some(OpenHandover { phase: Phase::Loading(position), .. }) => Some(*position),
+            _ => self.revisions.active.origin,
+        }
+    }
+
+    pub(crate) fn may_restore(&self, manifest: &Manifest) -> bool {
+        let position = Some(manifest.id.position);
+        let began = self.stored_in(manifest).and_then(|stored| stored.began);
+        position == self.origin() || position > self.origin() && began == self.revisions.began
+    }
+
+    pub(crate) fn stored_in<'a>(&self, manifest: &'a Manifest) -> Option<&'a StoredRevisions> {
+        if manifest.id.position >= self.own.first_position { manifest.revisions.as_deref() } else { None }
+    }
+
+    /// What a journal or a snapshot must keep, if anything.
+    pub(crate) fn stored(&self, lineage: &Lineage) -> Option<StoredRevisions> {
+        let Holding::StateOf(began) = self.holding else { return None };
+        (self.revisions != Revisions::default()).then(|| StoredRevisions {
+            format: Format::V1,
+            revisions: self.revisions.clone(),
+            log: lineage.epoch_of(self.revisions.changed).clone(),
+            revision: self.own.revision.clone(),
+            began,
+        })
+    }
+
+    /// Continues from a journal or a snapshot that ends before `next`, unless this view is further.
+    pub(crate) fn adopt(&mut self, stored: Option<&StoredRevisions>, next: Position) {
+        let next = stored.map_or(next, |stored| next.max(stored.revisions.changed.next()));
+        if next > self.next {
+            self.next = next;
+            self.revisions = stored.map(|stored| stored.revisions.clone()).unwrap_or_default();
+            self.track_open();
+        }
+    }
+
+    /// Forgets the log, which has lost entries.
+    pub(crate) fn rewind(&mut self) {
+        let has_history = self.is_used();
+        let rollout = self.rollout.take();
+        *self = Self {
+            rollout,
+            has_history,
+            holding: self.holding,
+            shutdown: self.shutdown,
+            ..Self::new(self.own.clone())
+        };
+    }
+
+    /// Takes an entry, unless it has had it. Returns whether it concerned the revisions.
+    pub(super) fn observe(&mut self, entry: &Entry) -> bool {
+        if entry.position < self.next {
+            return false;
+        }
+        self.next = entry.position.next();
+        let note = self.revisions.observe(entry, &self.own.class);
+        let is_change = self.revisions.changed == entry.position;
+        self.track_open();
+        let Some((agent, note)) = note else { return is_change };
+        let activation = self.revisions.active.number;
+        match note {
+            HandoverNote::RollCall {} => self.roll_call = Some(entry.position),
+            HandoverNote::Present(presence) if presence.activation == activation => {
+                self.peers.insert(agent, (entry.position, presence));
+                if self.peers.len() > MAX_PEERS {
+                    let oldest = self.peers.values().map(|(at, _)| *at).min();
+                    self.peers.retain(|_, (at, _)| Some(*at) > oldest);
+                }
+            }
+            HandoverNote::Activate { address, .. } if is_change => {
+                let presence = Presence { activation, can_vote: true, is_leaving: false, address };
+                self.peers = [(agent, (entry.position, presence))].into();
+                self.roll_call = None;
+            }
+            HandoverNote::Saved { .. } if is_change && self.revisions.open.is_none() && self.is_leaving() => {
+                self.shutdown = Shutdown::Left;
+            }
+            HandoverNote::Alive { begin } | HandoverNote::Stopped { begin, .. }
+                if self.open(begin).is_some() =>
+            {
+                self.heard.insert(agent, Instant::now());
+            }
+            _ => {}
+        }
+        true
+    }
+
+    fn track_open(&mut self) {
+        let begin = self.revisions.open.as_ref().map(|open| open.begin);
+        if self.opened.map(|(known, _)| known) != begin {
+            self.opened = begin.map(|begin| (begin, Instant::now()));
+            self.blocked_at = None;
+            self.heard.clear();
+        }
+    }
+
+    /// The answers to the roll call at `call`.
+    pub(super) fn replies(&self, call: Position) -> Vec<Presence> {
+        self.peers.values().filter(|(at, _)| *at > call).map(|(_, presence)| presence.clone()).collect()
+    }
+
+    /// Why this agent should abort the open handover, if it should.
+    pub(super) fn objection(&self) -> Option<String> {
+        let (open, (_, opened)) = self.revisions.open.as_ref().zip(self.opened)?;
+        let is_silent = |agent: &String| self.heard.get(agent).unwrap_or(&opened).elapsed() >= LEASE;
+        let is_voter = |agent: &&String| **agent != open.agent || open.request.revision.is_none();
+        let voters = self.heard.keys().filter(is_voter).filter(|agent| !is_silent(agent)).count();
+        let timeout = Duration::from_millis(self.rollout.clone().unwrap_or_default().timeout_ms);
+        Some(match &open.phase {
+            _ if is_silent(&open.agent) => format!("pod {} stopped responding", open.agent),
+            _ if self.role() == Role::Incoming && self.wanted().is_none() => {
+                format!("pod {} is stopping, or its revision is no longer wanted", open.agent)
+            }
+            Phase::Replaying if self.role() == Role::Active => {
+                "a pod of the active revision is running".into()
+            }
+            // Nothing waits for it that could otherwise continue.
+            Phase::Replaying => return None,
+            Phase::Saving(agent, _) if is_silent(agent) => format!("pod {agent} stopped responding"),
+            Phase::Stopping if opened.elapsed() >= LEASE && voters * 2 <= open.request.voters => {
+                "the active pods stopped responding".into()
+            }
+            _ if opened.elapsed() >= timeout => {
+                format!("it was still in step {:?} after the rollout.timeout of {timeout:?}", open.step())
+            }
+            _ => return None,
+        })
+    }
+
+    pub(super) fn report(&self) -> RolloutReport {
+        let Revisions { changed, active, open, failure, .. } = self.revisions.clone();
+        let mut report = RolloutReport::default();
+        report.revision = self.own.revision.clone();
+        report.role = self.role();
+        report.changed = changed;
+        report.active = active;
+        report.failure = failure;
+        report.step = open.as_ref().map(OpenHandover::step);
+        report.incoming = open.and_then(|open| open.request.revision);
+        report
+    }
+}

@@ -1,0 +1,116 @@
+//! Subscriptions: the log carries a class's selected events to another class or to an HTTP endpoint.
+//!
+//! ```text
+//!   replica ─▶ pending ─ a majority's ballots ─▶ appender ─▶ log ─┬─▶ the other class's replicas
+//!                                                             ▲   └─▶ sender ─▶ endpoint
+//!                                                             └────── progress ─┘
+//! ```
+//!
+//! An event is only in memory until it is appended. No snapshot is stored before that, so a replay can produce it again.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use decree_wire::position::Position;
+use decree_wire::subscription::Request;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::protocol::subscriptions::record::Event;
+
+mod appender;
+pub(crate) mod backlog;
+mod merge;
+mod pending;
+mod quorum;
+pub(crate) mod requests;
+mod selection;
+mod sender;
+pub(crate) mod session;
+pub(crate) mod state;
+#[cfg(test)]
+mod tests;
+pub(crate) mod webhooks;
+
+use state::State;
+
+/// The shortest pause between two checks whether an entry was read back, and the longest.
+const READ_BACK_SPACING: Duration = Duration::from_millis(5);
+const READ_BACK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The agent's state, shared between the replica and the [`session`].
+#[derive(Debug, Default)]
+pub(crate) struct Subscriptions(watch::Sender<State>);
+
+impl Subscriptions {
+    /// Do not hold the result across an `await`, or while you call another method.
+    pub(crate) fn state(&self) -> watch::Ref<'_, State> {
+        self.0.borrow()
+    }
+
+    pub(crate) fn change(&self, change: impl FnOnce(&mut State)) {
+        self.0.send_modify(change);
+    }
+
+    /// Checks `condition` after changes, but not after each command of a busy replica. The caller applies the timeout.
+    pub(crate) async fn wait(&self, pause: Duration, mut condition: impl FnMut(&State) -> bool) {
+        let mut changes = self.0.subscribe();
+        while !condition(&changes.borrow_and_update()) {
+            tokio::time::sleep(pause).await;
+            // Cannot fail, because `self` owns the sender.
+            let _ = changes.changed().await;
+        }
+    }
+
+    /// Waits until the ledger includes the entry at `position`. The caller applies the timeout.
+    async fn read_back(&self, position: Position) {
+        // A record that does not count wakes nobody.
+        while timeout(READ_BACK_INTERVAL, self.wait(READ_BACK_SPACING, |state| state.next > position))
+            .await
+            .is_err()
+        {}
+    }
+}
+
+/// What the agent and its replica are doing.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct AgentFacts {
+    /// Its revision is not the active one. An agent that is paused for a handover is still active.
+    pub(crate) is_inactive: bool,
+    /// The replica has caught up once, or is blocked at a command.
+    pub(crate) can_vote: bool,
+    /// Its outcomes differ from those of a majority of the class, or from the history.
+    pub(crate) is_wrong: bool,
+    /// The command that is held until a skip is decided.
+    pub(crate) held: Option<Position>,
+}
+
+/// An endpoint's response.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Response {
+    pub(crate) status: u16,
+    pub(crate) retry_after: Option<Duration>,
+    /// Where a redirect leads.
+    pub(crate) location: Option<String>,
+    /// The start of the body, unless the status is 2xx.
+    pub(crate) excerpt: String,
+}
+
+/// What a session needs from the rest of the sidecar.
+#[async_trait]
+pub(crate) trait Host: Send + Sync {
+    fn facts(&self) -> AgentFacts;
+
+    /// Whether the replica delivered a command at one of these positions, or no longer knows.
+    fn may_have_delivered(&self, positions: Range<Position>) -> bool;
+
+    /// Whether the subscription's endpoint is paused, or not configured yet.
+    fn is_paused(&self, subscription: &str) -> bool;
+
+    /// The request in the configuration of the subscription's endpoint.
+    fn request(&self, subscription: &str) -> Option<Request>;
+
+    /// Makes one attempt, with a timeout. An error says why there is no response.
+    async fn post(&self, subscription: &str, event: &Event) -> Result<Response, String>;
+}

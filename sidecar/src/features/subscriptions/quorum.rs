@@ -1,0 +1,153 @@
+//! Which agents of the class are present, how far a majority of them agrees with this one, and who sends. No I/O.
+//!
+//! Time is counted in rounds: this agent's own ballots, read back about a second of log time apart. Neither an idle nor an
+//! unavailable log can therefore make another agent look absent.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use decree_wire::position::Position;
+
+use super::pending::Pending;
+use crate::protocol::note::{Ballot, DigestVote};
+
+const ROUND_MS: u64 = 900;
+/// The rounds in which an agent that has just joined finds the others.
+const JOIN_ROUNDS: u64 = 3;
+/// An agent is absent after this many rounds without a ballot.
+const ABSENT_ROUNDS: u64 = 5;
+/// The most votes of one agent that wait for this replica.
+const MAX_VOTES: usize = 64;
+
+#[derive(Debug, Default)]
+pub(super) struct Quorum {
+    agent: String,
+    session: u32,
+    pub(super) round: u64,
+    round_time: i64,
+    peers: BTreeMap<String, Peer>,
+    term: u64,
+    /// The round in which this agent first saw the term.
+    pub(super) term_round: u64,
+    sender: Option<String>,
+    /// Another agent has asked for a ballot.
+    pub(super) is_asked: bool,
+    /// The session can read the log. Ballots that it cannot read back would never end.
+    pub(super) is_reading: bool,
+}
+
+#[derive(Debug, Default)]
+struct Peer {
+    round: u64,
+    is_voter: bool,
+    /// It has this replica's digest for the entries before this position.
+    agreed: Position,
+    ahead: VecDeque<DigestVote>,
+}
+
+impl Quorum {
+    pub(super) fn new(agent: &str, session: u32) -> Self {
+        Self { agent: agent.to_owned(), session, ..Self::default() }
+    }
+
+    /// Takes the log's next ballot. Those before this agent's first are history.
+    pub(super) fn observe(&mut self, agent: String, ballot: Ballot, log_time: i64) {
+        let is_own = agent == self.agent;
+        if is_own && ballot.session != self.session || !is_own && self.round == 0 {
+            return;
+        }
+        self.elect(&agent, ballot);
+        if !is_own {
+            let peer = self.peers.entry(agent).or_default();
+            peer.round = self.round;
+            peer.is_voter = ballot.vote.is_some();
+            peer.ahead.retain(|earlier| ballot.vote.is_some_and(|vote| earlier.next < vote.next));
+            peer.ahead.truncate(MAX_VOTES - 1);
+            peer.ahead.extend(ballot.vote);
+            peer.agreed = peer.agreed.min(ballot.vote.unwrap_or_default().next);
+            self.is_asked |= ballot.asks;
+        } else if self.round == 0 || log_time.abs_diff(self.round_time) >= ROUND_MS {
+            self.round += 1;
+            self.round_time = log_time;
+            self.peers.retain(|_, peer| self.round - peer.round < ABSENT_ROUNDS);
+            self.sender.take_if(|sender| *sender != self.agent && !self.peers.contains_key(sender));
+        }
+    }
+
+    /// The first claim to a term wins.
+    fn elect(&mut self, agent: &str, Ballot { term, sends, .. }: Ballot) {
+        // The winner may have appended further ballots of the earlier term before it read its claim.
+        if term > self.term || term == self.term && !sends && self.sender.as_deref() == Some(agent) {
+            self.term = term;
+            self.term_round = self.round;
+            self.sender = None;
+        }
+        if sends && term == self.term {
+            // A rival this late joined while the sender was cut off, and never read its claim.
+            if self.is_sender() && self.round >= self.term_round + ABSENT_ROUNDS {
+                self.sender = None;
+            }
+            self.sender.get_or_insert_with(|| agent.to_owned());
+        }
+    }
+
+    /// Compares the votes that this replica has reached.
+    pub(super) fn compare(&mut self, pending: &Pending) {
+        for Peer { ahead, agreed, .. } in self.peers.values_mut() {
+            let reached = ahead.drain(..ahead.partition_point(|vote| vote.next <= pending.next));
+            let matching = reached.filter(|vote| pending.vote_at(vote.next) == Some(*vote));
+            *agreed = matching.map(|vote| vote.next).fold(*agreed, Position::max);
+        }
+    }
+
+    /// Forgets every agreement, because the replica starts over.
+    pub(super) fn reset(&mut self) {
+        for peer in self.peers.values_mut() {
+            peer.agreed = Position(0);
+        }
+    }
+
+    /// The position before which a majority has the digest of this replica, whose next position is `next`.
+    pub(super) fn confirmed(&self, next: Position) -> Option<Position> {
+        let voters = self.peers.values().filter(|peer| peer.is_voter);
+        let mut agreed: Vec<_> = voters.map(|peer| peer.agreed).chain([next]).collect();
+        agreed.sort_unstable();
+        self.has_joined().then(|| agreed[(agreed.len() - 1) / 2])
+    }
+
+    pub(super) fn ballot(&self, vote: Option<DigestVote>, asks: bool) -> Ballot {
+        let claims = self.has_joined() && !self.has_sender();
+        Ballot {
+            session: self.session,
+            vote,
+            asks,
+            term: self.term.saturating_add(claims.into()),
+            sends: claims || self.is_sender(),
+            lacks: None,
+        }
+    }
+
+    pub(super) fn has_joined(&self) -> bool {
+        self.round >= JOIN_ROUNDS
+    }
+
+    pub(super) fn has_replaying_peer(&self) -> bool {
+        self.peers.values().any(|peer| !peer.is_voter)
+    }
+
+    pub(super) fn has_sender(&self) -> bool {
+        self.sender.is_some()
+    }
+
+    pub(super) fn is_sender(&self) -> bool {
+        self.sender.as_ref() == Some(&self.agent)
+    }
+
+    /// Whether this agent appends without waiting for `last`, which appended before.
+    pub(super) fn is_appender(&self, last: &str) -> bool {
+        last == self.agent || self.is_sender() && !self.peers.contains_key(last)
+    }
+
+    pub(super) fn size(&self) -> u32 {
+        u32::try_from(self.peers.len() + 1).unwrap_or(u32::MAX)
+    }
+}

@@ -1,0 +1,58 @@
+//! What the end of one POST means for its event. No I/O.
+
+use std::time::Duration;
+
+use crate::features::subscriptions::Response;
+
+/// The statuses that blame the event. Any other may end, as when an expired key is replaced.
+const REFUSALS: [u16; 5] = [400, 413, 415, 422, 431];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Accepted,
+    Refused(u16),
+    /// Calling the endpoint again is useless or harmful, until somebody has looked at it.
+    Stop,
+    Retry,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Attempt {
+    pub(super) verdict: Verdict,
+    /// A clause that describes the response, or why there is none.
+    pub(super) why: String,
+    pub(super) excerpt: String,
+    pub(super) retry_after: Duration,
+}
+
+impl Attempt {
+    /// `is_repeat` tells that the event has been posted before.
+    pub(super) fn new(response: Result<Response, String>, is_repeat: bool) -> Self {
+        let Response { status, retry_after, location, excerpt } = match response {
+            Ok(response) => response,
+            Err(why) => {
+                return Self {
+                    verdict: Verdict::Retry,
+                    why,
+                    excerpt: String::new(),
+                    retry_after: Duration::ZERO,
+                };
+            }
+        };
+        let verdict = match status {
+            200..300 => Verdict::Accepted,
+            // The endpoint has recognized the idempotency key.
+            409 if is_repeat => Verdict::Accepted,
+            // A 302 or 303 may follow the work, or lead to a login page instead of it. A retry would repeat the first,
+            // and passing over the event would lose it to the second.
+            302 | 303 | 410 => Verdict::Stop,
+            _ if REFUSALS.contains(&status) => Verdict::Refused(status),
+            _ => Verdict::Retry,
+        };
+        let why = match location {
+            Some(location) => format!("the endpoint responds with {status}, a redirect to {location}"),
+            None => format!("the endpoint responds with {status}"),
+        };
+        Self { verdict, why, excerpt, retry_after: retry_after.unwrap_or_default() }
+    }
+}

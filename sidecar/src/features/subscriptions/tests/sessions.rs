@@ -1,0 +1,233 @@
+//! What the agents of a class append and send together.
+
+use std::time::Duration;
+
+use decree_wire::position::Position;
+use decree_wire::settings::EVENT_CONTROLS_LEVEL;
+use decree_wire::subscription::{Action, LOOP_STATUS, MAX_HOPS};
+use serde_json::json;
+
+use super::engine::{Application, CLASS, Engine, NAME, class_settings, settings, wait};
+use crate::features::subscriptions::quorum::Quorum;
+use crate::log::{Log, NewEntry};
+use crate::protocol::subscriptions::ledger::Ledger;
+
+#[tokio::test(start_paused = true)]
+async fn events_leave_once_despite_repeated_appends_and_replays_and_then_the_log_is_idle() {
+    let mut engine = Engine::with_endpoint(&[1, 1, 1]).await;
+    engine.assert_idle().await;
+    let causes = [engine.propose().await, engine.propose().await];
+    engine.log.duplicate_appends();
+    engine.log.drop_acks(8);
+    wait(20).await;
+    engine.assert_idle().await;
+    engine.agents.clear();
+    engine.add_agent(1, Position(0));
+    wait(20).await;
+    engine.assert_idle().await;
+    assert_eq!(engine.posted(), causes);
+}
+
+#[tokio::test(start_paused = true)]
+async fn neither_a_tied_nor_a_minority_digest_leaves() {
+    let mut engine = Engine::with_endpoint(&[9, 1]).await;
+    let cause = engine.propose().await;
+    wait(60).await;
+    let report = engine.agents[0].report();
+    assert!(report.sender && report.events == 0, "{report:?}");
+    assert!(report.problem.unwrap().contains("no majority"));
+    assert!(!engine.agents[0].subscriptions.state().has_appended(cause));
+
+    engine.add_agent(1, Position(0));
+    wait(20).await;
+    let later = engine.propose().await;
+    wait(20).await;
+    assert_eq!(engine.posted(), [cause, later]);
+    assert!(engine.endpoint.lock().requests.iter().all(|(_, event)| event.content.data[0] == 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_held_command_has_no_event_until_it_is_released() {
+    let engine = Engine::with_endpoint(&[1]).await;
+    let causes = [engine.propose().await, engine.propose().await];
+    engine.endpoint.lock().held = Some(causes[1]);
+    wait(10).await;
+    assert_eq!(engine.posted(), [causes[0]]);
+    engine.endpoint.lock().held = None;
+    wait(10).await;
+    assert_eq!(engine.posted(), causes);
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_sender_continues_with_the_first_unsent_event() {
+    let mut engine = Engine::with_endpoint(&[1, 1, 1]).await;
+    engine.respond(&[200, 503], Some(Duration::from_secs(600)));
+    let [first, second] = [engine.propose().await, engine.propose().await];
+    wait(5).await;
+    assert!(engine.agents.remove(0).report().sender);
+    let third = engine.propose().await;
+    wait(30).await;
+    engine.assert_idle().await;
+    assert_eq!(engine.posted(), [first, second, second, third]);
+    let endpoint = engine.endpoint.lock();
+    assert_eq!(endpoint.requests[1].1, endpoint.requests[2].1);
+}
+
+#[test]
+fn senders_that_were_elected_apart_settle_on_one() {
+    let mut agents = ["a", "b"].map(|name| (name, Quorum::new(name, 0)));
+    for second in 0..20 {
+        for index in [0, 1] {
+            let name = agents[index].0;
+            let ballot = agents[index].1.ballot(None, true);
+            for (_, quorum) in agents.iter_mut().filter(|(agent, _)| *agent == name || second > 5) {
+                quorum.observe(name.into(), ballot, second * 1000);
+            }
+        }
+        let senders = agents.iter().filter(|(_, quorum)| quorum.is_sender()).count();
+        assert!(second != 5 || senders == 2);
+        assert!(second < 15 || senders == 1, "{agents:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn retry_after_is_honored_and_the_wait_is_reported_with_few_ballots() {
+    let engine = Engine::with_endpoint(&[1]).await;
+    let delay = Duration::from_secs(300);
+    engine.respond(&[429], Some(delay));
+    let cause = engine.propose().await;
+    wait(100).await;
+    let head = engine.head().await;
+    wait(100).await;
+    assert!(engine.head().await.0 - head.0 <= 11);
+    assert!(engine.agents[0].report().problem.unwrap().contains("429"));
+    wait(120).await;
+    engine.assert_idle().await;
+    assert_eq!(engine.posted(), [cause, cause]);
+    let endpoint = engine.endpoint.lock();
+    assert!(endpoint.requests[1].0 - endpoint.requests[0].0 >= delay);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_backlog_waits() {
+    let engine = Engine::with_endpoint(&[1]).await;
+    engine.endpoint.lock().is_paused = true;
+    let causes = engine.propose_many(3).await;
+    wait(10).await;
+    engine.assert_idle().await;
+    assert!(engine.posted().is_empty() && engine.agents[0].subscriptions.state().has_backlog());
+
+    engine.endpoint.lock().is_paused = false;
+    wait(5).await;
+    assert_eq!(engine.posted(), causes);
+    assert!(!engine.agents[0].subscriptions.state().has_backlog());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_event_of_a_second_delivery_comes_from_an_agent_that_had_the_first() {
+    let [twice, once] = [true, false].map(|redelivers| Application { redelivers, ..Application::default() });
+    let engine =
+        Engine::with_settings(settings(json!({"statuses": [[200, 200]]})), &[twice, twice, once]).await;
+    let causes = engine.propose_many(2).await;
+    wait(10).await;
+    engine.assert_idle().await;
+    assert_eq!((engine.accepted(), engine.agents[0].report().refused), (causes, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_that_every_agent_delivered_twice_is_listed_and_can_be_sent() {
+    for agents in 1..=2 {
+        let applications = vec![Application { redelivers: true, ..Application::default() }; agents];
+        let engine = Engine::with_settings(settings(json!({"statuses": [[200, 200]]})), &applications).await;
+        let cause = engine.propose().await;
+        wait(30).await;
+        engine.assert_idle().await;
+        let refused = engine.list().await.refused;
+        assert!(refused[0].cause == cause && refused[0].excerpt.contains("delivered twice"), "{refused:?}");
+        assert_eq!(engine.posted(), []);
+
+        engine.submit(Action::Resend(vec![1])).await.unwrap();
+        wait(5).await;
+        assert_eq!(engine.accepted(), [cause]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_events_for_one_class_keep_their_order_across_subscriptions() {
+    let to = |path: &str| json!({"class": "billing", "pathPrefix": path});
+    let subscriptions =
+        json!({"open": to("/open"), "close": to("/close"), "both": to("/"), "idle": to("/idle")});
+    let settings = class_settings(EVENT_CONTROLS_LEVEL, subscriptions, 0);
+    let engine = Engine::with_settings(settings, &[Application::default(); 2]).await;
+    let mut expected = Vec::new();
+    // More than one batch for some of the subscriptions.
+    for account in 0..600 {
+        let cause = engine.post(if account % 5 == 0 { "/close" } else { "/open" }).await;
+        expected.extend([cause.to_string(), cause.to_string()]);
+    }
+    wait(60).await;
+    engine.assert_idle().await;
+
+    let mut ledger = Ledger::default();
+    let mut causes = Vec::new();
+    let mut reader = engine.log.read(Position(0)).await.unwrap();
+    while let entries @ [_, ..] = &reader.next(Duration::from_secs(1)).await.unwrap().entries[..] {
+        let commands = entries.iter().filter_map(|stored| ledger.observe(&stored.entry)?.delivery);
+        causes.extend(commands.map(|(_, command)| command.extensions["decreeposition"].clone()));
+    }
+    assert_eq!(causes, expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reset_of_the_digests_is_reached_behind_a_full_queue() {
+    let applications = [1, 2].map(|answer| Application { answer, padding: 900_000, redelivers: false });
+    let engine = Engine::with_settings(settings(json!({})), &applications).await;
+    let causes = engine.propose_many(50).await;
+    wait(60).await;
+    assert!(engine.posted().is_empty() && engine.agents[0].subscriptions.state().pending.is_full());
+
+    let reset = class_settings(EVENT_CONTROLS_LEVEL, json!({NAME: {}}), 1);
+    engine.log.append(&NewEntry::Control(reset)).await.unwrap();
+    wait(60).await;
+    engine.assert_idle().await;
+    assert_eq!(engine.posted(), causes);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loop_of_outcomes_stops_at_the_hop_limit() {
+    let engine = Engine::start(json!({"class": CLASS}), &[1, 1]).await;
+    engine.propose().await;
+    wait(60).await;
+    engine.assert_idle().await;
+    let report = engine.agents[1].report();
+    assert_eq!((report.events, report.refused), (u64::from(MAX_HOPS) + 1, 1));
+    assert_eq!(report.last_refusal.unwrap().status, LOOP_STATUS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_agents_move_the_cursor_for_one_that_has_forgotten_its_commands() {
+    let mut engine = Engine::with_endpoint(&[1]).await;
+    let checkpoint = engine.head().await;
+    engine.add_agent(1, checkpoint);
+    wait(20).await;
+    engine.assert_idle().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_agent_replays_the_events_that_every_sidecar_has_lost() {
+    let mut engine = Engine::with_endpoint(&[]).await;
+    let cause = engine.propose().await;
+    for _ in 0..3 {
+        engine.add_agent(1, cause.next());
+    }
+    wait(25).await;
+    engine.agents.retain(|agent| !agent.subscriptions.state().wants_rebuild());
+    assert_eq!(engine.agents.len(), 2);
+    // The replacement takes longer than the election of the next sender.
+    wait(12).await;
+    assert!(engine.agents.iter().all(|agent| !agent.subscriptions.state().wants_rebuild()));
+    engine.add_agent(1, Position(0));
+    wait(20).await;
+    engine.assert_idle().await;
+    assert_eq!(engine.posted(), [cause]);
+}

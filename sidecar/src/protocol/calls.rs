@@ -1,0 +1,35 @@
+//! What the log holds about recorded calls.
+
+use super::note::CallId;
+
+pub(crate) mod ledger;
+pub(crate) mod message;
+pub(crate) mod records;
+pub(crate) mod transcript;
+
+use records::Responses;
+
+/// Which of a command's calls are recorded, and where.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Recording<'a> {
+    pub(crate) upstreams: &'a [String],
+    /// Whether calls follow redirects and ignore multipart boundaries.
+    pub(crate) normalizes: bool,
+    /// The class has `concurrency`, so a call must name its command.
+    pub(crate) requires_mark: bool,
+    /// The command may overlap earlier ones.
+    pub(crate) has_key: bool,
+    /// The responses in a snapshot. Otherwise they are in the log.
+    pub(crate) stored: Option<&'a Responses>,
+    /// In a snapshot, the status of the command's own response if the application aborted it.
+    pub(crate) aborted_status: Option<u16>,
+}
+
+/// A call that failed in a way that may pass, and that the application did not repeat.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FailedCall {
+    pub(crate) upstream: String,
+    pub(crate) status: u16,
+    /// The same call in the next attempt.
+    pub(crate) retry: CallId,
+}

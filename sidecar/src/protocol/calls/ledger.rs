@@ -1,0 +1,362 @@
+//! Sorts a class's notes into the records of its commands. No I/O.
+//!
+//! A command's records depend only on the entries after it, so they are the same in every replica and replay. Those of
+//! a command in delivery are pinned. The others are a cache, and a miss makes the ledger read from that command again.
+
+use std::collections::BTreeMap;
+use std::ops::RangeBounds;
+use std::sync::Arc;
+
+use decree_wire::control::Control;
+use decree_wire::entry::{Body, Entry};
+use decree_wire::position::Position;
+use decree_wire::snapshot::{SnapshotEntry, Step};
+use tokio::sync::Notify;
+
+use super::records::CommandRecords;
+use crate::protocol::note::{CallNote, Content, HistoryRecord, Note};
+
+/// Limit on the records that are not pinned. It is enforced whenever an eighth of it has been added.
+const CACHE_BYTES: usize = 8 << 20;
+/// What a command counts toward that limit, besides its responses.
+const COMMAND_BYTES: usize = 1 << 10;
+
+#[derive(Debug, Default)]
+pub(crate) struct Ledger {
+    /// The entry to read next. All records reflect every entry between their command and this one.
+    pub(crate) next: Position,
+    /// Whether commands may be pinned out of log order.
+    pub(crate) has_keys: bool,
+    commands: BTreeMap<Position, CommandRecords>,
+    /// The number of pins on each command, and what wakes those who wait for its records.
+    pins: BTreeMap<Position, (usize, Arc<Notify>)>,
+    last_pinned: Position,
+    /// The growth since the last eviction.
+    added_bytes: usize,
+}
+
+impl Ledger {
+    /// Keeps a command's records until [`Self::unpin`]. This moves `next` back if they are missing.
+    pub(crate) fn pin(&mut self, command: Position) -> Arc<Notify> {
+        if !self.commands.contains_key(&command) && command.next() < self.next {
+            self.commands.retain(|position, _| *position < command || self.pins.contains_key(position));
+            self.next = command.next();
+        }
+        self.commands.entry(command).or_default();
+        if !self.has_keys {
+            let oldest = self.pins.keys().next().map_or(command, |oldest| command.min(*oldest));
+            self.commands = self.commands.split_off(&oldest);
+        }
+        self.last_pinned = command;
+        let (count, changed) = self.pins.entry(command).or_default();
+        *count += 1;
+        Arc::clone(changed)
+    }
+
+    pub(crate) fn unpin(&mut self, command: Position) {
+        let Some((count, _)) = self.pins.get_mut(&command) else { return };
+        *count -= 1;
+        if *count == 0 {
+            self.pins.remove(&command);
+            if self.has_keys || self.records(command).is_some_and(|records| records.is_trimmed) {
+                self.commands.remove(&command);
+            }
+        }
+    }
+
+    pub(crate) fn records(&self, command: Position) -> Option<&CommandRecords> {
+        self.commands.get(&command)
+    }
+
+    /// The first unread entry that can concern a pinned command.
+    pub(crate) fn first_needed(&self) -> Position {
+        let oldest = self
+            .pins
+            .keys()
+            .find(|position| self.records(**position).is_some_and(|records| !records.is_trimmed));
+        oldest.map_or(self.next, |oldest| self.next.max(oldest.next()))
+    }
+
+    /// Leaves out the entries before `next`, and gives up the commands that they may concern.
+    pub(crate) fn skip_to(&mut self, next: Position) {
+        if next > self.next {
+            self.next = next;
+            self.commands.retain(|command, records| {
+                records.is_trimmed |= command.next() < next;
+                !records.is_trimmed || self.pins.contains_key(command)
+            });
+            self.wake(next);
+        }
+    }
+
+    /// Forgets everything that was read.
+    pub(crate) fn restart(&mut self) {
+        self.commands = self.pins.keys().map(|command| (*command, CommandRecords::default())).collect();
+        self.next = self.pins.keys().next().map_or(Position(0), |oldest| oldest.next());
+    }
+
+    /// Wakes only those whose commands are concerned by an entry from `first` on, or are trimmed.
+    pub(crate) fn wake(&self, first: Position) {
+        for (command, (_, changed)) in &self.pins {
+            if self.records(*command).is_some_and(|records| records.observed >= first || records.is_trimmed) {
+                changed.notify_waiters();
+            }
+        }
+    }
+
+    pub(crate) fn observe(&mut self, entry: &Entry, class: &str) {
+        // An entry can only be about earlier ones. Any other was meant for a log that has lost its end.
+        let at = entry.position;
+        match (&entry.body, Note::read(&entry.body, class).map(|note| note.content)) {
+            (Body::Command(_), _) => {
+                self.commands.entry(at).or_default();
+                self.added_bytes += COMMAND_BYTES;
+            }
+            (_, Some(Content::Call(note))) if note.position < at => {
+                for (_, records) in self.concerned(..note.position, at) {
+                    records.is_finished = true;
+                }
+                self.add_call(note, entry);
+            }
+            (_, Some(Content::KeyedCall(note))) => self.add_call(note, entry),
+            (_, Some(Content::Aborted { position, status, attempt })) => {
+                for (_, records) in self.concerned(position..=position, at) {
+                    records.add_abort(status, &attempt);
+                }
+            }
+            (_, Some(Content::StreamStop { position, stop })) => {
+                for (_, records) in self.concerned(position..=position, at) {
+                    records.stream_stop.get_or_insert(Some(stop));
+                }
+            }
+            (_, Some(Content::History(record))) => self.add_history(&record, at),
+            (Body::Control(Control::Snapshot(SnapshotEntry { class: voter, step, .. })), _) => match step {
+                Step::Digest { round, .. } if voter == class && *round < at => {
+                    for (_, records) in self.concerned(..=*round, at) {
+                        records.is_finished = true;
+                    }
+                }
+                _ => {}
+            },
+            _ => {}
+        }
+        if self.added_bytes > CACHE_BYTES / 8 {
+            self.evict();
+        }
+    }
+
+    /// The records of those `commands` to which the entry `at` is new.
+    fn concerned(
+        &mut self,
+        commands: impl RangeBounds<Position>,
+        at: Position,
+    ) -> impl Iterator<Item = (Position, &mut CommandRecords)> {
+        self.commands.range_mut(commands).filter_map(move |(command, records)| {
+            if at <= records.observed.max(*command) || records.is_trimmed {
+                return None;
+            }
+            records.observed = at;
+            Some((*command, records))
+        })
+    }
+
+    fn add_call(&mut self, note: CallNote, entry: &Entry) {
+        self.added_bytes += note.part.as_ref().map_or(0, |part| part.data.len());
+        if let Some((_, records)) = self.concerned(note.position..=note.position, entry.position).next() {
+            records.add_call(note, entry);
+        }
+    }
+
+    fn add_history(&mut self, record: &HistoryRecord, at: Position) {
+        for (command, _) in &record.corrections {
+            for (_, records) in self.concerned(*command..=*command, at) {
+                records.is_finished = true;
+                records.stream_stop.get_or_insert(None);
+            }
+        }
+        if record.first().is_some() {
+            for (command, records) in self.concerned(..=record.last, at) {
+                records.is_finished |= record.last < at;
+                if record.covers(command) {
+                    records.stream_stop.get_or_insert(None);
+                }
+            }
+        }
+    }
+
+    /// Shrinks the cache to the commands nearest to the last pinned one.
+    fn evict(&mut self) {
+        let cached = self.commands.iter().filter(|(command, _)| !self.pins.contains_key(*command));
+        let mut cached: Vec<_> = cached.map(|(command, records)| (*command, records.bytes)).collect();
+        cached.sort_by_key(|(command, _)| command.0.abs_diff(self.last_pinned.0));
+        let mut total = 0;
+        for (command, bytes) in cached {
+            total += COMMAND_BYTES + bytes;
+            if total > CACHE_BYTES {
+                self.commands.remove(&command);
+            }
+        }
+        self.added_bytes = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use base64::Engine;
+    use base64::prelude::BASE64_STANDARD;
+    use bytes::Bytes;
+    use decree_wire::command::Command;
+    use futures::FutureExt;
+
+    use super::*;
+    use crate::log::NewEntry;
+    use crate::protocol::calls::records::{Lookup, MAX_COMMAND_BYTES};
+    use crate::protocol::note::{CallId, ResponsePart, StreamStop};
+
+    const COMMAND: Position = Position(10);
+
+    fn id() -> CallId {
+        CallId { hash: "h".into(), occurrence: 0 }
+    }
+
+    fn call(position: Position, caller: &str, part: Option<(u32, u32, &[u8])>) -> Content {
+        let part = part.map(|(index, count, data)| ResponsePart {
+            index,
+            count,
+            data: BASE64_STANDARD.encode(data),
+        });
+        Content::Call(CallNote { position, id: id(), caller: caller.into(), part })
+    }
+
+    fn history(last: Position) -> Content {
+        Content::History(HistoryRecord { statuses: vec![(last, 200)], last, ..HistoryRecord::default() })
+    }
+
+    fn keyed(call: Content) -> Content {
+        let Content::Call(note) = call else { panic!("not a call") };
+        Content::KeyedCall(note)
+    }
+
+    fn early(position: Position) -> Content {
+        Content::History(HistoryRecord { corrections: vec![(position, 200)], ..HistoryRecord::default() })
+    }
+
+    fn records(notes: impl IntoIterator<Item = (i64, Content)>) -> CommandRecords {
+        let mut ledger = Ledger::default();
+        ledger.pin(COMMAND);
+        read(&mut ledger, notes);
+        ledger.commands.remove(&COMMAND).unwrap()
+    }
+
+    /// Reads ten commands, and then the notes.
+    fn read(ledger: &mut Ledger, notes: impl IntoIterator<Item = (i64, Content)>) {
+        for position in (COMMAND.0..20).map(Position) {
+            ledger.observe(&Entry { position, log_time: 0, body: Body::Command(Command::default()) }, "a");
+        }
+        for (position, (log_time, content)) in (20..).map(Position).zip(notes) {
+            let note = Note { agent: "a-0".into(), class: "a".into(), content };
+            let NewEntry::Control(control) = note.entry() else { panic!("a note is a control entry") };
+            ledger.observe(&Entry { position, log_time, body: Body::Control(control) }, "a");
+            ledger.next = position.next();
+        }
+    }
+
+    fn caller(claims: &[(i64, &str)]) -> String {
+        let records = records(claims.iter().map(|(time, caller)| (*time, call(COMMAND, caller, None))));
+        records.claim(&id()).unwrap().caller.clone()
+    }
+
+    fn result(notes: impl IntoIterator<Item = Content>) -> Lookup {
+        records(notes.into_iter().map(|note| (0, note))).look_up(&id())
+    }
+
+    #[test]
+    fn a_call_is_taken_over_only_after_an_unanswered_challenge() {
+        assert_eq!(caller(&[(0, "a"), (0, "b"), (1, "c")]), "a");
+        assert_eq!(caller(&[(0, "a"), (1000, "a"), (60_000, "b"), (60_001, "c")]), "a", "after an outage");
+        assert_eq!(caller(&[(0, "a"), (3000, "b"), (4000, "a"), (6000, "b")]), "a");
+        assert_eq!(caller(&[(0, "a"), (3000, "b"), (6000, "c"), (6001, "b")]), "c");
+    }
+
+    #[test]
+    fn the_first_complete_response_wins() {
+        let part = |caller, index, data: &str| call(COMMAND, caller, Some((index, 2, data.as_bytes())));
+        let notes =
+            [part("a", 0, "1"), part("b", 0, "x"), part("b", 0, "x"), part("b", 1, "y"), part("a", 1, "2")];
+        assert_eq!(result(notes[..3].to_vec()), Lookup::Open);
+        assert_eq!(result(notes), Lookup::Response("xy".into()));
+    }
+
+    #[test]
+    fn a_response_after_the_commands_outcome_is_ignored() {
+        let response = call(COMMAND, "a", Some((0, 1, b"1")));
+        for finish in [early(COMMAND), history(COMMAND), history(Position(12)), call(Position(11), "b", None)]
+        {
+            assert_eq!(result([finish.clone(), response.clone()]), Lookup::Finished);
+            assert_eq!(result([response.clone(), finish]), Lookup::Response("1".into()));
+        }
+        for unrelated in [history(Position(9)), history(Position(99)), call(Position(99), "b", None)] {
+            assert_eq!(result([unrelated]), Lookup::Open);
+        }
+    }
+
+    #[test]
+    fn responses_beyond_a_commands_limit_are_dropped() {
+        let data = vec![0; MAX_COMMAND_BYTES / 2];
+        let parts = (0..3).map(|index| call(COMMAND, "a", Some((index, 4, &data))));
+        assert_eq!(result(parts), Lookup::Response(Bytes::new()));
+    }
+
+    #[test]
+    fn an_abort_is_the_outcome_if_two_attempts_report_it_before_any_agent_has_finished() {
+        let abort =
+            |status, attempt: &str| Content::Aborted { position: COMMAND, status, attempt: attempt.into() };
+        let decided = |notes: [Content; 3]| records(notes.map(|note| (0, note))).aborted_status();
+        assert_eq!(decided([abort(200, "a"), abort(200, "a"), abort(500, "b")]), None);
+        assert_eq!(decided([abort(200, "a"), abort(200, "b"), history(COMMAND)]), Some(Some(200)));
+        assert_eq!(decided([abort(200, "a"), history(COMMAND), abort(200, "b")]), Some(None));
+        assert_eq!(decided([abort(200, "a"), early(COMMAND), abort(200, "b")]), Some(None));
+        assert_eq!(decided([abort(200, "a"), early(Position(11)), abort(200, "b")]), Some(Some(200)));
+    }
+
+    #[test]
+    fn notes_about_a_keyed_command_neither_close_nor_wake_an_earlier_one() {
+        let mut ledger = Ledger { has_keys: true, ..Ledger::default() };
+        let pins = [COMMAND, Position(11)].map(|command| ledger.pin(command));
+        let waits = pins.each_ref().map(|changed| changed.notified());
+        read(&mut ledger, [(0, keyed(call(Position(11), "a", None))), (0, early(Position(11)))]);
+        ledger.wake(COMMAND);
+        assert_eq!(waits.map(|wait| wait.now_or_never().is_some()), [false, true]);
+        assert_eq!(ledger.records(COMMAND).unwrap().look_up(&id()), Lookup::Open);
+    }
+
+    #[test]
+    fn a_stream_is_stopped_unless_its_own_status_comes_first() {
+        let stop = StreamStop { events: 2, idle: true };
+        let after =
+            |note| records([(0, note), (0, Content::StreamStop { position: COMMAND, stop })]).stream_stop;
+        assert_eq!([history(COMMAND), early(COMMAND)].map(after), [Some(None); 2]);
+        assert_eq!([history(Position(11)), early(Position(11))].map(after), [Some(Some(stop)); 2]);
+    }
+
+    #[test]
+    fn evicted_records_are_read_again_and_pinned_ones_count_each_note_once() {
+        let mut ledger = Ledger { has_keys: true, ..Ledger::default() };
+        let data = vec![0; CACHE_BYTES / 2];
+        let claims = [(0, "a"), (3000, "b")].map(|(time, caller)| (time, keyed(call(COMMAND, caller, None))));
+        let responses = [11, 12].map(|at| (3000, keyed(call(Position(at), "a", Some((0, 1, &data))))));
+        ledger.pin(COMMAND);
+        read(&mut ledger, [claims.clone(), responses.clone()].concat());
+        assert_eq!([11, 12].map(|at| ledger.records(Position(at)).is_some()), [true, false]);
+        let claim = ledger.records(COMMAND).unwrap().claim(&id()).cloned();
+
+        ledger.pin(Position(12));
+        assert_eq!(ledger.next, Position(13));
+        read(&mut ledger, claims[..1].to_vec());
+        assert_eq!(ledger.records(COMMAND).unwrap().claim(&id()), claim.as_ref());
+        read(&mut ledger, [claims, responses].concat());
+        assert_eq!(ledger.records(Position(12)).unwrap().look_up(&id()), Lookup::Response(data.into()));
+        ledger.unpin(Position(12));
+        assert!(ledger.records(Position(12)).is_none());
+    }
+}

@@ -1,0 +1,141 @@
+//! What the log holds of a call: a hash of the request, and the whole response.
+
+use std::io::Read;
+
+use bytes::Bytes;
+use decree_wire::position::{Incarnation, Position};
+use mime::{MULTIPART, Mime};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::protocol::note::CallId;
+use crate::util::multipart;
+
+/// Limit on the body of a recorded response.
+pub(crate) const MAX_RESPONSE_BYTES: usize = 4 << 20;
+/// Leaves room for the largest headers that the HTTP client accepts.
+const MAX_DECODED_BYTES: u64 = MAX_RESPONSE_BYTES as u64 + (1 << 20);
+const COMPRESSION_LEVEL: i32 = 1;
+
+/// Identifies equal requests. Headers are left out, because clients put versions, timeouts and trace IDs there.
+#[derive(Clone, Debug)]
+pub(crate) struct RequestHash {
+    pub(crate) upstream: String,
+    pub(crate) hash: String,
+}
+
+impl RequestHash {
+    pub(crate) fn of(upstream: &str, method: &str, target: &str, body: &[u8]) -> Self {
+        let hash = hash([upstream.as_bytes(), method.as_bytes(), target.as_bytes(), body]);
+        Self { upstream: upstream.to_owned(), hash }
+    }
+
+    /// The hash of a multipart request without its boundary, which clients draw at random. `None` for other requests.
+    pub(crate) fn of_parts(
+        upstream: &str,
+        method: &str,
+        target: &str,
+        content_type: &str,
+        body: &[u8],
+    ) -> Option<Self> {
+        let media = content_type.parse::<Mime>().ok().filter(|media| media.type_() == MULTIPART)?;
+        let delimiter = multipart::delimiter(&media)?;
+        let mut start = 0;
+        let ends = multipart::offsets(body, delimiter.as_bytes()).chain([body.len()]);
+        let parts = ends.map(|end| &body[std::mem::replace(&mut start, end + delimiter.len())..end]);
+        let hash = hash([upstream, method, target].map(str::as_bytes).into_iter().chain(parts));
+        Some(Self { upstream: upstream.to_owned(), hash })
+    }
+}
+
+/// The `Idempotency-Key` of a call. Every agent of the class derives the same one.
+pub(crate) fn idempotency_key(epoch: &Incarnation, class: &str, position: Position, id: &CallId) -> String {
+    let position = position.0.to_be_bytes();
+    let occurrence = id.occurrence.to_be_bytes();
+    hash([epoch.0.as_bytes(), class.as_bytes(), &position, id.hash.as_bytes(), &occurrence])
+}
+
+/// The first half of the SHA-256 of the length-prefixed fields, in hexadecimal.
+fn hash<'a>(fields: impl IntoIterator<Item = &'a [u8]>) -> String {
+    let mut hash = Sha256::new();
+    for field in fields {
+        hash.update((field.len() as u64).to_be_bytes());
+        hash.update(field);
+    }
+    format!("{:.32x}", hash.finalize())
+}
+
+/// The response to a call, or the sidecar's error in its place. It is stored with postcard, so the fields are a format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RecordedResponse {
+    pub(crate) status: u16,
+    pub(crate) headers: Vec<(String, Bytes)>,
+    pub(crate) body: Bytes,
+}
+
+impl RecordedResponse {
+    /// Whether the same request may succeed later.
+    pub(crate) fn is_failure(&self) -> bool {
+        matches!(self.status, 408 | 429 | 500..)
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        // Neither step can fail on bytes in memory.
+        let plain = postcard::to_stdvec(self).unwrap_or_default();
+        zstd::bulk::compress(&plain, COMPRESSION_LEVEL).unwrap_or_default().into()
+    }
+
+    pub(crate) fn decode(encoded: &[u8]) -> Option<Self> {
+        let mut plain = Vec::new();
+        zstd::Decoder::with_buffer(encoded).ok()?.take(MAX_DECODED_BYTES).read_to_end(&mut plain).ok()?;
+        postcard::from_bytes(&plain).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hash_of_a_request_is_stable() {
+        assert_eq!(
+            RequestHash::of("llm", "POST", "/chat?a=1", b"{}").hash,
+            "0285e7c647a7f06bcd8891ce24cc0334"
+        );
+    }
+
+    #[test]
+    fn the_encoding_of_a_response_is_stable() {
+        let response =
+            RecordedResponse { status: 200, headers: vec![("a".into(), "b".into())], body: "hi".into() };
+        let stored = zstd::bulk::compress(b"\xc8\x01\x01\x01a\x01b\x02hi", 3).unwrap();
+        assert_eq!(RecordedResponse::decode(&stored).as_ref(), Some(&response));
+        assert_eq!(RecordedResponse::decode(&response.encode()), Some(response));
+    }
+
+    #[test]
+    fn an_empty_or_oversized_record_is_not_decoded() {
+        let oversized = RecordedResponse { status: 200, headers: vec![], body: vec![0; 6 << 20].into() };
+        assert_eq!(
+            [RecordedResponse::decode(b""), RecordedResponse::decode(&oversized.encode())],
+            [None, None]
+        );
+    }
+
+    #[test]
+    fn the_hash_of_an_upload_is_stable_and_covers_all_but_its_boundary() {
+        let hash = |content_type: &str, boundary: &str, part: &str| {
+            let body = format!("--{boundary}\r\n\r\n{part}\r\n--{boundary}--\r\n");
+            RequestHash::of_parts("llm", "POST", "/", content_type, body.as_bytes())
+                .map(|request| request.hash)
+        };
+        let original = hash("multipart/form-data; boundary=a", "a", "one --a");
+        assert_eq!(original.as_deref(), Some("7ffd07f7f5f18767e681d0a06480c732"));
+        assert_eq!(hash("Multipart/Form-Data; Boundary=\"--b:c\"", "--b:c", "one --a"), original);
+        assert_ne!(hash("multipart/form-data; boundary=b", "b", "one --b"), original);
+        assert_eq!(
+            ["multipart/form-data", "text/plain; boundary=a"].map(|media| hash(media, "a", "")),
+            [None, None]
+        );
+    }
+}

@@ -1,0 +1,60 @@
+//! Lists one command's recorded calls, by the rules that a replica follows. No I/O.
+
+use bytes::Bytes;
+use decree_wire::entry::{Body, Entry};
+use decree_wire::position::Position;
+
+use super::ledger::Ledger;
+use super::records::Lookup;
+use crate::protocol::note::{CallId, Content, Note};
+
+#[derive(Debug)]
+pub(crate) struct LoggedCall {
+    pub(crate) id: CallId,
+    /// The log time of its first note.
+    pub(crate) started: i64,
+    /// The log time at which the response was complete, and its encoding.
+    pub(crate) response: Option<(i64, Bytes)>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Transcript {
+    class: String,
+    command: Position,
+    ledger: Ledger,
+    /// In the order in which they began.
+    pub(crate) calls: Vec<LoggedCall>,
+}
+
+impl Transcript {
+    pub(crate) fn new(class: String, command: Position) -> Self {
+        let mut ledger = Ledger::default();
+        ledger.pin(command);
+        Self { class, command, ledger, calls: Vec::new() }
+    }
+
+    /// Whether the command can make no more calls.
+    pub(crate) fn is_finished(&self) -> bool {
+        self.ledger.records(self.command).is_some_and(|records| records.is_finished)
+    }
+
+    /// Takes the next entry after the command.
+    pub(crate) fn observe(&mut self, entry: &Entry) {
+        if self.is_finished() || !matches!(entry.body, Body::Control(_)) {
+            return;
+        }
+        self.ledger.observe(entry, &self.class);
+        let id = match Note::read(&entry.body, &self.class).map(|note| note.content) {
+            Some(Content::Call(note) | Content::KeyedCall(note)) if note.position == self.command => note.id,
+            _ => return,
+        };
+        let response = match self.ledger.records(self.command).map(|records| records.look_up(&id)) {
+            Some(Lookup::Response(encoded)) => Some((entry.log_time, encoded)),
+            _ => None,
+        };
+        match self.calls.iter_mut().rfind(|call| call.id == id) {
+            Some(call) => call.response = call.response.take().or(response),
+            None => self.calls.push(LoggedCall { id, started: entry.log_time, response }),
+        }
+    }
+}

@@ -1,0 +1,329 @@
+//! Notes that the agents of a class leave for each other in the log.
+//!
+//! A note is carried by a read barrier, after the pod's name. Every release passes a barrier and every consumer ignores
+//! it, so notes need no change of the log's protocol level and do not prevent a rollback.
+
+use decree_wire::control::{Barrier, Control};
+use decree_wire::entry::Body;
+use decree_wire::position::Position;
+use serde::{Deserialize, Serialize};
+
+use crate::log::NewEntry;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Note {
+    /// The pod that appended it.
+    #[serde(skip)]
+    pub(crate) agent: String,
+    pub(crate) class: String,
+    #[serde(flatten)]
+    pub(crate) content: Content,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Content {
+    History(HistoryRecord),
+    /// Where every replica stops reading the response to the command at `position`. The first note wins.
+    StreamStop {
+        position: Position,
+        stop: StreamStop,
+    },
+    /// The agent is alive, but its replica may be too far behind to vote on a snapshot in time.
+    Behind {},
+    /// Whether the agent's lag is within `maxLag`. Agents that keep up say so only in reply to one that does not.
+    KeepsUp(bool),
+    /// The snapshot with this manifest failed its check when it was restored.
+    SnapshotRejected {
+        manifest: String,
+        why: String,
+    },
+    /// Also shows that every earlier command is finished.
+    Call(CallNote),
+    /// A call of a command with a key, which shows nothing about other commands.
+    KeyedCall(CallNote),
+    Handover(HandoverNote),
+    Ballot(Ballot),
+    /// An application aborted its response to the command at `position`, and kept listening.
+    Aborted {
+        position: Position,
+        status: u16,
+        /// A random ID of the delivery.
+        attempt: String,
+    },
+}
+
+/// What an active agent says while its class's subscriptions have work.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ballot {
+    /// Random. It tells the agent's ballots from those that its pod appended before a restart.
+    pub(crate) session: u32,
+    /// `None` while the agent catches up.
+    pub(crate) vote: Option<DigestVote>,
+    /// The other agents must show that they are present.
+    pub(crate) asks: bool,
+    /// The highest term of a sender that the agent knows.
+    pub(crate) term: u64,
+    /// The agent is the sender in that term, or claims to be.
+    pub(crate) sends: bool,
+    /// The agent may lack events up to this position, so the others must move the cursors past it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) lacks: Option<Position>,
+}
+
+/// The first four bytes of the digest of the entries before `next`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DigestVote {
+    pub(crate) next: Position,
+    pub(crate) digest: u32,
+}
+
+/// A step of the protocol in [`crate::protocol::revisions`]. `begin` is the position of the [`Self::Begin`] that it belongs to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum HandoverNote {
+    /// Makes the agent's revision the active one, if there is none.
+    Claim {
+        revision: String,
+    },
+    /// Asks the active agents to reply with [`Self::Present`].
+    RollCall {},
+    Present(Presence),
+    /// Makes the active agents stop after this entry. It is void unless `after` is the last change of the revisions.
+    Begin {
+        after: Position,
+        request: Request,
+    },
+    /// The agent has stopped after `position`.
+    Stopped {
+        begin: Position,
+        position: Position,
+        vote: String,
+    },
+    /// The agent still takes part.
+    Alive {
+        begin: Position,
+    },
+    /// The elected agent has stored the snapshot.
+    Saved {
+        begin: Position,
+    },
+    /// The incoming agent holds the state, which it got from the snapshot at `origin`.
+    Activate {
+        begin: Position,
+        origin: Option<Position>,
+        address: Option<String>,
+    },
+    Abort {
+        begin: Position,
+        why: String,
+    },
+}
+
+/// What an active agent says about itself.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Presence {
+    pub(crate) activation: u32,
+    /// It has caught up, or is blocked at a command.
+    pub(crate) can_vote: bool,
+    pub(crate) is_leaving: bool,
+    /// Where it accepts forwarded requests.
+    pub(crate) address: Option<String>,
+}
+
+/// What a handover is for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Request {
+    /// `None` if the last active agents only save their state before they stop.
+    pub(crate) revision: Option<String>,
+    /// See [`decree_wire::rollout::Rollout::generation`].
+    pub(crate) generation: u64,
+    /// The number of agents that answered the roll call.
+    pub(crate) voters: usize,
+}
+
+/// A claim to make a recorded call or, with a part, its response.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CallNote {
+    /// The position of the command that makes the call.
+    pub(crate) position: Position,
+    #[serde(flatten)]
+    pub(crate) id: CallId,
+    pub(crate) caller: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) part: Option<ResponsePart>,
+}
+
+/// Identifies a call within its command. Snapshots store this with postcard, so the fields are a format.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct CallId {
+    /// The hash of the request.
+    pub(crate) hash: String,
+    /// The number of earlier calls with that hash.
+    pub(crate) occurrence: u32,
+}
+
+/// One of the `count` pieces of an encoded response.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ResponsePart {
+    pub(crate) index: u32,
+    pub(crate) count: u32,
+    /// In Base64.
+    pub(crate) data: String,
+}
+
+/// How the application responded to the commands up to `last`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct HistoryRecord {
+    /// Each run's first position and the status of its commands. A status of 0 is not compared. Empty in a reply to
+    /// another agent's record.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) statuses: Vec<(Position, u16)>,
+    pub(crate) last: Position,
+    /// The first four bytes of the digest at `last`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) digest: Option<u32>,
+    /// The number of skipped commands up to `last`. Digests with different numbers are not comparable.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) skips: usize,
+    /// Statuses that this agent returned to clients, where another agent recorded the opposite, or while an earlier
+    /// command with another key kept them out of `statuses`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) corrections: Vec<(Position, u16)>,
+}
+
+/// Where a streamed response is cut off. Snapshots store this with postcard, so the fields are a format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StreamStop {
+    /// The number of events to read.
+    pub(crate) events: u64,
+    /// Whether the stream was silent after them. Otherwise it reached the total limit.
+    pub(crate) idle: bool,
+}
+
+fn is_zero(count: &usize) -> bool {
+    *count == 0
+}
+
+impl HistoryRecord {
+    /// The first position whose status is recorded.
+    pub(crate) fn first(&self) -> Option<Position> {
+        self.statuses.first().map(|(first, _)| *first)
+    }
+
+    /// Each run's first position, the position after it, and its status.
+    pub(crate) fn runs(&self) -> impl Iterator<Item = (Position, Position, u16)> {
+        let ends = self.statuses.iter().skip(1).map(|(next, _)| *next).chain([self.last.next()]);
+        self.statuses.iter().zip(ends).map(|((first, status), end)| (*first, end, *status))
+    }
+
+    pub(crate) fn covers(&self, position: Position) -> bool {
+        self.first().is_some_and(|first| (first..=self.last).contains(&position))
+    }
+
+    /// Whether it shows that an agent has finished the command at `position`, in order or early.
+    pub(crate) fn includes(&self, position: Position) -> bool {
+        self.covers(position) || self.corrections.iter().any(|(corrected, _)| *corrected == position)
+    }
+}
+
+impl Note {
+    pub(crate) fn entry(&self) -> NewEntry {
+        // Serializing strings and numbers cannot fail.
+        let json = serde_json::to_string(self).unwrap_or_default();
+        NewEntry::Control(Control::Barrier(Barrier { agent: format!("{} {json}", self.agent) }))
+    }
+
+    /// The note for `class` in an entry. One that this build does not know is ignored.
+    pub(crate) fn read(body: &Body, class: &str) -> Option<Self> {
+        Self::of_any_class(body).filter(|note| note.class == class)
+    }
+
+    pub(crate) fn of_any_class(body: &Body) -> Option<Self> {
+        let Body::Control(Control::Barrier(barrier)) = body else { return None };
+        let (agent, json) = barrier.agent.split_at(barrier.agent.find(" {")?);
+        let note: Self = serde_json::from_str(json).ok()?;
+        Some(Self { agent: agent.to_owned(), ..note })
+    }
+
+    /// The agent and the step, if the entry is a handover note for `class`. It parses no other note.
+    pub(crate) fn handover(body: &Body, class: &str) -> Option<(String, HandoverNote)> {
+        match Self::may_be_handover(body).then(|| Self::read(body, class))?? {
+            Self { agent, content: Content::Handover(step), .. } => Some((agent, step)),
+            _ => None,
+        }
+    }
+
+    /// Rules out most other entries without parsing them.
+    pub(crate) fn may_be_handover(body: &Body) -> bool {
+        matches!(body, Body::Control(Control::Barrier(barrier)) if barrier.agent.contains("\"handover\":"))
+    }
+
+    /// The agent and its ballot, if the entry is one for `class`. It parses no other note.
+    pub(crate) fn ballot(body: &Body, class: &str) -> Option<(String, Ballot)> {
+        let Body::Control(Control::Barrier(barrier)) = body else { return None };
+        match barrier.agent.contains("\"ballot\":").then(|| Self::read(body, class))?? {
+            Self { agent, content: Content::Ballot(ballot), .. } => Some((agent, ballot)),
+            _ => None,
+        }
+    }
+
+    /// Whether an entry is a note, for any class, and not a reader's barrier.
+    pub(crate) fn is_in(body: &Body) -> bool {
+        matches!(body, Body::Control(Control::Barrier(barrier)) if barrier.agent.contains(" {"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn barrier(agent: &str) -> Body {
+        Body::Control(Control::Barrier(Barrier { agent: agent.into() }))
+    }
+
+    #[test]
+    fn the_encoding_of_notes_is_stable() {
+        let statuses = vec![(Position(3), 200), (Position(9), 404)];
+        let record =
+            HistoryRecord { statuses, last: Position(9), digest: Some(7), ..HistoryRecord::default() };
+        let stop = Content::StreamStop { position: Position(4), stop: StreamStop { events: 2, idle: true } };
+        let call = CallNote {
+            position: Position(4),
+            id: CallId { hash: "ab".into(), occurrence: 1 },
+            caller: "c".into(),
+            part: Some(ResponsePart { index: 0, count: 2, data: "AA==".into() }),
+        };
+        let call_json = r#""call":{"position":4,"hash":"ab","occurrence":1,"caller":"c","part":{"index":0,"count":2,"data":"AA=="}}"#;
+        let keyed_json = call_json.replacen("call", "keyedCall", 1);
+        for (content, json) in [
+            (Content::Call(call.clone()), call_json),
+            (Content::KeyedCall(call), keyed_json.as_str()),
+            (Content::History(record), r#""history":{"statuses":[[3,200],[9,404]],"last":9,"digest":7}"#),
+            (stop, r#""streamStop":{"position":4,"stop":{"events":2,"idle":true}}"#),
+            (
+                Content::Aborted { position: Position(4), status: 200, attempt: "x".into() },
+                r#""aborted":{"position":4,"status":200,"attempt":"x"}"#,
+            ),
+            (Content::Behind {}, r#""behind":{}"#),
+            (Content::KeepsUp(false), r#""keepsUp":false"#),
+        ] {
+            let note = Note { agent: "a-0".into(), class: "a".into(), content };
+            let text = format!(r#"a-0 {{"class":"a",{json}}}"#);
+            assert_eq!(note.entry(), NewEntry::Control(Control::Barrier(Barrier { agent: text.clone() })));
+            assert_eq!(
+                [Note::read(&barrier(&text), "a"), Note::read(&barrier(&text), "b")],
+                [Some(note), None]
+            );
+        }
+    }
+
+    #[test]
+    fn plain_barriers_and_unknown_notes_are_ignored() {
+        for agent in ["a-0", "a-0 {", r#"a-0 {"class":"a","later":{}}"#] {
+            assert_eq!(Note::read(&barrier(agent), "a"), None, "{agent}");
+        }
+    }
+}

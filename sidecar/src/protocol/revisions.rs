@@ -1,0 +1,246 @@
+//! Which revision of a class's application is active, as a function of the log. No I/O.
+//!
+//! ```text
+//!   Begin ─▶ Stopped, from each active agent ─▶ Saved ─▶ Activate
+//!     └──────────────────┴────────────────────────┴────▶ Abort
+//! ```
+//!
+//! No agent applies a command after a `Begin` until it has read the first `Activate` or `Abort` for it. Every command is
+//! therefore applied by only one revision, and anyone may abort at any time.
+
+use decree_wire::control::Control;
+use decree_wire::entry::{Body, Entry};
+use decree_wire::position::{Incarnation, Position};
+use decree_wire::rollout::{Activation, Failure, Step};
+use serde::{Deserialize, Serialize};
+
+use super::note::{HandoverNote, Note, Request};
+
+#[cfg(test)]
+mod tests;
+
+/// The revisions of one class, up to some entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Revisions {
+    /// The last entry that changed anything here.
+    pub(crate) changed: Position,
+    pub(crate) is_enabled: bool,
+    pub(crate) active: Activation,
+    /// The `Begin` entry and the generation of the last completed handover.
+    pub(crate) began: Option<Position>,
+    pub(crate) generation: u64,
+    pub(crate) open: Option<OpenHandover>,
+    pub(crate) failure: Option<Failure>,
+    /// That failure paused no agent, because none was active.
+    pub(crate) failed_in_replay: bool,
+    /// The snapshot that the last active agents left when they stopped, unless one has started since.
+    pub(crate) final_snapshot: Option<Position>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct OpenHandover {
+    pub(crate) begin: Position,
+    time: i64,
+    /// The agent that began it.
+    pub(crate) agent: String,
+    pub(crate) request: Request,
+    pub(crate) phase: Phase,
+    votes: Vec<StoppedAgent>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Phase {
+    Stopping,
+    /// This agent takes the snapshot at this position.
+    Saving(String, Position),
+    Loading(Position),
+    /// There are no voters.
+    Replaying,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct StoppedAgent {
+    agent: String,
+    position: Position,
+    vote: String,
+}
+
+/// The revisions in a journal or a snapshot. They cover the log up to its position or to their last change, whichever is
+/// later.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct StoredRevisions {
+    pub(crate) format: Format,
+    pub(crate) revisions: Revisions,
+    /// The epoch of their last change.
+    pub(crate) log: Incarnation,
+    /// The revision of the application whose state this is, and the `Begin` entry of its handover.
+    pub(crate) revision: String,
+    pub(crate) began: Option<Position>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Format {
+    V1,
+}
+
+impl StoredRevisions {
+    /// Those of a class that the entry at `position` adds with handovers. No revision has claimed it yet.
+    pub(crate) fn enabled_at(log: Incarnation, position: Position) -> Self {
+        let revisions = Revisions { is_enabled: true, changed: position, ..Revisions::default() };
+        Self { format: Format::V1, revisions, log, revision: String::new(), began: None }
+    }
+}
+
+impl Revisions {
+    /// Whether agents of `revision` may apply commands.
+    pub(crate) fn admits(&self, revision: &str) -> bool {
+        self.active.revision.as_deref().is_none_or(|active| active == revision)
+    }
+
+    /// Takes the next entry. Returns its agent and step if it is a handover note for `class`.
+    pub(crate) fn observe(&mut self, entry: &Entry, class: &str) -> Option<(String, HandoverNote)> {
+        if let Body::Control(Control::Settings(settings)) = &entry.body {
+            let is_enabled = settings.classes.get(class).is_some_and(|class| class.extensions.handover);
+            if is_enabled != self.is_enabled {
+                self.is_enabled = is_enabled;
+                self.changed = entry.position;
+                self.active.revision = None;
+                self.open = None;
+                self.failure = None;
+                self.final_snapshot = None;
+            }
+        }
+        let (agent, note) = self.is_enabled.then(|| Note::handover(&entry.body, class))??;
+        if self.step(&agent, note.clone(), entry).is_some() {
+            self.changed = entry.position;
+        }
+        Some((agent, note))
+    }
+
+    /// Returns `None` if the note changes nothing.
+    fn step(&mut self, agent: &str, note: HandoverNote, entry: &Entry) -> Option<()> {
+        match note {
+            HandoverNote::Claim { revision } if self.active.revision.is_none() => {
+                self.active.revision = Some(revision);
+                self.active.first = entry.position;
+            }
+            HandoverNote::Present(presence)
+                if presence.activation == self.active.number && !presence.is_leaving =>
+            {
+                self.final_snapshot.take()?;
+            }
+            HandoverNote::Begin { after, request } if after == self.changed && self.open.is_none() => {
+                let phase = if request.voters == 0 { Phase::Replaying } else { Phase::Stopping };
+                let begin = entry.position;
+                let time = entry.log_time;
+                let agent = agent.to_owned();
+                self.open = Some(OpenHandover { begin, time, agent, request, phase, votes: Vec::new() });
+            }
+            HandoverNote::Stopped { begin, position, vote } => {
+                let open = self.open_mut(begin).filter(|open| open.stop_of(agent).is_none())?;
+                if let Err(why) = open.count(StoppedAgent { agent: agent.to_owned(), position, vote }) {
+                    self.abort(begin, why.into(), entry)?;
+                }
+            }
+            HandoverNote::Saved { begin } => {
+                let open = self.open_mut(begin)?;
+                let Phase::Saving(_, position) = open.phase else { return None };
+                open.phase = Phase::Loading(position);
+                if open.request.revision.is_none() {
+                    self.open = None;
+                    self.final_snapshot = Some(position);
+                }
+            }
+            HandoverNote::Activate { begin, origin, .. } => self.activate(begin, origin, entry)?,
+            HandoverNote::Abort { begin, why } => self.abort(begin, why, entry)?,
+            _ => return None,
+        }
+        Some(())
+    }
+
+    fn open_mut(&mut self, begin: Position) -> Option<&mut OpenHandover> {
+        self.open.as_mut().filter(|open| open.begin == begin)
+    }
+
+    fn activate(&mut self, begin: Position, origin: Option<Position>, entry: &Entry) -> Option<()> {
+        let last = match self.open_mut(begin)?.phase {
+            Phase::Loading(position) if origin == Some(position) => position,
+            Phase::Replaying => self.final_snapshot.unwrap_or(begin),
+            _ => return None,
+        };
+        let OpenHandover { request, time, .. } = self.open.take()?;
+        let active = &mut self.active;
+        active.number += 1;
+        active.revision = request.revision;
+        active.first = last.next();
+        active.origin = origin;
+        active.pause_ms = entry.log_time.saturating_sub(time).max(0).unsigned_abs();
+        self.began = Some(begin);
+        self.generation = request.generation;
+        self.failure = None;
+        self.final_snapshot = None;
+        Some(())
+    }
+
+    fn abort(&mut self, begin: Position, why: String, entry: &Entry) -> Option<()> {
+        let open = self.open.take_if(|open| open.begin == begin)?;
+        if let Some(revision) = open.request.revision {
+            self.failed_in_replay = open.phase == Phase::Replaying;
+            let mut failure =
+                self.failure.take().filter(|last| last.revision == revision).unwrap_or_default();
+            failure.revision = revision;
+            failure.why = why;
+            failure.count = failure.count.saturating_add(1);
+            failure.time = entry.log_time;
+            self.failure = Some(failure);
+        }
+        Some(())
+    }
+}
+
+impl OpenHandover {
+    /// The position after which `agent` has said that it stopped.
+    pub(crate) fn stop_of(&self, agent: &str) -> Option<Position> {
+        self.votes.iter().find(|stopped| stopped.agent == agent).map(|stopped| stopped.position)
+    }
+
+    pub(crate) fn step(&self) -> Step {
+        match self.phase {
+            Phase::Stopping => Step::Stopping,
+            Phase::Saving(..) => Step::Saving,
+            Phase::Loading(_) => Step::Loading,
+            Phase::Replaying => Step::Replaying,
+        }
+    }
+
+    /// Adds a vote, and elects the agent that completes a majority. Before `begin`, every voter must have stopped,
+    /// because any other could still apply the command at which the rest are blocked.
+    fn count(&mut self, stopped: StoppedAgent) -> Result<(), &'static str> {
+        self.votes.push(stopped);
+        let furthest = self.votes.iter().map(|stopped| stopped.position).max().unwrap_or_default();
+        match self.phase {
+            Phase::Stopping => {}
+            Phase::Saving(_, position) | Phase::Loading(position) if position == furthest => return Ok(()),
+            _ => return Err("an active agent has applied further commands"),
+        }
+        let is_complete = self.votes.len() >= self.request.voters;
+        let leading = || self.votes.iter().filter(|stopped| stopped.position == furthest);
+        let has_majority = |agent: &&StoppedAgent| {
+            leading().filter(|other| other.vote == agent.vote).count() * 2 > self.request.voters
+        };
+        match leading().rfind(has_majority) {
+            Some(elected) if is_complete || furthest == self.begin => {
+                self.phase = Phase::Saving(elected.agent.clone(), furthest);
+            }
+            None if is_complete => {
+                return Err("no majority of the active agents has the same digest and state");
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}

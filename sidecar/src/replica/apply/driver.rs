@@ -1,0 +1,243 @@
+//! Feeds entries to the core and performs its effects.
+
+use std::sync::Arc;
+
+use decree_wire::command::Command;
+use decree_wire::position::Position;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::{Instrument, Span};
+
+use crate::log::StoredEntry;
+use crate::replica::capture;
+use crate::replica::context::Context;
+use crate::replica::core::applied::Applied;
+use crate::replica::core::decision::Decided;
+use crate::replica::core::policy::RetryPolicy;
+use crate::replica::core::run::Conditions;
+use crate::replica::core::{Core, Effect, Stop};
+use crate::replica::halt::Halt;
+use crate::replica::schema::ApplyResult;
+
+mod blocked;
+mod overlap;
+mod reorder;
+mod running;
+
+use reorder::Reorderer;
+use running::Running;
+
+/// Applies entries for as long as the replica follows the log without a halt.
+pub(crate) struct Driver<'a> {
+    pub(crate) context: &'a mut Context,
+    core: Core,
+    running: Running,
+    reorderer: Option<Box<Reorderer>>,
+    /// Every entry before this position has been appended to the core.
+    read_to: Position,
+    /// When to check next whether only blocked keys keep the replica from its head.
+    next_head_check: Instant,
+    stop: &'a CancellationToken,
+}
+
+impl<'a> Driver<'a> {
+    pub(crate) fn new(context: &'a mut Context, core: Core, stop: &'a CancellationToken) -> Self {
+        let reorderer = context.order_file.as_deref().map(Reorderer::new).map(Box::new);
+        Self {
+            context,
+            core,
+            reorderer,
+            running: Running::new(stop),
+            read_to: Position(0),
+            next_head_check: Instant::now(),
+            stop,
+        }
+    }
+
+    /// Processes entries in order. After an error, the checkpoint is at the last one that was recorded.
+    ///
+    /// Commands with keys may still be running afterward. See [`Self::deliver_during`] and [`Self::drain`].
+    pub(crate) async fn apply(&mut self, entries: Vec<StoredEntry>) -> Result<(), Halt> {
+        if let Some(handover) = &self.context.dispatcher.handover {
+            handover.observe(&entries);
+        }
+        self.context.save_revisions()?;
+        let mut entries = entries.into_iter().peekable();
+        loop {
+            while self.core.has_capacity()
+                && let Some(stored) = entries
+                    .next_if(|stored| self.context.dispatcher.check_handover(stored.entry.position).is_ok())
+            {
+                self.append(stored)?;
+            }
+            if !self.running.is_empty() {
+                self.advance_overlap(true).await?;
+                let can_append = |next: &StoredEntry| {
+                    self.core.has_capacity()
+                        && self.context.dispatcher.check_handover(next.entry.position).is_ok()
+                };
+                match entries.peek() {
+                    _ if self.running.is_empty() => {}
+                    None => return Ok(()),
+                    Some(next) if can_append(next) => {}
+                    Some(_) => {
+                        self.wait_for_lanes().await;
+                        self.advance_overlap(true).await?;
+                    }
+                }
+                continue;
+            }
+            let Some(next) = self.core.peek() else {
+                let following = self.context.checkpointer.position().map_or(Position(0), Position::next);
+                let waiting = entries.peek().map(|stored| stored.entry.position);
+                self.context.dispatcher.check_handover(waiting.unwrap_or(following))?;
+                if waiting.is_none() {
+                    return Ok(());
+                }
+                continue;
+            };
+            self.context.dispatcher.check_handover(next.position())?;
+            if self.stop.is_cancelled() {
+                return Err(Halt::Stopped);
+            }
+            self.context.checkpointer.set_log_time(next.append_time());
+            if next.settings.log.events.is_some() || next.settings.has_subscriptions() {
+                self.context.wait_for_outbox(self.stop).await?;
+            }
+            if self.core.has_keys() {
+                Box::pin(self.identify_instance()).await?;
+            }
+            self.step(Core::step, true);
+            self.perform_effects().await?;
+        }
+    }
+
+    /// Publishes that the log has no further entry before `next`.
+    pub(crate) fn read_up_to(&mut self, next: Position) -> Result<(), Halt> {
+        self.read_to = self.read_to.max(next);
+        self.release_readers();
+        Ok(self.context.checkpointer.read_up_to(self.core.peek().map_or(self.read_to, Decided::position))?)
+    }
+
+    async fn perform_effects(&mut self) -> Result<(), Halt> {
+        while let Some(effect) = self.core.take_effect() {
+            self.perform(effect).await?;
+        }
+        Ok(())
+    }
+
+    fn append(&mut self, stored: StoredEntry) -> Result<(), Halt> {
+        let position = stored.entry.position;
+        let Some(input) = self.core.identify(stored) else { return Ok(()) };
+        self.read_to = self.read_to.max(position.next());
+        let journaled =
+            input.key().map_or(Ok(None), |key| self.context.state.journal.identity(key, position))?;
+        self.core.append(input, journaled);
+        Ok(())
+    }
+
+    fn step(&mut self, step: fn(&mut Core, &Conditions<'_>), may_start: bool) {
+        let has_keys = self.core.has_keys();
+        let overlap_from = if has_keys && may_start { self.overlap_from() } else { None };
+        let is_key_blocked = has_keys && self.is_any_key_blocked();
+        let Context { config, state, dispatcher, checkpointer, observers, .. } = &*self.context;
+        let is_in_doubt = state.in_doubt();
+        // There are no checks during a replay. With keys, each would need a quiet point.
+        let state_check_interval_ms =
+            if !has_keys && state.reached() { observers.state_checks.interval_ms() } else { None };
+        let mut order = state.read_gate.order.lock();
+        step(
+            &mut self.core,
+            &Conditions {
+                overlap_from,
+                overlap_until: order.overlap_until(),
+                is_key_blocked,
+                skips: &config.skips.borrow(),
+                attempts: &dispatcher.attempts,
+                is_in_doubt,
+                batch_limits: dispatcher.batch_limits(),
+                state_check_interval_ms,
+                replay_target: checkpointer.replay_target(),
+            },
+        );
+        order.started = self.core.furthest_started();
+    }
+
+    async fn perform(&mut self, effect: Effect) -> Result<(), Halt> {
+        match effect {
+            Effect::CheckState => Box::pin(self.context.check_state(self.stop)).await,
+            Effect::Deliver(commands) => Box::pin(self.deliver(&commands)).await?,
+            Effect::Start(commands) => self.start(commands)?,
+            Effect::RecordEarly(results) => self.record_early(results)?,
+            Effect::ResolveDuplicate { position, of } => {
+                self.context.checkpointer.publish_early(position, ApplyResult::Duplicate(of))?;
+            }
+            Effect::Skip(position) => {
+                self.context.checkpointer.skip(position)?;
+                self.context.dispatcher.clear_attempts(position);
+            }
+            Effect::Record => self.record()?,
+            Effect::Emit(entries) => self.emit(entries)?,
+            Effect::Capture => Box::pin(capture::take_part(self.context, self.stop)).await,
+            Effect::Halt(Stop::Local(trouble)) => return Err(Halt::Local(trouble)),
+            Effect::Halt(Stop::Shared(trouble)) => return Err(Halt::Shared(trouble)),
+            Effect::Halt(Stop::ReceivedSkipped(position)) => {
+                return Err(self.context.received_skipped(position));
+            }
+        }
+        Ok(())
+    }
+
+    async fn deliver(&mut self, commands: &[Arc<Decided>]) -> Result<(), Halt> {
+        let Context { dispatcher, observers, .. } = &mut *self.context;
+        let batch: Vec<_> = commands.iter().filter_map(|entry| entry.delivery()).collect();
+        let first = &batch[0];
+        let class = &commands[0].settings.class;
+        let policy = RetryPolicy::of(first.command, class);
+        let was_received =
+            dispatcher.attempts.received().is_some_and(|range| range.contains(&first.place.position));
+        let redelivered = dispatcher.attempts.tally.redelivered;
+        observers.delivering();
+        dispatcher.set_delivering(Some(Instant::now()));
+        let outcomes = if batch.len() == 1 {
+            let delivering = dispatcher.deliver(first, policy, commands[0].recording(), self.stop);
+            delivering.instrument(log_span(first.command)).await.map(|outcome| vec![outcome])
+        } else {
+            dispatcher.deliver_batch(&batch, policy, self.stop).await
+        };
+        dispatcher.set_delivering(None);
+        self.core.responded(outcomes?, was_received || dispatcher.attempts.tally.redelivered > redelivered);
+        Ok(())
+    }
+
+    fn record(&mut self) -> Result<(), Halt> {
+        let Context { dispatcher, checkpointer, observers, .. } = &mut *self.context;
+        let history_from = observers.snapshots.history_needed_from();
+        let (count, mismatch) = checkpointer.record(self.core.unrecorded(), dispatcher, history_from)?;
+        if let Some(mismatch) = mismatch {
+            observers.replay_check.report_mismatch(mismatch);
+        }
+        self.core.recorded(count);
+        Ok(())
+    }
+
+    fn emit(&mut self, entries: Vec<Applied>) -> Result<(), Halt> {
+        let Context { dispatcher, checkpointer, observers, .. } = &mut *self.context;
+        // Observers go first. A client that has its response may ask them about it.
+        let head = checkpointer.start_head();
+        for applied in &entries {
+            observers.applied(applied, head.is_some_and(|head| applied.entry.position() >= head))?;
+        }
+        checkpointer.publish(entries)?;
+        if self.core.unrecorded().is_empty() {
+            dispatcher.clear_in_flight();
+        }
+        dispatcher.attempts_saved();
+        Ok(())
+    }
+}
+
+/// Adds the ID of a sampled trace to everything that is logged during the command's delivery.
+fn log_span(command: &Command) -> Span {
+    command.sampled_trace_id().map_or_else(Span::none, |trace_id| tracing::warn_span!("delivery", trace_id))
+}

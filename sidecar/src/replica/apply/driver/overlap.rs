@@ -1,0 +1,219 @@
+//! Runs the deliveries that overlap, on the driver's own task, and passes their results to the core in groups.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use decree_wire::document::backtest::CommandOutcome;
+use decree_wire::position::Position;
+use decree_wire::probe::Restart;
+use futures::FutureExt;
+use tokio::sync::Notify;
+use tokio::time::sleep;
+use tracing::{Instrument, Span};
+
+use super::reorder::RELEASE_INTERVAL;
+use super::running::Running;
+use super::{Driver, log_span};
+use crate::app::Outcome;
+use crate::app::instance::verdict::RecordedState;
+use crate::replica::core::decision::Decided;
+use crate::replica::delivery::lanes::Ended;
+use crate::replica::halt::{Halt, POLL_INTERVAL};
+use crate::replica::schema::EarlyResult;
+use crate::replica::status::resolution::Resolution;
+use crate::util::ambient::now_ms;
+
+impl Driver<'_> {
+    /// Keeps the running commands going until `read` completes. Cancels it and returns `None` once they have
+    /// all ended, because an entry may have waited for that.
+    pub(crate) async fn deliver_during<T>(
+        &mut self,
+        read: impl Future<Output = Result<T, Halt>>,
+    ) -> Result<Option<T>, Halt> {
+        let mut read = pin!(read);
+        if self.running.is_empty() {
+            return read.await.map(Some);
+        }
+        while !self.running.is_empty() {
+            tokio::select! {
+                biased;
+                () = self.wait_for_lanes() => {}
+                batch = &mut read => return batch.map(Some),
+            }
+            self.advance_overlap(true).await?;
+            self.read_up_to(self.read_to)?;
+            // Lanes that are always ready must not keep new commands from starting.
+            if let Some(batch) = read.as_mut().now_or_never() {
+                return batch.map(Some);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Records the commands that are still running after `halt`. Returns the halt to handle.
+    pub(crate) async fn drain(&mut self, mut halt: Halt) -> Halt {
+        self.running.stop.cancel();
+        while self.context.dispatcher.is_overlapping() && !matches!(halt, Halt::Failed(_)) {
+            if !self.context.is_instance_known() {
+                // The application is rebuilt anyway, and a command that hangs must not delay that.
+                self.running.deliveries.clear();
+            }
+            self.wait_for_lanes().await;
+            if let Err(failed @ Halt::Failed(_)) = self.advance_overlap(false).await {
+                halt = failed;
+            }
+        }
+        halt
+    }
+
+    /// Waits until deliveries have ended, or something else may let a step proceed. Cancel safe.
+    pub(super) async fn wait_for_lanes(&mut self) {
+        let interval = self.release_reordered();
+        let Running { deliveries, halt, .. } = &mut self.running;
+        let mut next = tokio::select! {
+            biased;
+            ended = deliveries.next() => ended,
+            () = self.context.state.read_gate.changed.notified() => None,
+            () = async { sleep(interval).await } => None,
+        };
+        while let Some((lane, entry, ended)) = next {
+            self.context.dispatcher.close_lane(lane, &entry, &ended);
+            match ended {
+                Ended::Finished(outcome) => self.core.finished(entry, outcome),
+                Ended::Returned(why) => {
+                    *halt = halt.take().or(why);
+                    self.core.returned(entry);
+                }
+                Ended::InDoubt { is_idempotent } => {
+                    *halt = Some(Halt::StateUnknown);
+                    if !is_idempotent {
+                        deliveries.clear();
+                    }
+                }
+            }
+            next = deliveries.next().now_or_never().flatten();
+        }
+    }
+
+    /// The turn that `entry` must wait for, if this replica reorders.
+    fn hold_reordered(&mut self, entry: &Decided) -> Option<Arc<Notify>> {
+        let reorderer = self.reorderer.as_mut()?;
+        let is_live = self.context.backtest().is_none()
+            && entry.position() >= self.context.checkpointer.start_head()?;
+        let age = Duration::from_millis(now_ms().abs_diff(entry.append_time()));
+        reorderer.hold(CommandOutcome::new(entry.position(), entry.command()?), is_live.then_some(age))
+    }
+
+    /// Returns the time after which to call it again.
+    fn release_reordered(&mut self) -> Duration {
+        let Some(reorderer) = &mut self.reorderer else { return POLL_INTERVAL };
+        let is_awaited = self.core.oldest_waiting().is_some()
+            || !self.context.state.status.waiters.is_empty()
+            || self.context.dispatcher.check_handover(self.read_to).is_err();
+        reorderer.release(is_awaited, Some(self.read_to) >= self.context.checkpointer.start_head());
+        RELEASE_INTERVAL
+    }
+
+    /// Records what has ended, and starts what may follow.
+    pub(super) async fn advance_overlap(&mut self, may_start: bool) -> Result<(), Halt> {
+        let halt = self.running.halt.take().or(self.stop.is_cancelled().then_some(Halt::Stopped));
+        let may_start = may_start && halt.is_none() && !self.context.observers.events.is_full();
+        self.step(|core, conditions| _ = core.step_overlapping(conditions), may_start);
+        let performed = self.perform_effects().await;
+        if matches!(performed, Err(Halt::Failed(_))) {
+            return performed;
+        }
+        self.context.dispatcher.clear_ended_lanes();
+        if self.running.is_empty() {
+            self.context.dispatcher.end_overlap()?;
+        } else {
+            // A slow command is not lag, for as long as it delays only its own key.
+            self.context
+                .checkpointer
+                .set_log_time(self.core.oldest_waiting().map_or(i64::MAX, Decided::append_time));
+            if may_start && performed.is_ok() {
+                self.check_head()?;
+            }
+        }
+        performed.and(halt.map_or(Ok(()), Err)).inspect(|()| self.release_readers())
+    }
+
+    pub(super) fn release_readers(&self) {
+        if !self.running.is_empty() {
+            let is_settled = |key, last| last < self.read_to && self.core.is_key_settled(key, last);
+            self.context.state.read_gate.release_readers(is_settled);
+        }
+    }
+
+    /// Finds the instance to which all lanes must connect, before an empty application gets a command with a key.
+    ///
+    /// With credentials, that command runs alone instead. A recorded instance counts as having accepted them, so a 401
+    /// during a rotation would become the outcome.
+    pub(super) async fn identify_instance(&mut self) -> Result<(), Halt> {
+        let recorded = self.context.state.recorded();
+        if recorded == RecordedState::default()
+            && !self.context.dispatcher.has_credentials()
+            && self.core.peek().is_some_and(|next| next.key.is_some())
+        {
+            let instance = self.context.dispatcher.wait_for_instance(self.stop).await?;
+            self.context.dispatcher.set_instance(Some(&instance));
+            self.context.checkpointer.set_instance(instance)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn overlap_from(&mut self) -> Option<Position> {
+        let context = &mut *self.context;
+        // A backtest is serial unless it checks a key, so that a failure belongs to one command.
+        if context.backtest().is_some() {
+            return (self.reorderer.is_some() && context.dispatcher.can_overlap()).then_some(Position(0));
+        }
+        // After a crash, such an application gets a new pod, which does not know which commands to deliver singly.
+        let loses_journal = context.config.restart == Restart::Pod || context.volume.is_some();
+        let from = if loses_journal { context.checkpointer.start_head()? } else { Position(0) };
+        context.dispatcher.can_overlap().then_some(from)
+    }
+
+    pub(super) fn start(&mut self, commands: Vec<Arc<Decided>>) -> Result<(), Halt> {
+        self.context.observers.delivering();
+        self.context.observers.overlapping(self.core.furthest_started());
+        for entry in commands {
+            let Some(mut lane) = self.context.dispatcher.open_lane(&entry) else {
+                self.core.returned(entry);
+                continue;
+            };
+            let stop = self.running.stop.clone();
+            let span = entry.command().map_or_else(Span::none, log_span);
+            let turn = self.hold_reordered(&entry);
+            self.running.deliveries.push(Box::pin(async move {
+                if let Some(turn) = &turn {
+                    stop.run_until_cancelled(turn.notified()).await;
+                }
+                let ended = lane.deliver(&entry, &stop).instrument(span).await;
+                (lane, entry, ended)
+            }));
+        }
+        // No new delivery has been polled yet.
+        self.context.dispatcher.write_overlap_intent()
+    }
+
+    pub(super) fn record_early(&mut self, results: Vec<(Arc<Decided>, Outcome)>) -> Result<(), Halt> {
+        let context = &mut *self.context;
+        let rows = results
+            .iter()
+            .map(|(entry, outcome)| EarlyResult { entry: entry.last(), outcome: outcome.clone() });
+        context.state.journal.record_early(rows)?;
+        let head = context.checkpointer.start_head();
+        for (entry, outcome) in results {
+            context.observers.finished_early(
+                &entry,
+                &outcome,
+                head.is_some_and(|head| entry.position() >= head),
+            );
+            let applied = Resolution::Applied { outcome };
+            context.state.status.waiters.resolve_early(entry.position(), applied, entry.window_row());
+        }
+        Ok(())
+    }
+}

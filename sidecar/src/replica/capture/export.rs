@@ -1,0 +1,226 @@
+//! Exports a replica's journal into a snapshot, and derives the delivered commands from the log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use decree_wire::control::Control;
+use decree_wire::entry::Body;
+use decree_wire::position::Position;
+use decree_wire::settings::Settings;
+use futures::future::BoxFuture;
+use tokio::task::unconstrained;
+use tokio::time::{Instant, timeout};
+
+use super::class_start;
+use crate::app::Delivery;
+use crate::features::calls::Lookahead;
+use crate::features::events::Events;
+use crate::log::follower::Follower;
+use crate::log::{self, Log, StoredEntry};
+use crate::protocol::note::StreamStop;
+use crate::replica::core::decision::{ActiveSettings, Decided, Decider, LogState, Role};
+use crate::replica::core::restore::original_response;
+use crate::replica::core::values::Values;
+use crate::replica::journal;
+use crate::replica::journal::transfer::FrozenJournal;
+use crate::snapshot::Snapshots;
+use crate::snapshot::capture::{Export, RecordVisitor, Visitor};
+use crate::snapshot::command::{StoredCalls, StoredCommand};
+use crate::snapshot::error::Error;
+use crate::snapshot::manifest::LoggedEvents;
+use crate::snapshot::part::PartWriter;
+use crate::util::ambient::block_on;
+
+const READ_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the log may return nothing, although the entries are known to exist.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for reading the log up to the entry that added a class.
+const CLASS_START_TIMEOUT: Duration = Duration::from_secs(1800);
+
+/// A replica as it was at one position.
+#[derive(Debug)]
+pub(crate) struct ReplicaExport {
+    pub(crate) values: Values,
+    pub(crate) journal: FrozenJournal,
+    /// The journal has deleted its rows before this position.
+    pub(crate) swept: Position,
+    pub(crate) role: Role,
+    pub(crate) log: Arc<dyn Log>,
+    pub(crate) events: Events,
+    pub(crate) snapshots: Snapshots,
+}
+
+impl From<journal::Error> for Error {
+    fn from(error: journal::Error) -> Self {
+        Self::failed(error)
+    }
+}
+
+impl Export for ReplicaExport {
+    fn values(&self, out: &mut PartWriter) -> Result<(), Error> {
+        serde_json::to_writer(out, &self.values).map_err(Error::failed)
+    }
+
+    fn outcomes(&self, out: &mut PartWriter) -> Result<(), Error> {
+        self.journal.outcomes(self.values.kept.from, self.values.last.position, out)
+    }
+
+    fn has_unemitted_events(&self) -> bool {
+        self.values.settings.events.is_some() && !self.events.outbox().has_emitted(self.values.last.position)
+            || !self.events.subscriptions().state().has_appended(self.values.last.position)
+    }
+
+    fn logged_events(&self) -> LoggedEvents {
+        let ledger = &self.values.subscriptions;
+        let is_source = ledger.iter().any(|(_, active)| active.source == self.role.class);
+        let appended_by = if is_source { self.events.subscriptions().state().last_read() } else { None };
+        LoggedEvents { unsent_from: ledger.unsent_from(), appended_by }
+    }
+
+    fn store_class_starts(&self) -> BoxFuture<'_, Result<(), Error>> {
+        let classes: Vec<String> = self.values.settings.classes_starting_now().cloned().collect();
+        Box::pin(async move {
+            for class in classes {
+                let role = Role { class, ..self.role.clone() };
+                let store = class_start::store(&*self.log, &self.snapshots, &role);
+                let why = match timeout(CLASS_START_TIMEOUT, store).await {
+                    // Withholding this snapshot would not bring those entries back.
+                    Ok(Ok(()) | Err(class_start::Error::Log(log::Error::Trimmed { .. }))) => continue,
+                    Ok(Err(error)) => error.to_string(),
+                    Err(elapsed) => elapsed.to_string(),
+                };
+                return Err(Error::Failed(format!("cannot store the start of class {}: {why}", role.class)));
+            }
+            Ok(())
+        })
+    }
+
+    fn floor(&self) -> Position {
+        self.values.floor
+    }
+
+    fn window(&self, from: Position, visit: RecordVisitor<'_>) -> Result<(), Error> {
+        self.journal.window(from..=self.values.last.position, visit)
+    }
+
+    fn history_start(&self) -> Position {
+        self.swept
+    }
+
+    fn commands(&self, after: Option<&[u8]>, visit: Visitor<'_, StoredCommand>) -> Result<(), Error> {
+        let (from, state) = match after.map(Values::read).transpose()? {
+            Some(base) => (base.last.position.next(), base.log_state(&self.role.class)),
+            None => (
+                Position(0),
+                LogState::initial(ActiveSettings::new(self.first_settings()?, &self.role.class)),
+            ),
+        };
+        let mut decider = Decider::new(self.role.clone(), state);
+        let lookahead = Lookahead::new(Arc::clone(&self.log), self.role.class.clone());
+        self.read(from, |stored| {
+            // The journal knows the duplicates. Merging a duplicate of a totals record changes nothing.
+            let entry = decider.decide_without_deduplication(stored);
+            self.stored_command(&entry, &lookahead)?.map_or(Ok(()), &mut *visit)?;
+            Ok(None::<()>)
+        })
+        .map(drop)
+    }
+}
+
+impl ReplicaExport {
+    /// Reads the log up to the snapshot's position, or until `take` returns a value.
+    fn read<T>(
+        &self,
+        from: Position,
+        mut take: impl FnMut(StoredEntry) -> Result<Option<T>, Error>,
+    ) -> Result<Option<T>, Error> {
+        let last = self.values.last.position;
+        let mut follower = Follower::new(from);
+        wait_for_log(follower.open(&*self.log))?;
+        let mut progressed = Instant::now();
+        while follower.position() <= last {
+            let batch_start = follower.position();
+            let batch = wait_for_log(follower.next(&*self.log, READ_TIMEOUT))?;
+            for stored in batch.entries.into_iter().filter(|stored| stored.entry.position <= last) {
+                if let Some(found) = take(stored)? {
+                    return Ok(Some(found));
+                }
+            }
+            if batch.next > batch_start {
+                progressed = Instant::now();
+            } else if progressed.elapsed() > STALL_TIMEOUT {
+                return Err(Error::Failed(format!("the log returned nothing for {STALL_TIMEOUT:?}")));
+            }
+        }
+        Ok(None)
+    }
+
+    fn first_settings(&self) -> Result<Settings, Error> {
+        let found = self.read(Position(0), |stored| match stored.entry.body {
+            Body::Control(Control::Settings(settings)) => Ok(Some(settings)),
+            _ => Ok(None),
+        });
+        found?.ok_or_else(|| Error::failed("the log has no settings entry"))
+    }
+
+    /// The command as it was delivered. The journal knows whether it was a duplicate or skipped instead.
+    fn stored_command(&self, entry: &Decided, lookahead: &Lookahead) -> Result<Option<StoredCommand>, Error> {
+        let Some(Delivery { command, identity, place }) = entry.delivery() else { return Ok(None) };
+        if place.position < self.swept {
+            return Err(Error::failed(
+                "this agent no longer knows which of the oldest commands it delivered; restart one pod, which \
+                 replays the log and can then take the snapshot",
+            ));
+        }
+        let Some(past) = self.journal.delivered(place.position)? else { return Ok(None) };
+        let aborted_status =
+            if past.is_incomplete { aborted_status(place.position, lookahead)? } else { None };
+        let is_stopped = past.is_incomplete && aborted_status.is_none();
+        Ok(Some(StoredCommand {
+            position: place.position,
+            log_time: place.log_time,
+            identity: identity.clone(),
+            succeeded: past.succeeded,
+            stream_stop: if is_stopped { stream_stop(place.position, lookahead)? } else { None },
+            aborted_status,
+            calls: stored_calls(entry, lookahead)?,
+            response: past
+                .response
+                .map(|response| original_response(response, command, &entry.settings.class)),
+            command: command.clone(),
+        }))
+    }
+}
+
+/// Where the response to the command at `position` was stopped. That note may lie after the snapshot.
+fn stream_stop(position: Position, lookahead: &Lookahead) -> Result<Option<StreamStop>, Error> {
+    let found = block_on(unconstrained(timeout(STALL_TIMEOUT, lookahead.stream_stop(position))));
+    let missing =
+        || Error::Failed(format!("cannot find where the stream at position {position} was stopped"));
+    found.and_then(Result::ok).ok_or_else(missing)
+}
+
+/// The recorded calls of a command. Their responses may lie after the snapshot, but not after the votes on it.
+fn stored_calls(entry: &Decided, lookahead: &Lookahead) -> Result<StoredCalls, Error> {
+    let position = entry.position();
+    let upstreams = entry.settings.class.extensions.recorded.clone();
+    if upstreams.is_empty() {
+        return Ok(StoredCalls::default());
+    }
+    let found = block_on(unconstrained(timeout(STALL_TIMEOUT, lookahead.responses(position))));
+    let missing =
+        || Error::Failed(format!("cannot find the recorded calls of the command at position {position}"));
+    Ok(StoredCalls { upstreams, responses: found.and_then(Result::ok).flatten().ok_or_else(missing)? })
+}
+
+/// The status of a command's response, if the application aborted it. The notes lie where recorded calls would.
+fn aborted_status(position: Position, lookahead: &Lookahead) -> Result<Option<u16>, Error> {
+    let found = block_on(unconstrained(timeout(STALL_TIMEOUT, lookahead.aborted_status(position))));
+    let missing = || Error::Failed(format!("cannot find how the response at position {position} ended"));
+    found.and_then(Result::ok).flatten().ok_or_else(missing)
+}
+
+fn wait_for_log<T>(call: impl Future<Output = Result<T, log::Error>>) -> Result<T, Error> {
+    let result = block_on(call).unwrap_or_else(|| Err(log::Error::Unreachable("it is not ready".into())));
+    result.map_err(|error| Error::Failed(format!("cannot read the commands from the log: {error}")))
+}

@@ -1,0 +1,146 @@
+//! Hashes the application's state between two entries, for `app.stateCheck`.
+//!
+//! Agents must check at the same positions, without a log entry for it. Under load, they check wherever log time
+//! crosses a multiple of the interval. Idle agents are all at the log's end, and check once per interval.
+
+use std::time::Duration;
+
+use decree_wire::comparison::StateHash;
+use decree_wire::heartbeat::reason;
+use decree_wire::position::Position;
+use tokio::time::Instant;
+
+use super::server_header;
+use super::state_checker::{Ignored, StateChecker};
+use crate::app::instance::InstanceId;
+use crate::replica::core::applied::Applied;
+use crate::replica::core::decision::ActiveSettings;
+use crate::replica::diagnosis;
+use crate::replica::journal::Error;
+use crate::replica::ports::observer::{Observer, Reset};
+use crate::replica::status::Findings;
+use crate::replica::status::publisher::Writer;
+
+#[derive(Debug)]
+pub(crate) struct StateChecks {
+    findings: Writer<Findings>,
+    pub(crate) checker: Option<StateChecker>,
+    last_check: Option<Instant>,
+    /// The replica's position at the previous poll.
+    polled_at: Option<Position>,
+    /// The last result, until a delivery may have changed the state.
+    expected: Option<(InstanceId, StateHash)>,
+    ignored: Ignored,
+}
+
+impl Observer for StateChecks {
+    fn delivering(&mut self) {
+        self.expected = None;
+    }
+
+    fn applied(&mut self, applied: &Applied, _is_live: bool) -> Result<(), Error> {
+        self.adopt(applied.entry.settings_after());
+        if applied.entry.resets_digest() {
+            self.withdraw();
+            self.expected = None;
+        }
+        // No state check would notice a worker's restart.
+        if let Some(server) =
+            applied.exchange().and_then(|(_, outcome)| server_header::pre_fork_server(outcome))
+            && !self.findings.lock().has_warning(reason::PRE_FORK_SERVER)
+            && self.interval_ms().is_none()
+        {
+            self.findings.update(|findings| findings.warn(diagnosis::pre_fork_server(server)));
+        }
+        Ok(())
+    }
+
+    fn reset(&mut self, reset: Reset<'_>) {
+        match reset.current() {
+            Some(current) => self.adopt(&current.settings),
+            None => self.withdraw(),
+        }
+    }
+}
+
+impl StateChecks {
+    pub(crate) fn new(findings: Writer<Findings>) -> Self {
+        Self {
+            findings,
+            checker: None,
+            last_check: None,
+            polled_at: None,
+            expected: None,
+            ignored: Ignored::default(),
+        }
+    }
+
+    /// Follows the log's settings, so that all agents and snapshots hash the state at one position alike.
+    fn adopt(&mut self, settings: &ActiveSettings) {
+        let field_order = settings.class.extensions.ignore_field_order;
+        let pointers = &settings.class.extensions.state_ignore;
+        if (self.ignored.field_order, &self.ignored.pointers) != (field_order, pointers) {
+            self.ignored = Ignored { field_order, pointers: pointers.clone() };
+            self.expected = None;
+        }
+    }
+
+    /// The path to request, or `None` without `app.stateCheck`.
+    pub(crate) fn path(&self) -> Option<String> {
+        self.checker.as_ref()?.path()
+    }
+
+    pub(crate) fn interval_ms(&self) -> Option<u64> {
+        self.checker.as_ref()?.interval_ms()
+    }
+
+    /// Returns whether no entry has arrived since the previous poll, and the last check is an interval old.
+    pub(crate) fn poll(&mut self, position: Option<Position>) -> bool {
+        let is_idle = std::mem::replace(&mut self.polled_at, position) == position;
+        let Some(interval) = self.interval_ms().map(Duration::from_millis) else {
+            self.findings.lock().clear_warning(reason::STATE_CHECK_FAILED);
+            self.withdraw();
+            return false;
+        };
+        self.findings.update(|findings| findings.clear_warning(reason::PRE_FORK_SERVER));
+        is_idle && self.last_check.is_none_or(|time| time.elapsed() >= interval)
+    }
+
+    /// Requests and hashes the state, which is that after `position`.
+    pub(crate) async fn hash(&mut self, position: Position, path: String) -> Result<StateHash, String> {
+        let hash = self.checker.as_ref().ok_or("there is no state check")?.hash(&path, &self.ignored).await;
+        self.last_check = Some(Instant::now());
+        Ok(StateHash { position, path, hash: hash? })
+    }
+
+    /// Publishes what [`Self::hash`] got from `instance`.
+    pub(crate) fn report(
+        &mut self,
+        instance: InstanceId,
+        found: Result<StateHash, String>,
+    ) -> Result<StateHash, String> {
+        let found = found.inspect_err(|why| {
+            self.findings.update(|findings| findings.warn(diagnosis::state_check_failed(why)))
+        })?;
+        let differs = |(same, before): &(InstanceId, StateHash)| {
+            *same == instance && before.path == found.path && before.hash != found.hash
+        };
+        self.findings.update(|findings| {
+            findings.clear_warning(reason::STATE_CHECK_FAILED);
+            if self.expected.as_ref().is_some_and(differs) {
+                findings.warn(diagnosis::state_changed(&found.path, found.position));
+            }
+            findings.state_hash = Some(found.clone());
+        });
+        self.expected = Some((instance, found.clone()));
+        Ok(found)
+    }
+
+    /// Withdraws the state of an earlier instance, digest generation or configuration.
+    fn withdraw(&self) {
+        self.findings.update(|findings| {
+            findings.state_hash = None;
+            findings.clear_warning(reason::STATE_CHANGED);
+        });
+    }
+}

@@ -1,0 +1,132 @@
+//! Requests and hashes the application's state, for `app.stateCheck`.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+
+use decree_wire::document::StateCheck;
+use decree_wire::{digest_ignore, json_order};
+use sha2::{Digest, Sha256};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::replica::ports::state_endpoints::StateEndpoints;
+
+/// A larger state is hashed as it arrives, so the order of its fields counts.
+const MAX_SORTED_BYTES: usize = 8 << 20;
+
+/// The application's state endpoints, and the current configuration of state checks.
+#[derive(Debug)]
+pub(crate) struct StateChecker {
+    app: Arc<dyn StateEndpoints>,
+    config: watch::Receiver<Option<StateCheck>>,
+}
+
+impl StateChecker {
+    pub(crate) fn new(app: Arc<dyn StateEndpoints>, config: watch::Receiver<Option<StateCheck>>) -> Self {
+        Self { app, config }
+    }
+
+    pub(crate) fn path(&self) -> Option<String> {
+        self.config.borrow().as_ref().map(|check| check.path.clone())
+    }
+
+    pub(crate) fn interval_ms(&self) -> Option<u64> {
+        self.config.borrow().as_ref().map(|check| check.every_ms)
+    }
+
+    pub(crate) async fn hash(&self, path: &str, ignored: &Ignored) -> Result<String, String> {
+        let limit = self.app.timeout();
+        let mut hash = StateHasher::new(ignored);
+        let request = self.app.open_transfer().await?.save(path, &mut hash);
+        timeout(limit, request).await.map_err(|_| format!("GET {path} timed out after {limit:?}"))??;
+        hash.finish()
+    }
+}
+
+/// What a state's hash does not cover.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Ignored {
+    pub(crate) field_order: bool,
+    pub(crate) pointers: Vec<String>,
+}
+
+struct StateHasher<'a> {
+    hash: Sha256,
+    ignored: &'a Ignored,
+    /// The state so far, while it is to be rewritten.
+    buffer: Option<Vec<u8>>,
+}
+
+impl<'a> StateHasher<'a> {
+    fn new(ignored: &'a Ignored) -> Self {
+        Self { hash: Sha256::new(), ignored, buffer: (*ignored != Ignored::default()).then(Vec::new) }
+    }
+
+    fn finish(mut self) -> Result<String, String> {
+        if let Some(state) = self.buffer {
+            let kept = digest_ignore::remove(&state, &self.ignored.pointers);
+            let sorted = self.ignored.field_order.then(|| json_order::sorted(&kept)).flatten();
+            self.hash.update(sorted.as_deref().unwrap_or(&kept));
+        } else if !self.ignored.pointers.is_empty() {
+            // Its hash would report a divergence that is none.
+            return Err(format!(
+                "the state exceeds the {MAX_SORTED_BYTES} bytes that stateCheckIgnore allows"
+            ));
+        }
+        Ok(format!("{:x}", self.hash.finalize()))
+    }
+}
+
+impl Write for StateHasher<'_> {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        if let Some(start) = self.buffer.take_if(|buffer| buffer.len() + data.len() > MAX_SORTED_BYTES) {
+            self.hash.update(start);
+        }
+        match &mut self.buffer {
+            Some(buffer) => buffer.extend_from_slice(data),
+            None => self.hash.update(data),
+        }
+        Ok(data.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hash(state: &str, field_order: bool) -> String {
+        hash_without(state, &Ignored { field_order, pointers: vec![] }).unwrap()
+    }
+
+    fn hash_without(state: &str, ignored: &Ignored) -> Result<String, String> {
+        let mut hasher = StateHasher::new(ignored);
+        for chunk in state.as_bytes().chunks(1000) {
+            hasher.write_all(chunk).unwrap();
+        }
+        hasher.finish()
+    }
+
+    #[test]
+    fn only_a_small_state_is_sorted_and_only_with_the_setting() {
+        let plain = |state: &str| format!("{:x}", Sha256::digest(state));
+        let small = r#"{"b":2,"a":1}"#;
+        let large = format!(r#"{{"b":"{}","a":1}}"#, "x".repeat(MAX_SORTED_BYTES));
+        assert_eq!(hash(small, true), plain(r#"{"a":1,"b":2}"#));
+        assert_eq!(hash(small, false), plain(small));
+        assert_eq!(hash(&large, true), plain(&large));
+    }
+
+    #[test]
+    fn ignored_fields_are_left_out_unless_the_state_is_too_large() {
+        for field_order in [false, true] {
+            let ignored = Ignored { field_order, pointers: vec!["/*/ms".into()] };
+            let found = hash_without(r#"[{"b":2,"ms":7,"a":1}]"#, &ignored);
+            assert_eq!(found, Ok(hash(r#"[{"b":2,"a":1}]"#, field_order)));
+            assert!(hash_without(&" ".repeat(MAX_SORTED_BYTES + 1), &ignored).is_err());
+        }
+    }
+}

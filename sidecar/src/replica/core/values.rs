@@ -1,0 +1,80 @@
+//! The values that a replica stores in a snapshot.
+
+use std::io::Read;
+use std::sync::Arc;
+
+use decree_wire::comparison::StateHash;
+use decree_wire::position::Position;
+use decree_wire::settings::Settings;
+use serde::{Deserialize, Serialize};
+
+use super::decision::{ActiveSettings, LogState};
+use super::schedules::ActiveSchedules;
+use super::totals::AppliedTotals;
+use crate::log::StoredEntry;
+use crate::protocol::subscriptions::ledger::Ledger;
+use crate::replica::schema::{Chain, LastEntry, Retained};
+use crate::snapshot::error::Error;
+
+/// The replicated part of a replica's checkpoint. Stored as JSON.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Values {
+    pub(crate) last: LastEntry,
+    pub(crate) log_time: i64,
+    pub(crate) chain: Chain,
+    pub(crate) floor: Position,
+    pub(crate) kept: Retained,
+    pub(crate) settings: Settings,
+    pub(crate) totals: AppliedTotals,
+    #[serde(default, skip_serializing_if = "ActiveSchedules::is_empty")]
+    pub(crate) schedules: ActiveSchedules,
+    #[serde(default, skip_serializing_if = "Ledger::is_empty")]
+    pub(crate) subscriptions: Ledger,
+    /// The result of `app.stateCheck` at the snapshot's position, on which a majority agreed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) state_hash: Option<StateHash>,
+}
+
+impl Values {
+    /// The values of a replica that has processed only `first`, which holds `settings`.
+    pub(crate) fn initial(first: &StoredEntry, settings: Settings) -> Self {
+        Self {
+            last: LastEntry { position: first.entry.position, mark: first.mark },
+            log_time: first.entry.log_time,
+            chain: Chain::default(),
+            floor: Position(0),
+            kept: Retained::default(),
+            settings,
+            totals: AppliedTotals::default(),
+            schedules: ActiveSchedules::default(),
+            subscriptions: Ledger::default(),
+            state_hash: None,
+        }
+    }
+
+    /// The state from which an agent of `class` decides the entries after the snapshot.
+    pub(crate) fn log_state(&self, class: &str) -> LogState {
+        let settings = ActiveSettings::new(self.settings.clone(), class);
+        LogState {
+            log_time: self.log_time,
+            floor: self.floor,
+            settings,
+            totals: Arc::new(self.totals.clone()),
+            schedules: Arc::new(self.schedules.clone()),
+            subscriptions: self.subscriptions.clone(),
+        }
+    }
+
+    pub(crate) fn read(from: impl Read) -> Result<Self, Error> {
+        let values: Self = serde_json::from_reader(from).map_err(|error| {
+            Error::Failed(format!("cannot parse its values ({error}); upgrade this sidecar"))
+        })?;
+        match values.settings.level() {
+            level if level > decree_wire::PROTOCOL_LEVEL => {
+                Err(Error::Failed(format!("it needs protocol level {level}; upgrade this sidecar")))
+            }
+            _ => Ok(values),
+        }
+    }
+}

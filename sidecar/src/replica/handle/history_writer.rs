@@ -1,0 +1,70 @@
+//! Appends the history records that are due.
+
+use std::time::Duration;
+
+use decree_wire::heartbeat::{State, reason};
+use tokio::time::sleep;
+
+use super::Handle;
+use crate::log::Log;
+use crate::protocol::note::{Content, Note};
+use crate::replica::history::Schedule;
+use crate::util::ambient::random_id;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The most that is added to an agent's delay.
+const MAX_JITTER: Duration = Duration::from_millis(600);
+/// A replica with more lag may not have read the newest record yet.
+const MAX_LAG_MS: u64 = 250;
+
+/// One agent's access to the log.
+#[derive(Debug)]
+pub(crate) struct HistoryWriter<'a> {
+    pub(crate) replica: &'a Handle,
+    pub(crate) log: &'a dyn Log,
+    pub(crate) agent: &'a str,
+    pub(crate) class: &'a str,
+}
+
+impl HistoryWriter<'_> {
+    /// Runs until dropped.
+    pub(crate) async fn run(&self, is_draining: impl Fn() -> bool, is_outvoted: impl Fn() -> bool) {
+        let state = self.replica.state();
+        let jitter = MAX_JITTER * u32::from(random_id().as_bytes()[0]) / 256;
+        loop {
+            while state.history.read().is_idle() {
+                state.history.changed.notified().await;
+            }
+            sleep(POLL_INTERVAL).await;
+            // A replica that halted for its log may be connected to another one by now.
+            let (is_following, is_behind) = self.replica.with_progress(|progress| {
+                let is_stuck = progress.poisoned.is_some() || progress.withheld.is_some();
+                let is_retired =
+                    progress.trouble.as_ref().is_some_and(|trouble| trouble.reason == reason::RETIRED);
+                (
+                    progress.state == State::Running || is_stuck || is_retired,
+                    progress.lag_ms > Some(MAX_LAG_MS),
+                )
+            });
+            let is_last_resort = is_behind || is_outvoted();
+            let schedule = Schedule { jitter, is_last_resort, is_draining: is_draining() };
+            let Some(mut record) = is_following.then(|| state.history.read().due(schedule)).flatten() else {
+                continue;
+            };
+            let settings = self.replica.settings();
+            record.skips =
+                settings.map_or(0, |settings| settings.skips_up_to(&state.skips.borrow(), record.last));
+            let content = Content::History(record.clone());
+            let note = Note { agent: self.agent.into(), class: self.class.into(), content };
+            match self.log.append(&note.entry()).await {
+                Ok(_) => state.history.write().appended(&record),
+                Err(error) => {
+                    // An unavailable log is reported elsewhere.
+                    tracing::debug!(%error, "cannot append a history record");
+                    sleep(RETRY_DELAY).await;
+                }
+            }
+        }
+    }
+}

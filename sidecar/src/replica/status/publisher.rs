@@ -1,0 +1,111 @@
+//! Shares the replica's status. Anyone may read it, but changing a part takes that part's [`Writer`].
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::progress::Progress;
+use super::waiters::Waiters;
+use super::{CatchUp, Checks, DeliveryStatus, Findings, Halts, LogEnd, LogFacts, Status};
+
+#[derive(Debug, Default)]
+pub(crate) struct Publisher {
+    /// Never lock it while the progress is borrowed.
+    status: Mutex<Status>,
+    progress: watch::Sender<Progress>,
+    pub(crate) waiters: Waiters,
+}
+
+/// Access to one part of the status, and to no other. It can be cloned only if the part can.
+#[derive(Clone, Debug)]
+pub(crate) struct Writer<T>(Arc<Publisher>, fn(&mut Status) -> &mut T);
+
+/// The writer of each part, named for its owner.
+pub(crate) struct Writers {
+    pub(crate) checkpointer: Writer<CatchUp>,
+    pub(crate) dispatcher: Writer<DeliveryStatus>,
+    pub(crate) apply_loop: Writer<Halts>,
+    pub(crate) log_observer: Writer<LogFacts>,
+    pub(crate) monitor: Writer<Checks>,
+    /// These two parts collect reports, from whatever queries the log or checks the application.
+    pub(crate) end: Writer<LogEnd>,
+    pub(crate) findings: Writer<Findings>,
+}
+
+impl Publisher {
+    pub(crate) fn new() -> (Arc<Self>, Writers) {
+        let shared = Arc::new(Self::default());
+        let writers = Writers {
+            checkpointer: Writer(Arc::clone(&shared), |status| &mut status.catch_up),
+            dispatcher: Writer(Arc::clone(&shared), |status| &mut status.delivery),
+            apply_loop: Writer(Arc::clone(&shared), |status| &mut status.halts),
+            log_observer: Writer(Arc::clone(&shared), |status| &mut status.log),
+            monitor: Writer(Arc::clone(&shared), |status| &mut status.checks),
+            end: Writer(Arc::clone(&shared), |status| &mut status.end),
+            findings: Writer(Arc::clone(&shared), |status| &mut status.findings),
+        };
+        (shared, writers)
+    }
+
+    pub(crate) fn read(&self) -> impl Deref<Target = Status> {
+        self.status.lock()
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Progress> {
+        self.progress.subscribe()
+    }
+
+    pub(crate) fn progress(&self) -> watch::Ref<'_, Progress> {
+        self.progress.borrow()
+    }
+
+    /// Publishes the progress at this moment, and wakes the subscribers even if it is unchanged.
+    pub(crate) fn notify(&self) {
+        let mut status = self.status.lock();
+        self.progress.send_replace(status.progress(Instant::now()));
+    }
+
+    /// Publishes the progress at this moment, if it has changed.
+    pub(crate) fn refresh(&self) {
+        self.publish(&mut self.status.lock());
+    }
+
+    fn publish(&self, status: &mut Status) {
+        let new = status.progress(Instant::now());
+        self.progress.send_if_modified(|progress| std::mem::replace(progress, new) != *progress);
+    }
+}
+
+impl<T> Writer<T> {
+    /// Changes the part and publishes the progress. A halt fails all waiters.
+    pub(crate) fn update(&self, change: impl FnOnce(&mut T)) {
+        let Self(publisher, part) = self;
+        let mut status = publisher.status.lock();
+        let halt_before = status.refusal().cloned();
+        change(part(&mut status));
+        match status.refusal() {
+            halt if halt == halt_before.as_ref() => {}
+            Some(trouble) if status.halt().is_none() => {
+                tracing::info!(reason = trouble.reason, "{}", trouble.message);
+                publisher.waiters.halt(trouble);
+            }
+            Some(trouble) => {
+                tracing::error!(reason = trouble.reason, message = trouble.message, "the replica halted");
+                publisher.waiters.halt(trouble);
+            }
+            None => {
+                tracing::info!("the replica resumed");
+                publisher.waiters.clear_halt();
+            }
+        }
+        publisher.publish(&mut status);
+    }
+
+    /// Locks the part, for a change that the progress need not show before its next update.
+    pub(crate) fn lock(&self) -> MappedMutexGuard<'_, T> {
+        MutexGuard::map(self.0.status.lock(), self.1)
+    }
+}
