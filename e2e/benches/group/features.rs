@@ -10,7 +10,7 @@ use bytes::Bytes;
 use decree_bench::numbers::{median, ms, percentile};
 use decree_bench::ports::free_address;
 use decree_bench::receiver::{self, Busy};
-use decree_bench::rounds::{MEMBERS, ROUNDS, Round};
+use decree_bench::rounds::{self, MEMBERS, Round};
 use decree_bench::sidecars::Group;
 use serde_json::{Value, json};
 
@@ -56,7 +56,7 @@ pub(crate) async fn run(sidecar: &Path, seconds: Duration, clients: &[usize]) ->
     println!("\nmedians of {ROUNDS} alternating rounds; a proposal's response waits until it is applied");
     println!("clients | {:<24} |     p50  per second  × proposals", "work");
     // As a command, an increment is an ordinary payload.
-    let round = seconds / ROUNDS;
+    let round = seconds / rounds::ROUNDS;
     let increment = Bytes::from_static(br#"{"add":1}"#);
     for &clients in clients {
         let mut rows =
