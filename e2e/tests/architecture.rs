@@ -136,15 +136,17 @@ fn the_core_of_the_replica_has_no_async_code_io_or_clock() {
     let replica = root().join("sidecar/src/replica");
     let effects =
         ["async", "await", "tokio", "tracing", "Instant", "SystemTime", "now_ms", "fs", "io", "Mutex"];
-    let driver = ["Journal", "ReplicaState", "Dispatcher", "Log", "App", "Snapshots", "Events"];
+    let driver = ["Journal", "ReplicaState", "Dispatcher", "Log", "App", "Snapshots", "Admission"];
     assert_no_word(&replica.join("core"), &[&effects[..], &driver].concat());
 }
 
 #[test]
 fn observers_reach_neither_the_rest_of_the_replica_nor_each_other() {
     let shared = ["ReplicaState", "Publisher", "Writers", "Progress", "Handle", "Journal"];
-    let driver = ["Context", "Core", "Checkpointer", "Dispatcher", "Log", "App"];
-    assert_no_word(&root().join("sidecar/src/replica/observers"), &[shared, driver].concat());
+    let driver = ["Context", "Pipeline", "Core", "Checkpointer", "Dispatcher", "Log", "App"];
+    for module in ["observers", "checks/replay", "checks/state"] {
+        assert_no_word(&root().join("sidecar/src/replica").join(module), &[&shared[..], &driver].concat());
+    }
 
     let mut edges = imports::edges(&tree::modules(&root().join("sidecar/src/lib.rs")));
     edges.retain(|name, _| name.starts_with("replica::observers::"));
@@ -154,9 +156,32 @@ fn observers_reach_neither_the_rest_of_the_replica_nor_each_other() {
     }
 }
 
+#[test]
+fn the_replica_names_no_feature() {
+    let mut edges = imports::edges(&tree::modules(&root().join("sidecar/src/lib.rs")));
+    assert!(edges.contains_key("features::handover"));
+    edges.retain(|name, _| name.starts_with("replica") && !name.ends_with("::tests"));
+    assert!(!edges.is_empty());
+    for (module, imported) in edges {
+        assert_eq!(imported.iter().find(|name| name.starts_with("features")), None, "{module}");
+    }
+}
+
+#[test]
+fn the_context_of_the_replica_has_no_writer() {
+    let writers = ["Writer", "Reporter", "Dispatcher", "Checkpointer", "Observers", "mut"];
+    assert_no_word(&root().join("sidecar/src/replica/context"), &writers);
+}
+
+#[test]
+fn the_protocol_neither_reads_the_log_nor_opens_files() {
+    assert_no_word(&root().join("sidecar/src/protocol"), &["Log", "Reader", "Follower", "fs", "spawn"]);
+}
+
 /// Checks the code of a module and its submodules.
 fn assert_no_word(module: &Path, forbidden: &[&str]) {
-    for file in tree::files(module).into_iter().chain([module.with_extension("rs")]) {
+    let submodules = if module.is_dir() { tree::files(module) } else { Vec::new() };
+    for file in submodules.into_iter().chain([module.with_extension("rs")]) {
         let text = std::fs::read_to_string(&file).unwrap();
         let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
         let mut words = code.flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && c != '_'));

@@ -259,7 +259,7 @@ impl Agent {
         }
         troubles.extend(self.0.features.peer_lag.lock().trouble(Instant::now()));
         // A retired agent needs neither its replica nor its application to forward requests.
-        if self.0.features.rollout.keeps_relaying()
+        if self.0.features.handover.keeps_relaying()
             && self.phase() == Phase::Running
             && self.progress().is_some_and(|progress| progress.calls_for.is_none())
         {
@@ -282,7 +282,7 @@ impl Agent {
         troubles.extend(self.0.features.crdts.troubles());
         troubles.extend(self.0.features.snapshots.troubles());
         troubles.extend(self.0.features.calls.get().and_then(|calls| calls.trouble()));
-        if self.engine().is_some_and(|engine| !engine.replica.normalizes_calls()) {
+        if self.engine().is_some_and(|engine| !engine.replica.log().normalizes_calls()) {
             troubles.extend(self.0.features.calls.get().and_then(|calls| calls.level_request()));
         }
         troubles.extend(self.0.features.events.trouble());

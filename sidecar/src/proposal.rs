@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::app::Outcome;
 use crate::app::http::live::{LiveBody, LiveResponse, LiveResponses};
-use crate::features::events::Events;
 use crate::log::{self, Log, NewEntry};
+use crate::replica::ports::backpressure::Queues;
 use crate::replica::{self, KnownCommand, Progress, Resolution};
 use crate::telemetry::metrics::{Metrics, ProposalResult};
 use crate::telemetry::trace::{Span, Tracing};
@@ -137,7 +137,7 @@ pub struct Proposer {
     linger: Linger,
     quota: RateLimit,
     tracing: Tracing,
-    events: Events,
+    queues: Queues,
     live_responses: LiveResponses,
     gate: WriteGate,
 }
@@ -169,15 +169,15 @@ impl Proposer {
             linger: Linger::default(),
             quota: RateLimit::default(),
             tracing: Tracing::default(),
-            events: Events::default(),
+            queues: Queues::default(),
             live_responses: LiveResponses::default(),
             gate: WriteGate::default(),
         }
     }
 
-    /// Makes proposals subject to `quota` and to the backlog of `events`, and traces them.
-    pub(crate) fn with(self, quota: RateLimit, tracing: Tracing, events: Events) -> Self {
-        Self { quota, tracing, events, ..self }
+    /// Makes proposals subject to `quota` and to the backlog of `queues`, and traces them.
+    pub(crate) fn with(self, quota: RateLimit, tracing: Tracing, queues: Queues) -> Self {
+        Self { quota, tracing, queues, ..self }
     }
 
     /// Sets where responses are announced while they are being received.
@@ -245,7 +245,7 @@ impl Proposer {
         }
         let result = result.and_then(require_body);
         if let Ok(ProposalResponse { position, outcome: Some(_), .. }) = &result {
-            self.replica.acknowledge(*position);
+            self.replica.history().acknowledge(*position);
         }
         self.metrics.record_proposal(metric_result(&result), started.elapsed());
         if let Some(span) = span {
@@ -268,11 +268,11 @@ impl Proposer {
         if let Wait::Applied(_) = wait
             && let Some(release) = self.linger.release_time(self.backlog())
             // With keys, a new command need not wait for the backlog.
-            && !self.replica.has_keys()
+            && !self.replica.log().has_keys()
         {
             sleep_until(release.min(deadline)).await;
         }
-        if !self.replica.has_settings() {
+        if !self.replica.log().has_settings() {
             // The default source is part of the identity, and an import may replace it.
             self.require_following(deadline).await?;
         }
@@ -309,10 +309,10 @@ impl Proposer {
             None => {
                 // Only new entries count, so a client can always fetch the outcome of a retried command.
                 let _write = self.gate.enter().map_err(Error::NotFollowing)?;
-                if self.replica.is_read_only() {
+                if self.replica.log().is_read_only() {
                     return Err(Error::NotFollowing(write_gate::read_only()).into());
                 }
-                if let Some(what) = self.events.backpressure() {
+                if let Some(what) = self.queues.refusal() {
                     return Err(Error::Busy { what }.into());
                 }
                 self.quota.admit(&command)?;
@@ -459,7 +459,7 @@ impl Proposer {
     }
 
     fn default_source(&self) -> String {
-        self.replica.imported_source().unwrap_or_else(|| self.source.clone())
+        self.replica.log().imported_source().unwrap_or_else(|| self.source.clone())
     }
 
     /// The version to set on proposals, capped at the log's version as seen by the replica. Upgraded agents

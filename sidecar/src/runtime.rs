@@ -41,8 +41,6 @@ pub mod heartbeat;
 mod lag;
 pub mod process;
 mod proxy_threads;
-mod rollout;
-mod subscriptions;
 
 use proxy_threads::ProxyThreads;
 
@@ -201,19 +199,17 @@ async fn supervise(tasks: &mut Tasks, agent: &Agent, flushed: &CancellationToken
             () = tokio::time::sleep(SHUTDOWN_POLL_INTERVAL), if phase != Phase::Running => {}
         }
         let idle = agent.engine().is_none_or(|engine| {
-            engine.proposer.outstanding() == 0 && !engine.replica.awaits_history_record()
+            engine.proposer.outstanding() == 0 && !engine.replica.history().awaits_history_record()
         });
         agent.cancel_waits_if_application_gone();
         let votes = agent.member().is_some_and(LocalMember::needs_replacement);
-        let quiet = idle && agent.features().rollout.relayed_writes.is_empty();
+        let quiet = idle && agent.features().handover.relayed_writes.is_empty();
         let inputs = StepInputs { quiet, ended: engine_stopped, votes, alone: agent.application_exited() };
-        let must_leave = agent.features().rollout.is_used() || subscriptions::are_used(agent);
+        let must_leave = agent.features().handover.is_used() || agent.features().has_subscriptions();
         if !has_left && agent.phase() <= Phase::Draining && must_leave {
             has_left = agent.shutdown().current().ends_drain(inputs, Instant::now());
             if has_left {
-                // First, because the agent is inactive after a final snapshot.
-                subscriptions::flush(agent).await;
-                rollout::leave(agent).await;
+                features::leave(agent).await;
             }
         } else {
             agent.shutdown().step(inputs);

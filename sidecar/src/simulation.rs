@@ -24,11 +24,15 @@ use crate::agent::readiness::{self, ReadinessInputs};
 use crate::agent::shutdown::Phase;
 use crate::app::Outcome;
 use crate::features::calls::Calls;
+use crate::features::event_wiring;
 use crate::features::events::Events;
 use crate::features::handover::{Handover, Participant};
 use crate::features::subscriptions::session::Session;
+use crate::features::subscriptions::{AgentFacts, Subscriptions};
 use crate::log::Log;
-use crate::replica::{self, Handle, HistoryWriter, Journal, Progress, Replica, SnapshotAccess, StateChecker};
+use crate::replica::{
+    self, Handle, HistoryWriter, Journal, Options, Progress, Replica, SnapshotAccess, StateChecker, Wiring,
+};
 use crate::snapshot::Snapshots;
 use crate::snapshot::settings::Settings;
 use crate::util::ambient;
@@ -95,6 +99,7 @@ pub struct Sidecar {
     replica: Handle,
     snapshots: Snapshots,
     events: Events,
+    subscriptions: Subscriptions,
     calls: Arc<Calls>,
     handover: Arc<Handover>,
     skips: watch::Sender<Skips>,
@@ -163,31 +168,37 @@ impl Sidecar {
         };
         let (mut journal, recovered) = Journal::open_directory(directory, "boot", pod, None)?;
         journal.crash_point = Some(journal_crashes);
-        let (replica, handle) = Replica::resume(
-            replica_config,
-            log.clone(),
-            application.clone(),
-            application.clone(),
-            journal,
-            recovered,
-        )?;
-        let endpoints = Arc::new(application::Endpoints(application));
+        let endpoints = Arc::new(application::Endpoints(application.clone()));
         let calls = Calls::new(log.clone(), pod.clone(), class.clone());
         let participant =
             Participant { agent: pod.clone(), class: class.clone(), revision, ..Participant::default() };
         let handover = Handover::new(participant, log.clone(), snapshots.clone());
-        let replica = replica
-            .with_calls(calls.clone())
-            .with_batches(config.batch)
-            .with_events(events.clone())
-            .with_snapshots(SnapshotAccess {
+        let subscriptions = Subscriptions::default();
+        let wiring = Wiring {
+            options: Options { agent: pod.clone(), ..Options::default() },
+            admission: Some(handover.clone()),
+            calls: Some(calls.clone()),
+            snapshots: Some(SnapshotAccess {
                 snapshots: snapshots.clone(),
                 app: endpoints.clone(),
+                calls: calls.clone(),
+                streams: None,
                 volume: None,
-            })
-            .with_state_checker(StateChecker::new(endpoints, watch::channel(config.state_check).1))
-            .with_history(pod.clone(), accepted_replay.subscribe())
-            .with_handover(handover.clone());
+            }),
+            state_checker: Some(StateChecker::new(endpoints, watch::channel(config.state_check).1)),
+            accepted_replay: Some(accepted_replay.subscribe()),
+            ..event_wiring(&events, &subscriptions)
+        };
+        let (replica, handle) = Replica::resume(
+            replica_config,
+            log.clone(),
+            application.clone(),
+            application,
+            wiring,
+            journal,
+            recovered,
+        )?;
+        let replica = replica.with_batches(config.batch);
         let sidecar = Self {
             pod: config.pod,
             class: config.class,
@@ -195,6 +206,7 @@ impl Sidecar {
             replica: handle,
             snapshots,
             events,
+            subscriptions,
             calls,
             handover,
             skips,
@@ -217,7 +229,7 @@ impl Sidecar {
                 let is_held = events.is_stalled() || handover.is_open();
                 (!is_held).then_some(position)
             };
-            Box::pin(snapshots.run(position, || replica.is_behind() && !handover.is_open())).await;
+            Box::pin(snapshots.run(position, || replica.pace().is_behind() && !handover.is_open())).await;
             "the snapshot task ended".into()
         })
     }
@@ -240,7 +252,7 @@ impl Sidecar {
         let handover = self.handover.clone();
         let replica = self.replica.clone();
         Box::pin(async move {
-            handover.run(|| replica.handover_facts()).await;
+            handover.run(&replica).await;
             "the handover task ended".into()
         })
     }
@@ -251,26 +263,24 @@ impl Sidecar {
         let snapshots = self.snapshots.clone();
         let handover = self.handover.clone();
         let host = subscriptions::SimulatedHost { replica, snapshots, handover, endpoint };
-        let events = self.events.clone();
+        let subscriptions = self.subscriptions.clone();
         let log = self.log.clone();
         let agent = self.pod.clone();
         Box::pin(async move {
-            Session { subscriptions: events.subscriptions(), log: &*log, host: &host, agent: &agent }
-                .run()
-                .await;
+            Session { subscriptions: &subscriptions, log: &*log, host: &host, agent: &agent }.run().await;
             "the subscriptions' task ended".into()
         })
     }
 
     #[must_use]
     pub fn subscriptions(&self) -> Vec<SubscriptionReport> {
-        self.events.subscriptions().state().reports()
+        self.subscriptions.state().reports()
     }
 
     /// The causes of the events that a subscription lists as refused.
     #[must_use]
     pub fn refused_events(&self, subscription: &str) -> Vec<Position> {
-        let state = self.events.subscriptions().state();
+        let state = self.subscriptions.state();
         let controls = state.ledger.get(subscription).and_then(|active| active.controls.as_ref());
         controls
             .iter()
@@ -282,10 +292,10 @@ impl Sidecar {
     /// The state of the subscriptions, for the message of a failure.
     #[must_use]
     pub fn describe_subscriptions(&self) -> String {
-        let facts = self.replica.subscription_facts();
+        let facts = AgentFacts::of(&self.replica, &self.snapshots, Some(&self.handover));
         let role = self.handover.report().map(|report| report.role);
         let state = self.replica.with_progress(|progress| progress.state);
-        format!("{state:?}, {role:?}, {facts:?}, {}", self.events.subscriptions().state().describe())
+        format!("{state:?}, {role:?}, {facts:?}, {}", self.subscriptions.state().describe())
     }
 
     /// Shuts down gracefully. The other tasks must run until this returns, or the grace period ends.
@@ -338,7 +348,7 @@ impl Sidecar {
 
     /// Notes that a client has received the outcome of the command at `position`.
     pub fn acknowledge(&self, position: Position) {
-        self.replica.acknowledge(position);
+        self.replica.history().acknowledge(position);
     }
 
     /// The parts of a heartbeat that come from the replica and the snapshots.
@@ -392,7 +402,7 @@ impl Sidecar {
     /// The outcomes that this agent may emit now, and the cursor after them.
     #[must_use]
     pub fn unemitted(&self, limit: usize) -> Option<(Vec<(Position, Outcome)>, Position)> {
-        let is_wrong = self.replica.has_wrong_outcomes() || self.snapshots.is_outvoted();
+        let is_wrong = self.replica.history().has_wrong_outcomes() || self.snapshots.is_outvoted();
         let is_active = self.handover.report().is_none_or(|report| report.role == Role::Active);
         let (commands, cursor) = self.events.outbox().unemitted(limit)?;
         if !is_active || is_wrong {

@@ -98,7 +98,7 @@ impl Upstreams {
     }
 
     /// Adds the configured headers of upstream `name`, and returns that upstream.
-    fn add_headers(&self, name: &str, headers: &mut HeaderMap) -> Result<Arc<Upstream>, Error> {
+    pub(crate) fn add_headers(&self, name: &str, headers: &mut HeaderMap) -> Result<Arc<Upstream>, Error> {
         let (upstream, configured) = self.0.read().get(name).cloned().ok_or(Error::Unknown)?;
         // They replace the placeholder key that a client library insists on.
         headers.extend(configured);

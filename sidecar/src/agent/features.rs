@@ -21,9 +21,12 @@ use crate::config::watcher::LoadedExtensions;
 use crate::features::calls::Calls;
 use crate::features::counters::{self, Crdts};
 use crate::features::events::Events;
-use crate::features::handover::wiring::RolloutState;
+use crate::features::handover::wiring::HandoverSlot;
+use crate::features::subscriptions::Subscriptions;
 use crate::features::subscriptions::webhooks::Webhooks;
+use crate::features::subscriptions::wiring::AgentHost;
 use crate::proposal::{RateLimit, WriteGate};
+use crate::replica::Handle;
 use crate::snapshot::retention::Retention;
 use crate::snapshot::{self, Snapshots};
 use crate::telemetry::trace::{self, Environment, Tracing};
@@ -34,6 +37,7 @@ use crate::upstream::Upstreams;
 pub(crate) struct Features {
     pub(crate) crdts: Crdts,
     pub(crate) events: Events,
+    pub(crate) subscriptions: Subscriptions,
     pub(crate) upstreams: Upstreams,
     pub(crate) webhooks: Webhooks,
     /// Set once the log is open.
@@ -44,7 +48,7 @@ pub(crate) struct Features {
     pub(crate) tracing: Tracing,
     pub(crate) quota: RateLimit,
     pub(crate) snapshots: Snapshots,
-    pub(crate) rollout: RolloutState,
+    pub(crate) handover: HandoverSlot,
     pub(crate) traffic: Traffic,
     pub(crate) peer_lag: Mutex<PeerLag>,
     pub(crate) live_responses: LiveResponses,
@@ -78,8 +82,24 @@ impl Features {
         self.extensions.get().is_some_and(|updates| updates.borrow().extensions.backtest.is_some())
     }
 
+    /// Whether any class has a subscription whose events may leave.
+    pub(crate) fn has_subscriptions(&self) -> bool {
+        !self.is_backtest() && !self.subscriptions.state().ledger.is_empty()
+    }
+
+    pub(crate) fn subscription_host<'a>(&'a self, replica: &'a Handle) -> AgentHost<'a> {
+        AgentHost {
+            subscriptions: &self.subscriptions,
+            replica,
+            snapshots: &self.snapshots,
+            handover: self.handover.get(),
+            webhooks: &self.webhooks,
+            upstreams: &self.upstreams,
+        }
+    }
+
     pub(crate) fn subscription_reports(&self) -> Vec<SubscriptionReport> {
-        self.events.subscriptions().state().reports()
+        self.subscriptions.state().reports()
     }
 
     pub(crate) fn max_lag(&self) -> Option<Duration> {
@@ -91,7 +111,7 @@ impl Features {
         let features = &document.features;
         self.write_gate.set_closed(self.extensions().extensions.read_only);
         // Before the import, which makes the imported entries readable.
-        self.configure_handover();
+        self.handover.configure(&self.extensions());
         if let Some(import) = self.import.get() {
             import.configure(self.extensions().import);
         }
@@ -99,7 +119,7 @@ impl Features {
         self.configure_snapshots(pod, document, credentials);
         self.upstreams.configure(&features.upstreams, &credentials.upstream_tls, self.extensions());
         self.webhooks.configure(self.extensions());
-        self.crdts.configure(features.conflict_free.clone().map(|configured| crdt::Settings {
+        self.crdts.configure(features.conflict_free.clone().map(|configured| counters::Settings {
             engine: document.engine.clone(),
             configured,
             login: credentials.redis_login.clone(),
@@ -122,16 +142,6 @@ impl Features {
             reason: reason::WRITES_STOPPED.into(),
             message: "This agent accepts no writes, because spec.readOnly is set.".into(),
         })
-    }
-
-    pub(crate) fn configure_handover(&self) {
-        let Some(handover) = self.rollout.handover.get() else { return };
-        let loaded = self.extensions();
-        if let Some(first) = loaded.import.first_position {
-            handover.set_first_position(first);
-        }
-        let rollout = loaded.extensions.rollouts.get(&handover.view().own.class).cloned();
-        handover.configure(rollout);
     }
 
     pub(crate) fn configure_snapshots(

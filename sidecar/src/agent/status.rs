@@ -195,7 +195,7 @@ pub fn status(agent: &Agent) -> Status {
         proposals: engine.map(|engine| Proposals {
             outstanding: engine.proposer.outstanding(),
             limit: MAX_PENDING,
-            unrecorded: engine.replica.awaits_history_record(),
+            unrecorded: engine.replica.history().awaits_history_record(),
         }),
         heartbeats: agent.heartbeats(),
         conflict_free: agent.features().crdts.status(),
@@ -205,7 +205,7 @@ pub fn status(agent: &Agent) -> Status {
         snapshots: agent.features().snapshots.status(),
         events: agent.features().events.status(),
         subscriptions: agent.features().subscription_reports(),
-        rollout: agent.features().rollout.report(),
+        rollout: agent.features().handover.report(),
     }
 }
 

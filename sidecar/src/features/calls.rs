@@ -21,27 +21,27 @@ use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::position::Position;
 use decree_wire::settings::NORMALIZED_CALLS_LEVEL;
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::log::Log;
+use crate::protocol::calls::Recording;
 use crate::protocol::calls::message::{self, RecordedResponse, RequestHash};
 use crate::protocol::calls::records::{CommandRecords, Lookup};
-use crate::protocol::calls::{FailedCall, Recording};
-use crate::protocol::note::{CallId, StreamStop};
+use crate::protocol::note::CallId;
 
 mod abort;
 mod backtest;
 mod command;
+mod delivery;
 mod election;
 mod lookahead;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use backtest::CallBudget;
-pub(crate) use command::{AttemptCalls, CommandCalls, Error};
+pub(crate) use command::{CommandCalls, Error};
 use election::Candidate;
-pub(crate) use lookahead::Lookahead;
-use lookahead::PinnedRecords;
+use lookahead::{Lookahead, PinnedRecords};
 
 /// A shorter wait is not reported.
 const REPORT_AFTER: Duration = Duration::from_secs(3);
@@ -64,30 +64,6 @@ pub(crate) struct RecordedDelivery {
     calls: Arc<Calls>,
     pub(crate) command: Arc<CommandCalls>,
     _records: Option<PinnedRecords>,
-}
-
-impl RecordedDelivery {
-    /// Attributes calls to this command while `attempt` is pending.
-    pub(crate) async fn attempt<T>(&self, attempt: impl Future<Output = T>) -> T {
-        self.calls.in_delivery.lock().insert(self.command.position, Arc::clone(&self.command));
-        let result = attempt.await;
-        self.calls.in_delivery.lock().remove(&self.command.position);
-        result
-    }
-
-    /// Completes once the attempt after `failure` needs no backoff, because some agent has already begun it.
-    pub(crate) async fn retried(&self, FailedCall { retry, .. }: &FailedCall) {
-        if self.command.has_live_calls() {
-            return std::future::pending().await;
-        }
-        let position = self.command.position;
-        let find = |records: &CommandRecords| {
-            (records.claim(retry).is_some() || records.look_up(retry) != Lookup::Open).then_some(())
-        };
-        if self.command.stored.is_none() {
-            self.calls.lookahead.read_until(position, find).await;
-        }
-    }
 }
 
 impl Drop for RecordedDelivery {
@@ -119,11 +95,7 @@ impl Calls {
     }
 
     /// Starts the delivery of a command, unless it has no recorded upstreams.
-    pub(crate) fn begin(
-        self: &Arc<Self>,
-        place: Place<'_>,
-        recording: Recording<'_>,
-    ) -> Option<RecordedDelivery> {
+    fn begin(self: &Arc<Self>, place: Place<'_>, recording: Recording<'_>) -> Option<RecordedDelivery> {
         self.lookahead.set_has_keys(recording.requires_mark);
         (!recording.upstreams.is_empty()).then(|| RecordedDelivery {
             calls: Arc::clone(self),
@@ -150,17 +122,6 @@ impl Calls {
             .values()
             .next()
             .is_some_and(|command| command.requires_mark && command.records(upstream))
-    }
-
-    /// When the command at `position` last waited for a call. `None` means the only command in delivery.
-    pub(crate) fn last_wait(&self, position: Option<Position>) -> Option<Instant> {
-        let in_delivery = self.in_delivery.lock();
-        position.map_or(in_delivery.values().next(), |position| in_delivery.get(&position))?.last_wait()
-    }
-
-    /// See [`Lookahead::stream_stop`].
-    pub(crate) async fn stream_stop(&self, position: Position) -> Option<StreamStop> {
-        self.lookahead.stream_stop(position).await
     }
 
     /// Notes a call that [`NORMALIZED_CALLS_LEVEL`] would have treated differently.
@@ -191,14 +152,8 @@ message: format!(
         Some(Trouble { reason: reason::WAITING_FOR_CALL.into(), message })
     }
 
-    /// Whether the response with `status` that the application has just aborted is the outcome of the command at
-    /// `position`. `has_survived` tells whether the instance that aborted it is still listening.
-    pub(crate) async fn confirm_abort(
-        &self,
-        position: Position,
-        status: u16,
-        has_survived: impl Fn() -> bool,
-    ) -> bool {
+    /// Decides through the log whether an aborted response is the outcome, except in a backtest.
+    async fn confirm_abort(&self, position: Position, status: u16, has_survived: impl Fn() -> bool) -> bool {
         if self.backtest().is_some() {
             return abort::survives(has_survived).await;
         }

@@ -9,7 +9,7 @@
 //! Every agent keeps the outcomes after the cursor in memory, so that it can take over. No snapshot is stored until
 //! the cursor has passed it, so an agent that lacks outcomes can always get them by rebuilding its application.
 //!
-//! [`subscriptions`] send the same events elsewhere, and need no Kafka.
+//! [Subscriptions](super::subscriptions) send the same events elsewhere, and need no Kafka.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,13 +22,12 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use serde::Serialize;
 
-use super::subscriptions::Subscriptions;
-
 #[cfg(feature = "kafka")]
 mod cursor;
 #[cfg(feature = "kafka")]
 pub(crate) mod emitter;
 mod invalid_attributes;
+mod observer;
 pub(crate) mod outbox;
 pub(crate) mod records;
 
@@ -46,7 +45,6 @@ pub(crate) struct Events(Arc<Inner>);
 struct Inner {
     outbox: Mutex<Outbox>,
     report: Mutex<Report>,
-    subscriptions: Subscriptions,
     invalid_attributes: InvalidAttributes,
 }
 
@@ -72,28 +70,6 @@ pub(crate) struct EventsStatus {
 impl Events {
     pub(crate) fn outbox(&self) -> MutexGuard<'_, Outbox> {
         self.0.outbox.lock()
-    }
-
-    pub(crate) fn subscriptions(&self) -> &Subscriptions {
-        &self.0.subscriptions
-    }
-
-    /// Whether the replica must wait before it applies more.
-    pub(crate) fn is_full(&self) -> bool {
-        self.outbox().is_full() || self.subscriptions().state().pending.is_full()
-    }
-
-    /// Why new proposals must be rejected, if they must.
-    pub(crate) fn backpressure(&self) -> Option<&'static str> {
-        if self.outbox().has_backlog() {
-            return Some("too many events are waiting for Kafka");
-        }
-        self.subscriptions().state().has_backlog().then_some("too many events are waiting for a subscription")
-    }
-
-    /// Whether the application must be rebuilt to get missing outcomes.
-    pub(crate) fn wants_rebuild(&self) -> bool {
-        self.outbox().wants_rebuild() || self.subscriptions().state().wants_rebuild()
     }
 
     pub(crate) fn invalid_attributes(&self) -> &InvalidAttributes {

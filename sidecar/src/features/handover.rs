@@ -1,23 +1,32 @@
 //! One agent's part in handing its class over to another revision of the application.
 //!
-//! [`crate::protocol::revisions`] has the protocol. This module follows it in the log, even while the replica cannot, and
-//! `replica::rollout` does the steps that involve the application.
+//! [`crate::protocol::revisions`] has the protocol, and [`view`] what follows from it for this agent. [`follow`] and
+//! [`respond`] take part in it even while the replica cannot. [`admission`], [`incoming`] and [`outgoing`] do the steps
+//! that involve the application, and [`wiring`] connects all this to the rest of the sidecar.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
+use decree_wire::heartbeat::State;
 use decree_wire::position::Position;
 use decree_wire::rollout::{Role, Rollout, RolloutReport};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::log::{Log, StoredEntry};
+use crate::log::Log;
 use crate::protocol::note::{Content, HandoverNote, Note, Presence, Request};
+use crate::replica::{ApplicationHealth, Handle};
 use crate::snapshot::Snapshots;
 
+mod admission;
 mod follow;
+mod incoming;
+mod messages;
+mod outgoing;
 mod respond;
+mod restore;
 mod view;
 pub(crate) mod wiring;
 
@@ -53,6 +62,25 @@ pub(crate) struct ReplicaFacts {
 }
 
 impl ReplicaFacts {
+    fn of(replica: &Handle) -> Self {
+        let is_behind = replica.pace().is_behind();
+        let is_wrong = replica.history().has_wrong_outcomes();
+        let has_hold = replica.held_command().is_some();
+        let has_keys = replica.log().has_keys();
+        replica.with_progress(|progress| Self {
+            is_running: progress.state == State::Running,
+            has_application: !matches!(
+                progress.application,
+                ApplicationHealth::Unknown | ApplicationHealth::Unwell(_)
+            ),
+            is_behind,
+            is_suspect: is_wrong || progress.suspicion.is_some(),
+            blocked_at: progress.blocked_at(),
+            has_hold,
+            has_keys,
+        })
+    }
+
     /// Whether the replica has applied all that it can.
     fn has_caught_up(self) -> bool {
         self.is_running || self.blocked_at.is_some()
@@ -64,11 +92,25 @@ pub(crate) struct Handover {
     log: Arc<dyn Log>,
     snapshots: Snapshots,
     view: watch::Sender<View>,
+    replay: Mutex<Option<Replay>>,
+}
+
+/// A handover for which this agent replays another revision's commands.
+#[derive(Clone, Copy, Debug)]
+struct Replay {
+    begin: Position,
+    /// The snapshot that it started from.
+    origin: Option<Position>,
 }
 
 impl Handover {
     pub(crate) fn new(participant: Participant, log: Arc<dyn Log>, snapshots: Snapshots) -> Arc<Self> {
-        Arc::new(Self { log, snapshots, view: watch::Sender::new(View::new(participant)) })
+        Arc::new(Self {
+            log,
+            snapshots,
+            replay: Mutex::default(),
+            view: watch::Sender::new(View::new(participant)),
+        })
     }
 
     /// Applies the class's configuration. Call it before the replica runs.
@@ -86,9 +128,10 @@ impl Handover {
     }
 
     /// Runs until dropped. It does nothing for a class that has never used handovers.
-    pub(crate) async fn run(&self, replica: impl Fn() -> ReplicaFacts) {
+    pub(crate) async fn run(&self, replica: &Handle) {
+        let facts = || ReplicaFacts::of(replica);
         self.wait(View::is_used).await;
-        tokio::join!(biased; Box::pin(self.follow(&replica)), Box::pin(self.respond(&replica)));
+        tokio::join!(biased; Box::pin(self.follow(&facts)), Box::pin(self.respond(&facts)));
     }
 
     /// Do not hold the result across an `await`, or while you call another method.
@@ -112,6 +155,12 @@ impl Handover {
         view.is_used().then(|| view.report())
     }
 
+    /// Whether another revision's agents apply the commands. An agent that is paused for a handover is still active.
+    pub(crate) fn is_inactive(&self) -> bool {
+        let view = self.view();
+        view.is_used() && view.role() != Role::Active
+    }
+
     /// Whether the class is paused for a handover.
     pub(crate) fn is_open(&self) -> bool {
         self.view().revisions.open.is_some()
@@ -129,12 +178,6 @@ impl Handover {
             addresses.extend(view.own.address.clone());
         }
         addresses
-    }
-
-    /// Takes entries that the replica is about to process.
-    pub(crate) fn observe(&self, entries: &[StoredEntry]) {
-        self.view
-            .send_if_modified(|view| entries.iter().filter(|stored| view.observe(&stored.entry)).count() > 0);
     }
 
     /// Appends a note, and waits until the view includes it. After `None`, it may or may not be in the log.

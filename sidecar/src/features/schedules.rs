@@ -44,13 +44,13 @@ impl Scheduler<'_> {
         let standby = STANDBY_MS + STANDBY_MS * i64::from(random_id().as_bytes()[0]) / 128;
         let mut delay = standby;
         let mut retry_delay = MIN_RETRY_DELAY;
-        let mut schedules = self.replica.schedules();
+        let mut schedules = self.replica.log().schedules();
         let mut progress = self.replica.progress();
         loop {
             // The handle keeps both channels open.
             let _ = schedules.wait_for(|schedules| !schedules.is_empty()).await;
             let _ = progress.wait_for(|progress| progress.state == State::Running).await;
-            if self.replica.is_read_only() {
+            if self.replica.log().is_read_only() {
                 sleep(READ_ONLY_POLL_INTERVAL).await;
                 continue;
             }

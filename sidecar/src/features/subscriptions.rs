@@ -17,11 +17,15 @@ use decree_wire::subscription::Request;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::handover::Handover;
 use crate::protocol::subscriptions::record::Event;
+use crate::replica::Handle;
+use crate::snapshot::Snapshots;
 
 mod appender;
 pub(crate) mod backlog;
 mod merge;
+mod observer;
 mod pending;
 mod quorum;
 pub(crate) mod requests;
@@ -32,6 +36,7 @@ pub(crate) mod state;
 #[cfg(test)]
 mod tests;
 pub(crate) mod webhooks;
+pub(crate) mod wiring;
 
 use state::State;
 
@@ -39,8 +44,8 @@ use state::State;
 const READ_BACK_SPACING: Duration = Duration::from_millis(5);
 const READ_BACK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The agent's state, shared between the replica and the [`session`].
-#[derive(Debug, Default)]
+/// The agent's state, shared between the replica and the [`session`]. Cheap to clone.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Subscriptions(watch::Sender<State>);
 
 impl Subscriptions {
@@ -84,6 +89,18 @@ pub(crate) struct AgentFacts {
     pub(crate) is_wrong: bool,
     /// The command that is held until a skip is decided.
     pub(crate) held: Option<Position>,
+}
+
+impl AgentFacts {
+    /// What decides whether this agent's events may leave, for a subscription or for Kafka.
+    pub(crate) fn of(replica: &Handle, snapshots: &Snapshots, handover: Option<&Handover>) -> Self {
+        Self {
+            is_inactive: handover.is_some_and(Handover::is_inactive),
+            can_vote: replica.with_progress(|progress| progress.reached || progress.blocked_at().is_some()),
+            is_wrong: replica.history().has_wrong_outcomes() || snapshots.is_outvoted(),
+            held: replica.held_command(),
+        }
+    }
 }
 
 /// An endpoint's response.

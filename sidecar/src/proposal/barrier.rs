@@ -92,7 +92,7 @@ impl Handle {
         limit: Duration,
     ) -> Result<Option<PrefixGuard>, Error> {
         let target = read.uri.path_and_query().map_or("/", |target| target.as_str());
-        let current_key = || self.replica.key_of_read(target, &read.headers);
+        let current_key = || self.replica.log().key_of_read(target, &read.headers);
         self.within(limit, async {
             let Ticket { position, is_passed } = self.ticket().await?;
             if let Some(key) = current_key() {
@@ -223,7 +223,7 @@ impl Barriers {
                 position
             }
         };
-        if self.replica.has_keys() {
+        if self.replica.log().has_keys() {
             return Ok(Ticket { position, is_passed: false });
         }
         require_passed(self.replica.passed(position).await)?;

@@ -6,9 +6,13 @@ use decree_wire::heartbeat::reason;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::checks::hash_state;
+use super::checks::state::StateChecks;
 use super::context::Context;
 use super::core::current::Current;
 use super::core::values::Values;
+use super::delivery::Dispatcher;
+use super::pipeline::{Pipeline, SkipWatch};
 use super::ports::snapshots::SnapshotAccess;
 use super::schema::{Checkpoint, LastEntry};
 use crate::app::instance::verdict::Observation;
@@ -25,33 +29,43 @@ pub(crate) mod export;
 
 use export::ReplicaExport;
 
-/// Does what the round at the replica's position requires, if anything.
-pub(super) async fn take_part(context: &mut Context, stop: &CancellationToken) {
-    let Some(task) = context.observers.snapshots.task.take() else { return };
-    // Commands that overtook the round may have been in flight when the previous pass ended.
-    let last_received = context.dispatcher.attempts.received().map(|batch| *batch.end());
-    if !context.is_at_checkpoint() || last_received > context.checkpointer.position() {
-        return;
-    }
-    let Some(round) = Round::at_checkpoint(context) else { return };
-    // To the other agents, this is like a slow delivery.
-    round.context.dispatcher.set_delivering(Some(Instant::now()));
-    stop.run_until_cancelled(round.run(task)).await;
-    context.dispatcher.set_delivering(None);
-}
-
 /// A round or a handover at the entry `last`.
 pub(super) struct Round<'a> {
-    context: &'a mut Context,
-    access: SnapshotAccess,
+    context: &'a Context,
+    access: &'a SnapshotAccess,
+    current: &'a Current,
+    skips: &'a SkipWatch,
+    dispatcher: &'a mut Dispatcher,
+    state_checks: &'a mut StateChecks,
     pub(super) last: LastEntry,
 }
 
 impl<'a> Round<'a> {
-    pub(super) fn at_checkpoint(context: &'a mut Context) -> Option<Self> {
-        let access = context.observers.snapshots.access.clone()?;
-        let last = context.checkpointer.checkpoint()?.last?;
-        Some(Self { context, access, last })
+    /// Returns `None` without snapshots, and before the first entry.
+    pub(super) fn at_checkpoint(context: &'a Context, pipeline: &'a mut Pipeline) -> Option<Self> {
+        let current = pipeline.checkpointer.current()?;
+        Some(Self {
+            context,
+            access: context.snapshots.as_ref()?,
+            current,
+            skips: &pipeline.skips,
+            dispatcher: &mut pipeline.dispatcher,
+            state_checks: &mut pipeline.checks.state,
+            last: current.checkpoint.last?,
+        })
+    }
+
+    /// Votes or captures, unless the application may be past the checkpoint.
+    pub(super) async fn take_part(mut self, task: Task, stop: &CancellationToken) {
+        // Commands that overtook the round may have been in flight when the previous pass ended.
+        let last_received = self.dispatcher.attempts().received().map(|batch| *batch.end());
+        if !self.dispatcher.is_at_checkpoint() || last_received > Some(self.last.position) {
+            return;
+        }
+        // To the other agents, this is like a slow delivery.
+        self.dispatcher.report.set_delivering(Some(Instant::now()));
+        stop.run_until_cancelled(self.run(task)).await;
+        self.dispatcher.report.set_delivering(None);
     }
 
     /// Stores a snapshot of the state for which a majority has cast `vote`, unless an earlier handover did.
@@ -59,23 +73,23 @@ impl<'a> Round<'a> {
         if self.access.snapshots.has(self.last.position) {
             return Ok(());
         }
-        self.context.dispatcher.set_working(true);
+        self.dispatcher.report.set_working(true);
         let capture = self.capture().await?;
-        self.context.dispatcher.set_working(false);
+        self.dispatcher.report.set_working(false);
         if capture.vote != *vote {
             return Err(Error::failed("the application's state changed after the vote"));
         }
         self.access.snapshots.store_confirmed(capture).await
     }
 
-    async fn run(mut self, task: Task) {
+    async fn run(&mut self, task: Task) {
         let Task::Capture(sender) = task else {
             let (vote, _) = self.vote().await;
             return self.access.snapshots.vote(self.last.position, vote);
         };
-        self.context.dispatcher.set_working(true);
+        self.dispatcher.report.set_working(true);
         let captured = self.capture().await;
-        self.context.dispatcher.set_working(false);
+        self.dispatcher.report.set_working(false);
         if let Ok(capture) = &captured {
             self.access.snapshots.vote(self.last.position, capture.vote.clone());
         }
@@ -85,18 +99,13 @@ impl<'a> Round<'a> {
 
     /// This replica's vote, and the state check that went into it.
     pub(super) async fn vote(&mut self) -> (Vote, Result<Option<StateHash>, String>) {
-        let state = self.context.hash_state(self.last.position).await;
-        let Context { checkpointer, observers, .. } = &*self.context;
-        let position = self.last.position;
-        let digest = checkpointer
-            .checkpoint()
-            .map(|checkpoint| checkpoint.chain.at(position).hash)
-            .unwrap_or_default();
-        let vote = match (&state, observers.state_checks.path()) {
+        let state = hash_state(self.context, self.dispatcher, self.state_checks, self.last.position).await;
+        let digest = self.current.checkpoint.chain.at(self.last.position).hash;
+        let vote = match (&state, self.state_checks.path()) {
             (Ok(Some(state)), _) => Vote::with_state(&digest, &state.path, &state.hash),
             // An agent that cannot check its state agrees with no other.
             (Err(_), Some(path)) => {
-                Vote::with_state(&digest, &path, &format!("failed-{}", observers.replay_check.agent))
+                Vote::with_state(&digest, &path, &format!("failed-{}", self.context.options.agent))
             }
             (Ok(None) | Err(_), _) => Vote(digest),
         };
@@ -105,11 +114,11 @@ impl<'a> Round<'a> {
 
     async fn capture(&mut self) -> Result<Capture, Error> {
         let unprocessed = || Error::failed("the replica has processed no entry");
-        if self.context.have_skips_changed() {
+        if self.skips.has_changed() {
             return Err(Error::failed("the skipped commands have just changed"));
         }
         let skips = self.context.config.skips.borrow().clone();
-        let lineage = self.context.dispatcher.lineage.clone().ok_or_else(unprocessed)?;
+        let lineage = self.dispatcher.lineage().cloned().ok_or_else(unprocessed)?;
         let position = self.last.position;
         let id = SnapshotId {
             class: self.context.config.class.clone(),
@@ -127,16 +136,16 @@ impl<'a> Round<'a> {
         // After the copy, so that the hash also shows a loss of state during it.
         let (vote, state_hash) = self.vote().await;
         let state_hash = state_hash.map_err(|why| Error::Failed(format!("cannot check the state: {why}")))?;
-        let context = &*self.context;
+        let context = self.context;
         if context.state.status.read().findings.has_warning(reason::STATE_CHANGED) {
             return Err(Error::failed("the application's state changed without a command"));
         }
-        let Current { checkpoint, settings, totals, schedules, subscriptions } =
-            context.checkpointer.current().ok_or_else(unprocessed)?;
+        let Current { checkpoint, settings, totals, schedules, subscriptions } = self.current;
         let Checkpoint { log_time, chain, floor, swept, kept, .. } = checkpoint.clone();
         let settings = settings.log.clone();
         let totals = (**totals).clone();
         let schedules = (**schedules).clone();
+        let revisions = context.admission.revisions(&lineage).map(Box::new);
         let export = Box::new(ReplicaExport {
             values: Values {
                 last: self.last,
@@ -154,10 +163,10 @@ impl<'a> Round<'a> {
             swept,
             role: context.config.role(lineage),
             log: context.log.clone(),
-            events: context.observers.events.clone(),
+            queues: context.queues.clone(),
+            calls: self.access.calls.clone(),
             snapshots: self.access.snapshots.clone(),
         });
-        let revisions = context.current_revisions().map(Box::new);
         Ok(Capture { id, vote, skips, revisions, staging, state, export })
     }
 
@@ -169,7 +178,7 @@ impl<'a> Round<'a> {
     ) -> Result<AppState, Error> {
         let state = if let Source::Http { save, .. } = source {
             // The application may serve only one connection at a time.
-            self.context.dispatcher.disconnect().await;
+            self.dispatcher.disconnect().await;
             let mut out = PartWriter::create(staging, name)?;
             let transfer = self.access.app.open_transfer().await.map_err(Error::Failed)?;
             let headers = transfer.save(&save, &mut out).await.map_err(Error::Failed)?;

@@ -24,6 +24,7 @@ use super::status::resolution::Resolution;
 use super::status::waiters::Watermarks;
 use super::status::{CatchUp, Digests, StartHead};
 use crate::app::instance::InstanceId;
+use crate::protocol::revisions::StoredRevisions;
 use crate::protocol::subscriptions::ledger::Ledger;
 use crate::snapshot::manifest::Lineage;
 
@@ -36,6 +37,8 @@ pub(super) struct Checkpointer {
     current: Option<Current>,
     /// The position and digest from before a rebuild. Cleared once the replay has passed that position.
     replay_target: Option<ReplayTarget>,
+    /// The revisions as the journal has them.
+    revisions: Option<StoredRevisions>,
 }
 
 impl Checkpointer {
@@ -45,6 +48,7 @@ impl Checkpointer {
         status: Writer<CatchUp>,
         current: Option<Current>,
         replay_target: Option<ReplayTarget>,
+        revisions: Option<StoredRevisions>,
         is_same_instance: impl FnOnce() -> bool,
     ) -> Self {
         let checkpoint = current.as_ref().map(|current| &current.checkpoint);
@@ -59,7 +63,7 @@ impl Checkpointer {
             status.rebuild =
                 rebuilding.map(|checkpoint| ReplayEstimator::new(checkpoint.next(), Instant::now()));
         });
-        let checkpointer = Self { state, status, current, replay_target };
+        let checkpointer = Self { state, status, current, replay_target, revisions };
         checkpointer.publish_checkpoint();
         checkpointer
     }
@@ -78,6 +82,19 @@ impl Checkpointer {
 
     pub(super) fn replay_target(&self) -> Option<&ReplayTarget> {
         self.replay_target.as_ref()
+    }
+
+    pub(super) fn revisions(&self) -> Option<&StoredRevisions> {
+        self.revisions.as_ref()
+    }
+
+    /// Writes the revisions to the journal, if they have changed.
+    pub(super) fn save_revisions(&mut self, current: StoredRevisions) -> Result<(), Error> {
+        if self.revisions() != Some(&current) {
+            self.state.journal.save_revisions(&current)?;
+            self.revisions = Some(current);
+        }
+        Ok(())
     }
 
     /// The log being applied, or the one applied before the rebuild.
@@ -170,6 +187,15 @@ impl Checkpointer {
         self.state.journal.save_replay_target(None)
     }
 
+    /// Whether the application has received the command at a position that the checkpoint has passed.
+    pub(super) fn was_applied(&self, position: Position) -> Result<bool, Error> {
+        Ok(match self.state.journal.result(position)? {
+            Some(result) => matches!(result, ApplyResult::Applied(_)),
+            // Skip records never expire, so a position that is still in the window was applied.
+            None => self.state.journal.is_in_window(position)?,
+        })
+    }
+
     /// Drops the replay target if the previous instance applied the skipped command, because the digests must differ.
     pub(super) fn skip(&mut self, position: Position) -> Result<(), Error> {
         if self.replay_target.is_some() && self.state.journal.result(position)? != Some(ApplyResult::Skipped)
@@ -195,7 +221,7 @@ impl Checkpointer {
             && !dispatcher.is_overlapping()
             && entries.iter().any(|applied| matches!(applied.result, Some(ApplyResult::Applied(_))))
         {
-            dispatcher.set_instance(Some(instance));
+            dispatcher.report.set_instance(Some(instance));
             if checkpoint.instance.as_ref() != Some(instance) {
                 checkpoint.instance = Some(instance.clone());
             }
@@ -206,7 +232,7 @@ impl Checkpointer {
         };
         let mismatch = self.replay_target.as_ref().and_then(differs);
         let update = Update {
-            attempts: dispatcher.has_cleared_attempts().then_some(&dispatcher.attempts),
+            attempts: dispatcher.failures.has_cleared_attempts().then_some(dispatcher.attempts()),
             mismatch,
             history_from,
             start_head: self.status.lock().start_head(),
@@ -356,15 +382,15 @@ impl Checkpointer {
         if let Some(epoch) = ancestors.iter().find(|epoch| self.incarnation() == Some(&epoch.incarnation)) {
             // The application may have processed a command that the log has since lost.
             let in_doubt = self.state.recorded().begun.map(|pending| pending.position);
-            let received = in_doubt.max(dispatcher.attempts.received().map(|batch| *batch.end()));
+            let received = in_doubt.max(dispatcher.attempts().received().map(|batch| *batch.end()));
             if let Some(lost) =
                 received.max(journal.last_early()).filter(|received| epoch.fork < Some(*received))
             {
                 return Err(resume::lost_entries(lost, epoch));
             }
             // Do this first: the fork is not detected again once the new epoch is recorded.
-            dispatcher.forget_after(epoch.fork);
-            journal.save_attempts(&dispatcher.attempts)?;
+            dispatcher.failures.forget_after(epoch.fork);
+            journal.save_attempts(dispatcher.attempts())?;
             // An earlier instance or an interrupted commit may have left rows beyond the checkpoint.
             journal.truncate_after(epoch.fork)?;
         }

@@ -1,6 +1,78 @@
-//! The checks of the application.
+//! Finds out whether the application is in the state that the log implies.
+//!
+//! The checks follow the replica like observers, but it also consults them, and halts on what they find.
 
-pub(crate) mod replay;
-pub(crate) mod server_header;
-pub(crate) mod state;
-pub(crate) mod state_checker;
+use decree_wire::comparison::StateHash;
+use decree_wire::position::Position;
+use tokio::sync::watch;
+
+use super::context::Context;
+use super::delivery::Dispatcher;
+use super::status::Findings;
+use super::status::publisher::Writer;
+use crate::app::instance::InstanceId;
+use crate::app::instance::verdict::Observation;
+
+pub(super) mod replay;
+mod server_header;
+pub(super) mod state;
+pub(super) mod state_checker;
+
+use replay::ReplayCheck;
+use state::StateChecks;
+use state_checker::StateChecker;
+
+#[derive(Debug)]
+pub(super) struct Checks {
+    pub(super) replay: ReplayCheck,
+    pub(super) state: StateChecks,
+}
+
+impl Checks {
+    pub(super) fn new(
+        context: &Context,
+        state_checker: Option<StateChecker>,
+        accepted_replay: Option<watch::Receiver<Option<Position>>>,
+        findings: &Writer<Findings>,
+    ) -> Self {
+        let replay = ReplayCheck::new(
+            &context.config,
+            context.options.agent.clone(),
+            accepted_replay.unwrap_or_else(|| watch::channel(None).1),
+            context.state.history.clone(),
+            context.state.journal.clone(),
+            findings.clone(),
+        );
+        Self { replay, state: StateChecks::new(state_checker, findings.clone()) }
+    }
+}
+
+/// Hashes and publishes the state, which is that after `position`. Returns `None` without `app.stateCheck`.
+pub(super) async fn hash_state(
+    context: &Context,
+    dispatcher: &mut Dispatcher,
+    checks: &mut StateChecks,
+    position: Position,
+) -> Result<Option<StateHash>, String> {
+    let Some(path) = checks.path() else { return Ok(None) };
+    let instance = settled_instance(context, dispatcher).ok_or("the application's state is unknown")?;
+    // The application may serve only one connection at a time.
+    dispatcher.disconnect().await;
+    let _busy = context.state.traffic.track();
+    let found = checks.hash(position, path).await;
+    // A restarted application would have returned an empty state.
+    if settled_instance(context, dispatcher).as_ref() != Some(&instance) {
+        return Err("the application restarted".into());
+    }
+    checks.report(instance, found).map(Some)
+}
+
+/// The listening instance, if it holds exactly the applied commands.
+fn settled_instance(context: &Context, dispatcher: &Dispatcher) -> Option<InstanceId> {
+    let instance = match context.state.observe() {
+        Observation::Life(instance) => instance,
+        Observation::Hidden => InstanceId::unidentified(),
+        Observation::Nobody => return None,
+    };
+    (dispatcher.is_at_checkpoint() && context.is_instance_known()).then_some(instance)
+}

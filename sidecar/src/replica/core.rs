@@ -89,6 +89,8 @@ pub(super) enum Stop {
     Shared(Trouble),
     /// The application may have received the command at this position, which has since been skipped.
     ReceivedSkipped(Position),
+    /// A handover keeps this agent from processing it.
+    Handover,
 }
 
 /// The state of one pass over the log.
@@ -97,6 +99,8 @@ pub(super) struct Core {
     decider: Decider,
     /// The first position that has not been appended.
     next: Position,
+    /// The first position that a handover keeps this agent from processing.
+    limit: Option<Position>,
     /// The identities of decided commands that the journal does not have yet.
     window: HashMap<IdentityKey, (Position, Fingerprint)>,
     /// Decided entries without a result.
@@ -122,6 +126,7 @@ impl Core {
         let position = last.map(|last| last.position);
         Self {
             next: position.map_or(Position(0), Position::next),
+            limit: None,
             window: HashMap::new(),
             queue: VecDeque::new(),
             overlap: Overlap::default(),
@@ -135,6 +140,29 @@ impl Core {
             effects: VecDeque::new(),
             decider,
         }
+    }
+
+    /// Takes the handover's limit. It may move before entries that were appended already.
+    pub(super) fn set_limit(&mut self, limit: Option<Position>) {
+        self.limit = limit;
+    }
+
+    /// Whether `position` is before the handover's limit.
+    pub(super) fn admits(&self, position: Position) -> bool {
+        self.limit.is_none_or(|limit| position < limit)
+    }
+
+    /// Whether the entry at `position` may be appended now.
+    pub(super) fn can_append(&self, position: Position) -> bool {
+        self.has_capacity() && self.admits(position)
+    }
+
+    /// Fails if the next entry is at the handover's limit. Call it before each [`Self::step`]. `waiting` is the first
+    /// entry that has been read but not appended, because a log may skip positions.
+    pub(super) fn check_limit(&self, waiting: Option<Position>) -> Result<(), Stop> {
+        let following = self.position.map_or(Position(0), Position::next);
+        let next = self.peek().map(Decided::position).or(waiting).unwrap_or(following);
+        if self.admits(next) { Ok(()) } else { Err(Stop::Handover) }
     }
 
     /// Whether more entries fit in the queue. A totals record fills it, because it holds a copy of all totals.

@@ -449,6 +449,14 @@ pub(super) fn ended() -> Trouble {
     trouble("Stopping", "The sidecar is stopping. Retry the request.".to_owned())
 }
 
+pub(super) fn origin_missing(origin: Position) -> Trouble {
+    let message = format!(
+        "There is no usable snapshot at position {origin} or later, and another revision applied the commands up to \
+         there. Check the snapshot store, or run decree snapshot while a pod of this revision is ready."
+    );
+    trouble(reason::RESTORING, message)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,7 +11,7 @@ use super::journal;
 
 /// Why the apply loop stopped, temporarily or permanently.
 #[derive(Debug)]
-pub(super) enum Halt {
+pub(crate) enum Halt {
     /// Shutdown was requested.
     Stopped,
     /// A transient problem. Retry after a delay.
@@ -45,7 +45,7 @@ pub(super) enum Halt {
 
 /// Applied entries that were lost when the log forked.
 #[derive(Debug)]
-pub(super) struct LostEntries {
+pub(crate) struct LostEntries {
     /// The last surviving position, or `None` if nothing survived.
     pub(super) fork: Option<Position>,
     /// A human-readable description.
@@ -59,7 +59,7 @@ impl From<journal::Error> for Halt {
 }
 
 /// Interval between checks of the application instance, and the timeout of one log read.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()

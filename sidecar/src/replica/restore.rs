@@ -12,10 +12,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::context::Context;
 use super::halt::{Halt, sleep_or_stop};
+use super::pipeline::Pipeline;
 use super::ports::snapshots::SnapshotAccess;
-use super::status::Halted;
-use super::{diagnosis, resume, rollout};
-use crate::features::handover::View;
+use super::state::ReplicaState;
+use super::status::publisher::Writer;
+use super::status::{Halted, Halts};
+use super::{diagnosis, resume};
 use crate::log::Log;
 use crate::snapshot::candidate::Candidate;
 use crate::snapshot::error::Error;
@@ -35,21 +37,16 @@ const SYNC_RETRY_DELAY: Duration = Duration::from_millis(250);
 const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Claims the application's volume, if the pod has one.
-pub(super) fn claim_volume(context: &mut Context) -> Result<(), Halt> {
-    let root = context.observers.snapshots.access.as_ref().and_then(|access| access.volume.as_ref());
-    let Some(root) = root else { return Ok(()) };
-    if context.volume.is_some() {
-        return Ok(());
-    }
+pub(super) fn claim_volume(context: &Context, pipeline: &mut Pipeline) -> Result<Option<Arc<Volume>>, Halt> {
+    let Some(SnapshotAccess { volume: Some(root), .. }) = &context.snapshots else { return Ok(None) };
     let owner = format!("{}/{}", context.config.engine, context.config.class);
     let claimed = Volume::claim(root, &owner, &context.config.pod);
     let volume = claimed.map_err(|error| Halt::Wait(diagnosis::volume_unusable(&error)))?;
-    if !volume.is_released() && context.checkpointer.current().is_some() {
+    if !volume.is_released() && pipeline.checkpointer.current().is_some() {
         // The sidecar stopped between restoring the volume and releasing it.
-        context.start_over(false)?;
+        pipeline.start_over(false)?;
     }
-    context.volume = Some(Arc::new(volume));
-    Ok(())
+    Ok(Some(Arc::new(volume)))
 }
 
 /// What earlier attempts at a restore have shown.
@@ -69,30 +66,31 @@ impl Restorer {
     /// Restores the newest usable snapshot into an empty application. Without one, prepares for a full replay.
     pub(super) async fn restore(
         &mut self,
-        context: &mut Context,
+        context: &Context,
+        pipeline: &mut Pipeline,
+        halts: &Writer<Halts>,
         stop: &CancellationToken,
     ) -> Result<(), Halt> {
-        let Some(access) = context.observers.snapshots.access.clone() else { return Ok(()) };
+        let Some(access) = &context.snapshots else { return Ok(()) };
         if access.snapshots.settings().is_some() {
-            let expected = context.config.expected.borrow().clone();
-            let verified = resume::verify(&*context.log, expected, context.checkpointer.resume_point());
-            let lineage = stop.run_until_cancelled(verified).await.ok_or(Halt::Stopped)??;
-            context.set_lineage(&lineage)?;
+            let lineage =
+                stop.run_until_cancelled(pipeline.verify_log(context)).await.ok_or(Halt::Stopped)??;
+            pipeline.set_lineage(&lineage)?;
             // On a new Raft member, this waits until it knows where its log starts.
             let earliest = stop.run_until_cancelled(context.log.earliest()).await.ok_or(Halt::Stopped)?;
             earliest.map_err(|error| Halt::Wait(diagnosis::unreachable(&error)))?;
-            let restored = self.restore_newest(context, &access, &lineage, stop).await;
-            context.dispatcher.end_restore();
+            let restored = self.restore_newest(context, pipeline, halts, access, &lineage, stop).await;
+            pipeline.dispatcher.report.set_restoring(None);
             let failure = match restored? {
                 Ok(true) => return Ok(()),
                 Ok(false) => None,
                 Err(error) => Some(error),
             };
-            if let Some(origin) = origin(context) {
+            if let Some(origin) = context.admission.origin() {
                 let blocked = failure.as_ref().map(diagnosis::restore_blocked);
-                return Err(Halt::Wait(blocked.unwrap_or_else(|| rollout::origin_missing(origin))));
+                return Err(Halt::Wait(blocked.unwrap_or_else(|| diagnosis::origin_missing(origin))));
             }
-            let is_incoming = context.with_handover(|view| view.incoming().is_some()) == Some(true);
+            let is_incoming = context.admission.is_incoming();
             match (resume::check_readable(&*context.log, Position(0)).await, failure) {
                 (readable, Some(error)) if is_incoming || matches!(readable, Err(Halt::Trimmed(_))) => {
                     return Err(Halt::Wait(diagnosis::restore_blocked(&error)));
@@ -110,7 +108,9 @@ impl Restorer {
     /// Returns whether a snapshot was restored, or why the store could not be used.
     async fn restore_newest(
         &mut self,
-        context: &mut Context,
+        context: &Context,
+        pipeline: &mut Pipeline,
+        halts: &Writer<Halts>,
         access: &SnapshotAccess,
         lineage: &Lineage,
         stop: &CancellationToken,
@@ -120,7 +120,7 @@ impl Restorer {
             && context.log.own_end().is_none()
             && started.elapsed() < SYNC_TIMEOUT
         {
-            context.set_waiting(Some(diagnosis::restoring(None)));
+            halts.set_waiting(Some(diagnosis::restoring(None)));
             sleep_or_stop(stop, SYNC_POLL_INTERVAL).await?;
         }
         let mut candidates =
@@ -128,15 +128,7 @@ impl Restorer {
                 Ok(candidates) => candidates,
                 Err(error) => return Ok(Err(error)),
             };
-        let is_unread = |view: &View| {
-            candidates.iter().any(|candidate| {
-                view.stored_in(&candidate.manifest).is_some() && candidate.manifest.id.position >= view.next
-            })
-        };
-        if context.with_handover(is_unread) == Some(true) {
-            if let Some(handover) = &context.dispatcher.handover {
-                handover.change(|view| view.has_history = true);
-            }
+        if !context.admission.prepare_for(&candidates) {
             return Err(Halt::Wait(diagnosis::restoring(None)));
         }
         candidates.retain(|Candidate { manifest, .. }| {
@@ -150,7 +142,7 @@ impl Restorer {
             let position = snapshot.manifest.id.position;
             // A snapshot that has failed its check is the last resort. It may suit another version of the application.
             if snapshot.is_rejected
-                && origin(context).is_none()
+                && context.admission.origin().is_none()
                 && log_continues(&*context.log, Position(0)).await?
             {
                 break;
@@ -159,20 +151,36 @@ impl Restorer {
                 continue;
             }
             // The operator may skip a held command as soon as this agent has reported that it lacks it.
-            context.config.skips.mark_unchanged();
-            context
+            pipeline.skips.mark_seen();
+            pipeline
                 .dispatcher
                 .begin_restore(position)
                 .map_err(|held| Halt::Held(diagnosis::withheld(held)))?;
             if !access.snapshots.respects(&snapshot.manifest, &context.config.skips.borrow(), lineage) {
                 continue;
             }
-            context.set_waiting(Some(diagnosis::restoring(Some(position))));
+            halts.set_waiting(Some(diagnosis::restoring(Some(position))));
             match stop.run_until_cancelled(access.snapshots.stage(snapshot)).await.ok_or(Halt::Stopped)? {
                 Ok(staging) => {
-                    self.install(Installation { context, access, snapshot, staging, lineage, stop }).await?;
-                    self.fall_back_if_contradicted(context, access, snapshot, &candidates[index + 1..])
-                        .await?;
+                    self.install(Installation {
+                        context,
+                        pipeline,
+                        halts,
+                        access,
+                        snapshot,
+                        staging,
+                        lineage,
+                        stop,
+                    })
+                    .await?;
+                    self.fall_back_if_contradicted(
+                        context,
+                        pipeline,
+                        access,
+                        snapshot,
+                        &candidates[index + 1..],
+                    )
+                    .await?;
                     self.failed_checks.clear();
                     return Ok(Ok(true));
                 }
@@ -196,7 +204,7 @@ impl Restorer {
     async fn install(&mut self, mut installation: Installation<'_>) -> Result<(), Halt> {
         let installed = async {
             let values = installation.read_values()?;
-            self.end_trimmed_halt(installation.context);
+            self.end_trimmed_halt(&installation.context.state, installation.halts);
             Box::pin(installation.load(&values)).await?;
             Ok(values)
         };
@@ -221,18 +229,19 @@ impl Restorer {
     async fn fall_back_if_contradicted(
         &mut self,
         context: &Context,
+        pipeline: &Pipeline,
         access: &SnapshotAccess,
         snapshot: &Candidate,
         others: &[Candidate],
     ) -> Result<(), Halt> {
-        let Some(what) = context.observers.replay_check.first_contradiction() else { return Ok(()) };
+        let Some(what) = pipeline.checks.replay.first_contradiction() else { return Ok(()) };
         let is_marked = Box::pin(access.snapshots.reject(snapshot, what)).await;
         // A new pod knows only the marks in the store, and would otherwise repeat this forever.
         let keeps_pod = context.config.restart != Restart::Pod && context.volume.is_none();
         let others = others.iter().filter(|other| keeps_pod || !other.is_rejected);
         let starts: Vec<_> = others
             .map(|other| other.manifest.id.position.next())
-            .chain(origin(context).is_none().then_some(Position(0)))
+            .chain(context.admission.origin().is_none().then_some(Position(0)))
             .collect();
         if !keeps_pod && !is_marked {
             return Ok(());
@@ -241,7 +250,7 @@ impl Restorer {
             if log_continues(&*context.log, start).await? {
                 self.failed_checks.push(snapshot.manifest.id.position);
                 let why = format!("it was restored from a snapshot that failed its check ({what})");
-                return Err(context.dispatcher.invalidate_state(why));
+                return Err(pipeline.dispatcher.report.invalidate_state(why));
             }
         }
         Ok(())
@@ -252,41 +261,46 @@ impl Restorer {
     pub(super) async fn handle_trimmed(
         &mut self,
         context: &Context,
+        pipeline: &Pipeline,
+        halts: &Writer<Halts>,
         trouble: Trouble,
         stop: &CancellationToken,
     ) -> Result<bool, Halt> {
-        let access = context.observers.snapshots.access.as_ref();
+        let access = context.snapshots.as_ref();
         let snapshots = access.map(|access| access.snapshots.clone()).unwrap_or_default();
-        if (context.checkpointer.current().is_some() || context.is_volume_released())
+        if (pipeline.checkpointer.current().is_some() || context.is_volume_released())
             && snapshots.settings().is_some()
             && let Some(Ok(candidates)) = stop.run_until_cancelled(snapshots.candidates()).await
             && let Some(newest) = candidates.iter().map(|snapshot| snapshot.manifest.id.position).max()
             && resume::check_readable(&*context.log, newest.next()).await.is_ok()
         {
-            context.dispatcher.invalidate_state("it fell behind the start of the log and needs a snapshot");
-            self.end_trimmed_halt(context);
+            pipeline
+                .dispatcher
+                .report
+                .invalidate_state("it fell behind the start of the log and needs a snapshot");
+            self.end_trimmed_halt(&context.state, halts);
             return Ok(true);
         }
         // A member's log is purged as soon as it reconnects, but the snapshots take longer to arrive.
         let is_local = snapshots.settings().is_some_and(|settings| !settings.has_bucket());
         if is_local && self.trimmed_since.get_or_insert_with(Instant::now).elapsed() < SYNC_TIMEOUT {
-            context.halts.update(|halts| halts.set_unknown(diagnosis::awaiting_snapshot(), None));
+            halts.update(|halts| halts.set_unknown(diagnosis::awaiting_snapshot(), None));
             sleep_or_stop(stop, SYNC_RETRY_DELAY).await?;
             return Ok(false);
         }
         self.is_halted = true;
-        context.set_halted(Some(Halted::Local(trouble)));
+        halts.set_halted(Some(Halted::Local(trouble)));
         stop.run_until_cancelled(snapshots.enabled()).await.ok_or(Halt::Stopped)?;
         sleep_or_stop(stop, TRIMMED_RETRY_DELAY).await?;
         Ok(false)
     }
 
-    pub(super) fn end_trimmed_halt(&mut self, context: &Context) {
-        if self.trimmed_since.take().is_some() && context.state.recorded().lost.is_none() {
-            context.halts.update(|halts| halts.unknown = None);
+    pub(super) fn end_trimmed_halt(&mut self, state: &ReplicaState, halts: &Writer<Halts>) {
+        if self.trimmed_since.take().is_some() && state.recorded().lost.is_none() {
+            halts.update(|halts| halts.unknown = None);
         }
         if std::mem::take(&mut self.is_halted) {
-            context.set_halted(None);
+            halts.set_halted(None);
         }
     }
 }
@@ -299,11 +313,6 @@ async fn log_continues(log: &dyn Log, position: Position) -> Result<bool, Halt> 
     }
 }
 
-/// The snapshot of the last handover. Another revision applied the commands before it.
-fn origin(context: &Context) -> Option<Position> {
-    context.with_handover(View::origin)?
-}
-
 fn can_restore(context: &Context, access: &SnapshotAccess, manifest: &Manifest, lineage: &Lineage) -> bool {
     let source = access.snapshots.settings().map(|settings| settings.source());
     let fits = match manifest.state {
@@ -311,7 +320,7 @@ fn can_restore(context: &Context, access: &SnapshotAccess, manifest: &Manifest, 
         AppState::Http { .. } => matches!(source, Some(Source::Http { .. })),
         AppState::Volume { .. } => context.volume.is_some() && !context.is_volume_released(),
     };
-    fits && context.with_handover(|view| view.may_restore(manifest)) != Some(false)
+    fits && context.admission.may_restore(manifest)
         && lineage.includes(&manifest.id)
         && access.snapshots.respects(manifest, &context.config.skips.borrow(), lineage)
 }

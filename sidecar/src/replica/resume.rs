@@ -9,11 +9,12 @@ use decree_wire::entry::Body;
 use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::settings::Settings;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use super::diagnosis;
-use super::halt::{Halt, LostEntries};
+use super::halt::{Halt, LostEntries, POLL_INTERVAL};
 use super::schema::LastEntry;
-use crate::log::{Error, Log, Reader, StoredEntry};
+use crate::log::{Batch, Error, Log, Reader, StoredEntry};
 use crate::snapshot::manifest::Lineage;
 
 /// How long to wait for the last applied entry. A new leader's log end may briefly lag behind earlier reads.
@@ -231,4 +232,13 @@ pub(super) fn settings(
         }
     }
     Ok(None)
+}
+
+/// Reads the next batch, which is empty if nothing arrives in time.
+pub(super) async fn next_batch(reader: &mut dyn Reader, stop: &CancellationToken) -> Result<Batch, Halt> {
+    tokio::select! {
+        biased;
+        () = stop.cancelled() => Err(Halt::Stopped),
+        batch = reader.next(POLL_INTERVAL) => batch.map_err(|error| Halt::Wait(diagnosis::unreachable(&error))),
+    }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use bytes::Bytes;
+use bytes::{Buf, BufMut, Bytes};
 use decree_wire::heartbeat;
 use decree_wire::position::{Incarnation, Position};
 use serde::{Deserialize, Serialize};

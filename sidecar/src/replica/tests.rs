@@ -6,18 +6,15 @@ use decree_wire::control::Control;
 use decree_wire::document::backtest::Backtest;
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
-use decree_wire::probe::Restart;
 use decree_wire::settings::Dedup;
-use tokio::sync::watch;
 
-use super::checks::replay::ReplayCheck;
-use super::config::Config;
 use super::core::applied::Applied;
 use super::core::tests::{command, decider};
-use super::journal::Journal;
-use super::observers::Observers;
-use super::status::publisher::Publisher;
+use crate::features::backtest::OutcomeFile;
 use crate::features::calls::Calls;
+use crate::features::event_wiring;
+use crate::features::events::Events;
+use crate::features::subscriptions::Subscriptions;
 use crate::log::memory::MemoryLog;
 
 #[tokio::test]
@@ -30,7 +27,7 @@ async fn a_backtest_does_not_follow_the_subscriptions() {
     settings.level = Some(decree_wire::PROTOCOL_LEVEL);
     settings
         .classes
-        .entry(class.clone())
+        .entry(class)
         .or_default()
         .extensions
         .subscriptions
@@ -48,28 +45,18 @@ async fn a_backtest_does_not_follow_the_subscriptions() {
     };
 
     let folder = tempfile::tempdir().unwrap();
-    let config = Config {
-        engine: first.role.engine.clone(),
-        cluster: watch::channel(String::new()).1,
-        class,
-        version: 1,
-        replicates: false,
-        restart: Restart::Pod,
-        pod: "pod".into(),
-        state: folder.path().into(),
-        expected: watch::channel(None).1,
-        skips: watch::channel(Default::default()).1,
-    };
-    let journal = Arc::new(Journal::open_directory(&config.state, "boot", "pod", None).unwrap().0);
     for is_backtest in [true, false] {
-        let (_, writers) = Publisher::new();
-        let check = ReplayCheck::new(&config, Arc::default(), journal.clone(), writers.findings.clone());
-        let mut observers = Observers::new(check, writers.log_observer, &writers.findings);
+        let subscriptions = Subscriptions::default();
+        let mut wiring = event_wiring(&Events::default(), &subscriptions);
         let budget = Calls::new(Arc::new(MemoryLog::new()), String::new(), String::new())
             .start_backtest(Default::default());
         let backtest = Backtest { file: folder.path().join("outcomes"), class: Default::default() };
-        observers.outcome_file.backtest = is_backtest.then_some((backtest, budget));
-        observers.applied(&applied, false).unwrap();
-        assert_eq!(observers.events.subscriptions().state().ledger.is_empty(), is_backtest);
+        if is_backtest {
+            OutcomeFile::new(backtest, budget, None).attach(&mut wiring);
+        }
+        for observer in &mut wiring.observers {
+            observer.applied(&applied, false).unwrap();
+        }
+        assert_eq!(subscriptions.state().ledger.is_empty(), is_backtest);
     }
 }

@@ -5,18 +5,15 @@ use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use decree_wire::document::extensions::StreamLimits;
 use decree_wire::document::group::Group;
 use decree_wire::document::skips::Skips;
-use decree_wire::document::{Class, Document, Mode, Order, StateCheck};
-use decree_wire::position::{Incarnation, Position};
+use decree_wire::document::{Class, Document, Mode, Order};
+use decree_wire::position::Incarnation;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, LocalPoolHandle};
 
-use super::lag::LagCheck;
-use super::{features, rollout, subscriptions};
-use crate::agent::shutdown::Phase;
+use super::features;
 use crate::agent::{Agent, Engine};
 use crate::app::App;
 use crate::app::http::{HttpApp, Settings, Target};
@@ -26,17 +23,17 @@ use crate::backend::heartbeat::Publish;
 use crate::backend::raft::member::LocalMember;
 use crate::config::Locations;
 use crate::config::watcher::ConfigUpdates;
-use crate::features::calls::Calls;
 use crate::features::counters::LogAccess;
-use crate::features::schedules::Scheduler;
+use crate::features::event_wiring;
 use crate::log::Log;
 use crate::proposal::Proposer;
 use crate::proposal::barrier::Barriers;
-use crate::replica::{self, HistoryWriter, Replica, SnapshotAccess, StateChecker, Streams};
+use crate::replica::{self, Replica, Wiring};
 use crate::telemetry::metrics::timed::TimedApp;
 use crate::telemetry::traced_app::TracedApp;
 
 mod backend;
+mod background;
 #[cfg(feature = "kafka")]
 mod events;
 #[cfg(feature = "kafka")]
@@ -44,8 +41,10 @@ mod kafka;
 #[cfg(feature = "pulsar")]
 mod pulsar;
 mod raft;
+mod wiring;
 
 use backend::OpenBackend;
+use wiring::LiveChecks;
 
 /// A fatal error while running the engine. The process exits.
 #[derive(Debug, thiserror::Error)]
@@ -106,48 +105,18 @@ pub async fn run(
     if let Some(hook) = crate::hook::Installed::find(&locations.run) {
         app.require_hook(hook);
     }
-    let snapshots = agent.features().snapshots.clone();
-    snapshots.attach(log.clone());
+    agent.features().snapshots.attach(log.clone());
     let dependencies = Dependencies { log: log.clone(), app: app.clone(), life: detector };
     let live_config = LiveConfig {
         cluster: watch::Sender::new(document.cluster.clone()),
         expected: watch::Sender::new(incarnation(&agent, &document)),
         skips: watch::Sender::new(document.skips.clone()),
     };
-    let (replica, barriers) = open(&agent, &locations, (&document, &class), dependencies, &live_config)?;
-    let replica = replica.with_snapshots(SnapshotAccess {
-        snapshots: snapshots.clone(),
-        app: app.clone(),
-        volume: locations.volume.clone(),
-    });
     let checks = LiveChecks::default();
     checks.update(&agent, &class);
-    let pod_name = agent.pod().name.clone();
-    let calls = agent
-        .features()
-        .calls
-        .get_or_init(|| Calls::new(log.clone(), pod_name.clone(), class.name.clone()))
-        .clone();
-    let extensions = agent.features().extensions().extensions;
-    let backtest = (extensions.backtest.clone())
-        .map(|backtest| (backtest, calls.start_backtest(extensions.live_calls.clone().unwrap_or_default())));
-    let streams = Arc::new(Streams::new(
-        log.clone(),
-        pod_name,
-        class.name.clone(),
-        checks.stream_limits.subscribe(),
-        calls.clone(),
-    ));
-    app.limit_streams(streams.clone());
-    let replica = replica
-        .with_state_checker(StateChecker::new(app.clone(), checks.state_check.subscribe()))
-        .with_history(agent.pod().name.clone(), checks.accepted.subscribe())
-        .with_streams(streams)
-        .with_backtest(backtest, extensions.whole_outcome)
-        .with_start(extensions.start_now.contains(&class.name))
-        .with_reordering(extensions.order_file.clone())
-        .with_calls(calls);
-    let replica = rollout::attach(&agent, &class, locations.replicate, log.clone(), replica);
+    let wiring = wiring::wire(&agent, &class, &locations, &log, &app, &checks);
+    let (replica, barriers) =
+        open_with(&agent, &locations, &document, &class, dependencies, &live_config, wiring)?;
 
     // These tasks stop together, since no read barrier can complete without the replica. If the replica or
     // the Raft member fails, the process exits at once, so that a stalled agent does not look healthy.
@@ -177,45 +146,12 @@ pub async fn run(
     let backend_task = async { backend_task.await.map_err(Error::from) };
     let background = async {
         let Some(engine) = agent.engine() else { return Ok(()) };
-        let is_paused = || agent.features().rollout.is_open();
-        let snapshotting = Box::pin(snapshots.run(
-            // A snapshot cannot be stored before the events up to its position.
-            || {
-                let position = engine.replica.snapshot_position()?;
-                let is_held = agent.features().events.is_stalled() || is_paused();
-                (!is_held).then_some(position)
-            },
-            || engine.replica.is_behind() && !is_paused(),
-        ));
-        let writer = HistoryWriter {
-            replica: &engine.replica,
-            log: &*log,
-            agent: &agent.pod().name,
-            class: &class.name,
-        };
-        let recording = Box::pin(writer.run(|| agent.phase() != Phase::Running, || snapshots.is_outvoted()));
-        let lag_check = LagCheck { agent: &agent, engine: &engine, class: &class.name };
-        let scheduler = Scheduler { engine: &engine.name, replica: &engine.replica, log: &*log };
         #[cfg(feature = "kafka")]
         let emitting = events::run(&agent, stop.clone());
         #[cfg(not(feature = "kafka"))]
         let emitting = async {};
-        let importing = async {
-            let Some(import) = agent.features().import.get() else { return };
-            import.run().await;
-        };
-        tokio::join!(
-            barriers.run(stop.clone()),
-            stop.run_until_cancelled(Box::pin(importing)),
-            live,
-            stop.run_until_cancelled(snapshotting),
-            stop.run_until_cancelled(recording),
-            stop.run_until_cancelled(Box::pin(lag_check.run())),
-            stop.run_until_cancelled(Box::pin(scheduler.run())),
-            stop.run_until_cancelled(Box::pin(rollout::run(&agent, &engine))),
-            stop.run_until_cancelled(Box::pin(subscriptions::run(&agent, &engine))),
-            emitting
-        );
+        let tasks = stop.run_until_cancelled(Box::pin(background::run(&agent, &engine, &class.name)));
+        tokio::join!(barriers.run(stop.clone()), live, tasks, emitting);
         Ok(())
     };
     tokio::try_join!(replica, backend_task, background)?;
@@ -244,23 +180,6 @@ pub struct LiveConfig {
     pub skips: watch::Sender<Skips>,
 }
 
-/// Channels for the settings of the replica's checks and limits.
-#[derive(Debug, Default)]
-struct LiveChecks {
-    state_check: watch::Sender<Option<StateCheck>>,
-    stream_limits: watch::Sender<StreamLimits>,
-    accepted: watch::Sender<Option<Position>>,
-}
-
-impl LiveChecks {
-    fn update(&self, agent: &Agent, class: &Class) {
-        let extensions = agent.features().extensions().extensions;
-        self.state_check.send_replace(class.state_check.clone());
-        self.stream_limits.send_replace(extensions.streams.get(&class.name).copied().unwrap_or_default());
-        self.accepted.send_replace(extensions.accept_replay);
-    }
-}
-
 /// Opens the replica and registers the engine with the agent. The caller must run both returned values.
 ///
 /// # Errors
@@ -269,14 +188,28 @@ pub fn open(
     agent: &Agent,
     locations: &Locations,
     (document, class): (&Document, &Class),
+    dependencies: Dependencies,
+    live_config: &LiveConfig,
+) -> Result<(Replica, Barriers), Error> {
+    let wiring = event_wiring(&agent.features().events, &agent.features().subscriptions);
+    open_with(agent, locations, document, class, dependencies, live_config, wiring)
+}
+
+fn open_with(
+    agent: &Agent,
+    locations: &Locations,
+    document: &Document,
+    class: &Class,
     Dependencies { log, app, life: detector }: Dependencies,
     live_config: &LiveConfig,
+    wiring: Wiring,
 ) -> Result<(Replica, Barriers), Error> {
     let timed = Arc::new(TimedApp::new(app, agent.metrics().clone()));
     let features = agent.features();
     let traced = Arc::new(TracedApp::new(timed, features.tracing.clone()));
     let settings = replica_config(agent, document, class, locations, live_config);
-    let (replica, handle) = Replica::open(settings, log.clone(), traced.clone(), detector)?;
+    let queues = wiring.queues.clone();
+    let (replica, handle) = Replica::open_with(settings, log.clone(), traced.clone(), detector, wiring)?;
     traced.watch(handle.progress());
     features.crdts.attach(LogAccess { log: log.clone(), replica: handle.clone() });
     let (barriers, barrier) = Barriers::new(agent.pod().name.clone(), log.clone(), handle.clone());
@@ -291,7 +224,7 @@ pub fn open(
             agent.metrics().clone(),
             agent.cancel_waits().clone(),
         )
-        .with(features.quota.clone(), features.tracing.clone(), features.events.clone())
+        .with(features.quota.clone(), features.tracing.clone(), queues)
         .with_live_responses(features.live_responses.clone())
         .with_class(class.name.clone())
         .with_gate(features.write_gate.clone()),
@@ -301,7 +234,7 @@ pub fn open(
         replica: handle,
         barriers: barrier,
     });
-    Ok((replica.with_batches(class.batch).with_events(features.events.clone()), barriers))
+    Ok((replica.with_batches(class.batch), barriers))
 }
 
 /// Waits for a configuration that contains this pod's class. Returns `None` if the watcher has stopped.

@@ -64,3 +64,22 @@ pub(super) async fn run(agent: Agent, stop: CancellationToken) {
     }
     agent.features().tracing.configure(None).await;
 }
+
+/// Hands over what the rest of the class needs from this agent. Call it after the drain, and before the engine stops.
+pub(super) async fn leave(agent: &Agent) {
+    let features = agent.features();
+    // The subscriptions come first, because the agent is inactive after a final snapshot.
+    features.webhooks.stop();
+    if let Some(engine) = agent.engine()
+        && features.has_subscriptions()
+    {
+        let is_terminated = agent.shutdown().current().terminated_at.is_some();
+        features.subscription_host(&engine.replica).flush(is_terminated).await;
+    }
+    let deadline = agent.shutdown().current().flush_deadline();
+    if let Some(deadline) = deadline
+        && !agent.application_exited()
+    {
+        features.handover.leave(deadline).await;
+    }
+}

@@ -29,14 +29,14 @@ pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
         (Phase::Running, None) => State::Waiting,
         (Phase::Draining | Phase::Flushed | Phase::HandedOver | Phase::Stopped, _) => State::Draining,
     };
-    let delivering = agent.engine().and_then(|engine| engine.replica.delivering_for());
+    let delivering = agent.engine().and_then(|engine| engine.replica.pace().delivering_for());
     let interval_ms = agent.document().map_or(0, |document| document.heartbeat_ms).max(1000);
     let window = Duration::from_millis(interval_ms.saturating_mul(RESPONSE_REPEATS));
     let comparison = Comparison {
         generation: known.map_or(0, |progress| progress.digest_generation),
         state: known.and_then(|progress| progress.state_hash.clone()),
         // Read after the progress, so that no response of an earlier generation is included.
-        responses: agent.engine().and_then(|engine| engine.replica.recent_responses(window)),
+        responses: agent.engine().and_then(|engine| engine.replica.history().recent_responses(window)),
     };
     // Read after the progress, so that `drained` covers every command up to the reported position.
     let subscriptions = agent.features().subscription_reports();
@@ -66,13 +66,13 @@ pub fn heartbeat(agent: &Agent, sequence: u64) -> Heartbeat {
         build: env!("CARGO_PKG_VERSION").to_owned(),
         isolated: false,
         snapshot: agent.features().snapshots.newest(),
-        snapshotting: agent.features().snapshots.is_busy() || agent.features().rollout.is_open(),
+        snapshotting: agent.features().snapshots.is_busy() || agent.features().handover.is_open(),
         delivery_ms: delivering.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
         refused: known.and_then(|progress| progress.refused),
         comparison,
         skip,
         needs_rules: agent.features().traffic.needs_rules(),
-        rollout: agent.features().rollout.report().map(Box::new),
+        rollout: agent.features().handover.report().map(Box::new),
         subscriptions,
     }
 }

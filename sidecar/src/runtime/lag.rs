@@ -51,7 +51,7 @@ impl LagCheck<'_> {
         if self.agent.phase() != Phase::Running {
             return None;
         }
-        Some((self.engine.replica.running_lag()?, max_lag))
+        Some((self.engine.replica.pace().running_lag()?, max_lag))
     }
 
     fn is_lagging(&self) -> bool {
@@ -99,7 +99,7 @@ impl LagCheck<'_> {
 
     /// Tells any lagging agents that this one can take their traffic, then waits until the next check.
     async fn reply(&self) -> Result<(), Error> {
-        if let Some(passed) = self.engine.replica.lag_note_passed()
+        if let Some(passed) = self.engine.replica.pace().lag_note_passed()
             && self.lag().is_some_and(|(lag, max_lag)| lag <= max_lag && owes_reply(passed.elapsed(), lag))
             && self.agent.unready().is_empty()
         {

@@ -92,7 +92,7 @@ async fn metrics(State(agent): State<Agent>) -> impl IntoResponse {
             register_subscriptions(registry, &agent.features().subscription_reports());
             agent.features().snapshots.register_metrics(registry);
             agent.features().upstreams.register_metrics(registry);
-            agent.features().rollout.register_metrics(registry);
+            agent.features().handover.register_metrics(registry);
             agent.features().traffic.register_metrics(registry);
         });
     ([(header::CONTENT_TYPE, OPENMETRICS)], text)

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use decree_wire::command::Command;
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
-use decree_wire::rollout::Role;
 use decree_wire::subscription::Request;
 
 use crate::features::handover::Handover;
@@ -80,12 +79,7 @@ pub(super) struct SimulatedHost {
 #[async_trait]
 impl Host for SimulatedHost {
     fn facts(&self) -> AgentFacts {
-        let facts = self.replica.subscription_facts();
-        AgentFacts {
-            is_inactive: self.handover.report().is_some_and(|report| report.role != Role::Active),
-            is_wrong: facts.is_wrong || self.snapshots.is_outvoted(),
-            ..facts
-        }
+        AgentFacts::of(&self.replica, &self.snapshots, Some(&self.handover))
     }
 
     fn may_have_delivered(&self, positions: Range<Position>) -> bool {

@@ -230,7 +230,7 @@ fn one_hot<T: PartialEq>(
 }
 
 pub(crate) fn register_in_flight(registry: &mut Registry, replica: &replica::Handle) {
-    let gauge = unsigned_gauge(replica.commands_in_flight() as u64);
+    let gauge = unsigned_gauge(replica.pace().commands_in_flight() as u64);
     registry.register("decree_commands_in_flight", "Commands that are being delivered", gauge);
 }
 

@@ -41,7 +41,7 @@ pub(super) struct Config {
 
 /// One configured upstream.
 #[derive(Debug)]
-pub(super) struct Upstream {
+pub(crate) struct Upstream {
     pub(super) config: Config,
     pub(super) guard: Guard,
     /// The error if the certificates are unusable.
@@ -76,7 +76,7 @@ impl Upstream {
     /// Sends an event, and returns the response with the start of its body.
     ///
     /// It bypasses the breaker. The sender has its own backoff, and its retries must not block the application's calls.
-    pub(super) async fn send_event(
+    pub(crate) async fn send_event(
         &self,
         target: &str,
         mut request: Request<Body>,

@@ -206,16 +206,16 @@ impl AppendBatch {
             biased;
             response = call => response,
             () = leader_replaced(&self.node, leader) => {
-                return Outcome::Unknown(format!("{} lost leadership before responding", to.1.agent));
+                return Outcome::Unknown(format!("{} lost leadership before responding", member.agent));
             }
         };
         match response {
             Ok(RpcResponse::Propose(results)) if results.len() == count => Outcome::Results(results),
-            Ok(other) => Outcome::Unknown(format!("unexpected response from {}: {other:?}", to.1.agent)),
+            Ok(other) => Outcome::Unknown(format!("unexpected response from {}: {other:?}", member.agent)),
             Err(error @ (rpc::Error::NotSent(_) | rpc::Error::Refused(_))) => {
-                Outcome::NotOrdered(format!("{}: {error}", to.1.agent))
+                Outcome::NotOrdered(format!("{}: {error}", member.agent))
             }
-            Err(error @ rpc::Error::NoAnswer(_)) => Outcome::Unknown(format!("{}: {error}", to.1.agent)),
+            Err(error @ rpc::Error::NoAnswer(_)) => Outcome::Unknown(format!("{}: {error}", member.agent)),
         }
     }
 }

@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::lookahead::Lookahead;
 use crate::protocol::note::Content;
+use crate::replica::ports::calls::CallRecords;
 use crate::util::ambient::random_id;
 
 /// A process that is exiting can close its connections before its listener.

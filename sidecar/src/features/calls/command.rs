@@ -13,6 +13,7 @@ use crate::protocol::calls::message::{RecordedResponse, RequestHash};
 use crate::protocol::calls::records::{MAX_COMMAND_BYTES, Responses};
 use crate::protocol::calls::{FailedCall, Recording};
 use crate::protocol::note::CallId;
+use crate::replica::ports::calls::AttemptCalls;
 
 /// Limit on the recorded calls in one attempt at a command.
 pub(super) const MAX_CALLS: usize = 1000;
@@ -68,21 +69,6 @@ struct Occurrences {
     next: u32,
     /// Set if the last of them has failed.
     failure: Option<FailedCall>,
-}
-
-/// What the calls of an attempt contributed to its result.
-#[derive(Debug, Default)]
-pub(crate) struct AttemptCalls {
-    pub(crate) failure: Option<FailedCall>,
-    waited: Duration,
-}
-
-impl AttemptCalls {
-    /// The part of an attempt's duration that its calls do not explain. A failed call explains all of it, because
-    /// clients sleep between their own retries.
-    pub(crate) fn unexplained(&self, took: Duration) -> Duration {
-        if self.failure.is_some() { Duration::ZERO } else { took.saturating_sub(self.waited) }
-    }
 }
 
 /// A call that has no result yet.
@@ -150,7 +136,7 @@ impl CommandCalls {
     pub(crate) fn prepare_retry(&self, has_responded: bool) -> AttemptCalls {
         let mut state = self.state.lock();
         state.started = 0;
-        let mut ended = AttemptCalls { failure: None, waited: std::mem::take(&mut state.waited) };
+        let mut ended = AttemptCalls { waited: std::mem::take(&mut state.waited), ..AttemptCalls::default() };
         if state.pending > 0 {
             // A request timeout may have responded for a handler that continues once it has its answer.
             ended.waited = Duration::ZERO;

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use decree_wire::position::Position;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -15,6 +16,7 @@ use crate::log::{self, Log};
 use crate::protocol::calls::ledger::Ledger;
 use crate::protocol::calls::records::{CommandRecords, Responses};
 use crate::protocol::note::{Content, Note, StreamStop};
+use crate::replica::ports::calls::CallRecords;
 
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -76,6 +78,11 @@ impl Lookahead {
         }
     }
 
+    /// Another one for the same log and class, with its own reader.
+    pub(super) fn independent(&self) -> Self {
+        Self::new(Arc::clone(&self.log), self.class.clone())
+    }
+
     pub(super) fn set_has_keys(&self, has_keys: bool) {
         self.ledger.lock().has_keys = has_keys;
     }
@@ -109,27 +116,6 @@ impl Lookahead {
             tracing::debug!(%error, "cannot append a note about the command in delivery");
             sleep(RETRY_DELAY).await;
         }
-    }
-
-    /// All responses of a command that has been applied. `None` if that part of the log is gone.
-    pub(crate) async fn responses(&self, command: Position) -> Option<Responses> {
-        self.read_until(command, CommandRecords::responses).await
-    }
-
-    /// Waits until the log says whether the command's outcome is an aborted response, and returns its status if so.
-    /// `None` if that part of the log is gone.
-    pub(crate) async fn aborted_status(&self, command: Position) -> Option<Option<u16>> {
-        self.read_until(command, CommandRecords::aborted_status).await
-    }
-
-    /// Waits until the log says where to stop the command's response. Returns `None` if a replica has read it to its
-    /// end, which a history record shows by coming first, or if that part of the log is gone.
-    pub(crate) async fn stream_stop(&self, command: Position) -> Option<StreamStop> {
-        // Only streams that overlap are worth a reader that stays open.
-        let has_keys = self.ledger.lock().has_keys;
-        let temporary = (!has_keys).then(|| Self::new(Arc::clone(&self.log), self.class.clone()));
-        let find = |records: &CommandRecords| records.stream_stop;
-        temporary.as_ref().unwrap_or(self).read_until(command, find).await.flatten()
     }
 
     /// Reads the entries after `command` until `find` returns a value. `None` if they are gone.
@@ -199,5 +185,24 @@ impl Lookahead {
             self.end.send_replace(batch.end.is_some_and(|end| next >= end).then_some(next));
         }
         Ok(())
+    }
+}
+
+#[async_trait]
+impl CallRecords for Lookahead {
+    async fn responses(&self, command: Position) -> Option<Responses> {
+        self.read_until(command, CommandRecords::responses).await
+    }
+
+    async fn aborted_status(&self, command: Position) -> Option<Option<u16>> {
+        self.read_until(command, CommandRecords::aborted_status).await
+    }
+
+    async fn stream_stop(&self, command: Position) -> Option<StreamStop> {
+        // Only streams that overlap are worth a reader that stays open.
+        let has_keys = self.ledger.lock().has_keys;
+        let temporary = (!has_keys).then(|| self.independent());
+        let find = |records: &CommandRecords| records.stream_stop;
+        temporary.as_ref().unwrap_or(self).read_until(command, find).await.flatten()
     }
 }

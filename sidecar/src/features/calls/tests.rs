@@ -9,7 +9,9 @@ use tokio::time::sleep;
 use super::*;
 use crate::log::NewEntry;
 use crate::log::memory::MemoryLog;
+use crate::protocol::calls::records::Responses;
 use crate::protocol::note::{Content, HistoryRecord, Note};
+use crate::replica::ports::calls::{CallRecords, DeliveryCalls, RecordedCalls};
 
 /// A log with one command, and an upstream whose responses are all different.
 struct Fixture {
@@ -55,6 +57,15 @@ impl Fixture {
         let last = self.position;
         let content = Content::History(HistoryRecord { statuses, last, ..HistoryRecord::default() });
         self.log.append(&Note { agent: "a-0".into(), class: "a".into(), content }.entry()).await.unwrap();
+    }
+}
+
+impl RecordedDelivery {
+    async fn attempt<T>(&self, attempt: impl Future<Output = T>) -> T {
+        self.open();
+        let result = attempt.await;
+        self.close();
+        result
     }
 }
 

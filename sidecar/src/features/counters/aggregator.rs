@@ -60,8 +60,8 @@ impl Aggregator {
         self.has_lease = false;
         self.trouble = None;
         let is_busy = self.pending.as_ref().is_some_and(|append| !append.is_finished());
-        let logged = access.replica.totals();
-        let accepts_totals = logged.enabled.is_some() && !access.replica.is_read_only();
+        let logged = access.replica.log().totals();
+        let accepts_totals = logged.enabled.is_some() && !access.replica.log().is_read_only();
         if is_busy || !accepts_totals || access.replica.progress().borrow().state != State::Running {
             return Ok(());
         }

@@ -240,7 +240,7 @@ impl Worker {
 
     fn merge_log(&mut self) {
         let Some(access) = self.shared.log.get() else { return };
-        let LogTotals { applied, reclaims, .. } = access.replica.totals();
+        let LogTotals { applied, reclaims, .. } = access.replica.log().totals();
         if reclaims {
             self.view.start_reclaiming();
         }
@@ -266,7 +266,8 @@ impl Worker {
         if status.connected && status.redis_trouble.take().is_some() {
             tracing::info!("Redis is available");
         }
-        status.logged = self.shared.log.get().is_some_and(|access| access.replica.totals().enabled.is_some());
+        status.logged =
+            self.shared.log.get().is_some_and(|access| access.replica.log().totals().enabled.is_some());
         status.aggregator = status.connected && self.aggregator.has_lease;
         status.trouble.clone_from(&self.aggregator.trouble);
         status.objects = self.view.shards().0.len();
@@ -276,7 +277,7 @@ impl Worker {
     fn reclaim_trouble(&self) -> Option<String> {
         let replica = &self.shared.log.get()?.replica;
         let is_running = replica.with_progress(|progress| progress.state == State::Running);
-        if is_running && !replica.totals().reclaims && self.view.needs_reclaiming() {
+        if is_running && !replica.log().totals().reclaims && self.view.needs_reclaiming() {
             return Some(format!(
                 "Removed set members keep their fields until the log is at protocol level {RECLAIM_LEVEL}. The \
                  operator raises it once no pod runs an older sidecar."

@@ -11,13 +11,14 @@ use decree_wire::settings::EventSettings;
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
-use crate::app::Outcome;
+use crate::app::{Delivery, Outcome};
+use crate::replica::Applied;
 use crate::snapshot::manifest::Lineage;
 
 /// Proposals are rejected above this size.
-pub(super) const BACKLOG_BYTES: u64 = 16 << 20;
+pub(crate) const BACKLOG_BYTES: u64 = 16 << 20;
 /// The replica waits above this size. Only commands from Kafka clients get it there.
-pub(super) const CAPACITY_BYTES: u64 = 2 * BACKLOG_BYTES;
+pub(crate) const CAPACITY_BYTES: u64 = 2 * BACKLOG_BYTES;
 /// Memory for one outcome, apart from its strings and body.
 const OVERHEAD_BYTES: u64 = 384;
 /// An outcome's source quotes that of its command, so it grows with every hop. A longer one is replaced by its hash.
@@ -29,7 +30,7 @@ pub(crate) struct AppliedCommand {
     pub(crate) position: Position,
     pub(super) log_time: i64,
     /// The log's protocol level at the command.
-    pub(super) level: u32,
+    pub(crate) level: u32,
     pub(super) identity: Identity,
     /// The method and target of a replicated request.
     pub(super) subject: Option<String>,
@@ -253,13 +254,30 @@ impl Outbox {
     }
 }
 
+/// The command and its outcome, if the entry has events. `level` is the log's protocol level.
+pub(crate) fn applied_command(applied: &Applied, level: u32) -> Option<AppliedCommand> {
+    if applied.entry.totals.is_some() {
+        return None;
+    }
+    let (Delivery { command, identity, place }, outcome) = applied.exchange()?;
+    let mut result =
+        AppliedCommand::new(place.position, place.log_time, level, identity.clone(), command, outcome);
+    result.is_redelivery = is_redelivery(applied, outcome);
+    Some(result)
+}
+
+/// An aborted response becomes the outcome only once it has been repeated, and is then the same in every replica.
+pub(crate) fn is_redelivery(applied: &Applied, outcome: &Outcome) -> bool {
+    applied.is_redelivery && !outcome.is_aborted()
+}
+
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
 
     const ON: Option<EventSettings> = Some(EventSettings { since: Position(0) });
 
-    pub(in crate::features::events) fn applied(
+    pub(crate) fn applied(
         position: u64,
         content_type: &'static str,
         body: impl Into<bytes::Bytes>,

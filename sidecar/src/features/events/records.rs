@@ -25,8 +25,8 @@ use crate::util::is_json;
 
 const BATCH_MEDIA_TYPE: &str = "application/cloudevents-batch+json";
 /// The attribute that says what was wrong with the response, such as an abort or an invalid batch of events.
-pub(super) const ERROR: &str = "decreeerror";
-pub(super) const FIRST_RESPONSE_LOST: &str =
+pub(crate) const ERROR: &str = "decreeerror";
+pub(crate) const FIRST_RESPONSE_LOST: &str =
     "the command was delivered twice, and the first response is lost";
 /// The largest record. It fits Kafka's default `max.message.bytes`.
 const MAX_RECORD_BYTES: usize = 1_000_000;
@@ -48,7 +48,7 @@ impl Origin {
     }
 
     /// The application's own events, or else one event for the outcome.
-    pub(super) fn records(&self, applied: &AppliedCommand) -> Vec<CloudEvent> {
+    pub(crate) fn records(&self, applied: &AppliedCommand) -> Vec<CloudEvent> {
         if applied.outcome.is_aborted() {
             return vec![self.outcome(applied, None)];
         }
@@ -62,7 +62,7 @@ impl Origin {
         }
     }
 
-    pub(super) fn outcome(&self, applied: &AppliedCommand, batch_error: Option<String>) -> CloudEvent {
+    pub(crate) fn outcome(&self, applied: &AppliedCommand, batch_error: Option<String>) -> CloudEvent {
         let AppliedCommand { identity, subject, outcome, log_time, .. } = applied;
         // An ID is unique only within its source, so the command's source is part of the event's.
         let mut source = self.source();
@@ -166,7 +166,7 @@ pub(super) fn has_invalid_attribute(record: &CloudEvent) -> bool {
 }
 
 /// Whether the response claims to hold the application's own events.
-pub(super) fn is_batch(applied: &AppliedCommand) -> bool {
+pub(crate) fn is_batch(applied: &AppliedCommand) -> bool {
     response_header(applied, CONTENT_TYPE).is_some_and(|value| {
         let media_type = value.split(|byte| *byte == b';').next().unwrap_or_default();
         media_type.trim_ascii().eq_ignore_ascii_case(BATCH_MEDIA_TYPE.as_bytes())

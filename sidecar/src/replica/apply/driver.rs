@@ -9,17 +9,21 @@ use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span};
 
 use crate::log::StoredEntry;
-use crate::replica::capture;
+use crate::replica::capture::Round;
 use crate::replica::context::Context;
 use crate::replica::core::applied::Applied;
 use crate::replica::core::decision::Decided;
 use crate::replica::core::policy::RetryPolicy;
 use crate::replica::core::run::Conditions;
 use crate::replica::core::{Core, Effect, Stop};
+use crate::replica::diagnosis;
 use crate::replica::halt::Halt;
+use crate::replica::pipeline::Pipeline;
 use crate::replica::schema::ApplyResult;
 
 mod blocked;
+mod checks;
+mod follow;
 mod overlap;
 mod reorder;
 mod running;
@@ -29,7 +33,8 @@ use running::Running;
 
 /// Applies entries for as long as the replica follows the log without a halt.
 pub(crate) struct Driver<'a> {
-    pub(crate) context: &'a mut Context,
+    context: &'a Context,
+    pipeline: &'a mut Pipeline,
     core: Core,
     running: Running,
     reorderer: Option<Box<Reorderer>>,
@@ -41,10 +46,16 @@ pub(crate) struct Driver<'a> {
 }
 
 impl<'a> Driver<'a> {
-    pub(crate) fn new(context: &'a mut Context, core: Core, stop: &'a CancellationToken) -> Self {
-        let reorderer = context.order_file.as_deref().map(Reorderer::new).map(Box::new);
+    pub(crate) fn new(
+        context: &'a Context,
+        pipeline: &'a mut Pipeline,
+        core: Core,
+        stop: &'a CancellationToken,
+    ) -> Self {
+        let reorderer = context.options.order_file.as_deref().map(Reorderer::new).map(Box::new);
         Self {
             context,
+            pipeline,
             core,
             reorderer,
             running: Running::new(stop),
@@ -57,29 +68,23 @@ impl<'a> Driver<'a> {
     /// Processes entries in order. After an error, the checkpoint is at the last one that was recorded.
     ///
     /// Commands with keys may still be running afterward. See [`Self::deliver_during`] and [`Self::drain`].
-    pub(crate) async fn apply(&mut self, entries: Vec<StoredEntry>) -> Result<(), Halt> {
-        if let Some(handover) = &self.context.dispatcher.handover {
-            handover.observe(&entries);
-        }
-        self.context.save_revisions()?;
+    async fn apply(&mut self, entries: Vec<StoredEntry>) -> Result<(), Halt> {
+        self.context.admission.observe(&entries);
+        self.pipeline.save_revisions(&*self.context.admission)?;
         let mut entries = entries.into_iter().peekable();
         loop {
-            while self.core.has_capacity()
-                && let Some(stored) = entries
-                    .next_if(|stored| self.context.dispatcher.check_handover(stored.entry.position).is_ok())
-            {
+            self.update_limit();
+            while let Some(stored) = entries.next_if(|stored| self.core.can_append(stored.entry.position)) {
                 self.append(stored)?;
             }
+            let waiting = entries.peek().map(|stored| stored.entry.position);
             if !self.running.is_empty() {
                 self.advance_overlap(true).await?;
-                let can_append = |next: &StoredEntry| {
-                    self.core.has_capacity()
-                        && self.context.dispatcher.check_handover(next.entry.position).is_ok()
-                };
-                match entries.peek() {
+                self.update_limit();
+                match waiting {
                     _ if self.running.is_empty() => {}
                     None => return Ok(()),
-                    Some(next) if can_append(next) => {}
+                    Some(next) if self.core.can_append(next) => {}
                     Some(_) => {
                         self.wait_for_lanes().await;
                         self.advance_overlap(true).await?;
@@ -87,22 +92,19 @@ impl<'a> Driver<'a> {
                 }
                 continue;
             }
+            self.core.check_limit(waiting).map_err(|stop| self.halt_for(stop))?;
             let Some(next) = self.core.peek() else {
-                let following = self.context.checkpointer.position().map_or(Position(0), Position::next);
-                let waiting = entries.peek().map(|stored| stored.entry.position);
-                self.context.dispatcher.check_handover(waiting.unwrap_or(following))?;
                 if waiting.is_none() {
                     return Ok(());
                 }
                 continue;
             };
-            self.context.dispatcher.check_handover(next.position())?;
             if self.stop.is_cancelled() {
                 return Err(Halt::Stopped);
             }
-            self.context.checkpointer.set_log_time(next.append_time());
+            self.pipeline.checkpointer.set_log_time(next.append_time());
             if next.settings.log.events.is_some() || next.settings.has_subscriptions() {
-                self.context.wait_for_outbox(self.stop).await?;
+                self.wait_for_queues().await?;
             }
             if self.core.has_keys() {
                 Box::pin(self.identify_instance()).await?;
@@ -113,10 +115,14 @@ impl<'a> Driver<'a> {
     }
 
     /// Publishes that the log has no further entry before `next`.
-    pub(crate) fn read_up_to(&mut self, next: Position) -> Result<(), Halt> {
+    fn read_up_to(&mut self, next: Position) -> Result<(), Halt> {
         self.read_to = self.read_to.max(next);
         self.release_readers();
-        Ok(self.context.checkpointer.read_up_to(self.core.peek().map_or(self.read_to, Decided::position))?)
+        Ok(self.pipeline.checkpointer.read_up_to(self.core.peek().map_or(self.read_to, Decided::position))?)
+    }
+
+    fn update_limit(&mut self) {
+        self.core.set_limit(self.context.admission.limit());
     }
 
     async fn perform_effects(&mut self) -> Result<(), Halt> {
@@ -140,11 +146,12 @@ impl<'a> Driver<'a> {
         let has_keys = self.core.has_keys();
         let overlap_from = if has_keys && may_start { self.overlap_from() } else { None };
         let is_key_blocked = has_keys && self.is_any_key_blocked();
-        let Context { config, state, dispatcher, checkpointer, observers, .. } = &*self.context;
+        let Context { config, state, .. } = self.context;
+        let Pipeline { dispatcher, checkpointer, checks, .. } = &*self.pipeline;
         let is_in_doubt = state.in_doubt();
         // There are no checks during a replay. With keys, each would need a quiet point.
         let state_check_interval_ms =
-            if !has_keys && state.reached() { observers.state_checks.interval_ms() } else { None };
+            if !has_keys && state.reached() { checks.state.interval_ms() } else { None };
         let mut order = state.read_gate.order.lock();
         step(
             &mut self.core,
@@ -153,7 +160,7 @@ impl<'a> Driver<'a> {
                 overlap_until: order.overlap_until(),
                 is_key_blocked,
                 skips: &config.skips.borrow(),
-                attempts: &dispatcher.attempts,
+                attempts: dispatcher.attempts(),
                 is_in_doubt,
                 batch_limits: dispatcher.batch_limits(),
                 state_check_interval_ms,
@@ -165,74 +172,96 @@ impl<'a> Driver<'a> {
 
     async fn perform(&mut self, effect: Effect) -> Result<(), Halt> {
         match effect {
-            Effect::CheckState => Box::pin(self.context.check_state(self.stop)).await,
+            Effect::CheckState => Box::pin(self.check_state()).await,
             Effect::Deliver(commands) => Box::pin(self.deliver(&commands)).await?,
             Effect::Start(commands) => self.start(commands)?,
             Effect::RecordEarly(results) => self.record_early(results)?,
             Effect::ResolveDuplicate { position, of } => {
-                self.context.checkpointer.publish_early(position, ApplyResult::Duplicate(of))?;
+                self.pipeline.checkpointer.publish_early(position, ApplyResult::Duplicate(of))?;
             }
             Effect::Skip(position) => {
-                self.context.checkpointer.skip(position)?;
-                self.context.dispatcher.clear_attempts(position);
+                self.pipeline.checkpointer.skip(position)?;
+                self.pipeline.dispatcher.failures.clear_attempts(position);
             }
             Effect::Record => self.record()?,
             Effect::Emit(entries) => self.emit(entries)?,
-            Effect::Capture => Box::pin(capture::take_part(self.context, self.stop)).await,
-            Effect::Halt(Stop::Local(trouble)) => return Err(Halt::Local(trouble)),
-            Effect::Halt(Stop::Shared(trouble)) => return Err(Halt::Shared(trouble)),
-            Effect::Halt(Stop::ReceivedSkipped(position)) => {
-                return Err(self.context.received_skipped(position));
-            }
+            Effect::Capture => Box::pin(self.take_part_in_round()).await,
+            Effect::Halt(stop) => return Err(self.halt_for(stop)),
         }
         Ok(())
     }
 
+    fn halt_for(&self, stop: Stop) -> Halt {
+        match stop {
+            Stop::Local(trouble) => Halt::Local(trouble),
+            Stop::Shared(trouble) => Halt::Shared(trouble),
+            Stop::Handover => Halt::Handover,
+            Stop::ReceivedSkipped(position) => {
+                self.pipeline.dispatcher.report.invalidate_state(diagnosis::has_skipped(position))
+            }
+        }
+    }
+
+    /// Does what the snapshot round at the replica's position requires, if anything.
+    async fn take_part_in_round(&mut self) {
+        let Some(task) = self.pipeline.observers.take_snapshot_task() else { return };
+        if let Some(round) = Round::at_checkpoint(self.context, self.pipeline) {
+            round.take_part(task, self.stop).await;
+        }
+    }
+
     async fn deliver(&mut self, commands: &[Arc<Decided>]) -> Result<(), Halt> {
-        let Context { dispatcher, observers, .. } = &mut *self.context;
+        for observer in self.pipeline.all_observers() {
+            observer.delivering();
+        }
+        let dispatcher = &mut self.pipeline.dispatcher;
         let batch: Vec<_> = commands.iter().filter_map(|entry| entry.delivery()).collect();
         let first = &batch[0];
         let class = &commands[0].settings.class;
         let policy = RetryPolicy::of(first.command, class);
         let was_received =
-            dispatcher.attempts.received().is_some_and(|range| range.contains(&first.place.position));
-        let redelivered = dispatcher.attempts.tally.redelivered;
-        observers.delivering();
-        dispatcher.set_delivering(Some(Instant::now()));
+            dispatcher.attempts().received().is_some_and(|range| range.contains(&first.place.position));
+        let redelivered = dispatcher.attempts().tally.redelivered;
+        dispatcher.report.set_delivering(Some(Instant::now()));
         let outcomes = if batch.len() == 1 {
             let delivering = dispatcher.deliver(first, policy, commands[0].recording(), self.stop);
             delivering.instrument(log_span(first.command)).await.map(|outcome| vec![outcome])
         } else {
             dispatcher.deliver_batch(&batch, policy, self.stop).await
         };
-        dispatcher.set_delivering(None);
-        self.core.responded(outcomes?, was_received || dispatcher.attempts.tally.redelivered > redelivered);
+        dispatcher.report.set_delivering(None);
+        self.core.responded(outcomes?, was_received || dispatcher.attempts().tally.redelivered > redelivered);
         Ok(())
     }
 
     fn record(&mut self) -> Result<(), Halt> {
-        let Context { dispatcher, checkpointer, observers, .. } = &mut *self.context;
-        let history_from = observers.snapshots.history_needed_from();
+        let Pipeline { dispatcher, checkpointer, checks, .. } = &mut *self.pipeline;
+        // The next snapshot needs to know what was delivered from there on, even beyond the window.
+        let history_from =
+            self.context.snapshots.as_ref().and_then(|access| access.snapshots.history_needed_from());
         let (count, mismatch) = checkpointer.record(self.core.unrecorded(), dispatcher, history_from)?;
         if let Some(mismatch) = mismatch {
-            observers.replay_check.report_mismatch(mismatch);
+            checks.replay.report_mismatch(mismatch);
         }
         self.core.recorded(count);
         Ok(())
     }
 
     fn emit(&mut self, entries: Vec<Applied>) -> Result<(), Halt> {
-        let Context { dispatcher, checkpointer, observers, .. } = &mut *self.context;
+        let Pipeline { dispatcher, checkpointer, checks, observers, .. } = &mut *self.pipeline;
         // Observers go first. A client that has its response may ask them about it.
         let head = checkpointer.start_head();
         for applied in &entries {
-            observers.applied(applied, head.is_some_and(|head| applied.entry.position() >= head))?;
+            let is_live = head.is_some_and(|head| applied.entry.position() >= head);
+            for observer in observers.with(checks) {
+                observer.applied(applied, is_live)?;
+            }
         }
         checkpointer.publish(entries)?;
         if self.core.unrecorded().is_empty() {
-            dispatcher.clear_in_flight();
+            dispatcher.report.clear_in_flight();
         }
-        dispatcher.attempts_saved();
+        dispatcher.failures.attempts_saved();
         Ok(())
     }
 }

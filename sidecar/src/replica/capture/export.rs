@@ -13,8 +13,6 @@ use tokio::time::{Instant, timeout};
 
 use super::class_start;
 use crate::app::Delivery;
-use crate::features::calls::Lookahead;
-use crate::features::events::Events;
 use crate::log::follower::Follower;
 use crate::log::{self, Log, StoredEntry};
 use crate::protocol::note::StreamStop;
@@ -23,6 +21,8 @@ use crate::replica::core::restore::original_response;
 use crate::replica::core::values::Values;
 use crate::replica::journal;
 use crate::replica::journal::transfer::FrozenJournal;
+use crate::replica::ports::backpressure::Queues;
+use crate::replica::ports::calls::{CallRecords, RecordedCalls};
 use crate::snapshot::Snapshots;
 use crate::snapshot::capture::{Export, RecordVisitor, Visitor};
 use crate::snapshot::command::{StoredCalls, StoredCommand};
@@ -46,7 +46,8 @@ pub(crate) struct ReplicaExport {
     pub(crate) swept: Position,
     pub(crate) role: Role,
     pub(crate) log: Arc<dyn Log>,
-    pub(crate) events: Events,
+    pub(crate) queues: Queues,
+    pub(crate) calls: Arc<dyn RecordedCalls>,
     pub(crate) snapshots: Snapshots,
 }
 
@@ -66,14 +67,13 @@ impl Export for ReplicaExport {
     }
 
     fn has_unemitted_events(&self) -> bool {
-        self.values.settings.events.is_some() && !self.events.outbox().has_emitted(self.values.last.position)
-            || !self.events.subscriptions().state().has_appended(self.values.last.position)
+        self.queues.delay_snapshot(self.values.last.position, &self.values.settings)
     }
 
     fn logged_events(&self) -> LoggedEvents {
         let ledger = &self.values.subscriptions;
         let is_source = ledger.iter().any(|(_, active)| active.source == self.role.class);
-        let appended_by = if is_source { self.events.subscriptions().state().last_read() } else { None };
+        let appended_by = if is_source { self.queues.appended_by() } else { None };
         LoggedEvents { unsent_from: ledger.unsent_from(), appended_by }
     }
 
@@ -116,11 +116,11 @@ impl Export for ReplicaExport {
             ),
         };
         let mut decider = Decider::new(self.role.clone(), state);
-        let lookahead = Lookahead::new(Arc::clone(&self.log), self.role.class.clone());
+        let records = self.calls.open_records();
         self.read(from, |stored| {
             // The journal knows the duplicates. Merging a duplicate of a totals record changes nothing.
             let entry = decider.decide_without_deduplication(stored);
-            self.stored_command(&entry, &lookahead)?.map_or(Ok(()), &mut *visit)?;
+            self.stored_command(&entry, &*records)?.map_or(Ok(()), &mut *visit)?;
             Ok(None::<()>)
         })
         .map(drop)
@@ -164,7 +164,11 @@ impl ReplicaExport {
     }
 
     /// The command as it was delivered. The journal knows whether it was a duplicate or skipped instead.
-    fn stored_command(&self, entry: &Decided, lookahead: &Lookahead) -> Result<Option<StoredCommand>, Error> {
+    fn stored_command(
+        &self,
+        entry: &Decided,
+        records: &dyn CallRecords,
+    ) -> Result<Option<StoredCommand>, Error> {
         let Some(Delivery { command, identity, place }) = entry.delivery() else { return Ok(None) };
         if place.position < self.swept {
             return Err(Error::failed(
@@ -173,17 +177,16 @@ impl ReplicaExport {
             ));
         }
         let Some(past) = self.journal.delivered(place.position)? else { return Ok(None) };
-        let aborted_status =
-            if past.is_incomplete { aborted_status(place.position, lookahead)? } else { None };
+        let aborted_status = if past.is_incomplete { aborted_status(place.position, records)? } else { None };
         let is_stopped = past.is_incomplete && aborted_status.is_none();
         Ok(Some(StoredCommand {
             position: place.position,
             log_time: place.log_time,
             identity: identity.clone(),
             succeeded: past.succeeded,
-            stream_stop: if is_stopped { stream_stop(place.position, lookahead)? } else { None },
+            stream_stop: if is_stopped { stream_stop(place.position, records)? } else { None },
             aborted_status,
-            calls: stored_calls(entry, lookahead)?,
+            calls: stored_calls(entry, records)?,
             response: past
                 .response
                 .map(|response| original_response(response, command, &entry.settings.class)),
@@ -193,29 +196,29 @@ impl ReplicaExport {
 }
 
 /// Where the response to the command at `position` was stopped. That note may lie after the snapshot.
-fn stream_stop(position: Position, lookahead: &Lookahead) -> Result<Option<StreamStop>, Error> {
-    let found = block_on(unconstrained(timeout(STALL_TIMEOUT, lookahead.stream_stop(position))));
+fn stream_stop(position: Position, records: &dyn CallRecords) -> Result<Option<StreamStop>, Error> {
+    let found = block_on(unconstrained(timeout(STALL_TIMEOUT, records.stream_stop(position))));
     let missing =
         || Error::Failed(format!("cannot find where the stream at position {position} was stopped"));
     found.and_then(Result::ok).ok_or_else(missing)
 }
 
 /// The recorded calls of a command. Their responses may lie after the snapshot, but not after the votes on it.
-fn stored_calls(entry: &Decided, lookahead: &Lookahead) -> Result<StoredCalls, Error> {
+fn stored_calls(entry: &Decided, records: &dyn CallRecords) -> Result<StoredCalls, Error> {
     let position = entry.position();
     let upstreams = entry.settings.class.extensions.recorded.clone();
     if upstreams.is_empty() {
         return Ok(StoredCalls::default());
     }
-    let found = block_on(unconstrained(timeout(STALL_TIMEOUT, lookahead.responses(position))));
+    let found = block_on(unconstrained(timeout(STALL_TIMEOUT, records.responses(position))));
     let missing =
         || Error::Failed(format!("cannot find the recorded calls of the command at position {position}"));
     Ok(StoredCalls { upstreams, responses: found.and_then(Result::ok).flatten().ok_or_else(missing)? })
 }
 
 /// The status of a command's response, if the application aborted it. The notes lie where recorded calls would.
-fn aborted_status(position: Position, lookahead: &Lookahead) -> Result<Option<u16>, Error> {
-    let found = block_on(unconstrained(timeout(STALL_TIMEOUT, lookahead.aborted_status(position))));
+fn aborted_status(position: Position, records: &dyn CallRecords) -> Result<Option<u16>, Error> {
+    let found = block_on(unconstrained(timeout(STALL_TIMEOUT, records.aborted_status(position))));
     let missing = || Error::Failed(format!("cannot find how the response at position {position} ended"));
     found.and_then(Result::ok).flatten().ok_or_else(missing)
 }

@@ -41,9 +41,9 @@ pub(crate) struct ReplayCheck {
     settings: Option<Arc<ActiveSettings>>,
     pub(crate) start_head: Option<Position>,
     /// The pod's name.
-    pub(crate) agent: String,
+    agent: String,
     /// Differences from the history are accepted up to this position.
-    pub(crate) accepted: watch::Receiver<Option<Position>>,
+    accepted: watch::Receiver<Option<Position>>,
     /// The snapshot that the application was restored from, if it may lack commands because of `compact`.
     pub(crate) compacted_snapshot: Option<Candidate>,
     contradictions: Vec<Contradiction>,
@@ -134,6 +134,8 @@ impl Observer for ReplayCheck {
 impl ReplayCheck {
     pub(crate) fn new(
         config: &Config,
+        agent: String,
+        accepted: watch::Receiver<Option<Position>>,
         history: Arc<SharedHistory>,
         store: Arc<dyn FindingStore>,
         findings: Writer<Findings>,
@@ -146,8 +148,8 @@ impl ReplayCheck {
             skips: config.skips.clone(),
             settings: None,
             start_head: None,
-            agent: String::new(),
-            accepted: watch::channel(None).1,
+            agent,
+            accepted,
             compacted_snapshot: None,
             contradictions: Vec::new(),
             restore_mismatch: None,

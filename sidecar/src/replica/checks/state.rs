@@ -24,7 +24,7 @@ use crate::replica::status::publisher::Writer;
 #[derive(Debug)]
 pub(crate) struct StateChecks {
     findings: Writer<Findings>,
-    pub(crate) checker: Option<StateChecker>,
+    checker: Option<StateChecker>,
     last_check: Option<Instant>,
     /// The replica's position at the previous poll.
     polled_at: Option<Position>,
@@ -64,10 +64,10 @@ impl Observer for StateChecks {
 }
 
 impl StateChecks {
-    pub(crate) fn new(findings: Writer<Findings>) -> Self {
+    pub(crate) fn new(checker: Option<StateChecker>, findings: Writer<Findings>) -> Self {
         Self {
             findings,
-            checker: None,
+            checker,
             last_check: None,
             polled_at: None,
             expected: None,

@@ -21,7 +21,7 @@ pub(crate) struct Current {
 
 impl Current {
     /// A core that continues from here.
-    pub(crate) fn core(&self, role: Role) -> Core {
+    pub(in crate::replica) fn core(&self, role: Role) -> Core {
         Core::new(Decider::new(role, self.log_state()), self.checkpoint.last, self.checkpoint.chain.clone())
     }
 

@@ -446,3 +446,23 @@ fn the_state_is_checked_once_after_an_aborted_response() {
     fixture.respond(1);
     assert_eq!(fixture.step(), ["deliver [3]"]);
 }
+
+#[test]
+fn the_limit_of_a_handover_stops_the_core_also_before_appended_entries() {
+    let mut core = Core::new(decider(Dedup::default(), Position(0)), None, Chain::default());
+    core.set_limit(Some(Position(3)));
+    assert!(core.can_append(Position(2)) && !core.can_append(Position(3)));
+    assert_eq!(core.check_limit(None), Ok(()));
+    assert_eq!(
+        core.check_limit(Some(Position(3))),
+        Err(Stop::Handover),
+        "the log skips the positions before it"
+    );
+
+    core.append(core.identify(command(2, 0)).unwrap(), None);
+    assert_eq!(core.check_limit(Some(Position(3))), Ok(()));
+    core.set_limit(Some(Position(2)));
+    assert_eq!(core.check_limit(None), Err(Stop::Handover));
+    core.set_limit(None);
+    assert_eq!(core.check_limit(None), Ok(()));
+}

@@ -6,6 +6,8 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use super::Dispatcher;
+use super::retry::Accounting as _;
+use super::serial::Serial;
 use crate::app::classify::{applied_prefix, precedes_batch};
 use crate::app::{BatchResponse, Delivery, DeliveryError, Outcome};
 use crate::replica::core::policy::RetryPolicy;
@@ -15,44 +17,51 @@ use crate::replica::schema::DeliveryIntent;
 impl Dispatcher {
     /// Returns the outcomes of the leading commands that were applied. The caller must record them, which ends the
     /// delivery. If there are none, it must deliver the first command alone.
-    pub(in super::super) async fn deliver_batch(
+    pub(crate) async fn deliver_batch(
         &mut self,
         batch: &[Delivery<'_>],
         policy: RetryPolicy<'_>,
         stop: &CancellationToken,
     ) -> Result<Vec<Outcome>, Halt> {
         let [first, .., last] = batch else { return Ok(Vec::new()) };
-        let Some(instance) = self.connect(stop).await? else {
+        let Some(instance) = self.serial.connect(stop).await? else {
             return Ok(Vec::new());
         };
-        if !self.may_deliver(batch) {
+        if batch.iter().any(|delivery| self.serial.is_held(delivery.place.position)) {
+            self.report.clear_in_flight();
             return Ok(Vec::new());
         }
         let position = first.place.position;
         let batch_end = Some(last.place.position);
         let intent =
             DeliveryIntent { position, attempt: 1, instance, idempotent: policy.idempotent, batch_end };
-        let sent = self.begin(&intent)?;
-        let response = self.await_response(position, self.app.deliver_batch(batch)).await;
+        self.report.set_in_flight(position..=last.place.position);
+        self.state.journal.begin_delivery(&intent)?;
+        let sent = self.serial.start_working();
+        let response = self.serial.await_response(position, self.serial.app.deliver_batch(batch)).await;
         let took = sent.elapsed();
-        self.set_working(false);
+        self.report.set_working(false);
         if let Ok(BatchResponse::Rejected(Outcome { status: 413, .. })) = response {
-            if let Some(batch_size) = &mut self.batch_size {
-                batch_size.halve();
-            }
+            self.failures.halve_batch_size();
         }
         match self.applied(batch.len(), response, policy, took) {
             Ok(outcomes) if outcomes.is_empty() => {
-                self.clear_in_flight();
-                self.state.journal.abort_delivery(&self.attempts)?;
-                self.status.update(|status| status.retries += 1);
+                self.report.clear_in_flight();
+                self.state.journal.abort_delivery(self.attempts())?;
+                self.report.count_retry();
                 Ok(outcomes)
             }
             Ok(outcomes) => {
-                self.set_problem(None);
+                self.report.set_problem(None);
                 Ok(outcomes)
             }
-            Err(error) => self.in_doubt(&intent, policy, &Err(error), took).map(|()| Vec::new()),
+            Err(error) => {
+                self.serial.end_in_doubt(&intent, &Err(error), took);
+                let mut accounting =
+                    Serial::new(&self.state, &self.report, &mut self.failures, policy.max_attempts);
+                accounting.in_doubt(&intent, false)?;
+                Ok(Vec::new())
+            }
         }
     }
 
@@ -68,7 +77,7 @@ impl Dispatcher {
             Ok(BatchResponse::Outcomes(mut outcomes)) => {
                 let dispositions: Vec<_> = outcomes
                     .iter()
-                    .map(|outcome| policy.classify(self.mode, Ok(outcome.status), took))
+                    .map(|outcome| policy.classify(self.serial.mode, Ok(outcome.status), took))
                     .collect();
                 outcomes.truncate(applied_prefix(size, &dispositions).map_err(DeliveryError::Invalid)?);
                 Ok(outcomes)

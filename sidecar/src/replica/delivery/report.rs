@@ -1,16 +1,29 @@
-//! The dispatcher's changes to its part of the replica's status.
+//! The changes that deliveries make to the replica's status.
+
+use std::ops::RangeInclusive;
 
 use decree_wire::position::Position;
 use tokio::time::Instant;
 
-use super::Dispatcher;
-use crate::app::Delivery;
 use crate::app::instance::InstanceId;
 use crate::app::instance::verdict::RecordedState;
 use crate::replica::halt::Halt;
-use crate::replica::status::{Activity, Problem};
+use crate::replica::status::publisher::Writer;
+use crate::replica::status::{Activity, DeliveryStatus, Findings, Problem};
 
-impl Dispatcher {
+#[derive(Clone, Debug)]
+pub(crate) struct Reporter {
+    pub(super) status: Writer<DeliveryStatus>,
+    pub(super) findings: Writer<Findings>,
+    /// The position of the command that it reports on, if that overlaps others.
+    pub(super) lane: Option<Position>,
+}
+
+impl Reporter {
+    pub(crate) fn new(status: Writer<DeliveryStatus>, findings: Writer<Findings>) -> Self {
+        Self { status, findings, lane: None }
+    }
+
     /// Records that `instance` holds every applied command and nothing is in doubt, or with `None` that the application
     /// is empty.
     pub(crate) fn set_instance(&self, instance: Option<&InstanceId>) {
@@ -51,46 +64,21 @@ impl Dispatcher {
         }
     }
 
-    pub(crate) fn publish_tally(&self) {
-        self.status.update(|status| status.tally = self.attempts.tally);
-    }
-
-    /// Whether all these commands may be delivered now. If so, they count as in flight until they are recorded or
-    /// known not to have been applied.
-    pub(super) fn may_deliver(&self, deliveries: &[Delivery<'_>]) -> bool {
-        let is_allowed = !deliveries.iter().any(|delivery| self.is_held(delivery.place.position));
-        let ends = if is_allowed { deliveries.first().zip(deliveries.last()) } else { None };
-        self.status.lock().in_flight = ends.map(|(first, last)| first.place.position..=last.place.position);
-        is_allowed
-    }
-
-    /// An imported command is delivered with another engine's epoch, but held by this one's.
-    pub(super) fn is_held(&self, position: Position) -> bool {
-        let skips = self.state.skips.borrow();
-        self.lineage.as_ref().is_some_and(|lineage| skips.holds_back(lineage.epoch_of(position), position))
+    /// Commands count as in flight until they are recorded or known not to have been applied.
+    pub(super) fn set_in_flight(&self, positions: RangeInclusive<Position>) {
+        self.status.lock().in_flight = Some(positions);
     }
 
     pub(crate) fn clear_in_flight(&self) {
         self.status.lock().in_flight = None;
     }
 
-    /// Starts the restore of a snapshot that ends at `last`, or returns the held command that it includes. Until
-    /// [`Self::end_restore`], its commands count as in flight.
-    pub(crate) fn begin_restore(&self, last: Position) -> Result<(), Position> {
-        let held = self.state.skips.borrow().withheld.as_ref().map(|held| held.place.position);
-        let held = held.filter(|held| *held <= last && self.is_held(*held));
-        self.status.lock().restoring = held.is_none().then_some(last);
-        held.map_or(Ok(()), Err)
+    pub(super) fn count_retry(&self) {
+        self.status.update(|status| status.retries += 1);
     }
 
-    /// Records that `instance` holds part of the snapshot, so that it is rebuilt if the restore is interrupted.
-    pub(crate) fn mark_partly_restored(&self, instance: &InstanceId) -> Result<(), Halt> {
-        self.state.journal.begin_restore(instance)?;
-        self.set_instance(Some(instance));
-        Ok(())
-    }
-
-    pub(crate) fn end_restore(&self) {
-        self.status.lock().restoring = None;
+    /// Records the last position of the snapshot that is being restored. Its commands count as in flight.
+    pub(crate) fn set_restoring(&self, last: Option<Position>) {
+        self.status.lock().restoring = last;
     }
 }

@@ -52,7 +52,7 @@ impl HistoryWriter<'_> {
             let Some(mut record) = is_following.then(|| state.history.read().due(schedule)).flatten() else {
                 continue;
             };
-            let settings = self.replica.settings();
+            let settings = self.replica.log().settings();
             record.skips =
                 settings.map_or(0, |settings| settings.skips_up_to(&state.skips.borrow(), record.last));
             let content = Content::History(record.clone());

@@ -12,23 +12,22 @@ use crate::protocol::note::Note;
 use crate::replica::core::applied::Applied;
 use crate::replica::journal::Error;
 use crate::replica::ports::observer::{Observer, Reset};
-use crate::replica::ports::snapshots::SnapshotAccess;
+use crate::snapshot::Snapshots;
 use crate::snapshot::observe::Task;
 
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotRounds {
-    pub(crate) access: Option<SnapshotAccess>,
+    snapshots: Option<Snapshots>,
     /// What the round that the last entry started requires of this replica.
-    pub(crate) task: Option<Task>,
+    pub(super) task: Option<Task>,
     delivery_started: Option<Instant>,
     /// The furthest of the commands that overlap, until it is applied.
     last_overlapping: Option<Position>,
 }
 
 impl SnapshotRounds {
-    /// The position from which the next snapshot needs to know what was delivered, even beyond the window.
-    pub(crate) fn history_needed_from(&self) -> Option<Position> {
-        self.access.as_ref()?.snapshots.history_needed_from()
+    pub(super) fn new(snapshots: Option<Snapshots>) -> Self {
+        Self { snapshots, ..Self::default() }
     }
 
     /// The delivery time that no command before `position` has accounted for. Time that commands share counts once.
@@ -57,7 +56,7 @@ impl Observer for SnapshotRounds {
         is_live: bool,
     ) -> Result<(), Error> {
         let took = entry.command().map_or(Duration::ZERO, |_| self.take_delivery_time(entry.position()));
-        let Some(SnapshotAccess { snapshots, .. }) = &self.access else { return Ok(()) };
+        let Some(snapshots) = &self.snapshots else { return Ok(()) };
         match entry.body() {
             Body::Command(record) if record.is_subscription_record() => {
                 snapshots.count_bytes(record.payload.len())
@@ -83,8 +82,8 @@ impl Observer for SnapshotRounds {
     fn reset(&mut self, reset: Reset<'_>) {
         self.delivery_started = None;
         self.last_overlapping = None;
-        if let (Some(access), Reset::Empty | Reset::Restored(_)) = (&self.access, reset) {
-            access.snapshots.restarts_from(reset.current().and_then(|current| current.checkpoint.position()));
+        if let (Some(snapshots), Reset::Empty | Reset::Restored(_)) = (&self.snapshots, reset) {
+            snapshots.restarts_from(reset.current().and_then(|current| current.checkpoint.position()));
         }
     }
 }

@@ -7,10 +7,10 @@ use decree_wire::heartbeat::reason;
 use tokio::time::Instant;
 
 use crate::replica::core::applied::Applied;
-use crate::replica::delivery::streams::Streams;
 use crate::replica::diagnosis;
 use crate::replica::journal::Error;
 use crate::replica::ports::observer::Observer;
+use crate::replica::ports::streams::Streams;
 use crate::replica::status::Findings;
 use crate::replica::status::publisher::Writer;
 
@@ -20,23 +20,23 @@ const WARNING_TIME: Duration = Duration::from_secs(3600);
 #[derive(Debug)]
 pub(crate) struct StreamReports {
     findings: Writer<Findings>,
-    pub(crate) streams: Option<Arc<Streams>>,
+    streams: Option<Arc<Streams>>,
     warned: Option<Instant>,
 }
 
 impl StreamReports {
-    pub(super) fn new(findings: Writer<Findings>) -> Self {
-        Self { findings, streams: None, warned: None }
-    }
-
-    pub(crate) fn expire_warning(&mut self) {
-        if self.warned.take_if(|warned| warned.elapsed() >= WARNING_TIME).is_some() {
-            self.findings.update(|findings| findings.clear_warning(reason::STREAM_STOPPED));
-        }
+    pub(super) fn new(streams: Option<Arc<Streams>>, findings: Writer<Findings>) -> Self {
+        Self { findings, streams, warned: None }
     }
 }
 
 impl Observer for StreamReports {
+    fn tick(&mut self) {
+        if self.warned.take_if(|warned| warned.elapsed() >= WARNING_TIME).is_some() {
+            self.findings.update(|findings| findings.clear_warning(reason::STREAM_STOPPED));
+        }
+    }
+
     fn applied(&mut self, applied: &Applied, is_live: bool) -> Result<(), Error> {
         let Some((streams, (delivery, _))) = self.streams.as_ref().zip(applied.exchange()) else {
             return Ok(());

@@ -1,5 +1,7 @@
 //! The interface through which features follow the replica.
 
+use std::fmt;
+
 use decree_wire::position::Position;
 
 use crate::app::Outcome;
@@ -30,7 +32,7 @@ impl<'a> Reset<'a> {
 
 /// A feature that follows the replica. It owns its state, sees only what it is told here, and publishes through a
 /// writer for its part of the status.
-pub(crate) trait Observer {
+pub(crate) trait Observer: Send + Sync + fmt::Debug {
     /// The application is about to receive commands. There may be no result.
     fn delivering(&mut self) {}
 
@@ -47,4 +49,7 @@ pub(crate) trait Observer {
 
     /// The next entry does not follow the last one that was applied.
     fn reset(&mut self, _reset: Reset<'_>) {}
+
+    /// Called regularly while the replica follows the log, whether or not there are entries.
+    fn tick(&mut self) {}
 }

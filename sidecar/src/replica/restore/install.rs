@@ -9,14 +9,18 @@ use tokio_util::sync::CancellationToken;
 
 use crate::app::http::state::StateHeaders;
 use crate::app::instance::verdict::Observation;
+use crate::replica::checks::hash_state;
 use crate::replica::context::Context;
 use crate::replica::core::decision::ActiveSettings;
 use crate::replica::core::restore::{self, CommandCheck, Remaining};
 use crate::replica::core::values::Values;
 use crate::replica::halt::{Halt, sleep_or_stop};
-use crate::replica::ports::observer::{Observer, Reset};
+use crate::replica::pipeline::Pipeline;
+use crate::replica::ports::observer::Observer as _;
 use crate::replica::ports::snapshots::SnapshotAccess;
 use crate::replica::schema::Contradiction;
+use crate::replica::status::Halts;
+use crate::replica::status::publisher::Writer;
 use crate::replica::{diagnosis, journal};
 use crate::snapshot::candidate::Candidate;
 use crate::snapshot::command::StoredCommand;
@@ -64,7 +68,9 @@ pub(super) async fn release_empty_volume(context: &Context) -> Result<(), Halt> 
 
 /// One attempt at restoring a staged snapshot.
 pub(super) struct Installation<'a> {
-    pub(super) context: &'a mut Context,
+    pub(super) context: &'a Context,
+    pub(super) pipeline: &'a mut Pipeline,
+    pub(super) halts: &'a Writer<Halts>,
     pub(super) access: &'a SnapshotAccess,
     pub(super) snapshot: &'a Candidate,
     pub(super) staging: Staging,
@@ -106,7 +112,7 @@ impl Installation<'_> {
         let (imported, loaded) = tokio::join!(import, Box::pin(self.load_application(values)));
         let commands = loaded.and_then(|commands| Ok(imported.map(|()| commands)?)).inspect_err(|_| {
             if self.context.state.recorded().life.is_some() {
-                self.context.dispatcher.invalidate_state(diagnosis::PARTLY_RESTORED);
+                self.pipeline.dispatcher.report.invalidate_state(diagnosis::PARTLY_RESTORED);
             }
         })?;
         self.adopt(values, commands)?;
@@ -119,26 +125,22 @@ impl Installation<'_> {
     }
 
     fn adopt(&mut self, values: &Values, mut commands: CommandCheck) -> Result<(), journal::Error> {
-        let Context { config, state, dispatcher, checkpointer, observers, .. } = &mut *self.context;
+        let Pipeline { dispatcher, checks, .. } = &mut *self.pipeline;
         let compacts = self.access.snapshots.settings().is_some_and(|settings| settings.compacts());
         let is_compacted = compacts && matches!(self.snapshot.manifest.state, AppState::Commands { .. });
-        observers.replay_check.compacted_snapshot = is_compacted.then(|| self.snapshot.clone());
-        let journal = state.journal.freeze();
+        checks.replay.compacted_snapshot = is_compacted.then(|| self.snapshot.clone());
+        let journal = self.context.state.journal.freeze();
         for candidate in commands.unverified.drain(..) {
             if journal.delivered(candidate.position)?.and_then(|original| original.succeeded) == Some(false) {
                 commands.first_difference.get_or_insert(candidate);
             }
         }
         drop(journal);
-        observers.replay_check.check_restored_commands(commands)?;
+        checks.replay.check_restored_commands(commands)?;
         // The snapshot has passed these positions, whatever happened to an earlier instance there.
-        dispatcher.forget_up_to(values.last.position);
-        let current = checkpointer.adopt(values, config, self.lineage, &dispatcher.attempts)?;
-        dispatcher.attempts_saved();
-        observers.reset(Reset::Restored(current));
-        checkpointer.set_first_position(values.last.position.next());
-        checkpointer.publish_checkpoint();
-        Ok(())
+        dispatcher.report.clear_in_flight();
+        dispatcher.failures.forget_up_to(values.last.position);
+        self.pipeline.adopt(values, &self.context.config, self.lineage)
     }
 
     /// Gives the application its state. Returns how it responded to the stored commands, if there are any.
@@ -158,7 +160,7 @@ impl Installation<'_> {
             AppState::Commands { segments } => {
                 release_empty_volume(self.context).await?;
                 let replayed = self.replay(segments, values).await;
-                if let Some(streams) = &self.context.observers.streams.streams {
+                if let Some(streams) = &self.access.streams {
                     streams.follow_log();
                 }
                 return replayed;
@@ -173,17 +175,18 @@ impl Installation<'_> {
         else {
             return Err(Interrupted::Unloadable("agents[].snapshot.http is no longer set".into()));
         };
-        let Context { state, dispatcher, .. } = &mut *self.context;
+        let dispatcher = &mut self.pipeline.dispatcher;
         let instance = dispatcher.wait_for_instance(self.stop).await?;
         dispatcher.disconnect().await;
         let transfer = self.access.app.open_transfer().await.map_err(|_| Halt::StateUnknown)?;
-        if !instance.is_unidentified() && state.observe() != Observation::Life(instance.clone()) {
+        if !instance.is_unidentified() && self.context.state.observe() != Observation::Life(instance.clone())
+        {
             return Err(Halt::StateUnknown.into());
         }
         dispatcher.mark_partly_restored(&instance)?;
-        dispatcher.set_working(true);
+        dispatcher.report.set_working(true);
         let loaded = self.stop.run_until_cancelled(transfer.load(&load, headers, content)).await;
-        dispatcher.set_working(false);
+        dispatcher.report.set_working(false);
         loaded.ok_or(Halt::Stopped)?.map_err(Interrupted::Unloadable)
     }
 
@@ -193,13 +196,13 @@ impl Installation<'_> {
         let mut remaining = Remaining::up_to(values.last.position);
         for segment in segments {
             let mut reader = self.open(&segment.part)?;
-            let Context { state, dispatcher, observers, .. } = &mut *self.context;
+            let Pipeline { dispatcher, checks, .. } = &mut *self.pipeline;
             while let Some(record) = reader.record().map_err(Error::from)? {
                 let stored = StoredCommand::decode(&record).map_err(Error::from)?;
                 if !remaining.take(stored.position) {
                     continue;
                 }
-                if let Some(streams) = &observers.streams.streams {
+                if let Some(streams) = &self.access.streams {
                     streams.follow_snapshot(stored.stream_stop);
                 }
                 let (delivery, policy) = restore::delivery(&stored, self.lineage, &settings);
@@ -210,11 +213,11 @@ impl Installation<'_> {
                 let outcome = dispatcher.deliver(&delivery, policy, recording, self.stop).await?;
                 // Until this is recorded, the open delivery intent marks the instance.
                 if let Some(instance) = dispatcher.connected()
-                    && state.recorded().life.is_none()
+                    && self.context.state.recorded().life.is_none()
                 {
                     dispatcher.mark_partly_restored(instance)?;
                 }
-                if !observers.replay_check.is_accepted(stored.position) {
+                if !checks.replay.is_accepted(stored.position) {
                     check.add(&stored, &settings.class, &outcome);
                 }
             }
@@ -225,40 +228,29 @@ impl Installation<'_> {
     /// Records a contradiction if the application's state does not have the snapshot's hash. Waits for as long as the
     /// state cannot be requested.
     pub(super) async fn check_state(&mut self, values: &Values) -> Result<(), Halt> {
-        let context = &mut *self.context;
-        let is_contradicted = context.observers.replay_check.first_contradiction().is_some();
-        // Another revision may export the same state differently. An imported revision counts as another, whatever
-        // its name.
-        let manifest = &self.snapshot.manifest;
-        let is_foreign = context.with_handover(|view| {
-            view.incoming().is_some()
-                || view.origin() == Some(manifest.id.position)
-                || manifest.revisions.as_ref().is_some_and(|stored| {
-                    stored.revisions.is_enabled
-                        && (stored.revision != view.own.revision || view.stored_in(manifest).is_none())
-                })
-        });
-        let is_comparable = !is_contradicted && is_foreign != Some(true);
-        let Some(expected) = values.state_hash.as_ref() else { return Ok(()) };
-        if !is_comparable {
+        let Pipeline { dispatcher, checks, .. } = &mut *self.pipeline;
+        let Some(expected) = &values.state_hash else { return Ok(()) };
+        let is_contradicted = checks.replay.first_contradiction().is_some();
+        if is_contradicted || self.context.admission.is_foreign(&self.snapshot.manifest) {
             return Ok(());
         }
-        while context.observers.state_checks.path().as_ref() == Some(&expected.path)
-            && !context.observers.replay_check.is_accepted(expected.position)
+        while checks.state.path().as_ref() == Some(&expected.path)
+            && !checks.replay.is_accepted(expected.position)
         {
-            context.dispatcher.wait_for_instance(self.stop).await?;
-            context.observers.state_checks.delivering();
-            let hashed = self.stop.run_until_cancelled(context.hash_state(expected.position)).await;
+            dispatcher.wait_for_instance(self.stop).await?;
+            checks.state.delivering();
+            let hashing = hash_state(self.context, dispatcher, &mut checks.state, expected.position);
+            let hashed = self.stop.run_until_cancelled(hashing).await;
             match hashed.ok_or(Halt::Stopped)? {
                 Ok(Some(found)) if found.path == expected.path && found.hash != expected.hash => {
                     let what = diagnosis::state_differs_after_restore(expected);
                     let contradiction = Contradiction { position: expected.position, what };
-                    return Ok(context.observers.replay_check.add_contradiction(contradiction)?);
+                    return Ok(checks.replay.add_contradiction(contradiction)?);
                 }
                 Ok(_) => break,
-                Err(why) => context.set_waiting(Some(diagnosis::state_check_failed(&why))),
+                Err(why) => self.halts.set_waiting(Some(diagnosis::state_check_failed(&why))),
             }
-            context.check_instance()?;
+            self.context.check_instance()?;
             sleep_or_stop(self.stop, STATE_CHECK_RETRY_DELAY).await?;
         }
         Ok(())

@@ -8,18 +8,22 @@ use crate::replica::capture::class_start::{self, Error};
 use crate::replica::context::Context;
 use crate::replica::core::decision::Role;
 use crate::replica::halt::Halt;
-use crate::replica::ports::observer::Reset;
+use crate::replica::pipeline::Pipeline;
+use crate::replica::status::Halts;
+use crate::replica::status::publisher::Writer;
 use crate::replica::{diagnosis, resume};
 use crate::snapshot::error::Error as SnapshotError;
 
 /// Gives the class a snapshot to restore, if snapshots are on and it has none.
 pub(in crate::replica) async fn provide_snapshot(
     context: &Context,
+    pipeline: &Pipeline,
+    halts: &Writer<Halts>,
     stop: &CancellationToken,
 ) -> Result<(), Halt> {
-    let snapshots = context.observers.snapshots.access.as_ref().map(|access| access.snapshots.clone());
+    let snapshots = context.snapshots.as_ref().map(|access| access.snapshots.clone());
     let Some(snapshots) = snapshots.filter(|snapshots| snapshots.settings().is_some()) else { return Ok(()) };
-    let Some(role) = begin(context, stop).await? else { return Ok(()) };
+    let Some(role) = begin(context, pipeline, halts, stop).await? else { return Ok(()) };
     let store = async {
         // This also looks in the previous buckets.
         if snapshots.candidates().await?.is_empty() {
@@ -41,41 +45,37 @@ pub(in crate::replica) async fn provide_snapshot(
 
 /// Moves a replica that has restored no snapshot to its class's start.
 pub(in crate::replica) async fn skip_earlier_entries(
-    context: &mut Context,
+    context: &Context,
+    pipeline: &mut Pipeline,
+    halts: &Writer<Halts>,
     stop: &CancellationToken,
 ) -> Result<(), Halt> {
-    let Some(role) = begin(context, stop).await? else { return Ok(()) };
+    let Some(role) = begin(context, pipeline, halts, stop).await? else { return Ok(()) };
     let derived = stop.run_until_cancelled(class_start::derive(&*context.log, &role, None)).await;
     let Some(values) = derived.ok_or(Halt::Stopped)?.map_err(wait)? else { return Ok(()) };
     let position = values.last.position;
     if let Some(version) = values.settings.version.filter(|version| *version > role.version) {
         return Err(Halt::Local(diagnosis::version_behind(position, version, role.version)));
     }
-    context.set_lineage(&role.lineage)?;
-    let Context { config, dispatcher, checkpointer, observers, .. } = context;
-    observers.reset(Reset::Restored(checkpointer.adopt(
-        &values,
-        &*config,
-        &role.lineage,
-        &dispatcher.attempts,
-    )?));
-    checkpointer.set_first_position(position.next());
-    checkpointer.publish_checkpoint();
-    Ok(())
+    pipeline.set_lineage(&role.lineage)?;
+    Ok(pipeline.adopt(&values, &context.config, &role.lineage)?)
 }
 
 /// Verifies the log. Returns `None` if the replica need not look for its class's start.
-async fn begin(context: &Context, stop: &CancellationToken) -> Result<Option<Role>, Halt> {
-    if !context.starts_now || context.checkpointer.current().is_some() {
+async fn begin(
+    context: &Context,
+    pipeline: &Pipeline,
+    halts: &Writer<Halts>,
+    stop: &CancellationToken,
+) -> Result<Option<Role>, Halt> {
+    if !context.options.starts_now || pipeline.checkpointer.current().is_some() {
         return Ok(None);
     }
-    let expected = context.config.expected.borrow().clone();
-    let verified = resume::verify(&*context.log, expected, context.checkpointer.resume_point());
-    let lineage = stop.run_until_cancelled(verified).await.ok_or(Halt::Stopped)??;
+    let lineage = stop.run_until_cancelled(pipeline.verify_log(context)).await.ok_or(Halt::Stopped)??;
     // On a new Raft member, this waits until it knows where its log starts.
     let earliest = stop.run_until_cancelled(context.log.earliest()).await.ok_or(Halt::Stopped)?;
     earliest.map_err(|error| wait(error.into()))?;
-    context.set_waiting(Some(diagnosis::waiting_for_class(&context.config.class)));
+    halts.set_waiting(Some(diagnosis::waiting_for_class(&context.config.class)));
     Ok(Some(context.config.role(lineage)))
 }
 

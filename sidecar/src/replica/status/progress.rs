@@ -109,6 +109,11 @@ pub struct Counts {
 }
 
 impl Progress {
+    /// The command that the application keeps failing or refusing.
+    pub(crate) fn blocked_at(&self) -> Option<Position> {
+        self.poisoned.or(self.refused.map(|refused| refused.position))
+    }
+
     /// Whether the replica has processed everything up to the reported end of the log.
     #[must_use]
     pub fn caught_up(&self) -> bool {

@@ -3,13 +3,14 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
+use decree_wire::heartbeat::Trouble;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::progress::Progress;
 use super::waiters::Waiters;
-use super::{CatchUp, Checks, DeliveryStatus, Findings, Halts, LogEnd, LogFacts, Status};
+use super::{CatchUp, Checks, DeliveryStatus, Findings, Halted, Halts, LogEnd, LogFacts, Status};
 
 #[derive(Debug, Default)]
 pub(crate) struct Publisher {
@@ -107,5 +108,15 @@ impl<T> Writer<T> {
     /// Locks the part, for a change that the progress need not show before its next update.
     pub(crate) fn lock(&self) -> MappedMutexGuard<'_, T> {
         MutexGuard::map(self.0.status.lock(), self.1)
+    }
+}
+
+impl Writer<Halts> {
+    pub(crate) fn set_halted(&self, halted: Option<Halted>) {
+        self.update(|halts| halts.halted = halted);
+    }
+
+    pub(crate) fn set_waiting(&self, trouble: Option<Trouble>) {
+        self.update(|halts| halts.waiting = trouble);
     }
 }

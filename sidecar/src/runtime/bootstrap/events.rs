@@ -8,7 +8,6 @@ use tokio_util::sync::CancellationToken;
 use crate::agent::Agent;
 use crate::features::events::emitter::{self, Destination, Origin, ReplicaView};
 use crate::features::subscriptions::AgentFacts;
-use crate::runtime::subscriptions::facts;
 use crate::snapshot::manifest::Lineage;
 
 /// Interval between checks of the configuration and the log's epoch.
@@ -37,7 +36,9 @@ pub(super) async fn run(agent: &Agent, stop: CancellationToken) {
 async fn emit_as_configured(agent: &Agent) {
     let replica = || {
         let Some(engine) = agent.engine() else { return ReplicaView::default() };
-        let AgentFacts { is_wrong, is_inactive, .. } = facts(agent, &engine);
+        let features = agent.features();
+        let AgentFacts { is_wrong, is_inactive, .. } =
+            AgentFacts::of(&engine.replica, &features.snapshots, features.handover.get());
         ReplicaView {
             state: Some(engine.replica.with_progress(|progress| progress.state)),
             is_wrong,

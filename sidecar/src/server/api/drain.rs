@@ -27,7 +27,7 @@ pub(super) async fn drain(State(state): State<ApiState>) -> Result<StatusCode, P
         Ok(()) => Ok(StatusCode::NO_CONTENT),
         // A final snapshot may take the whole grace period, so the client must ask again.
         Err(_)
-            if state.agent.features().rollout.is_used()
+            if state.agent.features().handover.is_used()
                 && Some(Instant::now()) < shutdown.current().flush_deadline() =>
         {
             Ok(StatusCode::ACCEPTED)

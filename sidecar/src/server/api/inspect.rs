@@ -57,7 +57,7 @@ fn live(agent: &Agent) -> Result<LiveAgent, Problem> {
         class: agent.class().map_err(Problem::unavailable)?.name,
         replicating: replicating.map(|class| class.name.clone()).collect(),
         skips: document.as_ref().map(|document| document.skips.clone()).unwrap_or_default(),
-        activation: agent.features().rollout.with_view(|view| view.revisions.active.clone()),
+        activation: agent.features().handover.with_view(|view| view.revisions.active.clone()),
         log: engine.log.clone(),
         journal: JournalReader(engine.replica.clone()),
         snapshots: agent.features().snapshots.clone(),

@@ -54,7 +54,7 @@ pub(super) async fn request(
     let agent = &state.agent;
     let engine = agent.require_engine()?;
     find(agent, &name)?;
-    let subscriptions = agent.features().events.subscriptions();
+    let subscriptions = &agent.features().subscriptions;
     let requests = Requests { subscriptions, log: &*engine.log, agent: &agent.pod().name, name: &name };
     match requests.submit(action).await {
         Ok(accepted) => Ok((StatusCode::ACCEPTED, Json(accepted))),
@@ -66,7 +66,7 @@ pub(super) async fn request(
 }
 
 fn find(agent: &Agent, name: &str) -> Result<(ActiveSubscription, Option<SendFailure>), Problem> {
-    let state = agent.features().events.subscriptions().state();
+    let state = agent.features().subscriptions.state();
     let Some(active) = state.ledger.get(name) else {
         return Err(Problem::not_found(format!("the log has no subscription {}", truncate(name))));
     };

@@ -32,7 +32,7 @@ pub(super) async fn call(State(state): State<ApiState>, mut request: Request) ->
         calls.and_then(|calls| calls.command(&destination.name, mark.as_ref().map(HeaderValue::as_bytes)));
     let requires_mark = |name: &str| {
         calls.is_some_and(|calls| calls.requires_mark(name))
-            || state.agent.engine().is_some_and(|engine| engine.replica.requires_call_mark(name))
+            || state.agent.engine().is_some_and(|engine| engine.replica.log().requires_call_mark(name))
     };
     match calls.zip(command) {
         Some((calls, command)) => record::call(calls.clone(), command, destination, request).await,

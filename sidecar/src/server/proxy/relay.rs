@@ -90,7 +90,7 @@ impl Relay {
     ///
     /// This becomes true before the replica refuses anything, so ask after the replica.
     pub(super) fn takes(&self, parts: &Parts) -> bool {
-        self.agent.features().rollout.relays_to()
+        self.agent.features().handover.relays_to()
             > parts.extensions.get::<Relayed>().map(|relayed| relayed.activation)
     }
 
@@ -121,7 +121,7 @@ impl Relay {
         body: BufferedRequest,
         accepted: Accepted,
     ) -> Result<Response, Problem> {
-        let pending = self.agent.features().rollout.relayed_writes.token();
+        let pending = self.agent.features().handover.relayed_writes.token();
         let client_id = capture::capture(&parts, body.bytes.clone(), &HeaderMap::new())?.id;
         let committed = accepted.position.or_else(|| parts.extensions.get::<Relayed>()?.committed);
         let is_generated = client_id.is_none();
@@ -172,10 +172,10 @@ impl Relay {
                     return Err(why);
                 }
             }
-            self.agent.features().rollout.roll_call_needed.notify_one();
+            self.agent.features().handover.roll_call_needed.notify_one();
             sleep(RETRY_DELAY).await;
             // An agent that has become active again sends the requests that it held to itself.
-            let has_target = self.takes(&request.parts) || self.agent.features().rollout.is_active();
+            let has_target = self.takes(&request.parts) || self.agent.features().handover.is_active();
             if Instant::now() >= deadline || !has_target {
                 return Err(why);
             }
@@ -184,7 +184,7 @@ impl Relay {
 
     /// The addresses of the active agents. Those that failed most recently come last.
     fn addresses(&self) -> Vec<String> {
-        let handover = self.agent.features().rollout.handover.get();
+        let handover = self.agent.features().handover.get();
         let mut addresses = handover.map(|handover| handover.active_addresses()).unwrap_or_default();
         let mut failed = self.failed.lock();
         failed.retain(|address, _| addresses.contains(address));
@@ -210,7 +210,7 @@ impl Relay {
     fn message(&self, address: &str, request: &mut Outgoing) -> Option<http::Request<Body>> {
         let authority: Authority = address.parse().ok()?;
         let class = relayed::class_of(&self.agent)?;
-        let activation = self.agent.features().rollout.with_view(|view| view.revisions.active.number)?;
+        let activation = self.agent.features().handover.with_view(|view| view.revisions.active.number)?;
         let header = Relayed { class, activation, committed: request.committed }.encode()?;
         let body = match &request.body {
             Some(RequestBody::Buffered(buffered)) => Body::from(buffered.bytes.clone()),

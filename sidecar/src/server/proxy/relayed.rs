@@ -39,7 +39,7 @@ impl Relayed {
 
 /// The agent's namespace, engine and class.
 pub(super) fn class_of(agent: &Agent) -> Option<String> {
-    let class = agent.features().rollout.with_view(|view| view.own.class.clone())?;
+    let class = agent.features().handover.with_view(|view| view.own.class.clone())?;
     Some(format!("{}/{class}", agent.engine()?.name))
 }
 
@@ -64,8 +64,10 @@ pub(super) async fn admit(agent: &Agent, header: HeaderValue, request: &mut Requ
     let engine = agent.require_engine()?;
     let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     loop {
-        let seen =
-            agent.features().rollout.with_view(|view| (view.revisions.active.number, view.role(), view.next));
+        let seen = agent
+            .features()
+            .handover
+            .with_view(|view| (view.revisions.active.number, view.role(), view.next));
         let (activation, role, next) = seen.unwrap_or_default();
         let is_starting =
             role == Role::Active && engine.replica.with_progress(readiness::serving_blocker).is_some();

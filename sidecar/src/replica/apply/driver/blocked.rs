@@ -29,10 +29,10 @@ impl Driver<'_> {
         }
         self.next_head_check = Instant::now() + CHECK_INTERVAL;
         if !self.has_applied_more_before()?
-            && self.context.observers.replay_check.agrees_ahead(self.core.entries_ahead(), head)
+            && self.pipeline.checks.replay.agrees_ahead(self.core.entries_ahead(), head)
         {
             tracing::info!(%head, "caught up, except for the commands of blocked keys");
-            self.context.checkpointer.reach_head_around_blocked_keys();
+            self.pipeline.checkpointer.reach_head_around_blocked_keys();
         }
         Ok(())
     }
@@ -51,7 +51,7 @@ impl Driver<'_> {
 
     /// Whether this pod's previous application instance applied a command that the current one lacks.
     fn has_applied_more_before(&self) -> Result<bool, Halt> {
-        if self.context.checkpointer.replay_target().is_some() {
+        if self.pipeline.checkpointer.replay_target().is_some() {
             return Ok(true);
         }
         for (entry, outcome) in self.core.entries_ahead() {

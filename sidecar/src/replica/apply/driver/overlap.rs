@@ -18,7 +18,7 @@ use super::{Driver, log_span};
 use crate::app::Outcome;
 use crate::app::instance::verdict::RecordedState;
 use crate::replica::core::decision::Decided;
-use crate::replica::delivery::lanes::Ended;
+use crate::replica::delivery::overlapping::Ended;
 use crate::replica::halt::{Halt, POLL_INTERVAL};
 use crate::replica::schema::EarlyResult;
 use crate::replica::status::resolution::Resolution;
@@ -27,7 +27,7 @@ use crate::util::ambient::now_ms;
 impl Driver<'_> {
     /// Keeps the running commands going until `read` completes. Cancels it and returns `None` once they have
     /// all ended, because an entry may have waited for that.
-    pub(crate) async fn deliver_during<T>(
+    pub(super) async fn deliver_during<T>(
         &mut self,
         read: impl Future<Output = Result<T, Halt>>,
     ) -> Result<Option<T>, Halt> {
@@ -52,9 +52,9 @@ impl Driver<'_> {
     }
 
     /// Records the commands that are still running after `halt`. Returns the halt to handle.
-    pub(crate) async fn drain(&mut self, mut halt: Halt) -> Halt {
+    pub(super) async fn drain(&mut self, mut halt: Halt) -> Halt {
         self.running.stop.cancel();
-        while self.context.dispatcher.is_overlapping() && !matches!(halt, Halt::Failed(_)) {
+        while self.pipeline.dispatcher.is_overlapping() && !matches!(halt, Halt::Failed(_)) {
             if !self.context.is_instance_known() {
                 // The application is rebuilt anyway, and a command that hangs must not delay that.
                 self.running.deliveries.clear();
@@ -78,7 +78,7 @@ impl Driver<'_> {
             () = async { sleep(interval).await } => None,
         };
         while let Some((lane, entry, ended)) = next {
-            self.context.dispatcher.close_lane(lane, &entry, &ended);
+            self.pipeline.dispatcher.lanes().close(lane, &entry, &ended);
             match ended {
                 Ended::Finished(outcome) => self.core.finished(entry, outcome),
                 Ended::Returned(why) => {
@@ -99,8 +99,8 @@ impl Driver<'_> {
     /// The turn that `entry` must wait for, if this replica reorders.
     fn hold_reordered(&mut self, entry: &Decided) -> Option<Arc<Notify>> {
         let reorderer = self.reorderer.as_mut()?;
-        let is_live = self.context.backtest().is_none()
-            && entry.position() >= self.context.checkpointer.start_head()?;
+        let is_live = self.context.options.backtest.is_none()
+            && entry.position() >= self.pipeline.checkpointer.start_head()?;
         let age = Duration::from_millis(now_ms().abs_diff(entry.append_time()));
         reorderer.hold(CommandOutcome::new(entry.position(), entry.command()?), is_live.then_some(age))
     }
@@ -108,28 +108,29 @@ impl Driver<'_> {
     /// Returns the time after which to call it again.
     fn release_reordered(&mut self) -> Duration {
         let Some(reorderer) = &mut self.reorderer else { return POLL_INTERVAL };
+        self.core.set_limit(self.context.admission.limit());
         let is_awaited = self.core.oldest_waiting().is_some()
             || !self.context.state.status.waiters.is_empty()
-            || self.context.dispatcher.check_handover(self.read_to).is_err();
-        reorderer.release(is_awaited, Some(self.read_to) >= self.context.checkpointer.start_head());
+            || !self.core.admits(self.read_to);
+        reorderer.release(is_awaited, Some(self.read_to) >= self.pipeline.checkpointer.start_head());
         RELEASE_INTERVAL
     }
 
     /// Records what has ended, and starts what may follow.
     pub(super) async fn advance_overlap(&mut self, may_start: bool) -> Result<(), Halt> {
         let halt = self.running.halt.take().or(self.stop.is_cancelled().then_some(Halt::Stopped));
-        let may_start = may_start && halt.is_none() && !self.context.observers.events.is_full();
+        let may_start = may_start && halt.is_none() && !self.context.queues.is_any_full();
         self.step(|core, conditions| _ = core.step_overlapping(conditions), may_start);
         let performed = self.perform_effects().await;
         if matches!(performed, Err(Halt::Failed(_))) {
             return performed;
         }
-        self.context.dispatcher.clear_ended_lanes();
+        self.pipeline.dispatcher.lanes().clear_ended();
         if self.running.is_empty() {
-            self.context.dispatcher.end_overlap()?;
+            self.pipeline.dispatcher.lanes().end_intent()?;
         } else {
             // A slow command is not lag, for as long as it delays only its own key.
-            self.context
+            self.pipeline
                 .checkpointer
                 .set_log_time(self.core.oldest_waiting().map_or(i64::MAX, Decided::append_time));
             if may_start && performed.is_ok() {
@@ -153,33 +154,36 @@ impl Driver<'_> {
     pub(super) async fn identify_instance(&mut self) -> Result<(), Halt> {
         let recorded = self.context.state.recorded();
         if recorded == RecordedState::default()
-            && !self.context.dispatcher.has_credentials()
+            && !self.pipeline.dispatcher.has_credentials()
             && self.core.peek().is_some_and(|next| next.key.is_some())
         {
-            let instance = self.context.dispatcher.wait_for_instance(self.stop).await?;
-            self.context.dispatcher.set_instance(Some(&instance));
-            self.context.checkpointer.set_instance(instance)?;
+            let instance = self.pipeline.dispatcher.wait_for_instance(self.stop).await?;
+            self.pipeline.dispatcher.report.set_instance(Some(&instance));
+            self.pipeline.checkpointer.set_instance(instance)?;
         }
         Ok(())
     }
 
     pub(super) fn overlap_from(&mut self) -> Option<Position> {
-        let context = &mut *self.context;
+        let Self { context, pipeline, .. } = self;
         // A backtest is serial unless it checks a key, so that a failure belongs to one command.
-        if context.backtest().is_some() {
-            return (self.reorderer.is_some() && context.dispatcher.can_overlap()).then_some(Position(0));
+        if context.options.backtest.is_some() {
+            return (self.reorderer.is_some() && pipeline.dispatcher.lanes().can_overlap())
+                .then_some(Position(0));
         }
         // After a crash, such an application gets a new pod, which does not know which commands to deliver singly.
         let loses_journal = context.config.restart == Restart::Pod || context.volume.is_some();
-        let from = if loses_journal { context.checkpointer.start_head()? } else { Position(0) };
-        context.dispatcher.can_overlap().then_some(from)
+        let from = if loses_journal { pipeline.checkpointer.start_head()? } else { Position(0) };
+        pipeline.dispatcher.lanes().can_overlap().then_some(from)
     }
 
     pub(super) fn start(&mut self, commands: Vec<Arc<Decided>>) -> Result<(), Halt> {
-        self.context.observers.delivering();
-        self.context.observers.overlapping(self.core.furthest_started());
+        for observer in self.pipeline.all_observers() {
+            observer.delivering();
+            observer.overlapping(self.core.furthest_started());
+        }
         for entry in commands {
-            let Some(mut lane) = self.context.dispatcher.open_lane(&entry) else {
+            let Some(mut lane) = self.pipeline.dispatcher.lanes().open(&entry) else {
                 self.core.returned(entry);
                 continue;
             };
@@ -195,22 +199,21 @@ impl Driver<'_> {
             }));
         }
         // No new delivery has been polled yet.
-        self.context.dispatcher.write_overlap_intent()
+        self.pipeline.dispatcher.lanes().write_intent()
     }
 
     pub(super) fn record_early(&mut self, results: Vec<(Arc<Decided>, Outcome)>) -> Result<(), Halt> {
-        let context = &mut *self.context;
+        let Self { context, pipeline, .. } = self;
         let rows = results
             .iter()
             .map(|(entry, outcome)| EarlyResult { entry: entry.last(), outcome: outcome.clone() });
         context.state.journal.record_early(rows)?;
-        let head = context.checkpointer.start_head();
+        let head = pipeline.checkpointer.start_head();
         for (entry, outcome) in results {
-            context.observers.finished_early(
-                &entry,
-                &outcome,
-                head.is_some_and(|head| entry.position() >= head),
-            );
+            let is_live = head.is_some_and(|head| entry.position() >= head);
+            for observer in pipeline.all_observers() {
+                observer.finished_early(&entry, &outcome, is_live);
+            }
             let applied = Resolution::Applied { outcome };
             context.state.status.waiters.resolve_early(entry.position(), applied, entry.window_row());
         }

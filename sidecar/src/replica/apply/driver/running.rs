@@ -5,13 +5,12 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use crate::replica::core::decision::Decided;
-use crate::replica::delivery::Lane;
-use crate::replica::delivery::lanes::Ended;
+use crate::replica::delivery::overlapping::{Ended, OpenLane};
 use crate::replica::halt::Halt;
 use crate::util::ambient::FutureSet;
 
 pub(super) struct Running {
-    pub(super) deliveries: FutureSet<(Lane, Arc<Decided>, Ended)>,
+    pub(super) deliveries: FutureSet<(OpenLane, Arc<Decided>, Ended)>,
     /// Ends the waits between attempts.
     pub(super) stop: CancellationToken,
     /// Why a lane cannot continue.

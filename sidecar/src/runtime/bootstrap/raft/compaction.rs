@@ -23,10 +23,10 @@ pub(super) async fn run(
 ) {
     let snapshots = agent.features().snapshots.clone();
     let compaction = Compaction { log: log.clone(), snapshots: snapshots.clone(), client };
-    let unsent_from = || agent.features().events.subscriptions().state().ledger.unsent_from();
+    let unsent_from = || agent.features().subscriptions.state().ledger.unsent_from();
     let consumers = || Consumers {
         replica: needed_from(&agent),
-        awaited: agent.features().rollout.with_view(awaited_snapshot).flatten(),
+        awaited: agent.features().handover.with_view(awaited_snapshot).flatten(),
         unsent_from: unsent_from(),
         publishes: agent
             .document()
@@ -36,7 +36,7 @@ pub(super) async fn run(
         // Only the operator can start a group from the archive, so a static group has none.
         let Some(genesis) = agent.member().and_then(|member| member.genesis()?.to_wire()) else { return };
         let cluster = agent.document().map(|config| config.cluster.clone()).unwrap_or_default();
-        let may_seal = || agent.engine().is_some_and(|engine| engine.replica.supports_snapshots());
+        let may_seal = || agent.engine().is_some_and(|engine| engine.replica.log().supports_snapshots());
         Archiver { log, snapshots, genesis, cluster, heartbeats, stopping }.run(may_seal).await;
     };
     tokio::join!(compaction.run(consumers), archive);
@@ -47,13 +47,13 @@ fn needed_from(agent: &Agent) -> Position {
     // The configuration can arrive long after the entry that adds a class, and only its classes limit a purge.
     let configured =
         agent.features().snapshots.settings().map(|settings| settings.classes).unwrap_or_default();
-    if agent.engine().is_some_and(|engine| engine.replica.has_added_class(&configured)) {
+    if agent.engine().is_some_and(|engine| engine.replica.log().has_added_class(&configured)) {
         return Position(0);
     }
     let followed = |view: &View| matches!(view.role(), Role::Standby | Role::Retired).then_some(view.next);
     agent
         .features()
-        .rollout
+        .handover
         .with_view(followed)
         .flatten()
         .or_else(|| agent.progress()?.position)

@@ -13,37 +13,46 @@ use decree_wire::settings::{ClassSettings, DigestOf};
 use decree_wire::{digest_ignore, json_order};
 use sha2::{Digest, Sha256};
 
+use super::calls::CallBudget;
 use crate::app::Outcome;
-use crate::features::calls::CallBudget;
-use crate::replica::core::applied::Applied;
-use crate::replica::journal::Error;
 use crate::replica::ports::observer::Observer;
+use crate::replica::{Applied, Error, Wiring};
 
 /// A larger body is replaced by its hash.
 const MAX_BODY_BYTES: usize = 64 << 10;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct OutcomeFile {
-    pub(crate) backtest: Option<(Backtest, Arc<CallBudget>)>,
+    backtest: Backtest,
+    budget: Arc<CallBudget>,
     /// The command whose whole response `decree explain` wants, until that is written.
-    pub(crate) whole: Option<Position>,
+    whole: Option<Position>,
     file: Option<File>,
     /// A rebuild applies the entries up to here again. Their first outcomes count.
     last: Option<Position>,
 }
 
+impl OutcomeFile {
+    pub(crate) fn new(backtest: Backtest, budget: Arc<CallBudget>, whole: Option<Position>) -> Self {
+        Self { backtest, budget, whole, file: None, last: None }
+    }
+
+    /// Replaces the other observers. A backtest emits nothing, so its events would pile up until they stop the replica.
+    pub(crate) fn attach(self, wiring: &mut Wiring) {
+        wiring.observers = vec![Box::new(self)];
+    }
+}
+
 impl Observer for OutcomeFile {
     fn delivering(&mut self) {
-        if let Some((backtest, _)) = self.backtest.as_ref()
-            && self.file.is_none()
-        {
+        if self.file.is_none() {
             // The first write tries again, and reports the error.
-            self.file = File::create(&backtest.file).ok();
+            self.file = File::create(&self.backtest.file).ok();
         }
     }
 
     fn applied(&mut self, applied: &Applied, _is_live: bool) -> Result<(), Error> {
-        let Some((backtest, budget)) = &self.backtest else { return Ok(()) };
+        let backtest = &self.backtest;
         let entry = &applied.entry;
         let position = applied.entry.position();
         let failed = |error: io::Error| Error {
@@ -56,7 +65,7 @@ impl Observer for OutcomeFile {
         }
         let Body::Command(command) = entry.body() else { return Ok(()) };
         // An outcome after a refused call says nothing about the program.
-        if Some(position) <= self.last || budget.is_exceeded() || command.is_subscription_record() {
+        if Some(position) <= self.last || self.budget.is_exceeded() || command.is_subscription_record() {
             return Ok(());
         }
         self.last = Some(position);

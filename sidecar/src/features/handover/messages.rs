@@ -4,7 +4,7 @@ use decree_wire::heartbeat::{Trouble, reason};
 use decree_wire::position::{EngineName, Position};
 use decree_wire::rollout::Role;
 
-use crate::features::handover::View;
+use super::View;
 
 pub(super) const OUTDATED: &str = "its state is from an earlier or aborted handover";
 
@@ -49,14 +49,6 @@ pub(super) fn reading_revisions() -> Trouble {
     let message = "Reading the log from the newest snapshot to find the active revision. If this lasts, check the \
                    snapshot store.";
     trouble(reason::RESTORING, message.into())
-}
-
-pub(in crate::replica) fn origin_missing(origin: Position) -> Trouble {
-    let message = format!(
-        "There is no usable snapshot at position {origin} or later, and another revision applied the commands up to \
-         there. Check the snapshot store, or run decree snapshot while a pod of this revision is ready."
-    );
-    trouble(reason::RESTORING, message)
 }
 
 pub(super) fn replay_differs(

@@ -6,13 +6,11 @@ use decree_wire::position::Position;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::messages;
-use crate::features::handover::{Handover, Holding, View};
+use super::{Handover, Holding, Replay, View, messages};
 use crate::protocol::note::HandoverNote;
 use crate::protocol::revisions::Phase;
-use crate::replica::context::Context;
-use crate::replica::halt::{Halt, POLL_INTERVAL};
-use crate::replica::status::Halted;
+use crate::replica::ports::host::Incoming;
+use crate::replica::{Halt, POLL_INTERVAL};
 
 /// How long to wait for the application before the revisions are checked again.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -20,22 +18,15 @@ const START_TIMEOUT: Duration = Duration::from_secs(5);
 const FINAL_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Begins a handover to this agent, and waits for its snapshot. Returns whether the replica should restore it now.
-pub(super) async fn begin(
-    context: &mut Context,
-    handover: &Handover,
-    stop: &CancellationToken,
-) -> Result<bool, Halt> {
+pub(super) async fn begin(replica: &mut dyn Incoming, handover: &Handover) -> Result<bool, Halt> {
     // An application with a volume can start only once that is restored.
-    if context.volume.is_none() {
-        let Ok(started) = timeout(START_TIMEOUT, context.dispatcher.wait_for_instance(stop)).await else {
+    if !replica.has_volume() {
+        let Ok(started) = timeout(START_TIMEOUT, replica.wait_for_application()).await else {
             return Ok(false);
         };
         started?;
     }
-    let Some(snapshots) = context.observers.snapshots.access.as_ref().map(|access| access.snapshots.clone())
-    else {
-        return Ok(false);
-    };
+    let snapshots = &handover.snapshots;
     let after = handover.view().revisions.changed;
     // Do not pause the class for a snapshot that cannot be fetched.
     let is_store_readable = snapshots.candidates().await.is_ok();
@@ -78,25 +69,25 @@ async fn while_open<T>(handover: &Handover, begin: Position, work: impl Future<O
 }
 
 /// Aborts a handover whose snapshot could not be `restored`, and otherwise goes on with it.
-pub(in crate::replica) async fn after_restore(
-    context: &mut Context,
+pub(super) async fn after_restore(
+    replica: &dyn Incoming,
+    handover: &Handover,
     restored: Result<(), Halt>,
     stop: &CancellationToken,
 ) -> Result<(), Halt> {
-    let Some(handover) = context.dispatcher.handover.clone() else { return restored };
-    let next = context.checkpointer.position().map_or(Position(0), Position::next);
+    let next = replica.position().map_or(Position(0), Position::next);
     // Only a class without handovers has not read this far.
     handover.change(|view| view.next = if view.is_used() { view.next } else { view.next.max(next) });
     let Some(open) = handover.view().incoming().cloned() else { return restored };
     let why = match &restored {
         Ok(()) if open.phase == Phase::Replaying => {
-            let origin = context.checkpointer.position();
-            context.replay_origin = Some((open.begin, origin));
+            let origin = replica.position();
+            *handover.replay.lock() = Some(Replay { begin: open.begin, origin });
             if origin.is_some() && origin == handover.view().revisions.final_snapshot {
                 // No agent has applied a later command, so there is nothing to replay.
                 return Err(Halt::Handover);
             }
-            context.checkpointer.set_start_head(open.begin.next());
+            replica.set_start_head(open.begin.next());
             return Ok(());
         }
         Ok(()) => return Err(Halt::Handover),
@@ -106,27 +97,28 @@ pub(in crate::replica) async fn after_restore(
         Err(_) => "the new pod was interrupted while it loaded the snapshot",
     };
     stop.run_until_cancelled(handover.abort(open.begin, why)).await;
-    context.halts.update(|halts| halts.inactive = messages::inactive(&handover.view()));
+    let trouble = messages::inactive(&handover.view());
+    replica.set_inactive(trouble);
     restored
 }
 
 /// Makes this agent's revision the active one, once its application is healthy with the state that it got.
 pub(super) async fn activate(
-    context: &mut Context,
+    replica: &mut dyn Incoming,
     handover: &Handover,
     begin: Position,
-    stop: &CancellationToken,
 ) -> Result<(), Halt> {
     let is_replay = handover.view().open(begin).is_some_and(|open| open.phase == Phase::Replaying);
-    let origin = match context.replay_origin {
-        Some((of, origin)) if of == begin => origin,
+    let replay = *handover.replay.lock();
+    let origin = match replay {
+        Some(replay) if replay.begin == begin => replay.origin,
         _ if is_replay => {
             handover.abort(begin, "the new pod's sidecar restarted").await;
             return Ok(());
         }
-        _ => context.checkpointer.position(),
+        _ => replica.position(),
     };
-    let Some(healthy) = while_open(handover, begin, context.dispatcher.wait_for_instance(stop)).await else {
+    let Some(healthy) = while_open(handover, begin, replica.wait_for_application()).await else {
         return Ok(());
     };
     if let Err(halt) = healthy {
@@ -134,7 +126,7 @@ pub(super) async fn activate(
         return Err(halt);
     }
     // No agent has applied the commands that waited, so they are not a replay.
-    context.checkpointer.set_start_head(context.checkpointer.position().map_or(Position(0), Position::next));
+    replica.set_start_head(replica.position().map_or(Position(0), Position::next));
     let address = handover.view().own.address.clone();
     handover.announce(begin, HandoverNote::Activate { begin, origin, address }).await;
     Ok(())
@@ -142,26 +134,23 @@ pub(super) async fn activate(
 
 /// Activates a revision that has replayed another's commands, once the differences are accepted if there are any.
 pub(super) async fn finish_replay(
-    context: &mut Context,
+    replica: &mut dyn Incoming,
     handover: &Handover,
     begin: Position,
-    stop: &CancellationToken,
 ) -> Result<(), Halt> {
     let has_ended = |view: &View| view.open(begin).is_none();
-    while let Some(what) = context.observers.replay_check.difference_up_to(begin) {
-        let trouble = messages::replay_differs(&handover.view(), &what, &context.config.engine, begin);
-        context.set_halted(Some(Halted::Local(trouble)));
+    while let Some(what) = replica.difference_up_to(begin) {
+        let trouble = messages::replay_differs(&handover.view(), &what, replica.engine(), begin);
+        replica.set_halted(Some(trouble));
         if timeout(POLL_INTERVAL, handover.wait(has_ended)).await.is_ok() {
             break;
         }
     }
-    context.set_halted(None);
-    activate(context, handover, begin, stop).await?;
-    if context.checkpointer.position() == Some(begin) {
+    replica.set_halted(None);
+    activate(replica, handover, begin).await?;
+    if replica.position() == Some(begin) {
         // Later agents then need not repeat this replay.
-        if let Some(access) = &context.observers.snapshots.access {
-            access.snapshots.want(begin);
-        }
+        handover.snapshots.want(begin);
     }
     Ok(())
 }

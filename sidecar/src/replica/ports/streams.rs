@@ -15,8 +15,8 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use super::calls::RecordedCalls;
 use crate::app::http::stream::StreamArbiter;
-use crate::features::calls::Calls;
 use crate::log::Log;
 use crate::protocol::note::{Content, Note, StreamStop};
 
@@ -29,7 +29,7 @@ pub(crate) struct Streams {
     agent: String,
     class: String,
     limits: watch::Receiver<StreamLimits>,
-    calls: Arc<Calls>,
+    calls: Arc<dyn RecordedCalls>,
     current: Mutex<Current>,
 }
 
@@ -47,7 +47,7 @@ impl Streams {
         agent: String,
         class: String,
         limits: watch::Receiver<StreamLimits>,
-        calls: Arc<Calls>,
+        calls: Arc<dyn RecordedCalls>,
     ) -> Self {
         Self { log, agent, class, limits, calls, current: Mutex::default() }
     }
@@ -87,7 +87,7 @@ impl StreamArbiter for Streams {
         let from_snapshot = self.current().from_snapshot;
         match from_snapshot {
             Some(stop) => stop,
-            None => self.calls.stream_stop(position).await,
+            None => self.calls.records().stream_stop(position).await,
         }
     }
 
@@ -110,6 +110,7 @@ mod tests {
     use decree_wire::command::Command;
 
     use super::*;
+    use crate::features::calls::Calls;
     use crate::log::NewEntry;
     use crate::log::memory::MemoryLog;
 

@@ -1,0 +1,87 @@
+//! The calls' part in the replica's deliveries.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use decree_wire::delivery::Place;
+use decree_wire::position::Position;
+use tokio::time::Instant;
+
+use super::command::Error;
+use super::{Calls, RecordedDelivery};
+use crate::protocol::calls::records::{CommandRecords, Lookup};
+use crate::protocol::calls::{FailedCall, Recording};
+use crate::replica::ports::calls::{AttemptCalls, CallRecords, DeliveryCalls, MissingCall, RecordedCalls};
+
+#[async_trait]
+impl RecordedCalls for Calls {
+    fn begin_delivery(
+        self: Arc<Self>,
+        place: Place<'_>,
+        recording: Recording<'_>,
+    ) -> Option<Box<dyn DeliveryCalls>> {
+        Some(Box::new(self.begin(place, recording)?))
+    }
+
+    fn last_wait(&self, position: Option<Position>) -> Option<Instant> {
+        let in_delivery = self.in_delivery.lock();
+        position.map_or(in_delivery.values().next(), |position| in_delivery.get(&position))?.last_wait()
+    }
+
+    async fn is_abort_final(
+        &self,
+        position: Position,
+        status: u16,
+        recording: Recording<'_>,
+        has_survived: &(dyn Fn() -> bool + Sync),
+    ) -> bool {
+        if recording.stored.is_some() && self.backtest().is_none() {
+            return recording.aborted_status == Some(status) && has_survived();
+        }
+        self.confirm_abort(position, status, has_survived).await
+    }
+
+    fn records(&self) -> &dyn CallRecords {
+        &self.lookahead
+    }
+
+    fn open_records(&self) -> Box<dyn CallRecords> {
+        Box::new(self.lookahead.independent())
+    }
+}
+
+#[async_trait]
+impl DeliveryCalls for RecordedDelivery {
+    fn open(&self) {
+        self.calls.in_delivery.lock().insert(self.command.position, Arc::clone(&self.command));
+    }
+
+    fn close(&self) {
+        self.calls.in_delivery.lock().remove(&self.command.position);
+    }
+
+    fn end_attempt(&self, has_responded: bool) -> AttemptCalls {
+        if has_responded && self.command.waiting_for().is_some() {
+            let position = self.command.position;
+            tracing::warn!(%position, "the application responded without waiting for a recorded call; a replay may differ");
+        }
+        let missing = self.command.take_missing().map(|(upstream, error)| match error {
+            Error::Trimmed => MissingCall::Trimmed,
+            _ => MissingCall::NotRecorded { upstream },
+        });
+        AttemptCalls { missing, ..self.command.prepare_retry(has_responded) }
+    }
+
+    async fn retried(&self, FailedCall { retry, .. }: &FailedCall) {
+        if self.command.has_live_calls() {
+            return std::future::pending().await;
+        }
+        let position = self.command.position;
+        let find = |records: &CommandRecords| {
+            (records.claim(retry).is_some() || records.look_up(retry) != Lookup::Open).then_some(())
+        };
+        if self.command.stored.is_none() {
+            self.calls.lookahead.read_until(position, find).await;
+        }
+    }
+}

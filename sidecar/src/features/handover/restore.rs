@@ -1,0 +1,46 @@
+//! Keeps a replica from restoring a snapshot from before its revision took over.
+
+use decree_wire::position::Position;
+
+use super::Handover;
+use crate::replica::ports::admission::RestoreRules;
+use crate::snapshot::candidate::Candidate;
+use crate::snapshot::manifest::Manifest;
+
+impl RestoreRules for Handover {
+    fn origin(&self) -> Option<Position> {
+        self.view().origin()
+    }
+
+    fn is_incoming(&self) -> bool {
+        self.view().incoming().is_some()
+    }
+
+    fn prepare_for(&self, candidates: &[Candidate]) -> bool {
+        let is_any_unread = {
+            let view = self.view();
+            candidates.iter().any(|Candidate { manifest, .. }| {
+                view.stored_in(manifest).is_some() && manifest.id.position >= view.next
+            })
+        };
+        if is_any_unread {
+            self.change(|view| view.has_history = true);
+        }
+        !is_any_unread
+    }
+
+    fn may_restore(&self, manifest: &Manifest) -> bool {
+        self.view().may_restore(manifest)
+    }
+
+    fn is_foreign(&self, manifest: &Manifest) -> bool {
+        let view = self.view();
+        if view.incoming().is_some() || view.origin() == Some(manifest.id.position) {
+            return true;
+        }
+        let Some(stored) = &manifest.revisions else { return false };
+        // An imported revision counts as another, whatever its name.
+        let is_imported = view.stored_in(manifest).is_none();
+        stored.revisions.is_enabled && (stored.revision != view.own.revision || is_imported)
+    }
+}

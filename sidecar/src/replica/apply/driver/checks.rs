@@ -1,0 +1,79 @@
+//! The checks that the driver makes between entries.
+
+use std::time::Duration;
+
+use super::Driver;
+use crate::replica::checks::hash_state;
+use crate::replica::halt::{Halt, sleep_or_stop};
+use crate::replica::pipeline::Pipeline;
+use crate::replica::status::progress::ApplicationHealth;
+
+const QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+impl Driver<'_> {
+    /// The checks that no entry triggers.
+    pub(super) async fn poll(&mut self) -> Result<(), Halt> {
+        self.context.check_instance()?;
+        self.check_outcomes_needed()?;
+        if self.pipeline.skips.has_changed() {
+            self.pipeline.check_past_skips()?;
+        }
+        for observer in self.pipeline.all_observers() {
+            observer.tick();
+        }
+        let position = self.pipeline.checkpointer.position();
+        if self.pipeline.checks.state.poll(position) && self.context.state.reached() {
+            self.check_state().await;
+        }
+        Ok(())
+    }
+
+    /// Waits until the features' queues can take more outcomes.
+    pub(super) async fn wait_for_queues(&mut self) -> Result<(), Halt> {
+        while self.context.queues.is_any_full() {
+            self.context.check_instance()?;
+            self.check_outcomes_needed()?;
+            sleep_or_stop(self.stop, QUEUE_POLL_INTERVAL).await?;
+        }
+        Ok(())
+    }
+
+    /// Starts a rebuild if this agent must emit outcomes that it no longer has.
+    fn check_outcomes_needed(&self) -> Result<(), Halt> {
+        if self.context.queues.want_rebuild() {
+            let why = "only a replay can produce the events that were not emitted";
+            return Err(self.pipeline.dispatcher.report.invalidate_state(why));
+        }
+        Ok(())
+    }
+
+    /// Hashes and publishes the state of a healthy application.
+    pub(super) async fn check_state(&mut self) {
+        let Pipeline { dispatcher, checkpointer, checks, .. } = &mut *self.pipeline;
+        let Some(position) = checkpointer.position() else { return };
+        let is_healthy = self.context.state.status.progress().application == ApplicationHealth::Healthy;
+        // Two revisions have a state at a handover's position, and may export it differently.
+        if is_healthy && self.context.admission.origin() != Some(position) {
+            let hashing = hash_state(self.context, dispatcher, &mut checks.state, position);
+            // A failure has been reported as a warning.
+            let _ = self.stop.run_until_cancelled(hashing).await;
+        }
+    }
+
+    /// Fails once a replay has reached its head with a contradiction, and rejects the snapshot that may have caused it.
+    pub(super) async fn check_replay(&mut self) -> Result<(), Halt> {
+        let check = &mut self.pipeline.checks.replay;
+        check.start_head = self.pipeline.checkpointer.start_head();
+        if !self.context.state.reached() {
+            return Ok(());
+        }
+        let Some(trouble) = check.conclude()? else { return Ok(()) };
+        if let Some(snapshot) = &check.compacted_snapshot
+            && let Some(why) = check.first_contradiction()
+            && let Some(access) = &self.context.snapshots
+        {
+            Box::pin(access.snapshots.reject(snapshot, why)).await;
+        }
+        Err(Halt::Contradicted(trouble))
+    }
+}

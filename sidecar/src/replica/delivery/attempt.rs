@@ -1,0 +1,166 @@
+//! Makes one attempt at a command, and collects what the core's retry policy needs to know about it.
+
+use std::slice;
+use std::time::Duration;
+
+use decree_wire::position::Position;
+use tokio::time::Instant;
+
+use super::lane::Lane;
+use crate::app::classify::Disposition;
+use crate::app::instance::InstanceId;
+use crate::app::instance::verdict::Observation;
+use crate::app::{BatchResponse, Delivery, DeliveryError, Outcome};
+use crate::protocol::calls::Recording;
+use crate::replica::core::policy::{Attempt, RetryPolicy};
+use crate::replica::diagnosis;
+use crate::replica::halt::Halt;
+use crate::replica::ports::calls::{AttemptCalls, DeliveryCalls, MissingCall};
+use crate::replica::schema::DeliveryIntent;
+
+/// Maximum time for a changed Secret to reach the sidecar. A new application instance sees the change at
+/// once, and rejects the sidecar's credentials until then.
+const SECRET_PROPAGATION: Duration = Duration::from_secs(180);
+
+/// What belongs to one command, over all its attempts.
+pub(super) struct PendingCommand<'a> {
+    pub(super) delivery: &'a Delivery<'a>,
+    pub(super) policy: RetryPolicy<'a>,
+    pub(super) recording: Recording<'a>,
+    pub(super) calls: Option<Box<dyn DeliveryCalls>>,
+    pub(super) since: Instant,
+    /// When the application began to refuse every attempt. An outage before that does not count.
+    pub(super) refused_since: Option<Instant>,
+    has_swapped_credentials: bool,
+}
+
+impl PendingCommand<'_> {
+    pub(super) fn position(&self) -> Position {
+        self.delivery.place.position
+    }
+
+    pub(super) fn is_from_snapshot(&self) -> bool {
+        self.recording.stored.is_some()
+    }
+
+    pub(super) fn intent(&self, attempt: u32, instance: InstanceId) -> DeliveryIntent {
+        DeliveryIntent {
+            position: self.position(),
+            attempt,
+            instance,
+            idempotent: self.policy.idempotent,
+            batch_end: None,
+        }
+    }
+}
+
+impl Lane {
+    pub(super) fn pending<'a>(
+        &self,
+        delivery: &'a Delivery<'a>,
+        policy: RetryPolicy<'a>,
+        recording: Recording<'a>,
+    ) -> PendingCommand<'a> {
+        PendingCommand {
+            delivery,
+            policy,
+            recording,
+            calls: self.calls.clone().and_then(|calls| calls.begin_delivery(delivery.place, recording)),
+            since: Instant::now(),
+            refused_since: None,
+            has_swapped_credentials: false,
+        }
+    }
+
+    /// Sends the command once. Fails if the application got a wrong response to one of its calls, and must be rebuilt.
+    pub(super) async fn attempt(
+        &self,
+        command: &mut PendingCommand<'_>,
+        instance: &InstanceId,
+        sent: Instant,
+    ) -> Result<Attempt, Halt> {
+        if let Some(calls) = &command.calls {
+            calls.open();
+        }
+        let (mut response, is_rejected_batch) =
+            self.await_response(command.position(), self.send(command.delivery)).await;
+        if let Some(calls) = &command.calls {
+            calls.close();
+        }
+        let took = sent.elapsed();
+        self.report.set_working(false);
+
+        if let Ok(outcome) = &response
+            && outcome.is_aborted()
+        {
+            let status = outcome.status;
+            let has_final_status =
+                command.policy.classify(self.mode, Ok(status), took) == Disposition::Outcome;
+            if !has_final_status || !self.is_abort_final(command, instance, status).await {
+                let why = format!("the response with status {status} was aborted");
+                response = Err(DeliveryError::Lost(why));
+            }
+        }
+        let calls = self.end_calls(command, response.is_ok())?;
+        let is_credential_race =
+            matches!(response, Ok(Outcome { status: 401, .. })) && self.is_credential_race(command, instance);
+        let took = calls.unexplained(took);
+        Ok(Attempt { response, took, failed_call: calls.failure, is_rejected_batch, is_credential_race })
+    }
+
+    /// Sends one command. Also returns whether the response rejects the batch that contains it.
+    async fn send(&self, delivery: &Delivery<'_>) -> (Result<Outcome, DeliveryError>, bool) {
+        if !self.takes_batches {
+            return (self.app.deliver(delivery).await, false);
+        }
+        match self.app.deliver_batch(slice::from_ref(delivery)).await {
+            Ok(BatchResponse::Outcomes(outcomes)) => match <[Outcome; 1]>::try_from(outcomes) {
+                Ok([outcome]) => (Ok(outcome), false),
+                Err(all) => (
+                    Err(DeliveryError::Invalid(format!("it has {} outcomes for 1 command", all.len()))),
+                    false,
+                ),
+            },
+            Ok(BatchResponse::Rejected(response)) => (Ok(response), true),
+            Err(error) => (Err(error), false),
+        }
+    }
+
+    /// Whether the response that `instance` aborted after this final `status` is the command's outcome.
+    async fn is_abort_final(&self, command: &PendingCommand<'_>, instance: &InstanceId, status: u16) -> bool {
+        let Some(calls) = &self.calls else { return false };
+        let has_survived = || self.state.observe() == Observation::Life(instance.clone());
+        calls.is_abort_final(command.position(), status, command.recording, &has_survived).await
+    }
+
+    /// Ends the calls of an attempt, and reports those that got no recorded response.
+    fn end_calls(&self, command: &PendingCommand<'_>, has_responded: bool) -> Result<AttemptCalls, Halt> {
+        let Some(calls) = &command.calls else { return Ok(AttemptCalls::default()) };
+        let ended = calls.end_attempt(has_responded);
+        match &ended.missing {
+            Some(MissingCall::Trimmed) => {
+                self.report.clear_in_flight();
+                return Err(self.report.invalidate_state(diagnosis::CALL_TRIMMED));
+            }
+            Some(MissingCall::NotRecorded { upstream }) => {
+                let suspicion =
+                    diagnosis::call_not_recorded(command.position(), command.delivery.command, upstream);
+                self.report.findings.update(|findings| findings.suspect(suspicion));
+            }
+            None => {}
+        }
+        Ok(ended)
+    }
+
+    /// Whether a 401 may be caused by a credential rotation.
+    ///
+    /// A 401 is final if the instance has already accepted a command or keeps responding 401 for [`SECRET_PROPAGATION`].
+    /// After a rotation, however, the other credentials are tried once.
+    fn is_credential_race(&self, command: &mut PendingCommand<'_>, instance: &InstanceId) -> bool {
+        let is_new = self.app.has_credentials()
+            && command.since.elapsed() < SECRET_PROPAGATION
+            && self.state.recorded().life.as_ref() != Some(instance);
+        self.app.swap_credentials() && !std::mem::replace(&mut command.has_swapped_credentials, true)
+            || is_new
+    }
+}

@@ -1,0 +1,37 @@
+//! How the replica's outcomes relate to those that its class has recorded.
+
+use std::time::Duration;
+
+use decree_wire::comparison::Responses;
+use decree_wire::position::Position;
+use tokio::time::Instant;
+
+use crate::replica::state::ReplicaState;
+
+/// The replica's part of the history.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HistoryView<'a> {
+    pub(super) state: &'a ReplicaState,
+}
+
+impl HistoryView<'_> {
+    /// Notes that this agent has returned the outcome of the command at `position` to a client.
+    pub(crate) fn acknowledge(&self, position: Position) {
+        self.state.history.write().acknowledge(position);
+    }
+
+    /// Whether the log still lacks the status of a command that this agent has just acknowledged.
+    pub(crate) fn awaits_history_record(&self) -> bool {
+        self.state.history.read().awaits_record()
+    }
+
+    /// Whether the outcomes differ from those of a majority of the class, or from the history.
+    pub(crate) fn has_wrong_outcomes(&self) -> bool {
+        self.state.history.read().is_outvoted() || self.state.status.read().findings.contradiction.is_some()
+    }
+
+    /// Fingerprints of the responses within the last `window`.
+    pub(crate) fn recent_responses(&self, window: Duration) -> Option<Responses> {
+        self.state.history.recent.lock().since(Instant::now().checked_sub(window)?)
+    }
+}

@@ -1,0 +1,89 @@
+//! What the log says at the replica's position.
+
+use std::sync::Arc;
+
+use decree_wire::key::Key;
+use decree_wire::settings::{NORMALIZED_CALLS_LEVEL, RECLAIM_LEVEL, SNAPSHOT_LEVEL};
+use tokio::sync::watch;
+
+use crate::replica::core::decision::ActiveSettings;
+use crate::replica::core::schedules::ActiveSchedules;
+use crate::replica::core::totals::LogTotals;
+use crate::replica::state::ReplicaState;
+
+/// The settings, totals and schedules in effect. Each call reads them again.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LogView<'a> {
+    pub(super) state: &'a ReplicaState,
+}
+
+impl LogView<'_> {
+    pub(super) fn settings(&self) -> Option<Arc<ActiveSettings>> {
+        self.state.status.read().log.settings.clone()
+    }
+
+    /// Whether the replica has found any of the log's settings.
+    pub(crate) fn has_settings(&self) -> bool {
+        self.settings().is_some()
+    }
+
+    /// Whether the class's commands may overlap at the replica's position.
+    pub(crate) fn has_keys(&self) -> bool {
+        self.settings().is_some_and(|settings| settings.class.extensions.concurrency.is_some())
+    }
+
+    /// The key of a read, by the settings at the replica's position.
+    pub(crate) fn key_of_read(&self, target: &str, headers: &http::HeaderMap) -> Option<Key> {
+        self.settings()?.class.extensions.concurrency.as_ref()?.key_of_read(target, headers)
+    }
+
+    /// Whether a call to `upstream` must name its command, at the replica's position.
+    pub(crate) fn requires_call_mark(&self, upstream: &str) -> bool {
+        self.has_keys()
+            && self.settings().is_some_and(|settings| {
+                settings.class.extensions.recorded.iter().any(|name| name == upstream)
+            })
+    }
+
+    /// The counters and sets in the log, up to the replica's position.
+    pub(crate) fn totals(&self) -> LogTotals {
+        let facts = &self.state.status.read().log;
+        let settings = facts.settings.as_ref().map(|settings| &settings.log);
+        LogTotals {
+            applied: Arc::clone(&facts.totals),
+            enabled: settings.and_then(|settings| settings.enabled_totals()).cloned(),
+            reclaims: settings.is_some_and(|settings| settings.level() >= RECLAIM_LEVEL),
+        }
+    }
+
+    /// Subscribes to the schedules in effect at the replica's position.
+    pub(crate) fn schedules(&self) -> watch::Receiver<Arc<ActiveSchedules>> {
+        self.state.status.read().log.schedules.subscribe()
+    }
+
+    /// Whether the log has a class with `startAt: Now` that is not among `known`, at the replica's position.
+    pub(crate) fn has_added_class(&self, known: &[String]) -> bool {
+        self.settings()
+            .is_some_and(|settings| settings.log.classes_starting_now().any(|class| !known.contains(class)))
+    }
+
+    /// The default source of commands, if it was imported from another engine.
+    pub(crate) fn imported_source(&self) -> Option<String> {
+        Some(decree_wire::command::engine_source(&self.settings()?.engine.origin.as_ref()?.engine))
+    }
+
+    /// Whether the log is read-only at the replica's position.
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.settings().is_some_and(|settings| settings.engine.read_only)
+    }
+
+    /// Whether the log has reached [`NORMALIZED_CALLS_LEVEL`], as far as the replica has read.
+    pub(crate) fn normalizes_calls(&self) -> bool {
+        self.state.status.read().log.level >= NORMALIZED_CALLS_LEVEL
+    }
+
+    /// Whether the log's protocol level, as far as the replica has read, allows snapshots and seals.
+    pub(crate) fn supports_snapshots(&self) -> bool {
+        self.state.status.read().log.level >= SNAPSHOT_LEVEL
+    }
+}

@@ -1,0 +1,176 @@
+//! Assembles a replica from its wiring and from what the previous sidecar process left in the journal.
+
+use std::sync::Arc;
+
+use decree_wire::position::Position;
+use decree_wire::probe::Restart;
+use decree_wire::settings::ClassSettings;
+
+use super::apply::ApplyLoop;
+use super::checkpointer::Checkpointer;
+use super::checks::Checks;
+use super::config::Config;
+use super::context::Context;
+use super::core::current::Current;
+use super::core::decision::ActiveSettings;
+use super::delivery::Dispatcher;
+use super::delivery::report::Reporter;
+use super::handle::Handle;
+use super::journal::open::Recovered;
+use super::journal::{Error, Journal};
+use super::monitor::Monitor;
+use super::observers::Observers;
+use super::pipeline::{Pipeline, SkipWatch};
+use super::ports::admission::AlwaysAdmitted;
+use super::ports::observer::Reset;
+use super::restore::Restorer;
+use super::schema::{Checkpoint, DeliveryIntent};
+use super::state::ReplicaState;
+use super::wiring::Wiring;
+use super::{Replica, diagnosis};
+use crate::app::App;
+use crate::app::instance::verdict::{Observation, RecordedState, Verdict, verdict};
+use crate::app::instance::{InstanceDetector, InstanceId};
+use crate::log::Log;
+
+impl Replica {
+    /// Opens the journal in [`Config::state`] and recovers the state left by the previous sidecar process.
+    ///
+    /// # Errors
+    /// If the directory is unusable, holds data that this build cannot read, or is already open.
+    pub fn open(
+        config: Config,
+        log: Arc<dyn Log>,
+        app: Arc<dyn App>,
+        detector: Arc<dyn InstanceDetector>,
+    ) -> Result<(Self, Handle), Error> {
+        Self::open_with(config, log, app, detector, Wiring::default())
+    }
+
+    /// Like [`Self::open`], with features.
+    pub(crate) fn open_with(
+        config: Config,
+        log: Arc<dyn Log>,
+        app: Arc<dyn App>,
+        detector: Arc<dyn InstanceDetector>,
+        wiring: Wiring,
+    ) -> Result<(Self, Handle), Error> {
+        let boot = detector.boot().map_err(|error| Error { attempt: "open", detail: error.to_string() })?;
+        let (journal, recovered) =
+            Journal::open_directory(&config.state, &boot, &config.pod, detector.at_startup().as_ref())?;
+        Self::resume(config, log, app, detector, wiring, journal, recovered)
+    }
+
+    /// Continues where the previous sidecar process left its journal.
+    pub(crate) fn resume(
+        config: Config,
+        log: Arc<dyn Log>,
+        app: Arc<dyn App>,
+        detector: Arc<dyn InstanceDetector>,
+        wiring: Wiring,
+        journal: Journal,
+        mut recovered: Recovered,
+    ) -> Result<(Self, Handle), Error> {
+        if recovered.intent.is_none() && recovered.unreadable_intent {
+            recovered.intent = Some(assumed_intent(recovered.checkpoint.as_ref(), &*detector));
+        }
+        let (state, writers) = ReplicaState::new(journal, detector, config.skips.clone());
+        writers.dispatcher.lock().recorded = recorded_state(&recovered, config.restart);
+        let context = Context {
+            config,
+            options: wiring.options,
+            log,
+            state: state.clone(),
+            admission: wiring.admission.unwrap_or_else(|| Arc::new(AlwaysAdmitted)),
+            queues: wiring.queues,
+            snapshots: wiring.snapshots,
+            volume: None,
+        };
+        let current = recovered.checkpoint.zip(recovered.settings).map(|(checkpoint, settings)| Current {
+            checkpoint,
+            settings: ActiveSettings::new(settings, &context.config.class),
+            totals: Arc::new(recovered.totals),
+            schedules: Arc::new(recovered.schedules),
+            subscriptions: recovered.subscriptions,
+        });
+
+        let mut checks =
+            Checks::new(&context, wiring.state_checker, wiring.accepted_replay, &writers.findings);
+        let mut observers = Observers::new(
+            wiring.observers,
+            context.snapshots.as_ref(),
+            writers.log_observer,
+            writers.findings.clone(),
+        );
+        let mut max_attempts = ClassSettings::default().max_attempts;
+        if let Some(current) = &current {
+            max_attempts = current.settings.class.max_attempts;
+            for observer in observers.with(&mut checks) {
+                observer.reset(Reset::Resumed(current));
+            }
+        }
+        let checkpointer = Checkpointer::resume(
+            state.clone(),
+            writers.checkpointer,
+            current,
+            recovered.replay_target,
+            recovered.revisions,
+            || same_instance_listening(&state),
+        );
+        let report = Reporter::new(writers.dispatcher, writers.findings);
+        let mut dispatcher = Dispatcher::new(&context, app.clone(), wiring.calls, report, recovered.attempts);
+        dispatcher.failures.resume(recovered.intent.as_ref(), max_attempts)?;
+        checks.replay.resume(recovered.contradictions, recovered.mismatch);
+        context.admission.resume(checkpointer.revisions(), checkpointer.checkpoint().map(Checkpoint::next));
+
+        let class = context.config.class.clone();
+        let monitor = Monitor { state: state.clone(), class, app, checks: writers.monitor };
+        let skips = SkipWatch(context.config.skips.clone());
+        let apply_loop = ApplyLoop {
+            context,
+            pipeline: Pipeline { dispatcher, checkpointer, checks, observers, skips },
+            restorer: Restorer::default(),
+            halts: writers.apply_loop,
+            end: writers.end,
+        };
+        Ok((Self { apply_loop, monitor }, Handle::new(state)))
+    }
+}
+
+/// What the journal says about the application's state.
+fn recorded_state(recovered: &Recovered, restart: Restart) -> RecordedState {
+    let Recovered { checkpoint, intent, rebooted, survivor, restoring, .. } = recovered;
+    let partly_restored = restoring.as_ref().map(|_| diagnosis::PARTLY_RESTORED);
+    RecordedState {
+        lost: partly_restored.or(survivor.as_ref().map(|_| diagnosis::SURVIVED)).map(String::from),
+        life: restoring
+            .as_ref()
+            .or(survivor.as_ref())
+            .or_else(|| checkpoint.as_ref()?.instance.as_ref())
+            .cloned(),
+        begun: intent.as_ref().map(DeliveryIntent::pending),
+        haunted: *rebooted && restart == Restart::Pod,
+    }
+}
+
+/// Replaces a delivery intent that this build cannot decode. The delivery is in doubt, and may have gone to
+/// the instance that is listening now.
+fn assumed_intent(checkpoint: Option<&Checkpoint>, detector: &dyn InstanceDetector) -> DeliveryIntent {
+    tracing::warn!("cannot decode the last delivery intent; treating that delivery as in doubt");
+    let listening = detector.current().ok().flatten();
+    DeliveryIntent {
+        position: checkpoint.map_or(Position(0), Checkpoint::next),
+        attempt: 1,
+        instance: listening.unwrap_or_else(InstanceId::unidentified),
+        idempotent: false,
+        batch_end: None,
+    }
+}
+
+/// Whether the instance recorded in the journal is still listening.
+fn same_instance_listening(state: &ReplicaState) -> bool {
+    let recorded = state.recorded();
+    let observation = state.observe();
+    let listens = matches!(observation, Observation::Life(_));
+    recorded.life.is_some() && listens && verdict(&recorded, &observation) == Verdict::Known
+}

@@ -1,0 +1,97 @@
+//! What the class has recorded about a command: its calls to upstreams, and how its own response ends.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use decree_wire::delivery::Place;
+use decree_wire::position::Position;
+use tokio::time::Instant;
+
+use crate::protocol::calls::records::Responses;
+use crate::protocol::calls::{FailedCall, Recording};
+use crate::protocol::note::StreamStop;
+
+#[async_trait]
+pub(crate) trait RecordedCalls: Send + Sync + fmt::Debug {
+    /// Starts the delivery of a command, unless it has no recorded upstreams.
+    fn begin_delivery(
+        self: Arc<Self>,
+        place: Place<'_>,
+        recording: Recording<'_>,
+    ) -> Option<Box<dyn DeliveryCalls>>;
+
+    /// When the command at `position` last waited for a call. `None` means the only command in delivery.
+    fn last_wait(&self, position: Option<Position>) -> Option<Instant>;
+
+    /// Whether the response with `status` that the application has just aborted is the outcome of the command at
+    /// `position`. `has_survived` tells whether the instance that aborted it is still listening.
+    async fn is_abort_final(
+        &self,
+        position: Position,
+        status: u16,
+        recording: Recording<'_>,
+        has_survived: &(dyn Fn() -> bool + Sync),
+    ) -> bool;
+
+    /// The records, through the reader that deliveries share.
+    fn records(&self) -> &dyn CallRecords;
+
+    /// The records, through a new reader, so that a look at old commands delays no delivery.
+    fn open_records(&self) -> Box<dyn CallRecords>;
+}
+
+/// The calls of one command, over all its attempts. Dropping it ends their waits.
+#[async_trait]
+pub(crate) trait DeliveryCalls: Send + Sync {
+    /// Attributes the application's calls to this command, until [`Self::close`].
+    fn open(&self);
+
+    fn close(&self);
+
+    /// Ends an attempt, and prepares for another.
+    fn end_attempt(&self, has_responded: bool) -> AttemptCalls;
+
+    /// Completes once the attempt after `failure` needs no backoff, because some agent has already begun it.
+    async fn retried(&self, failure: &FailedCall);
+}
+
+/// Each method waits until the log has the answer, and returns `None` if that part of the log is gone.
+#[async_trait]
+pub(crate) trait CallRecords: Send + Sync {
+    /// All responses of a command that has been applied.
+    async fn responses(&self, command: Position) -> Option<Responses>;
+
+    /// The status of the command's outcome, if that is an aborted response.
+    async fn aborted_status(&self, command: Position) -> Option<Option<u16>>;
+
+    /// Where to stop the command's response. Also `None` if a replica has read it to its end, which a history record
+    /// shows by coming first.
+    async fn stream_stop(&self, command: Position) -> Option<StreamStop>;
+}
+
+/// What the calls of an attempt contributed to its result.
+#[derive(Debug, Default)]
+pub(crate) struct AttemptCalls {
+    pub(crate) failure: Option<FailedCall>,
+    pub(crate) missing: Option<MissingCall>,
+    pub(crate) waited: Duration,
+}
+
+/// Why a call got no recorded response.
+#[derive(Debug)]
+pub(crate) enum MissingCall {
+    /// Its record was in a part of the log that is gone.
+    Trimmed,
+    /// The command made no such call when it was first applied.
+    NotRecorded { upstream: String },
+}
+
+impl AttemptCalls {
+    /// The part of an attempt's duration that its calls do not explain. A failed call explains all of it, because
+    /// clients sleep between their own retries.
+    pub(crate) fn unexplained(&self, took: Duration) -> Duration {
+        if self.failure.is_some() { Duration::ZERO } else { took.saturating_sub(self.waited) }
+    }
+}

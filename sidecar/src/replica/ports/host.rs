@@ -1,0 +1,82 @@
+//! What a handover may ask of the replica, and do to it, while that applies no entries.
+
+use async_trait::async_trait;
+use decree_wire::heartbeat::Trouble;
+use decree_wire::position::{EngineName, Position};
+
+use crate::protocol::vote::Vote;
+use crate::replica::halt::Halt;
+use crate::snapshot::error::Error;
+
+/// What it takes to find out whether the agent is active.
+#[async_trait]
+pub(crate) trait Host: Incoming + Outgoing {
+    /// Whether the replica has a checkpoint, or the application has started on its volume.
+    fn has_state(&self) -> bool;
+
+    /// Whether a command is held until its skip is decided.
+    fn has_hold(&self) -> bool;
+
+    /// Fails if the application's state is unknown.
+    fn check_instance(&self) -> Result<(), Halt>;
+
+    /// Verifies the log. Returns whether it may have lost entries that the agent has read.
+    async fn verify_log(&mut self) -> Result<bool, Halt>;
+
+    async fn log_head(&self) -> Result<Position, Halt>;
+
+    /// Writes changed revisions to the journal.
+    fn save_revisions(&mut self) -> Result<(), Halt>;
+
+    /// Reports what the replica waits for, if anything.
+    fn set_waiting(&self, trouble: Option<Trouble>);
+
+    /// Withdraws the problem of the last delivery, because there will be no other.
+    fn retire(&self);
+
+    /// Marks the application's state as outdated. The returned halt starts a rebuild.
+    fn discard_state(&mut self, why: &str) -> Halt;
+}
+
+/// The replica of the revision that takes over.
+#[async_trait]
+pub(crate) trait Incoming: Send + Sync {
+    fn engine(&self) -> &EngineName;
+
+    /// The checkpoint's position.
+    fn position(&self) -> Option<Position>;
+
+    /// Whether the application waits for its snapshot volume before it starts.
+    fn has_volume(&self) -> bool;
+
+    /// Waits until the application is healthy and accepts connections.
+    async fn wait_for_application(&mut self) -> Result<(), Halt>;
+
+    /// Makes the entries before `head` count as a replay, and no others.
+    fn set_start_head(&self, head: Position);
+
+    /// A clause that describes how the replay up to `last` differed from the history, unless that is accepted.
+    fn difference_up_to(&self, last: Position) -> Option<String>;
+
+    /// Reports why the agent applies no commands, or with `None` that it is active.
+    fn set_inactive(&self, trouble: Option<Trouble>);
+
+    /// Reports why the agent needs an administrator, if it does.
+    fn set_halted(&self, trouble: Option<Trouble>);
+}
+
+/// A replica of the revision that hands over.
+#[async_trait]
+pub(crate) trait Outgoing: Send + Sync {
+    /// Fails unless the application holds exactly the commands up to the checkpoint.
+    fn check_at_checkpoint(&mut self) -> Result<(), Halt>;
+
+    /// The checkpoint's position and the vote on the state there. `None` if the replica cannot provide a snapshot.
+    async fn vote(&mut self) -> Option<(Position, Vote)>;
+
+    /// Stores a snapshot of the state for which a majority has cast `vote`, unless an earlier handover did.
+    async fn save(&mut self, vote: &Vote) -> Result<(), Error>;
+
+    /// Reports that the application is idle, also after [`Self::save`] failed or was canceled.
+    fn set_idle(&self);
+}

@@ -1,0 +1,28 @@
+//! What a replica is connected to, besides its log and its application.
+
+use std::sync::Arc;
+
+use decree_wire::position::Position;
+use tokio::sync::watch;
+
+use super::checks::state_checker::StateChecker;
+use super::context::Options;
+use super::ports::admission::Admission;
+use super::ports::backpressure::Queues;
+use super::ports::calls::RecordedCalls;
+use super::ports::observer::Observer;
+use super::ports::snapshots::SnapshotAccess;
+
+/// The default is a replica without any feature.
+#[derive(Debug, Default)]
+pub(crate) struct Wiring {
+    pub(crate) options: Options,
+    pub(crate) admission: Option<Arc<dyn Admission>>,
+    pub(crate) calls: Option<Arc<dyn RecordedCalls>>,
+    pub(crate) queues: Queues,
+    pub(crate) observers: Vec<Box<dyn Observer>>,
+    pub(crate) snapshots: Option<SnapshotAccess>,
+    pub(crate) state_checker: Option<StateChecker>,
+    /// The position up to which an administrator accepts differences from the history.
+    pub(crate) accepted_replay: Option<watch::Receiver<Option<Position>>>,
+}

@@ -1,0 +1,44 @@
+//! The tasks that run beside the replica.
+
+use crate::agent::shutdown::Phase;
+use crate::agent::{Agent, Engine};
+use crate::features::schedules::Scheduler;
+use crate::replica::HistoryWriter;
+use crate::runtime::lag::LagCheck;
+
+/// Runs until dropped.
+pub(super) async fn run(agent: &Agent, engine: &Engine, class: &str) {
+    let features = agent.features();
+    let replica = &engine.replica;
+    let log = &*engine.log;
+    let importing = async {
+        if let Some(import) = features.import.get() {
+            import.run().await;
+        }
+    };
+    let snapshot_position = || {
+        let position = replica.snapshot_position()?;
+        // A snapshot cannot be stored before the events up to its position.
+        let is_held = features.events.is_stalled() || features.handover.is_open();
+        (!is_held).then_some(position)
+    };
+    let is_behind = || replica.pace().is_behind() && !features.handover.is_open();
+    let writer = HistoryWriter { replica, log, agent: &agent.pod().name, class };
+    let lag_check = LagCheck { agent, engine, class };
+    let scheduler = Scheduler { engine: &engine.name, replica, log };
+    let sending = async {
+        // The events of a backtest must not leave.
+        if !features.is_backtest() {
+            features.subscription_host(replica).run(log, &agent.pod().name).await;
+        }
+    };
+    tokio::join!(
+        Box::pin(importing),
+        Box::pin(features.snapshots.run(snapshot_position, is_behind)),
+        Box::pin(writer.run(|| agent.phase() != Phase::Running, || features.snapshots.is_outvoted())),
+        Box::pin(lag_check.run()),
+        Box::pin(scheduler.run()),
+        Box::pin(features.handover.run(replica, agent.shutdown().wait_for(Phase::Draining))),
+        Box::pin(sending),
+    );
+}

@@ -1,0 +1,83 @@
+//! Connects the features to the replica.
+
+use std::sync::Arc;
+
+use decree_wire::document::extensions::StreamLimits;
+use decree_wire::document::{Class, StateCheck};
+use decree_wire::position::Position;
+use tokio::sync::watch;
+
+use crate::agent::Agent;
+use crate::app::http::HttpApp;
+use crate::config::Locations;
+use crate::features::backtest::OutcomeFile;
+use crate::features::calls::Calls;
+use crate::features::event_wiring;
+use crate::log::Log;
+use crate::replica::ports::snapshots::SnapshotAccess;
+use crate::replica::{Options, StateChecker, Streams, Wiring};
+
+/// Channels for the settings of the replica's checks and limits.
+#[derive(Debug, Default)]
+pub(super) struct LiveChecks {
+    state_check: watch::Sender<Option<StateCheck>>,
+    stream_limits: watch::Sender<StreamLimits>,
+    accepted: watch::Sender<Option<Position>>,
+}
+
+impl LiveChecks {
+    pub(super) fn update(&self, agent: &Agent, class: &Class) {
+        let extensions = agent.features().extensions().extensions;
+        self.state_check.send_replace(class.state_check.clone());
+        self.stream_limits.send_replace(extensions.streams.get(&class.name).copied().unwrap_or_default());
+        self.accepted.send_replace(extensions.accept_replay);
+    }
+}
+
+pub(super) fn wire(
+    agent: &Agent,
+    class: &Class,
+    locations: &Locations,
+    log: &Arc<dyn Log>,
+    app: &Arc<HttpApp>,
+    checks: &LiveChecks,
+) -> Wiring {
+    let features = agent.features();
+    let extensions = features.extensions().extensions;
+    let pod = agent.pod();
+    let calls = features.calls.get_or_init(|| Calls::new(log.clone(), pod.name.clone(), class.name.clone()));
+    let limits = checks.stream_limits.subscribe();
+    let streams =
+        Arc::new(Streams::new(log.clone(), pod.name.clone(), class.name.clone(), limits, calls.clone()));
+    app.limit_streams(streams.clone());
+    let mut wiring = Wiring {
+        options: Options {
+            agent: pod.name.clone(),
+            backtest: extensions.backtest.clone(),
+            order_file: extensions.order_file.clone(),
+            starts_now: extensions.start_now.contains(&class.name),
+        },
+        calls: Some(calls.clone()),
+        snapshots: Some(SnapshotAccess {
+            snapshots: features.snapshots.clone(),
+            app: app.clone(),
+            calls: calls.clone(),
+            streams: Some(streams),
+            volume: locations.volume.clone(),
+        }),
+        state_checker: Some(StateChecker::new(app.clone(), checks.state_check.subscribe())),
+        accepted_replay: Some(checks.accepted.subscribe()),
+        ..event_wiring(&features.events, &features.subscriptions)
+    };
+    // A backtest takes no part in handovers, because its purpose is to apply the commands of another revision.
+    if let Some(backtest) = extensions.backtest.clone() {
+        let budget = calls.start_backtest(extensions.live_calls.clone().unwrap_or_default());
+        OutcomeFile::new(backtest, budget, extensions.whole_outcome).attach(&mut wiring);
+    } else {
+        let snapshots = features.snapshots.clone();
+        wiring.admission =
+            Some(features.handover.open(pod, class, locations.replicate, log.clone(), snapshots));
+        features.handover.configure(&features.extensions());
+    }
+    wiring
+}
