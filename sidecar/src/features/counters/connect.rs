@@ -12,8 +12,8 @@ use redis::{
 
 use super::settings::Settings;
 
-/// Timeout for one round trip. Requests wait this long at most before Redis counts as unavailable.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for a round trip with little data. After it, Redis counts as unavailable.
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for connecting, including discovery through Sentinel.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 

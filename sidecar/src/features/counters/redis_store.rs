@@ -9,7 +9,7 @@ use decree_wire::crdt::{Fields, ObjectId, Shards};
 use redis::aio::MultiplexedConnection;
 use redis::{RedisResult, Value};
 
-use super::connect::connect;
+use super::connect::{RESPONSE_TIMEOUT, connect};
 use super::settings::Settings;
 
 /// Key: the hash. Arguments: pairs of field and value.
@@ -38,16 +38,24 @@ return 1";
 /// Fields per script call. A script blocks every other Redis client while it runs.
 const FIELDS_PER_CALL: usize = 1000;
 
+/// Time that each field adds to the response timeout, which includes decoding the response. With a fixed timeout, a
+/// sidecar that is short of CPU would never finish reading a large set.
+const TIME_PER_FIELD: Duration = Duration::from_micros(100);
+/// Leaves a request that waits for a hanging Redis enough time to be served from the disk.
+const MAX_RESPONSE_TIMEOUT: Duration = Duration::from_secs(6);
+
 /// One connection. After an error, drop it and connect again, because the primary may have changed.
 #[derive(Debug)]
 pub(super) struct RedisStore {
     connection: MultiplexedConnection,
     settings: Arc<Settings>,
+    /// The response timeout for the amount of data in Redis. It is the maximum until that amount is known.
+    timeout: Duration,
 }
 
 impl RedisStore {
     pub(super) async fn open(settings: Arc<Settings>) -> Result<Self, String> {
-        Ok(Self { connection: connect(&settings).await?, settings })
+        Ok(Self { connection: connect(&settings).await?, settings, timeout: MAX_RESPONSE_TIMEOUT })
     }
 
     /// Writes `changes`, then reads the objects in `read`, in one round trip. A missing object has no fields.
@@ -80,6 +88,7 @@ impl RedisStore {
         if keys.is_empty() {
             return Ok(Shards::default());
         }
+        self.set_timeout(self.timeout.max(response_timeout(changes)));
         let replies: Vec<RedisResult<Value>> =
             pipeline.ignore_errors().query_async(&mut self.connection).await.map_err(|e| e.to_string())?;
         let replies =
@@ -108,7 +117,14 @@ impl RedisStore {
         let ids = members.arg(self.settings.index_key()).query_async(&mut self.connection).await;
         let ids: Vec<String> = ids.map_err(|error| error.to_string())?;
         let ids = ids.into_iter().filter_map(|id| ObjectId::try_from(id).ok()).collect();
-        self.exchange(&Shards::default(), &ids).await
+        let found = self.exchange(&Shards::default(), &ids).await?;
+        self.set_timeout(response_timeout(&found));
+        Ok(found)
+    }
+
+    fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = timeout;
+        self.connection.set_response_timeout(timeout);
     }
 
     /// Takes or renews the aggregator's lease. Returns whether `holder` has it.
@@ -124,6 +140,13 @@ impl RedisStore {
     }
 }
 
+/// The timeout for a round trip that transfers `shards`.
+fn response_timeout(shards: &Shards) -> Duration {
+    let count: usize = shards.0.values().map(|fields| fields.0.len()).sum();
+    let allowance = TIME_PER_FIELD * u32::try_from(count).unwrap_or(u32::MAX);
+    (RESPONSE_TIMEOUT + allowance).min(MAX_RESPONSE_TIMEOUT)
+}
+
 /// Parses a hash. Ignores fields that are not UTF-8 or whose value is not a non-negative integer, because other
 /// clients may keep anything in an adopted hash.
 fn fields(reply: Value) -> Result<Fields, String> {
@@ -132,4 +155,18 @@ fn fields(reply: Value) -> Result<Fields, String> {
         Some((String::from_utf8(field).ok()?, str::from_utf8(&value).ok()?.parse().ok()?))
     };
     Ok(Fields(pairs.into_iter().filter_map(parse).collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_response_timeout_grows_with_the_data_up_to_a_limit() {
+        for (count, seconds) in [(0, 1), (10_000, 2), (60_000, 6)] {
+            let fields = Fields((0..count).map(|n| (format!("+p:{n}"), 1)).collect());
+            let shards = Shards([("set:s".to_owned().try_into().unwrap(), fields)].into());
+            assert_eq!(response_timeout(&shards), Duration::from_secs(seconds), "{count} fields");
+        }
+    }
 }

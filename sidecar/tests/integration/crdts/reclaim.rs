@@ -105,6 +105,10 @@ fn a_set_at_the_limit_recovers_once_the_level_is_raised() {
     until("the agent asks for the level", || group.all[0].trouble("SetsNotReclaimed").is_some());
     assert_eq!(update(&group.all[0], "PUT", "7"), 409);
 
+    // With this much data, a round trip of more than a second is not an outage.
+    assert_eq!(redis.cli(&["CLIENT", "PAUSE", "1500"]), "OK");
+    assert_eq!(group.all[0].call("GET", "/v1/counters/n", "").json()["stale"], false);
+
     group.all[0].kill();
     raise_level(&group);
     group.start();
