@@ -1,7 +1,8 @@
 //! Health endpoints (port 7071): `/livez`, `/readyz`, `/metrics`, `/status`, `/drained` and the application's
 //! liveness probe. They respond even before the configuration and the log are available.
 
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
@@ -9,17 +10,16 @@ use axum::routing::get;
 use axum::{Json, Router};
 use http::{StatusCode, header};
 use serde::Serialize;
-use tokio::time::timeout;
 
 use decree_wire::heartbeat::Trouble;
 
 use crate::agent::Agent;
-use crate::agent::shutdown::Phase;
 use crate::agent::status::{self, Status};
 use crate::backend::raft::member::LocalMember;
 use crate::server::problem::Problem;
 use crate::telemetry::metrics::{register_in_flight, register_subscriptions};
 
+mod drain_wait;
 mod startup_probe;
 
 pub use startup_probe::wait_alive;
@@ -27,19 +27,24 @@ pub use startup_probe::wait_alive;
 /// Connection limit of the health port.
 pub const CONNECTIONS: usize = 64;
 
-/// How long `/drained` waits for a drain to begin. The kubelet starts a pod's `preStop` hooks together, but also runs the
-/// application's when it restarts only that container.
-const DRAIN_START_TIMEOUT: Duration = Duration::from_secs(3);
-
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// The state of the routes that the kubelet requests for the application's container.
+#[derive(Clone)]
+struct ContainerState {
+    agent: Agent,
+    /// Whether the latest liveness probe failed.
+    probe_failed: Arc<AtomicBool>,
+}
 
 /// Builds the router for the health port.
 pub fn router(agent: Agent) -> Router {
+    let container = ContainerState { agent: agent.clone(), probe_failed: Arc::default() };
     Router::new()
         .route("/livez", get(|| async { "ok\n" }))
         .route("/readyz", get(readyz))
-        .route(decree_wire::probe::PATH, get(application))
-        .route("/drained", get(drained))
+        .route(decree_wire::probe::PATH, get(application).with_state(container.clone()))
+        .route("/drained", get(drained).with_state(container))
         .route("/metrics", get(metrics))
         .route("/status", get(get_status))
         .fallback(|| async { Problem::not_found("available endpoints: /livez, /readyz, /metrics, /status") })
@@ -47,8 +52,10 @@ pub fn router(agent: Agent) -> Router {
 }
 
 /// Serves the kubelet's liveness probe for the application container.
-async fn application(State(agent): State<Agent>) -> Response {
-    match agent.application_alive() {
+async fn application(State(container): State<ContainerState>) -> Response {
+    let alive = container.agent.application_alive();
+    container.probe_failed.store(alive.is_err(), Ordering::Relaxed);
+    match alive {
         Ok(()) => "ok\n".into_response(),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why + "\n").into_response(),
     }
@@ -56,13 +63,10 @@ async fn application(State(agent): State<Agent>) -> Response {
 
 /// Serves the application's `preStop` hook, which keeps it running for a final snapshot. It starts no drain, because
 /// other pods can reach this port.
-async fn drained(State(agent): State<Agent>) -> &'static str {
-    let shutdown = agent.shutdown();
-    if timeout(DRAIN_START_TIMEOUT, shutdown.wait_for(Phase::Draining)).await.is_err() {
-        return "running\n";
-    }
-    let flushed = timeout(shutdown.current().grace, shutdown.wait_for(Phase::Flushed)).await;
-    if flushed.is_ok() { "drained\n" } else { "draining\n" }
+async fn drained(State(container): State<ContainerState>) -> &'static str {
+    let ContainerState { agent, probe_failed } = container;
+    let expects_restart = probe_failed.load(Ordering::Relaxed) || agent.application_exited();
+    drain_wait::wait(agent.shutdown(), expects_restart).await
 }
 
 #[derive(Serialize)]

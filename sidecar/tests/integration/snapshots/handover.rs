@@ -325,12 +325,15 @@ fn after_an_undo_retired_agents_hold_writes_until_one_of_them_is_active() {
 fn the_last_agents_save_a_final_snapshot_so_that_the_next_revision_replays_nothing() {
     let mut stores = prepare(|_| {}).claimed();
     let health = stores.members.all[0].health();
-    assert_eq!(request(health, "GET", "/drained", &[], "").body, "running\n");
     stores.write(12);
+    // On a busy node, the application's hook comes seconds before the sidecar's.
+    let hook = spawn(move || request(health, "GET", "/drained", &[], ""));
+    std::thread::sleep(Duration::from_secs(4));
+    assert_eq!(stores.members.all[0].status()["shutdown"], "running", "the hook starts no drain");
     for member in &stores.members.all {
         member.signal();
     }
-    assert_eq!(request(health, "GET", "/drained", &[], "").body, "drained\n");
+    assert_eq!(hook.join().unwrap().body, "drained\n");
     assert_eq!((0..3).map(|n| stores.app(n).state.transfers.load(SeqCst)).sum::<usize>(), 1);
     until("all members exit", || stores.members.all.iter_mut().all(|member| member.has_exited()));
 
