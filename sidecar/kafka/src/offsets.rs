@@ -2,20 +2,26 @@
 
 use std::time::Duration;
 
+use rdkafka::admin::AdminOptions;
 use rdkafka::consumer::Consumer as _;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use rdkafka::{Offset, TopicPartitionList};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::PARTITION;
 use crate::admin::Admin;
 use crate::error::{Error, Result};
-use crate::native;
+use crate::native::{self, NativeError};
 
 /// Errors that mean a group's coordinator is moving or starting.
 const COORDINATOR_ERRORS: [Code; 3] =
     [Code::NotCoordinator, Code::CoordinatorNotAvailable, Code::CoordinatorLoadInProgress];
 const COORDINATOR_RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// The timeout that librdkafka gets for a request to a group's coordinator, which is its maximum. The caller applies the
+/// real one. If librdkafka 2.12 reaches the coordinator after its own timeout, it uses the freed request and aborts.
+const NATIVE_COORDINATOR_TIMEOUT: Duration = Duration::from_secs(3600);
+const COORDINATOR_TIMED_OUT: &str = "the group's coordinator did not respond";
 
 /// The offset range of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,8 +50,13 @@ impl Admin {
         let deadline = Instant::now() + self.timeout();
         loop {
             let consumer = self.offsets_client(group)?;
-            let remaining = deadline.saturating_duration_since(Instant::now());
-            let response = native::committed(consumer.client().client(), group, topic, remaining).await;
+            let request =
+                native::committed(consumer.client().client(), group, topic, NATIVE_COORDINATOR_TIMEOUT);
+            let response = timeout_at(deadline, request).await.unwrap_or_else(|_| {
+                // Only closing the client ends the request.
+                self.close_offsets_client();
+                Err(NativeError { code: Code::OperationTimedOut, detail: COORDINATOR_TIMED_OUT.into() })
+            });
             // Forward its logs, which would otherwise accumulate.
             while consumer.poll().is_some() {}
             let moved = response.as_ref().is_err_and(|error| COORDINATOR_ERRORS.contains(&error.code));
@@ -88,7 +99,11 @@ impl Admin {
     pub async fn delete_group(&self, group: &str) -> Result<()> {
         let attempt =
             self.attempt(format!("delete group {group}"), "").needs("DELETE", &format!("group {group}"));
-        let response = self.rdkafka().delete_groups(&[group], &self.options()).await;
+        let options = AdminOptions::new().request_timeout(Some(NATIVE_COORDINATOR_TIMEOUT));
+        let Ok(response) = timeout(self.timeout(), self.rdkafka().delete_groups(&[group], &options)).await
+        else {
+            return Err(self.failed(&attempt, Code::OperationTimedOut, COORDINATOR_TIMED_OUT));
+        };
         match self.handle_rdkafka_response(&attempt, response)?.into_iter().next() {
             Some(Ok(_)) | Some(Err((_, Code::GroupIdNotFound))) => Ok(()),
             Some(Err((_, Code::NonEmptyGroup))) => Err(Error::GroupInUse { group: group.to_owned() }),
