@@ -73,7 +73,9 @@ pub fn build(cluster: &TestCluster, progress: &Progress) -> Result<()> {
 pub fn build_release(cluster: &TestCluster, packages: &[&str], progress: &Progress) -> Result<PathBuf> {
     progress.step(&format!("compiling {} with the dist profile", packages.join(" and ")), None, || {
         let mut build = cargo(cluster, &["build", "--locked", "--quiet", "--profile", RELEASE_PROFILE])?;
-        packages.iter().for_each(|package| _ = build.args(["--package", package]));
+        for package in packages {
+            build.args(["--package", package]);
+        }
         check(&mut build, "cargo build")
     })?;
     Ok(target_directory(cluster)?.join(RELEASE_PROFILE))

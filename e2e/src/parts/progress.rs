@@ -7,6 +7,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow};
 use parking_lot::Mutex;
 
+mod forecast;
+
+use forecast::Forecast;
+
 /// Interval between progress lines. The slower interval applies once a step has run for a long time.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 const SLOW_HEARTBEAT: Duration = Duration::from_secs(60);
@@ -18,12 +22,25 @@ pub struct Progress {
     start: Instant,
     /// One line per finished step, for the summary.
     finished: Mutex<Vec<String>>,
+    forecast: Mutex<Forecast>,
 }
 
 impl Progress {
     #[expect(clippy::new_without_default, reason = "it starts a clock")]
     pub fn new() -> Self {
-        Self { start: Instant::now(), finished: Mutex::default() }
+        Self { start: Instant::now(), finished: Mutex::default(), forecast: Mutex::default() }
+    }
+
+    /// Names the long steps and their typical durations. Their lines then say about how long the whole run still takes.
+    pub fn set_estimates(&self, steps: Vec<(&'static str, Duration)>) {
+        *self.forecast.lock() = Forecast::new(steps);
+    }
+
+    fn remaining(&self, step: &str, elapsed: Duration) -> String {
+        match self.forecast.lock().remaining(step, elapsed) {
+            Some(left) => format!(" (about {} min left in all)", left.as_secs().div_ceil(60).max(1)),
+            None => String::new(),
+        }
     }
 
     /// Time since this reporter was created.
@@ -39,14 +56,15 @@ impl Progress {
     /// Runs a step, and prints a line at its start, at its end, and periodically in between.
     pub fn step<T>(&self, what: &str, log: Option<&Path>, work: impl FnOnce() -> Result<T>) -> Result<T> {
         let start = Instant::now();
-        self.print_line(what);
+        self.print_line(&format!("{what}{}", self.remaining(what, Duration::ZERO)));
         let (done, wait) = channel::<()>();
         let result = std::thread::scope(|scope| {
             let ticker = scope.spawn(move || {
                 let next = || if start.elapsed() < LONG { HEARTBEAT } else { SLOW_HEARTBEAT };
                 while wait.recv_timeout(next()) == Err(RecvTimeoutError::Timeout) {
                     let lines = log.map(lines_of).unwrap_or_default();
-                    self.print_line(&format!("{what}: {} so far{lines}", pretty(start.elapsed())));
+                    let left = self.remaining(what, start.elapsed());
+                    self.print_line(&format!("{what}: {} so far{lines}{left}", pretty(start.elapsed())));
                 }
             });
             let result = work();
@@ -54,6 +72,7 @@ impl Progress {
             ticker.join().map_err(|_| anyhow!("the progress thread panicked"))?;
             result
         });
+        self.forecast.lock().finish(what);
         let end = if result.is_ok() { "done" } else { "failed" };
         self.print_line(&format!("{what}: {end} after {}", pretty(start.elapsed())));
         let line = format!(

@@ -16,7 +16,8 @@ pub(super) const WITH_SNAPSHOTS: &str = "b4f0fd5";
 pub(super) const WITH_EXPORTS: &str = "04099b7a";
 
 /// Compiles the release's crates quickly, and most of their dependencies with this checkout's settings.
-const PROFILE: [&str; 3] = [
+const PROFILE: [&str; 4] = [
+    r#"profile.dev.lto="off""#,
     "profile.dev.debug=false",
     "profile.dev.package.decree-sidecar.opt-level=0",
     r#"profile.dev.package."*".codegen-units=1"#,
@@ -75,7 +76,9 @@ pub(super) fn build(context: &BuildContext<'_>, commit: &str, compiled: &Path) -
     for &(package, program) in &programs {
         cargo.args(["--package", package, "--bin", program]);
     }
-    PROFILE.iter().for_each(|setting| _ = cargo.args(["--config", setting]));
+    for setting in PROFILE {
+        cargo.args(["--config", setting]);
+    }
     cargo
         .env("CARGO_TARGET_DIR", &target)
         .env("CARGO_BUILD_BUILD_DIR", compiled)

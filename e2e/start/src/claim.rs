@@ -50,7 +50,8 @@ fn user(id: u32) -> Option<String> {
     let fields: Vec<&str> = fields.split_whitespace().collect();
     // An exited process remains as a zombie until its parent reaps it.
     let is_running = fields.first().is_some_and(|state| !matches!(*state, "Z" | "X"));
-    fields.get(19).filter(|_| is_running).map(|start_time| format!("{id} {start_time}"))
+    let start_time = fields.get(19)?;
+    is_running.then(|| format!("{id} {start_time}"))
 }
 
 fn is_alive(known: &str) -> bool {

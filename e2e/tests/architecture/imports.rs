@@ -76,7 +76,11 @@ impl Paths {
         let with = |name: &syn::Ident| [prefix, &[name.to_string()]].concat();
         match tree {
             syn::UseTree::Path(path) => self.add_use(&with(&path.ident), &path.tree),
-            syn::UseTree::Group(group) => group.items.iter().for_each(|t| self.add_use(prefix, t)),
+            syn::UseTree::Group(group) => {
+                for item in &group.items {
+                    self.add_use(prefix, item);
+                }
+            }
             syn::UseTree::Name(name) => self.add(&with(&name.ident)),
             syn::UseTree::Rename(rename) => self.add(&with(&rename.ident)),
             syn::UseTree::Glob(_) => self.add(prefix),

@@ -22,6 +22,11 @@ pub(crate) struct Binary {
 }
 
 impl Binary {
+    /// Whether its source is in one of these directories.
+    pub(crate) fn is_in(&self, directories: &[&str]) -> bool {
+        directories.iter().any(|directory| self.source.starts_with(directory))
+    }
+
     /// Two copies that list the first and the second half of a stage's tests.
     pub(crate) fn halves(&self, stage: Stage) -> (Self, Self) {
         let mut front: Vec<Test> = self.tests.iter().filter(|test| test.stage == stage).cloned().collect();

@@ -3,6 +3,7 @@
 //! It starts and removes its own test cluster, and changes nothing in the work tree.
 
 mod binaries;
+mod durations;
 mod runner;
 mod selection;
 
@@ -71,6 +72,10 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) ->
         TestCluster::ensure_possible()?;
     }
     let cluster = TestCluster::named(arguments.bed.as_deref().unwrap_or(TEMPORARY_CLUSTER))?;
+    if !list {
+        let is_cold = !install::target_directory(&cluster)?.join("debug/decree-sidecar").exists();
+        progress.set_estimates(durations::estimates(selection, is_cold));
+    }
     Parts::ensure_build_tools(progress)?;
     let checks = !(selection.only_cluster || *list);
     if checks {
@@ -93,7 +98,9 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) ->
     let mut binaries = binaries?;
     prefetched?;
     selection::ensure_lists_match(&tests(&binaries))?;
-    binaries.iter_mut().for_each(Binary::add_newest);
+    for binary in &mut binaries {
+        binary.add_newest();
+    }
     select(&mut binaries, selection)?;
     if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
         skip(&mut binaries, Test::needs_ipv6, progress, tally);
@@ -132,7 +139,7 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) ->
 /// Runs the selected tests, on a test cluster if they need one. `may_split` allows a second temporary cluster.
 fn run_stages(runner: &Runner<'_>, is_temporary: bool, may_split: bool) -> Result<()> {
     if !runner.has(|stage| stage != Stage::Local) {
-        return runner.run(Stage::Local, OutputMode::Streamed);
+        return all([runner.run_short_local(OutputMode::Streamed), runner.run_long_local()]);
     }
     if !is_temporary {
         return on_test_cluster(runner, None);
@@ -237,17 +244,18 @@ fn fetch_parts(
     cluster.parts().ensure_kafka_python(progress)
 }
 
-/// Runs every stage. The local tests overlap with the installation tests, which mostly wait.
+/// Runs every stage. The short local tests overlap with the installation tests, which mostly wait.
 fn on_test_cluster(runner: &Runner<'_>, second: Option<&TestCluster>) -> Result<()> {
+    let long_local = runner.run_long_local();
     // Nothing runs meanwhile: on two cores, the API server and the brokers need all the CPU to start in time.
     let started = start_cluster(runner);
-    let (local, installed) = concurrently(
-        || runner.run(Stage::Local, OutputMode::Buffered),
+    let (short_local, installed) = concurrently(
+        || runner.run_short_local(OutputMode::Buffered),
         || started.and_then(|()| runner.run(Stage::Installation, OutputMode::Streamed)),
     );
     // The remaining stages rely on a working installation.
     if installed.is_err() {
-        return all([local, installed]);
+        return all([long_local, short_local, installed]);
     }
     let [kafka, parallel] =
         [Stage::Kafka, Stage::Parallel].map(|stage| runner.run(stage, OutputMode::Streamed));
@@ -255,7 +263,7 @@ fn on_test_cluster(runner: &Runner<'_>, second: Option<&TestCluster>) -> Result<
         Some(second) => serial_on_two_clusters(runner, second),
         None => runner.run(Stage::Serial, OutputMode::Streamed),
     };
-    all([local, kafka, parallel, serial])
+    all([long_local, short_local, kafka, parallel, serial])
 }
 
 /// Runs half of the serial tests on `second`. Each needs a cluster to itself, but mostly waits.
@@ -318,7 +326,9 @@ fn tests(binaries: &[Binary]) -> Vec<&Test> {
 /// Drops the tests that are not selected, and fails if none would remain.
 fn select(binaries: &mut [Binary], selection: &Selection) -> Result<()> {
     selection.ensure_any(&tests(binaries))?;
-    binaries.iter_mut().for_each(|binary| binary.tests.retain(|test| selection.includes(test)));
+    for binary in binaries {
+        binary.tests.retain(|test| selection.includes(test));
+    }
     Ok(())
 }
 

@@ -19,10 +19,14 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(3 * 60 * 60);
 const THREADS: usize = 4;
 /// The same for tests that start their own pods. With four on two cores, sidecars miss probes and heartbeats.
 const PARALLEL_THREADS: usize = 3;
-/// The local tests in this directory wait for timeouts and use little CPU, so they run beside the others.
-const MOSTLY_IDLE: &str = "sidecar/kafka/";
-/// The binaries that need the most CPU. They run last, to avoid the installation tests.
-const BUSIEST: [&str; 2] = ["e2e/tests/e2e/main.rs", "sidecar/tests/integration/main.rs"];
+/// The local tests that start sidecars and applications. They would starve a test cluster, and it would slow them down.
+const START_PROCESSES: [&str; 3] = ["e2e/tests/e2e/", "operator/cli/tests/", "sidecar/tests/integration/"];
+/// The local tests that run beside those: they have the lowest CPU priority, or mostly wait for timeouts.
+const USE_IDLE_TIME: [&str; 2] = ["e2e/simulation/", "sidecar/kafka/"];
+
+/// The titles of the two steps that run local tests.
+pub(crate) const LONG_LOCAL_TESTS: &str = "local tests with processes, and the simulation";
+pub(crate) const SHORT_LOCAL_TESTS: &str = "unit tests and other short local tests";
 
 /// The selected tests and what they run on.
 #[derive(Debug, Clone)]
@@ -47,18 +51,45 @@ impl Runner<'_> {
         if !self.has(|other| other == stage) {
             return Ok(());
         }
-        let (idle, mut others): (Vec<&Binary>, Vec<&Binary>) = self
-            .binaries
-            .iter()
-            .partition(|binary| stage == Stage::Local && binary.source.starts_with(MOSTLY_IDLE));
-        others.sort_by_key(|binary| BUSIEST.contains(&binary.source.as_str()));
-        let run = |binaries: &[&Binary], mode: OutputMode| {
-            all(binaries.iter().map(|binary| self.run_binary(binary, stage, mode)))
-        };
-        self.progress.step(stage.title(), None, || {
-            let (first, second) = concurrently(|| run(&idle, OutputMode::Buffered), || run(&others, mode));
+        let binaries: Vec<&Binary> = self.binaries.iter().collect();
+        self.progress.step(stage.title(), None, || self.run_all(&binaries, stage, mode))
+    }
+
+    /// Runs the local tests that need all of the CPU.
+    pub(crate) fn run_long_local(&self) -> Result<()> {
+        let foreground = self.with_local_tests(|binary| binary.is_in(&START_PROCESSES));
+        let mut background = self.with_local_tests(|binary| binary.is_in(&USE_IDLE_TIME));
+        if foreground.is_empty() && background.is_empty() {
+            return Ok(());
+        }
+        // The simulation comes last, because it may take as long as the foreground.
+        background.reverse();
+        self.progress.step(LONG_LOCAL_TESTS, None, || {
+            let (first, second) = concurrently(
+                || self.run_all(&background, Stage::Local, OutputMode::Buffered),
+                || self.run_all(&foreground, Stage::Local, OutputMode::Streamed),
+            );
             all([first, second])
         })
+    }
+
+    /// Runs all other local tests.
+    pub(crate) fn run_short_local(&self, mode: OutputMode) -> Result<()> {
+        let binaries =
+            self.with_local_tests(|binary| !binary.is_in(&START_PROCESSES) && !binary.is_in(&USE_IDLE_TIME));
+        if binaries.is_empty() {
+            return Ok(());
+        }
+        self.progress.step(SHORT_LOCAL_TESTS, None, || self.run_all(&binaries, Stage::Local, mode))
+    }
+
+    fn with_local_tests(&self, wanted: impl Fn(&Binary) -> bool) -> Vec<&Binary> {
+        let has_local_test = |binary: &Binary| binary.tests.iter().any(|test| test.stage == Stage::Local);
+        self.binaries.iter().filter(|binary| wanted(binary) && has_local_test(binary)).collect()
+    }
+
+    fn run_all(&self, binaries: &[&Binary], stage: Stage, mode: OutputMode) -> Result<()> {
+        all(binaries.iter().map(|binary| self.run_binary(binary, stage, mode)))
     }
 
     fn run_binary(&self, binary: &Binary, stage: Stage, mode: OutputMode) -> Result<()> {
