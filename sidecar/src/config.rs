@@ -10,6 +10,7 @@ use decree_wire::probe::{Liveness, Restart};
 
 pub(crate) mod api_access;
 pub mod credentials;
+pub(crate) mod import;
 pub(crate) mod signing_key;
 pub mod watcher;
 

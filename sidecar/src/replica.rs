@@ -40,6 +40,7 @@ mod state;
 mod status;
 #[cfg(test)]
 mod tests;
+mod values;
 mod wiring;
 
 pub(crate) use self::core::applied::Applied;
@@ -47,7 +48,6 @@ pub(crate) use self::core::decision::{ActiveSettings, Decided, Decider, LogState
 pub(crate) use self::core::identity::IdentityKey;
 pub(crate) use self::core::schedules::ActiveSchedules;
 pub(crate) use self::core::totals::{AppliedTotals, LogTotals};
-pub(crate) use self::core::values::Values;
 pub(crate) use self::core::{audience, log_index};
 use apply::ApplyLoop;
 pub(crate) use checks::state_checker::StateChecker;
@@ -71,6 +71,7 @@ pub(crate) use state::read_gate::PrefixGuard;
 pub(crate) use state::traffic::PassThroughGuard;
 pub use status::progress::{ApplicationHealth, Counts, Progress};
 pub use status::resolution::{KnownCommand, Resolution};
+pub(crate) use values::Values;
 pub(crate) use wiring::Wiring;
 
 #[doc(hidden)]

@@ -33,6 +33,7 @@ use crate::server::body::BodyBudget;
 use crate::server::listener::{Limits, serve};
 use crate::server::{admin, api, proxy};
 use crate::telemetry::metrics::Metrics;
+use crate::util::task::erase;
 
 pub mod bootstrap;
 pub mod fd_limit;
@@ -280,7 +281,7 @@ impl Tasks {
         name: &'static str,
         task: impl Future<Output = Result<(), Error>> + Send + 'static,
     ) {
-        let id = self.set.spawn(task).id();
+        let id = self.set.spawn(erase(task)).id();
         self.names.insert(id, name);
     }
 

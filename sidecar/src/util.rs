@@ -8,6 +8,7 @@ pub(crate) mod memtable;
 pub(crate) mod multipart;
 pub(crate) mod observed_stream;
 pub(crate) mod space;
+pub(crate) mod task;
 
 pub(crate) use ambient::now_ms;
 

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use decree_wire::record::Record;
+use futures::future::BoxFuture;
 use pulsar::{ProducerOptions, TokioExecutor};
 use tokio::sync::{Mutex, Semaphore};
 
@@ -66,16 +67,20 @@ impl Producer {
         Err(Error::Unknown(format!("topic {}: {reason}", self.topic)))
     }
 
-    async fn connect(&self) -> Result<SharedProducer, Error> {
-        let mut open = self.open.lock().await;
-        if let Some(open) = &*open {
-            return Ok(open.clone());
-        }
-        let client = client::open(&self.connection, &self.topic).await?;
-        let options = ProducerOptions { block_queue_if_full: true, ..ProducerOptions::default() };
-        let producer =
-            Box::pin(client.producer().with_topic(&self.topic).with_options(options).build()).await;
-        let producer = producer.map_err(|error| Error::of(&self.topic, &error))?;
-        Ok(open.insert(Arc::new(Mutex::new(producer))).clone())
+    /// Boxed and not generic, so that it is compiled here instead of in each crate that awaits it.
+    #[inline(never)]
+    fn connect(&self) -> BoxFuture<'_, Result<SharedProducer, Error>> {
+        Box::pin(async move {
+            let mut open = self.open.lock().await;
+            if let Some(open) = &*open {
+                return Ok(open.clone());
+            }
+            let client = client::open(&self.connection, &self.topic).await?;
+            let options = ProducerOptions { block_queue_if_full: true, ..ProducerOptions::default() };
+            let producer =
+                Box::pin(client.producer().with_topic(&self.topic).with_options(options).build()).await;
+            let producer = producer.map_err(|error| Error::of(&self.topic, &error))?;
+            Ok(open.insert(Arc::new(Mutex::new(producer))).clone())
+        })
     }
 }

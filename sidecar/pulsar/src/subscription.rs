@@ -4,6 +4,7 @@ use std::fmt;
 
 use decree_wire::record::Record;
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use pulsar::consumer::InitialPosition;
 use pulsar::error::{ConnectionError, ConsumerError};
 use pulsar::proto::MessageIdData;
@@ -102,43 +103,47 @@ impl Subscription {
         .await
     }
 
-    async fn subscribe(
-        connection: &Connection,
-        topic: &str,
+    /// Boxed and not generic, so that it is compiled here instead of in each crate that awaits it.
+    #[inline(never)]
+    fn subscribe<'a>(
+        connection: &'a Connection,
+        topic: &'a str,
         start: Start,
         prefetch: u32,
         queue: u32,
-    ) -> Result<Self, Error> {
-        let (initial_position, start_message_id) = match start {
-            Start::Earliest => (InitialPosition::Earliest, None),
-            Start::Latest => (InitialPosition::Latest, None),
-            Start::At(MessageId { ledger, entry }) => {
-                let id = MessageIdData {
-                    ledger_id: ledger,
-                    entry_id: entry,
-                    batch_index: Some(0),
-                    ..Default::default()
-                };
-                (InitialPosition::Earliest, Some(id))
-            }
-        };
-        let options = ConsumerOptions {
-            durable: Some(false),
-            initial_position,
-            start_message_id,
-            receiver_queue_size: Some(queue),
-            ..ConsumerOptions::default()
-        };
-        let builder = client::open(connection, topic)
-            .await?
-            .consumer()
-            .with_topic(topic)
-            .with_subscription(format!("decree-{}", uuid::Uuid::now_v7()))
-            .with_subscription_type(SubType::Exclusive)
-            .with_batch_size(prefetch)
-            .with_options(options);
-        let consumer = Box::pin(builder.build()).await.map_err(|error| Error::of(topic, &error))?;
-        Ok(Self { topic: topic.to_owned(), consumer })
+    ) -> BoxFuture<'a, Result<Self, Error>> {
+        Box::pin(async move {
+            let (initial_position, start_message_id) = match start {
+                Start::Earliest => (InitialPosition::Earliest, None),
+                Start::Latest => (InitialPosition::Latest, None),
+                Start::At(MessageId { ledger, entry }) => {
+                    let id = MessageIdData {
+                        ledger_id: ledger,
+                        entry_id: entry,
+                        batch_index: Some(0),
+                        ..Default::default()
+                    };
+                    (InitialPosition::Earliest, Some(id))
+                }
+            };
+            let options = ConsumerOptions {
+                durable: Some(false),
+                initial_position,
+                start_message_id,
+                receiver_queue_size: Some(queue),
+                ..ConsumerOptions::default()
+            };
+            let builder = client::open(connection, topic)
+                .await?
+                .consumer()
+                .with_topic(topic)
+                .with_subscription(format!("decree-{}", uuid::Uuid::now_v7()))
+                .with_subscription_type(SubType::Exclusive)
+                .with_batch_size(prefetch)
+                .with_options(options);
+            let consumer = Box::pin(builder.build()).await.map_err(|error| Error::of(topic, &error))?;
+            Ok(Self { topic: topic.to_owned(), consumer })
+        })
     }
 
     /// Cancel safe.

@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::log::{Batch, EntryFingerprint, Error, Log, NewEntry, Reader, StoredEntry};
+use crate::util::task;
 
 mod heartbeat;
 
@@ -74,7 +75,7 @@ impl Log for PulsarLog {
             }
         }
         let (sender, batches) = mpsc::channel(1);
-        let task = AbortOnDropHandle::new(tokio::spawn(read_ahead(tail.reader(from.0), sender)));
+        let task = AbortOnDropHandle::new(task::spawn(read_ahead(tail.reader(from.0), sender)));
         Ok(Box::new(PulsarReader { tail: tail.clone(), batches, next: from, _task: task }))
     }
 

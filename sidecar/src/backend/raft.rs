@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::log::{Error, Log, NewEntry, Reader};
+use crate::util::task::erase;
 
 pub mod append;
 pub(crate) mod archive;
@@ -51,9 +52,8 @@ pub mod types;
 pub mod view;
 
 use leader::Leadership;
-use membership::Change;
 use membership::holders::SnapshotHolders;
-use membership::leave;
+use membership::{Change, leave};
 use mirror::status::MirrorStatus;
 use node::RaftNode;
 use reader::GroupReader;
@@ -65,8 +65,7 @@ use transport::addresses::{AddressBook, ResolvingTransport};
 use transport::handler::RpcHandler;
 use transport::network::Network;
 use transport::prefix::PrefixTransport;
-use transport::rpc;
-use transport::rpc::{RaftTransport, RpcEnvelope, RpcResponse};
+use transport::rpc::{self, RaftTransport, RpcEnvelope, RpcResponse};
 use types::{LogId, Member, MemberId};
 use view::View;
 
@@ -157,12 +156,12 @@ impl RaftLog {
         let this = Self::run(node, settings);
         let count_elections = disk.metrics().clone().count(this.node.raft.clone());
         let stopped = this.stop.clone();
-        this.tasks.spawn(async move {
+        this.tasks.spawn(erase(async move {
             tokio::select! {
                 () = stopped.cancelled() => {}
                 () = count_elections => {}
             }
-        });
+        }));
         Ok(this)
     }
 
@@ -173,18 +172,18 @@ impl RaftLog {
         let sequencer = Arc::new(Sequencer::new(node.clone()));
         let (append_batcher, appends) = append::AppendBatcher::new(node.clone(), sequencer.clone());
         let (head_batcher, head) = read_index::ReadIndexBatcher::new(node.clone());
-        tasks.spawn(append_batcher.run(stop.clone()));
-        tasks.spawn(head_batcher.run(stop.clone()));
+        tasks.spawn(erase(append_batcher.run(stop.clone())));
+        tasks.spawn(erase(head_batcher.run(stop.clone())));
         let task_node = node.clone();
         let stopped = stop.clone();
-        tasks.spawn(async move {
+        tasks.spawn(erase(async move {
             tokio::select! {
                 () = stopped.cancelled() => {}
                 () = task_node.room.clone().watch() => {}
                 () = leadership_transfer::on_disk_stall(&task_node, DISK_STALL_ELECTIONS * settings.election_timeout) => {}
                 () = leadership_transfer::on_disk_full(&task_node) => {}
             }
-        });
+        }));
         let handler = RpcHandler::new(node.clone(), sequencer.clone());
         let isolation = IsolationTimer::new(settings.election_timeout);
         Self { settings, node, appends, head, sequencer, handler, isolation, tasks, stop }

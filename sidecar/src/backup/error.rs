@@ -2,6 +2,7 @@
 
 use std::io;
 
+use crate::util::task::spawn_blocking;
 use crate::{log, snapshot};
 
 /// A failed export or import. Each message is a clause that says what to do.
@@ -48,5 +49,5 @@ impl From<snapshot::error::Error> for Error {
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| Error::Unavailable(error.to_string()))?
+    spawn_blocking(work).await.map_err(|error| Error::Unavailable(error.to_string()))?
 }

@@ -19,6 +19,8 @@ use crate::log::Log;
 use crate::snapshot::s3::S3Store;
 use crate::util::ambient::random_id;
 
+pub(crate) use crate::config::import::Settings;
+
 mod adapt;
 mod content;
 mod imported_log;
@@ -31,7 +33,7 @@ mod unpack;
 mod upload;
 
 use imported_log::ImportedLog;
-pub(crate) use state::{Settings, Target};
+pub(crate) use state::Target;
 use state::{Shared, State};
 
 /// An agent downloads the export once no frame has arrived for this long, plus up to four times as much jitter.

@@ -30,7 +30,7 @@ pub(crate) struct Spool {
 }
 
 impl Spool {
-    pub(crate) fn new(from: impl Read) -> Result<Self, Error> {
+    pub(crate) fn new(from: &mut dyn Read) -> Result<Self, Error> {
         let mut frames = FrameReader::open(from)?;
         let (header, _) = read_header(&mut frames)?;
         let states = header

@@ -15,8 +15,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::api_access::ApiAccess;
 use super::credentials::{self, Credentials, LoadedJwt};
+use super::import;
 use super::signing_key::SigningKeys;
-use crate::backup::import;
 use crate::snapshot::settings::Bucket;
 
 /// Poll interval. The kubelet updates a mounted Secret by swapping its `..data` symlink, so file events are

@@ -25,6 +25,7 @@ use crate::replica::log_index::LogIndex;
 use crate::replica::{IdentityKey, decode_window_record};
 use crate::snapshot::manifest::Lineage;
 use crate::snapshot::part::Part;
+use crate::util::task::spawn_blocking;
 
 /// An open export. It keeps about 100 bytes for each command in memory. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -52,8 +53,8 @@ impl ExportFile {
     ///
     /// # Errors
     /// Fails if it is not valid, or the temporary directory has no space for its entries.
-    pub fn open(from: impl Read) -> Result<Self, backup::Error> {
-        let spool = Spool::new(from)?;
+    pub fn open(mut from: impl Read) -> Result<Self, backup::Error> {
+        let spool = Spool::new(&mut from)?;
         // An export of an application's data has neither an engine nor an epoch.
         let unnamed = || Origin::new(EngineName { namespace: String::new(), name: String::new() });
         let origin = spool.header.history().map_or_else(unnamed, |history| history.origin.clone());
@@ -109,7 +110,7 @@ impl ExportFile {
     ) -> Result<(), Error> {
         let file = self.clone();
         let (sender, mut lines) = tokio::sync::mpsc::channel(64);
-        let reading = tokio::task::spawn_blocking(move || {
+        let reading = spawn_blocking(move || {
             let engine = file.summary().engine.as_ref().unwrap_or(&file.facts.origin.engine);
             file.content.spool.read(positions, |StoredEntry { entry, .. }| {
                 sender
@@ -127,9 +128,7 @@ impl ExportFile {
         work: impl FnOnce(&Scan<'_>) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let Self { content, facts } = self.clone();
-        tokio::task::spawn_blocking(move || work(&Scan::new(&*content, &facts)))
-            .await
-            .map_err(Error::unavailable)?
+        spawn_blocking(move || work(&Scan::new(&*content, &facts))).await.map_err(Error::unavailable)?
     }
 }
 

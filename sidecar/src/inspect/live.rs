@@ -14,7 +14,6 @@ use decree_wire::position::{EngineName, Position};
 use decree_wire::rollout::Activation;
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::query::Error;
@@ -29,6 +28,7 @@ use crate::snapshot::Snapshots;
 use crate::snapshot::manifest::Lineage;
 use crate::snapshot::part::Part;
 use crate::snapshot::store::fetch;
+use crate::util::task::spawn_blocking;
 
 /// Applies separately to a request's wait for its turn and to its reads.
 const TIMEOUT: Duration = Duration::from_secs(10);

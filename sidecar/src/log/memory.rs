@@ -38,7 +38,8 @@ struct LogData {
     epoch: u64,
     /// The position of the oldest retained record.
     base: u64,
-    records: Vec<(i64, Record)>,
+    /// Each is decoded once, because the simulation reads it many times.
+    records: Vec<(StoredEntry, Record)>,
     committed: Position,
     /// When set, only entries before this position are readable and the head is unavailable.
     isolated_end: Option<Position>,
@@ -66,22 +67,16 @@ impl LogData {
     fn batch(&self, from: Position) -> Batch {
         let skip = (from.0 - self.base) as usize;
         let limit = self.isolated_end.map_or(BATCH, |end| BATCH.min(end.0.saturating_sub(from.0) as usize));
-        let entries: Vec<_> = self
-            .records
-            .iter()
-            .zip(self.base..)
-            .skip(skip)
-            .take(limit)
-            .map(|((log_time, record), position)| stored(position, *log_time, record))
-            .collect();
+        let entries: Vec<_> =
+            self.records.iter().skip(skip).take(limit).map(|(stored, _)| stored.clone()).collect();
         let next = Position(from.0 + entries.len() as u64);
         Batch { entries, next, end: self.isolated_end.is_none().then(|| self.head()) }
     }
 }
 
-fn stored(position: u64, log_time: i64, record: &Record) -> StoredEntry {
+fn stored(position: Position, log_time: i64, record: &Record) -> StoredEntry {
     StoredEntry {
-        entry: Entry { position: Position(position), log_time, body: record::decode(record) },
+        entry: Entry { position, log_time, body: record::decode(record) },
         mark: EntryFingerprint::of(record, log_time, None),
     }
 }
@@ -109,8 +104,9 @@ impl MemoryLog {
     pub fn append_record(&self, record: Record, log_time: i64) -> Position {
         let position = {
             let mut data = self.inner.data.lock();
-            data.records.push((log_time, record));
-            Position(data.head().0 - 1)
+            let position = data.head();
+            data.records.push((stored(position, log_time, &record), record));
+            position
         };
         self.inner.changed.send_modify(|count| *count += 1);
         position
@@ -131,7 +127,7 @@ impl MemoryLog {
         let mut data = self.inner.data.lock();
         let keep = from.0.saturating_sub(data.base) as usize;
         let keep = keep.min(data.records.len());
-        data.records.split_off(keep)
+        data.records.drain(keep..).map(|(stored, record)| (stored.entry.log_time, record)).collect()
     }
 
     /// Makes the log unreachable, or reachable again.

@@ -43,7 +43,6 @@ mod step;
 #[cfg(test)]
 pub(super) mod tests;
 pub(super) mod totals;
-pub(crate) mod values;
 
 use applied::Applied;
 use decision::{Decided, Decider, Input};

@@ -11,13 +11,13 @@ use super::checks::Checks;
 use super::config::Config;
 use super::context::Context;
 use super::core::decision::ActiveSettings;
-use super::core::values::Values;
 use super::delivery::Dispatcher;
 use super::halt::Halt;
 use super::journal::Error;
 use super::observers::Observers;
 use super::ports::admission::Admission;
 use super::ports::observer::{Observer, Reset};
+use super::values::Values;
 use super::{diagnosis, resume};
 use crate::snapshot::manifest::Lineage;
 

@@ -19,6 +19,8 @@ use tokio::task::{AbortHandle, Id, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
+use crate::util::task::erase;
+
 mod activity;
 mod connection;
 mod overload;
@@ -115,7 +117,7 @@ impl Server {
             streams: Arc::clone(&self.streams),
             closing: self.closing.child_token(),
         };
-        let task = self.tasks.spawn(connection.serve(io));
+        let task = self.tasks.spawn(erase(connection.serve(io)));
         self.open.insert(task.id(), (activity, task));
     }
 

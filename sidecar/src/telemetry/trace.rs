@@ -14,12 +14,16 @@ use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider};
 use parking_lot::RwLock;
 use serde::Serialize;
 
+use crate::util::task::spawn_blocking;
+
 #[cfg(not(decree_quickstart))]
 mod exporter;
 mod health;
 mod ids;
 mod settings;
 mod span;
+
+use health::ExportHealth;
 
 #[cfg(decree_quickstart)]
 mod exporter {
@@ -30,7 +34,6 @@ mod exporter {
     }
 }
 
-use health::ExportHealth;
 pub(crate) use settings::{Environment, Settings};
 pub(crate) use span::Span;
 
@@ -69,7 +72,7 @@ impl Tracing {
         };
         if let Some((provider, _)) = replaced.and_then(|pipeline| pipeline.sdk) {
             // Shutdown blocks on exports that need this runtime. A failed export is already logged.
-            let _ = tokio::task::spawn_blocking(move || provider.shutdown_with_timeout(FLUSH_TIMEOUT)).await;
+            let _ = spawn_blocking(move || provider.shutdown_with_timeout(FLUSH_TIMEOUT)).await;
         }
     }
 

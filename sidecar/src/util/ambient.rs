@@ -47,7 +47,7 @@ pub(crate) fn random_id() -> Uuid {
 pub(crate) async fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {
-    if SIMULATED.get().is_some() { Ok(work()) } else { tokio::task::spawn_blocking(work).await }
+    if SIMULATED.get().is_some() { Ok(work()) } else { super::task::spawn_blocking(work).await }
 }
 
 /// Runs `work` on `runtime`. Dropping the future cancels it.
@@ -55,7 +55,7 @@ pub(crate) async fn run_on<T: Send + 'static>(
     runtime: &Handle,
     work: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, JoinError> {
-    let work = Box::pin(work);
+    let work = super::task::erase(work);
     if SIMULATED.get().is_some() { Ok(work.await) } else { AbortOnDropHandle::new(runtime.spawn(work)).await }
 }
 

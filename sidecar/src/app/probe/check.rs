@@ -16,6 +16,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::util::task;
+
 /// How much of a response body is read. Matches the kubelet.
 const MAX_BODY_BYTES: usize = 10 << 10;
 const MAX_REDIRECTS: usize = 10;
@@ -111,7 +113,7 @@ where
     let failed = |e: hyper::Error| format!("GET {}: {e}", request.uri());
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
     // Connection errors also surface through the request.
-    let driver = AbortOnDropHandle::new(tokio::spawn(async move { drop(connection.await) }));
+    let driver = AbortOnDropHandle::new(task::spawn(async move { drop(connection.await) }));
     let uri = request.uri().clone();
     let mut response = sender.send_request(request).await.map_err(|e| format!("GET {uri}: {e}"))?;
     response.extensions_mut().insert(Arc::new(driver)); // keeps the driver alive while the body is read

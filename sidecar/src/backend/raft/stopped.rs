@@ -9,6 +9,7 @@ use super::read_only::{Chunks, Entries, ReadOnlyLog};
 use super::storage::log_store::{self, OfflineStore};
 use super::types::LogId;
 use crate::log::Error;
+use crate::util::task::spawn_blocking;
 
 /// Subdirectory of the state directory that holds the Raft data.
 pub(crate) const RAFT_DIR: &str = "raft";
@@ -43,7 +44,7 @@ impl Entries for StoredEntries {
     fn chunks(&self, from: u64) -> Chunks {
         let chunks = stream::try_unfold((self.clone(), from), |(entries, next)| async move {
             let Self { store, end } = entries.clone();
-            let read = tokio::task::spawn_blocking(move || store.read(next..end, CHUNK_BYTES)).await;
+            let read = spawn_blocking(move || store.read(next..end, CHUNK_BYTES)).await;
             let read = read.map_err(|error| Error::Invalid(error.to_string()))?;
             let chunk = read.map_err(|error| Error::Invalid(error.to_string()))?;
             let next = next + chunk.len() as u64;

@@ -37,7 +37,12 @@ pub fn verify(from: impl Read) -> Result<Summary, Error> {
 ///
 /// # Errors
 /// See [`verify`]. Some entries may have been visited by then.
-pub fn inspect(from: impl Read, visit: impl FnMut(Entry)) -> Result<Summary, Error> {
+pub fn inspect(mut from: impl Read, mut visit: impl FnMut(Entry)) -> Result<Summary, Error> {
+    inspect_erased(&mut from, &mut visit)
+}
+
+/// Not generic, so that the parsers are compiled once.
+fn inspect_erased(from: &mut dyn Read, visit: &mut dyn FnMut(Entry)) -> Result<Summary, Error> {
     let mut frames = FrameReader::open(from)?;
     let (header, _) = read_header(&mut frames)?;
     Ok(verify_rest(frames, &header, |_| Ok(()), visit)?.0)

@@ -9,21 +9,12 @@ use tokio::time::Instant;
 
 use super::content::ImportedContent;
 use crate::backup::format::frame::Chain;
+use crate::config::import::Settings;
 use crate::features::events::Events;
 use crate::log::shifted::ShiftedLog;
 use crate::log::{self, Log};
 use crate::snapshot::Snapshots;
 use crate::snapshot::settings::Bucket;
-
-/// The import's part of the sidecar configuration.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Settings {
-    pub(crate) first_position: Option<Position>,
-    /// The export in S3.
-    pub(crate) object: Option<Bucket>,
-    /// The export may cross handovers up to this position.
-    pub(crate) accepted_replay: Option<Position>,
-}
 
 /// The engine that imports.
 #[derive(Debug)]

@@ -59,7 +59,7 @@ pub async fn export_from_agents(
     let agents = agents.to_vec();
     let staging = area.clone();
     let (source, log) = blocking(move || open(&agents, staging)).await?;
-    write::export(source, log, &area, request, out).await
+    write::export(source, log, &area, request, Box::new(out)).await
 }
 
 fn open(agents: &[AgentDirs], area: StagingArea) -> Result<(Source, Arc<ReadOnlyLog>), Error> {

@@ -81,7 +81,7 @@ pub async fn export_from_bucket_with(
         accepted_replay: None,
         agents: Agents::Unknown,
     };
-    write::export(source, log, &area, request, out).await
+    write::export(source, log, &area, request, Box::new(out)).await
 }
 
 /// The commands that were skipped when each class took its newest snapshot.

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use decree_wire::position::Position;
+use futures::future::BoxFuture;
 use tempfile::TempDir;
 
 use crate::backend::raft::read_only::ReadOnlyLog;
@@ -26,21 +27,26 @@ pub(super) fn staging_in(scratch: &Path) -> Result<(TempDir, StagingArea), Error
 }
 
 /// Exports `source`, whose log is `log`.
-pub(super) async fn export(
+///
+/// Boxed and not generic, so that it is compiled here instead of in each crate that awaits it.
+#[inline(never)]
+pub(super) fn export(
     source: Source,
     log: Arc<ReadOnlyLog>,
     area: &StagingArea,
     request: Request,
-    out: impl Write + Send + 'static,
-) -> Result<(), Error> {
-    // Only an import makes the first epoch start above 0. A later epoch that started empty has lost that import.
-    let genesis = log.genesis();
-    let first = log.genesis().position(0);
-    let is_imported =
-        first > Position(0) && first == genesis.ancestors.first().map_or(genesis.base, |epoch| epoch.base);
-    let export = match is_imported {
-        true => Box::pin(reexport::plan(source, first, area, request, log.exhausted())).await?,
-        false => Box::pin(Export::plan(source, request)).await?,
-    };
-    blocking(move || export.write(out)).await
+    out: Box<dyn Write + Send>,
+) -> BoxFuture<'_, Result<(), Error>> {
+    Box::pin(async move {
+        // Only an import makes the first epoch start above 0. A later epoch that started empty has lost that import.
+        let genesis = log.genesis();
+        let first = log.genesis().position(0);
+        let is_imported = first > Position(0)
+            && first == genesis.ancestors.first().map_or(genesis.base, |epoch| epoch.base);
+        let export = match is_imported {
+            true => Box::pin(reexport::plan(source, first, area, request, log.exhausted())).await?,
+            false => Box::pin(Export::plan(source, request)).await?,
+        };
+        blocking(move || export.write(out)).await
+    })
 }

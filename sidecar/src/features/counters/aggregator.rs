@@ -21,6 +21,7 @@ use super::view::json_size;
 use crate::log::{Log, NewEntry};
 use crate::proposal::MAX_PAYLOAD;
 use crate::replica::{self, LogTotals};
+use crate::util::task;
 
 /// Size limit for the changed shards in one record. The rest follows in the next records.
 const MAX_CHANGE_BYTES: usize = 256 << 10;
@@ -71,7 +72,7 @@ impl Aggregator {
             let records = next_records(known, &logged);
             match records.iter().map(|record| command(&settings.engine, record)).collect() {
                 Ok(commands) => {
-                    let task = tokio::spawn(append(access.clone(), commands, lease));
+                    let task = task::spawn(append(access.clone(), commands, lease));
                     self.pending = Some(AbortOnDropHandle::new(task));
                 }
                 Err(trouble) => self.trouble = Some(trouble),

@@ -13,7 +13,6 @@ use decree_wire::heartbeat::State;
 use decree_wire::settings::RECLAIM_LEVEL;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -25,6 +24,7 @@ use super::shard_file::ShardFile;
 use super::shared::{MAX_PENDING, Operation, Reply, Shared, Value};
 use super::view::{Batch, Update, View};
 use crate::replica::{AppliedTotals, LogTotals};
+use crate::util::task::{self, spawn_blocking};
 
 /// Delay before reconnecting to Redis or reopening the disk.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -124,7 +124,7 @@ impl Worker {
         }
         let connect = |delay: Duration| {
             let settings = Arc::clone(settings);
-            AbortOnDropHandle::new(tokio::spawn(async move {
+            AbortOnDropHandle::new(task::spawn(async move {
                 sleep(delay).await;
                 RedisStore::open(settings).await
             }))

@@ -9,8 +9,8 @@ use decree_wire::position::Position;
 use super::Journal;
 use super::intent::{self, IntentFile};
 use super::store::{self, Store};
-use crate::replica::core::values::Values;
 use crate::replica::schema::{ApplyResult, Checkpoint};
+use crate::replica::values::Values;
 use crate::snapshot::fuzz::TempParts;
 
 /// Decodes a checkpoint.

@@ -19,8 +19,8 @@ use super::{
 };
 use crate::app::instance::InstanceId;
 use crate::replica::core::identity::IdentityKey;
-use crate::replica::core::values::Values;
 use crate::replica::schema::{ApplyResult, Attempts, Checkpoint, DeliveryFlags};
+use crate::replica::values::Values;
 use crate::snapshot::capture::RecordVisitor;
 use crate::snapshot::error::Error as SnapshotError;
 use crate::snapshot::part::{PartReader, PartWriter};

@@ -74,6 +74,26 @@ impl Publisher {
         self.publish(&mut self.status.lock());
     }
 
+    /// Also tells the waiters if a halt has begun or ended.
+    fn publish_change(&self, status: &mut Status, halt_before: Option<Trouble>) {
+        match status.refusal() {
+            halt if halt == halt_before.as_ref() => {}
+            Some(trouble) if status.halt().is_none() => {
+                tracing::info!(reason = trouble.reason, "{}", trouble.message);
+                self.waiters.halt(trouble);
+            }
+            Some(trouble) => {
+                tracing::error!(reason = trouble.reason, message = trouble.message, "the replica halted");
+                self.waiters.halt(trouble);
+            }
+            None => {
+                tracing::info!("the replica resumed");
+                self.waiters.clear_halt();
+            }
+        }
+        self.publish(status);
+    }
+
     fn publish(&self, status: &mut Status) {
         let new = status.progress(Instant::now());
         self.progress.send_if_modified(|progress| std::mem::replace(progress, new) != *progress);
@@ -87,22 +107,7 @@ impl<T> Writer<T> {
         let mut status = publisher.status.lock();
         let halt_before = status.refusal().cloned();
         change(part(&mut status));
-        match status.refusal() {
-            halt if halt == halt_before.as_ref() => {}
-            Some(trouble) if status.halt().is_none() => {
-                tracing::info!(reason = trouble.reason, "{}", trouble.message);
-                publisher.waiters.halt(trouble);
-            }
-            Some(trouble) => {
-                tracing::error!(reason = trouble.reason, message = trouble.message, "the replica halted");
-                publisher.waiters.halt(trouble);
-            }
-            None => {
-                tracing::info!("the replica resumed");
-                publisher.waiters.clear_halt();
-            }
-        }
-        publisher.publish(&mut status);
+        publisher.publish_change(&mut status, halt_before);
     }
 
     /// Locks the part, for a change that the progress need not show before its next update.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use http::{Request, StatusCode};
 use http_body_util::Empty;
 use hyper_util::rt::TokioIo;
@@ -64,23 +65,27 @@ pub async fn request_drain(socket: &Path, linger: Duration) -> Result<(), Error>
     Ok(())
 }
 
-async fn exchange(socket: &Path) -> Result<StatusCode, Error> {
-    let stream = tokio::net::UnixStream::connect(socket).await.map_err(Error::Connect)?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let mut request = Request::new(Empty::<Bytes>::new());
-    *request.method_mut() = http::Method::POST;
-    *request.uri_mut() = http::Uri::from_static(PATH);
-    request.headers_mut().insert(http::header::HOST, http::HeaderValue::from_static("decree"));
-    let result = async {
-        let response = sender.send_request(request).await?;
-        if response.status().is_success() {
-            Ok(response.status())
-        } else {
-            Err(Error::Refused(response.status()))
+/// Boxed and not generic, so that it is compiled here instead of in each crate that awaits it.
+#[inline(never)]
+fn exchange(socket: &Path) -> BoxFuture<'_, Result<StatusCode, Error>> {
+    Box::pin(async move {
+        let stream = tokio::net::UnixStream::connect(socket).await.map_err(Error::Connect)?;
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        let mut request = Request::new(Empty::<Bytes>::new());
+        *request.method_mut() = http::Method::POST;
+        *request.uri_mut() = http::Uri::from_static(PATH);
+        request.headers_mut().insert(http::header::HOST, http::HeaderValue::from_static("decree"));
+        let result = async {
+            let response = sender.send_request(request).await?;
+            if response.status().is_success() {
+                Ok(response.status())
+            } else {
+                Err(Error::Refused(response.status()))
+            }
+        };
+        tokio::select! {
+            result = result => result,
+            closed = connection => closed.map_err(Error::from).and(Err(Error::Late)),
         }
-    };
-    tokio::select! {
-        result = result => result,
-        closed = connection => closed.map_err(Error::from).and(Err(Error::Late)),
-    }
+    })
 }

@@ -6,6 +6,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::util::task::erase;
+
 /// Maximum number of concurrent rejections. Further connections are closed without a response.
 const MAX_CONCURRENT: usize = 32;
 /// Timeout for sending one rejection.
@@ -21,7 +23,7 @@ pub(super) fn reject<I: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     if rejections.len() >= MAX_CONCURRENT {
         return;
     }
-    rejections.spawn(async move {
+    rejections.spawn(erase(async move {
         let text = format!(
             "HTTP/1.1 503 Service Unavailable\r\ncontent-type: application/problem+json\r\nretry-after: 1\r\n\
              connection: close\r\ncontent-length: {}\r\n\r\n{BODY}",
@@ -37,5 +39,5 @@ pub(super) fn reject<I: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         };
         // Close the connection even if the client does not read the response.
         let _ = timeout(SEND_TIMEOUT, send).await;
-    });
+    }));
 }

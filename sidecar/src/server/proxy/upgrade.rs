@@ -12,6 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 
 use crate::server::problem::Problem;
+use crate::util::task;
 
 /// Maximum number of upgraded connections. They no longer count toward the listener's limit.
 const MAX_TUNNELS: usize = 512;
@@ -96,7 +97,7 @@ impl Tunnel {
                 sleep(CHECK_INTERVAL).await;
             }
         };
-        tokio::spawn(async move {
+        task::spawn(async move {
             tokio::select! {
                 result = copy => tracing::debug!(?result, "an upgraded connection ended"),
                 () = stale => {}

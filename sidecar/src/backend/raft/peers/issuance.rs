@@ -20,6 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::error_chain;
 use super::identity::Material;
+use crate::util::task;
 
 /// Timeout for one request, including the operator's calls to the API server.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -99,7 +100,7 @@ async fn post_signing_request(issuer: &Issuer, token: &str, body: Bytes) -> Resu
     let (mut sender, driver) =
         http1::Builder::new().handshake(TokioIo::new(stream)).await.map_err(|e| error_chain(&e))?;
     // A connection error also fails the request, so it can be dropped here.
-    let _driver = AbortOnDropHandle::new(tokio::spawn(async move { drop(driver.await) }));
+    let _driver = AbortOnDropHandle::new(task::spawn(async move { drop(driver.await) }));
     let request = http::Request::post(PATH)
         .header(header::HOST, host)
         .header(header::AUTHORIZATION, format!("Bearer {token}"))

@@ -32,6 +32,7 @@ use super::observer::{ReadCount, ReadTracker};
 use super::rejection::{Reason, Refusal, Refusals};
 use super::trust::Side;
 use super::{Target, error_chain};
+use crate::util::task::{self, erase};
 
 /// Maximum number of concurrent calls to one peer.
 const MAX_CALLS: usize = 256;
@@ -99,7 +100,7 @@ impl Link {
             chain: Vec::new(),
             old: None,
         };
-        let task = AbortOnDropHandle::new(tokio::spawn(link_task.run()));
+        let task = AbortOnDropHandle::new(task::spawn(link_task.run()));
         Self { calls, state, wanted, used: Mutex::new(Instant::now()), _task: task }
     }
 
@@ -189,7 +190,7 @@ impl LinkTask {
 
     /// Runs the connection. Returns `false` if it is lost and `true` if it is due for replacement.
     async fn drive(&mut self, sender: Sender, driver: impl Future<Output = ()> + Send + 'static) -> bool {
-        let current = self.drivers.spawn(driver);
+        let current = self.drivers.spawn(erase(driver));
         self.state.send_replace(State::Up(sender, current.clone()));
         let max_age = sleep(MAX_CONNECTION_AGE);
         tokio::pin!(max_age);

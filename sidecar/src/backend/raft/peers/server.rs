@@ -20,11 +20,13 @@ use tokio_util::sync::CancellationToken;
 use super::caller::Caller;
 use super::identity::Identities;
 use super::rejection::{Reason, Refusal, Refusals};
-use connection::SharedState;
-use handshake::HandshakeResult;
+use crate::util::task::erase;
 
 mod connection;
 mod handshake;
+
+use connection::SharedState;
+use handshake::HandshakeResult;
 
 /// Maximum number of concurrent TLS handshakes.
 const MAX_HANDSHAKES: usize = 32;
@@ -154,7 +156,7 @@ impl PeerServer {
             return;
         }
         let caller = authenticated.caller.clone();
-        let task = self.connections.spawn(connection::run(authenticated, self.shared.clone()));
+        let task = self.connections.spawn(erase(connection::run(authenticated, self.shared.clone())));
         self.order.push_back(task.id());
         self.open.insert(task.id(), (caller, task));
     }

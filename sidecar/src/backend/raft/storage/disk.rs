@@ -16,6 +16,7 @@ use crate::backend::raft::recovery::freeze::Freeze;
 use crate::backend::raft::recovery::{self, RecoveryStep};
 use crate::backend::raft::types::{LogId, Member, MemberId};
 use crate::log::Error;
+use crate::util::task::spawn_blocking;
 
 /// A handle to a member's data directory.
 #[derive(Clone, Debug)]
@@ -36,7 +37,7 @@ impl Disk {
         let unusable = |error: &dyn std::fmt::Display| Error::Invalid(error.to_string());
         let path = folder.clone();
         let synced = metrics.synced.clone();
-        let opened = tokio::task::spawn_blocking(move || {
+        let opened = spawn_blocking(move || {
             let frozen = recovery::run_pending(&path, new_id)?;
             Ok::<_, log_store::Error>((Store::open(&path, synced, new_id)?, frozen))
         });
@@ -207,7 +208,7 @@ impl Disk {
         next: impl FnOnce(Option<RecoveryStep>) -> Option<RecoveryStep> + Send + 'static,
     ) -> Result<Option<RecoveryStep>, Error> {
         let folder = self.folder.clone();
-        let update = tokio::task::spawn_blocking(move || {
+        let update = spawn_blocking(move || {
             if let Some(next) = next(recovery::read_step(&folder)?) {
                 recovery::write_step(&folder, &next)?;
             }

@@ -9,13 +9,11 @@
 //! An entry is readable as soon as it is appended, and durable once its flush callback has run.
 
 use std::collections::VecDeque;
-use std::fmt;
-use std::fs;
-use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, fs, io};
 
 use futures::{Stream, TryStreamExt, stream};
 use openraft::storage::RaftLogStorage;
@@ -29,6 +27,7 @@ use crate::backend::raft::mirror::cursors::TopicProgress;
 use crate::backend::raft::types::{
     Entry, Flushed, LogId, LogState, MemberId, StoredMembership, TypeConfig, Vote,
 };
+use crate::util::task::spawn_blocking;
 
 mod cache;
 mod create;
@@ -220,7 +219,7 @@ impl Store {
             return self.shared.read(range, bytes);
         }
         let shared = self.shared.clone();
-        let read = tokio::task::spawn_blocking(move || shared.read(range, bytes)).await;
+        let read = spawn_blocking(move || shared.read(range, bytes)).await;
         read.map_err(|error| Error { attempt: "read", detail: error.to_string() })?
     }
 

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use decree_wire::heartbeat::{Trouble, reason};
 
+use crate::util::task::spawn_blocking;
+
 pub use crate::util::space::{Space, VolumeLimit};
 
 /// The space to keep free: `RESERVE` bytes, or the fraction given by the divisor below if that is less.
@@ -49,7 +51,7 @@ impl DiskMonitor {
             tokio::time::sleep(POLL_INTERVAL).await;
             let monitor = self.clone();
             // A network volume can block until its server returns, and this thread also runs Raft.
-            let _ = tokio::task::spawn_blocking(move || monitor.measure()).await;
+            let _ = spawn_blocking(move || monitor.measure()).await;
         }
     }
 

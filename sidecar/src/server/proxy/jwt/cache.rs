@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::keys::KeySet;
+use crate::util::task;
 
 /// Bounds how long a key stays valid after the issuer has removed it.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
@@ -42,7 +43,7 @@ impl KeyCache {
         let (sender, state) = watch::channel(State::default());
         let wanted = Arc::new(Notify::new());
         let requests = Arc::clone(&wanted);
-        let task = tokio::spawn(async move {
+        let task = task::spawn(async move {
             loop {
                 let _ = timeout(REFRESH_INTERVAL, requests.notified()).await;
                 let started = Instant::now();

@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use super::keys::KeySet;
 use crate::config::credentials::LoadedJwt;
 use crate::util::https;
+use crate::util::task::spawn_blocking;
 
 const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
 /// Where Kubernetes mounts a pod's credentials. It serves pods that were injected before `authorize.jwt` was set.
@@ -114,8 +115,7 @@ impl Client {
         let uri = request.uri().clone();
         let tls = self.tls.clone();
         // This may read the system's CA bundle.
-        let client =
-            tokio::task::spawn_blocking(move || build(&uri, &tls)).await?.map_err(anyhow::Error::msg)?;
+        let client = spawn_blocking(move || build(&uri, &tls)).await?.map_err(anyhow::Error::msg)?;
         let (head, body) = client.request(request).await?.into_parts();
         anyhow::ensure!(head.status.is_success(), "status {}", head.status);
         Ok(serde_json::from_slice(&to_bytes(Body::new(body), MAX_RESPONSE_BYTES).await?)?)

@@ -16,7 +16,6 @@ use decree_wire::position::Position;
 use decree_wire::record;
 use decree_wire::snapshot::{SnapshotEntry, Step};
 use openraft::EntryPayload;
-use tokio::task::spawn_blocking;
 
 use super::decisions::KafkaDecisions;
 use crate::backend::raft::codec::{Ingested, encode_ingested, encode_published, encode_record};
@@ -25,6 +24,7 @@ use crate::backend::raft::mirror::Error;
 use crate::backend::raft::storage::genesis::Genesis;
 use crate::backend::raft::storage::log_store::{self, OfflineStore};
 use crate::backend::raft::types::{CommittedLeaderId, Entry, LogId, Member, MemberId, Proposal};
+use crate::util::task::spawn_blocking;
 
 /// Delay between attempts to read an unavailable topic.
 const RETRY_DELAY: Duration = Duration::from_secs(1);

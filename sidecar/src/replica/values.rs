@@ -8,32 +8,32 @@ use decree_wire::position::Position;
 use decree_wire::settings::Settings;
 use serde::{Deserialize, Serialize};
 
-use super::decision::{ActiveSettings, LogState};
-use super::schedules::ActiveSchedules;
-use super::totals::AppliedTotals;
+use super::core::decision::{ActiveSettings, LogState};
+use super::core::schedules::ActiveSchedules;
+use super::core::totals::AppliedTotals;
+use super::schema::{Chain, LastEntry, Retained};
 use crate::log::StoredEntry;
 use crate::protocol::subscriptions::ledger::Ledger;
-use crate::replica::schema::{Chain, LastEntry, Retained};
 use crate::snapshot::error::Error;
 
 /// The replicated part of a replica's checkpoint. Stored as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Values {
-    pub(crate) last: LastEntry,
+    pub(super) last: LastEntry,
     pub(crate) log_time: i64,
-    pub(crate) chain: Chain,
-    pub(crate) floor: Position,
-    pub(crate) kept: Retained,
+    pub(super) chain: Chain,
+    pub(super) floor: Position,
+    pub(super) kept: Retained,
     pub(crate) settings: Settings,
-    pub(crate) totals: AppliedTotals,
+    pub(super) totals: AppliedTotals,
     #[serde(default, skip_serializing_if = "ActiveSchedules::is_empty")]
-    pub(crate) schedules: ActiveSchedules,
+    pub(super) schedules: ActiveSchedules,
     #[serde(default, skip_serializing_if = "Ledger::is_empty")]
     pub(crate) subscriptions: Ledger,
     /// The result of `app.stateCheck` at the snapshot's position, on which a majority agreed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) state_hash: Option<StateHash>,
+    pub(super) state_hash: Option<StateHash>,
 }
 
 impl Values {
