@@ -1,5 +1,6 @@
 //! The values that a replica stores in a snapshot.
 
+use std::fmt::Display;
 use std::io::Read;
 use std::sync::Arc;
 
@@ -66,10 +67,11 @@ impl Values {
         }
     }
 
-    pub(crate) fn read(from: impl Read) -> Result<Self, Error> {
-        let values: Self = serde_json::from_reader(from).map_err(|error| {
-            Error::Failed(format!("cannot parse its values ({error}); upgrade this sidecar"))
-        })?;
+    pub(crate) fn read(mut from: impl Read) -> Result<Self, Error> {
+        // Parsing from the reader would compile the parser again for each type of reader.
+        let mut json = Vec::new();
+        from.read_to_end(&mut json).map_err(unparsable)?;
+        let values: Self = serde_json::from_slice(&json).map_err(unparsable)?;
         match values.settings.level() {
             level if level > decree_wire::PROTOCOL_LEVEL => {
                 Err(Error::Failed(format!("it needs protocol level {level}; upgrade this sidecar")))
@@ -77,4 +79,8 @@ impl Values {
             _ => Ok(values),
         }
     }
+}
+
+fn unparsable(error: impl Display) -> Error {
+    Error::Failed(format!("cannot parse its values ({error}); upgrade this sidecar"))
 }

@@ -28,14 +28,14 @@ const MAX_CHAINED_SOURCE_BYTES: usize = 128;
 #[derive(Debug)]
 pub(crate) struct AppliedCommand {
     pub(crate) position: Position,
-    pub(super) log_time: i64,
+    pub(crate) log_time: i64,
     /// The log's protocol level at the command.
     pub(crate) level: u32,
-    pub(super) identity: Identity,
+    pub(crate) identity: Identity,
     /// The method and target of a replicated request.
-    pub(super) subject: Option<String>,
-    pub(super) traceparent: Option<String>,
-    pub(super) tracestate: Option<String>,
+    pub(crate) subject: Option<String>,
+    pub(crate) traceparent: Option<String>,
+    pub(crate) tracestate: Option<String>,
     pub(crate) outcome: Outcome,
     /// The outcome may be the response to a second delivery, such as 200 where the first got 201. No digest covers it.
     pub(crate) is_redelivery: bool,
