@@ -29,7 +29,8 @@ function hookCalls() {
 }
 
 function currentMark() {
-  return currentContext()?.command.position ?? 'none';
+  const command = currentContext()?.command;
+  return command === undefined || command.isLoad ? 'none' : command.position;
 }
 
 /** Covers `node:http`, and so axios, got and node-fetch. */
@@ -106,4 +107,14 @@ function markText(headers, mark) {
   return `${headers.replace(HEADER_LINES, '')}${HEADER_NAME}: ${mark}\r\n`;
 }
 
-module.exports = { hookCalls };
+/** @param {any} resource The first argument of `fetch`. */
+function isUpstreamUrl(resource) {
+  try {
+    const { origin, pathname } = new URL(resource?.url ?? resource);
+    return LOOPBACK_ORIGIN.test(origin) && pathname.startsWith(PATH_PREFIX);
+  } catch {
+    return false; // `fetch` reports it.
+  }
+}
+
+module.exports = { hookCalls, isUpstreamUrl };

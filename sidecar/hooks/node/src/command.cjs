@@ -2,9 +2,12 @@
 'use strict';
 
 const { Generator, formatUuid } = require('./generator.cjs');
+const { Instant } = require('./instant.cjs');
 
 /** Clock reads before a command is assumed to wait in a busy loop. */
 const BUSY_READ_THRESHOLD = 10_000;
+/** Loading a snapshot may read the clock for every row, and must not pass the time of the next command. */
+const BUSY_READ_THRESHOLD_IN_LOAD = 10_000_000;
 /** Beyond the threshold, the clock advances by one millisecond for this many reads. */
 const BUSY_READS_PER_MS = 10;
 /** After the response, a timer belongs to the command only if it is due within this time on the command's clock. */
@@ -14,8 +17,18 @@ const GREGORIAN_OFFSET = 0x01b21dd213814000n;
 
 /** One delivery of a command. */
 class Command {
-  /** The due time of a timer whose callback and microtasks are running, or 0. */
-  wakeTime = 0;
+  /**
+   * The due time of a timer whose callback and microtasks are running.
+   *
+   * @type {Instant | undefined}
+   */
+  wakeTime;
+  /**
+   * Created for the first job or call whose result is ordered.
+   *
+   * @type {import('./sequencer.cjs').Sequencer | undefined}
+   */
+  sequencer;
   /**
    * The command's time when its response ended.
    *
@@ -31,17 +44,19 @@ class Command {
 
   /**
    * @param {number} version The generator's version.
-   * @param {string} position Log position, in decimal. It may not fit a number.
+   * @param {string} position Log position, in decimal. It may not fit a number. `load` for a snapshot.
    * @param {number} time Log time, in milliseconds since the Unix epoch.
    * @param {Buffer} entropy
    */
   constructor(version, position, time, entropy) {
     this.version = version;
-    this.position = position;
+    /** The request that loads a snapshot has values like a command, but its calls are not recorded. */
+    this.isLoad = position === 'load';
+    this.position = this.isLoad ? '0' : position;
     this.#logTime = time;
     /** The latest time that any of the command's timers has reached. */
     this.latestTime = time;
-    this.context = new Context(new Clock(this, time), new Generator(entropy));
+    this.context = new Context(new Clock(this, new Instant(time)), new Generator(entropy));
   }
 
   /** Returns a version 6 UUID that is greater than all earlier ones: the log time, 40 bits of position, and a count. */
@@ -89,31 +104,31 @@ class Clock {
 
   /**
    * @param {Command} command
-   * @param {number} time
+   * @param {Instant} instant
    */
-  constructor(command, time) {
+  constructor(command, instant) {
     this.command = command;
-    this.time = time;
+    this.instant = instant;
   }
 
   /** Reads the clock on behalf of the application. */
   now() {
     this.wake();
-    const excess = ++this.#reads - BUSY_READ_THRESHOLD;
-    if (excess > 0 && excess % BUSY_READS_PER_MS === 0) this.time += 1;
-    return this.time;
+    const excess = ++this.#reads - (this.command.isLoad ? BUSY_READ_THRESHOLD_IN_LOAD : BUSY_READ_THRESHOLD);
+    if (excess > 0 && excess % BUSY_READS_PER_MS === 0) this.instant = this.instant.plus(1);
+    return this.instant.shownTime();
   }
 
   /** Records that this context is running. If a timer has just expired, the context was waiting for it. */
   wake() {
-    if (this.command.wakeTime === 0) return;
+    if (this.command.wakeTime === undefined) return;
     this.advanceTo(this.command.wakeTime);
     this.missedWaits = 0;
   }
 
-  /** @param {number} time */
-  advanceTo(time) {
-    if (time > this.time) this.time = time;
+  /** @param {Instant} instant */
+  advanceTo(instant) {
+    this.instant = this.instant.max(instant);
   }
 }
 

@@ -6,6 +6,7 @@
 
 const crypto = require('node:crypto');
 const { setImmediate } = require('node:timers');
+const { forCaller } = require('./callers.cjs');
 const { patch } = require('./patch.cjs');
 const { callerContext } = require('./tracers.cjs');
 
@@ -62,9 +63,10 @@ function hookCrypto() {
  * @param {(context: Context, real: Function, args: any[]) => unknown} duringCommand
  */
 function replace(owner, name, duringCommand) {
-  patch(owner, name, (real) => function (...args) {
+  patch(owner, name, (real) => function draw(...args) {
     const context = callerContext();
-    return context === undefined ? Reflect.apply(real, this, args) : duringCommand(context, real.bind(this), args);
+    if (context === undefined) return Reflect.apply(real, this, args);
+    return duringCommand(forCaller(context, draw), real.bind(this), args);
   });
 }
 

@@ -3,8 +3,8 @@
 
 const { createHash } = require('node:crypto');
 
-/** Version 3 has the values of version 2, for commands that may overlap. */
-const GENERATOR_VERSIONS = [1, 2, 3];
+/** Version 3 has the values of version 2, for commands that may overlap. Version 4 builds on 3. */
+const GENERATOR_VERSIONS = [1, 2, 3, 4];
 const ENTROPY_BYTES = 32;
 const INTEGER_BYTES = 6;
 const INTEGER_RANGE = 2 ** (8 * INTEGER_BYTES);
@@ -67,8 +67,10 @@ class Generator {
    */
   branch(name) {
     this.#branches ??= new Map();
+    const known = this.#branches.get(name);
+    if (known !== undefined) return known;
     const derive = () => shake256(Buffer.concat([this.#seed(), Buffer.from(`branch/${name}`)]), ENTROPY_BYTES);
-    const branch = this.#branches.get(name) ?? new Generator(derive);
+    const branch = new Generator(derive);
     // Deriving this seed now keeps a long chain of branches from recursing.
     this.#seed();
     this.#branches.set(name, branch);

@@ -5,7 +5,7 @@ const { timingSafeEqual } = require('node:crypto');
 const { GENERATOR_VERSIONS } = require('./generator.cjs');
 
 const HEADER_NAME = 'decree-hook';
-const COMMAND_FIELDS = new RegExp(`^(${GENERATOR_VERSIONS.join('|')}) (\\d+) (\\d{1,15}) ([0-9a-fA-F]{64})$`);
+const COMMAND_FIELDS = new RegExp(`^(${GENERATOR_VERSIONS.join('|')}) (\\d+|load) (\\d{1,15}) ([0-9a-fA-F]{64})$`);
 
 /** @typedef {'probe' | { version: number, position: string, time: number, entropy: Buffer }} Instruction */
 

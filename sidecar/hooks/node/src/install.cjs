@@ -8,6 +8,7 @@ const { hookClock } = require('./clock.cjs');
 const { hookCrypto } = require('./crypto.cjs');
 const { hookLoaders } = require('./loaders.cjs');
 const { hookMathRandom } = require('./math.cjs');
+const { hookResults } = require('./results.cjs');
 const { exposeRuntime } = require('./runtime.cjs');
 const { hookServers } = require('./server.cjs');
 const { hookSockets } = require('./sockets.cjs');
@@ -25,6 +26,7 @@ function install(token) {
   hookVmContexts();
   hookSockets();
   hookCalls();
+  hookResults();
   hookLoaders();
   syncBuiltinESMExports();
   // Last, so that the probe is answered only if everything else is in place.

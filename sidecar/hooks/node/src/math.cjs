@@ -2,6 +2,7 @@
 'use strict';
 
 const { isMainThread } = require('node:worker_threads');
+const { forCaller } = require('./callers.cjs');
 const { ENTROPY_BYTES, Generator } = require('./generator.cjs');
 const { patch } = require('./patch.cjs');
 const { callerContext, isTracerPreloaded } = require('./tracers.cjs');
@@ -18,12 +19,22 @@ let startupGenerator;
 
 function hookMathRandom() {
   if (isMainThread && process.env[STARTED_VARIABLE] === undefined) startupGenerator = new Generator(Buffer.alloc(ENTROPY_BYTES));
-  patch(Math, 'random', (realRandom) => () => commandFloat() ?? realRandom());
+  patch(Math, 'random', (realRandom) => {
+    /** @returns {number} */
+    const random = () => commandFloat(random) ?? realRandom();
+    return random;
+  });
 }
 
-/** Returns the next float of start-up or of the command, or `undefined` if the caller should use a real one. */
-function commandFloat() {
-  return (startupGenerator ?? drawingContext()?.generator)?.float();
+/**
+ * Returns the next float of start-up or of the command, or `undefined` if the caller should use a real one.
+ *
+ * @param {Function} entry The replacement of `Math.random` that was called.
+ */
+function commandFloat(entry) {
+  if (startupGenerator !== undefined) return startupGenerator.float();
+  const context = drawingContext();
+  return context && forCaller(context, entry).generator.float();
 }
 
 function endStartup() {

@@ -2,6 +2,7 @@
 'use strict';
 
 const { branched } = require('./branches.cjs');
+const { forCaller } = require('./callers.cjs');
 const { callerContext } = require('./tracers.cjs');
 const { bind, currentContext, runIn } = require('./tracking.cjs');
 
@@ -86,8 +87,8 @@ const runtime = {
 
   /** Returns a command's 16 bytes for a UUID, or `undefined` outside a command. */
   uuidBytes() {
-    const bytes = callerContext()?.generator.draw('uuid', 16);
-    return bytes && new Uint8Array(bytes);
+    const context = callerContext();
+    return context && new Uint8Array(forCaller(context).generator.draw('uuid', 16));
   },
 
   /**

@@ -27,22 +27,42 @@ function callerFile(skip, depth) {
  * @param {Function} start The search begins at this function's caller.
  */
 function findFile(matches, depth, start) {
+  for (const frame of captureFrames(depth, start)) {
+    const file = fileOf(frame);
+    if (file !== '' && matches(file)) return file;
+  }
+  return '';
+}
+
+/**
+ * Returns an empty string for a built-in function, and for one that only awaits the running code.
+ *
+ * @param {NodeJS.CallSite} frame
+ */
+function fileOf(frame) {
+  if (frame.isAsync()) return '';
+  return frame.isEval() ? 'eval' : frame.getFileName() ?? '';
+}
+
+/**
+ * @param {number} depth
+ * @param {Function} start The first frame is that of this function's caller.
+ * @returns {NodeJS.CallSite[]}
+ */
+function captureFrames(depth, start) {
   const { prepareStackTrace, stackTraceLimit } = Error;
-  let found = '';
-  Error.prepareStackTrace = (_, frames) => frames.some((frame) => {
-    found = frame.isEval() ? 'eval' : frame.getFileName() ?? '';
-    return found !== '' && !frame.isAsync() && matches(found);
-  });
+  Error.prepareStackTrace = (_, frames) => frames;
   Error.stackTraceLimit = depth;
   try {
     /** @type {{ stack?: unknown }} */
     const trace = {};
     Error.captureStackTrace(trace, start);
-    return trace.stack === true ? found : '';
+    // While V8 formats another stack, it returns text.
+    return Array.isArray(trace.stack) ? trace.stack : [];
   } finally {
     Error.prepareStackTrace = prepareStackTrace;
     Error.stackTraceLimit = stackTraceLimit;
   }
 }
 
-module.exports = { callerFile, stackIncludes };
+module.exports = { callerFile, captureFrames, fileOf, stackIncludes };

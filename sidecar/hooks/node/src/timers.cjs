@@ -9,6 +9,7 @@ const timers = require('node:timers');
 const timerPromises = require('node:timers/promises');
 const { connectionTimer } = require('./clients.cjs');
 const { Clock, Context } = require('./command.cjs');
+const { SHORT_WAIT_MS } = require('./instant.cjs');
 const { patch } = require('./patch.cjs');
 const { callerContext } = require('./tracers.cjs');
 const { inheritedContext, runIn } = require('./tracking.cjs');
@@ -41,7 +42,7 @@ function hookTimers() {
     const result = wait(array, index, value, timeout);
     const context = result === 'timed-out' ? callerContext() : undefined;
     context?.clock.wake();
-    context?.clock.advanceTo(context.clock.time + Math.ceil(timeout));
+    if (timeout > 0) context?.clock.advanceTo(context.clock.instant.afterWait(Math.ceil(timeout), context.command.version));
     return result;
   });
 }
@@ -58,17 +59,31 @@ class Wait {
     // Node.js replaces a delay that is out of range by 1.
     this.period = milliseconds >= 1 && milliseconds <= MAX_DELAY_MS ? Math.ceil(milliseconds) : 1;
     this.context = context;
-    this.due = context.clock.time;
+    this.due = context.clock.instant;
     this.missedBefore = context.clock.missedWaits;
+  }
+
+  /** Moves to the next due time, and returns it. */
+  nextDue() {
+    this.due = this.due.afterWait(this.period, this.context.command.version);
+    return this.due;
+  }
+
+  /**
+   * A long timer may be the timeout of work that has finished, but whose result is held. This delivers such results,
+   * and returns whether there were any. The timer must then let their callers run first.
+   */
+  releaseResults() {
+    return this.period > SHORT_WAIT_MS && Boolean(this.context.command.sequencer?.releaseAll());
   }
 
   /** Moves to the next due time. Returns whether the timer still belongs to the command. */
   expire() {
     const { context } = this;
     const { command } = context;
-    this.due += this.period;
-    if (!command.ownsTimer(this.due)) return false;
-    command.latestTime = Math.max(command.latestTime, this.due);
+    const { time } = this.nextDue();
+    if (!command.ownsTimer(time)) return false;
+    command.latestTime = Math.max(command.latestTime, time);
     context.clock.missedWaits = Math.max(context.clock.missedWaits, this.missedBefore + 1);
     if (this.missedBefore >= MAX_MISSED_WAITS) context.clock.advanceTo(this.due);
     runIn(undefined, openWakeWindow, undefined, [command, this.due]);
@@ -80,11 +95,11 @@ class Wait {
  * Treats the command's code as woken by a timer until the microtask queue is empty. Nothing else can run before that.
  *
  * @param {import('./command.cjs').Command} command
- * @param {number} due
+ * @param {import('./instant.cjs').Instant} due
  */
 function openWakeWindow(command, due) {
   queueMicrotask(() => process.nextTick(() => {
-    command.wakeTime = 0;
+    command.wakeTime = undefined;
     if (--openWakeWindows === 0) wakeDetector.disable();
   }));
   command.wakeTime = due;
@@ -115,7 +130,8 @@ function follow(callback, delay, repeats) {
   /** @type {Context | undefined} */
   let context;
 
-  return function (...args) {
+  /** @type {(this: NodeJS.Timeout | undefined, ...args: unknown[]) => unknown} */
+  const fire = function (...args) {
     if (!wait.expire()) return runIn(undefined, callback, this, args);
     // Intervals and unreferenced timers do housekeeping, which must not shift the command's random values either.
     const isBackground = repeats || this?.hasRef?.() === false;
@@ -124,6 +140,13 @@ function follow(callback, delay, repeats) {
       isBackground ? parent.generator.fork(stream, counter) : parent.generator,
     );
     return runIn(context, callback, this, args);
+  };
+  return function (...args) {
+    if (repeats || !wait.releaseResults()) return fire.apply(this, args);
+    return timers.setImmediate(() => {
+      const isCleared = this !== undefined && Reflect.get(this, '_onTimeout') === null;
+      if (!isCleared) fire.apply(this, args);
+    });
   };
 }
 
@@ -137,11 +160,12 @@ function followSleep(sleep) {
     const context = callerContext();
     if (context === undefined) return promise;
     const wait = new Wait(context, args[0]);
-    return promise.then((value) => {
+    const resume = (/** @type {unknown} */ value) => {
       // The caller resumes in the command whatever happens here, so its clock must keep advancing.
       if (!wait.expire()) context.clock.advanceTo(wait.due);
       return value;
-    });
+    };
+    return promise.then((value) => (wait.releaseResults() ? timerPromises.setImmediate(value).then(resume) : resume(value)));
   };
 }
 
@@ -153,7 +177,7 @@ async function* followTicks(ticks, delay) {
   const context = callerContext();
   const wait = context && new Wait(context, delay);
   for await (const value of ticks) {
-    wait?.context.clock.advanceTo((wait.due += wait.period));
+    wait?.context.clock.advanceTo(wait.nextDue());
     yield value;
   }
 }

@@ -89,7 +89,7 @@ function beginCommand(version, position, time, entropy) {
  */
 function endCommand(command) {
   if (!commandsInFlight.delete(command)) return;
-  command.respondedAt = Math.max(command.context.clock.time, command.latestTime);
+  command.respondedAt = Math.max(command.context.clock.instant.time, command.latestTime);
   if (expiryBatch.push(command) === 1) runIn(undefined, startTimer, undefined, [closeBatch, EXPIRY_BATCH_MS]);
 }
 

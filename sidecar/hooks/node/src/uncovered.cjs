@@ -1,7 +1,7 @@
 // Warns when the application loads a package that is known to escape the hook.
 'use strict';
 
-const { writeSync } = require('node:fs');
+const { warn } = require('./report.cjs');
 
 /** The packages that have not been reported yet, and which of their values escape. The manual has the same list. */
 const unreported = new Map([
@@ -24,12 +24,7 @@ function warnIfUncovered(file) {
   const name = /^.*\/node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(file)?.[1] ?? '';
   const values = unreported.get(name);
   if (!unreported.delete(name)) return;
-  try {
-    writeSync(2, `decree: warning: the hook does not cover ${values} in ${name}. `
-      + 'Replicas diverge if a command stores or returns them.\n');
-  } catch {
-    // Standard error is closed or full.
-  }
+  warn(`the hook does not cover ${values} in ${name}. Replicas diverge if a command stores or returns them.`);
 }
 
 module.exports = { warnIfUncovered };

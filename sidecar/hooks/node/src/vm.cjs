@@ -15,7 +15,7 @@ const SETUP_SOURCE = `(commandTime, commandFloat) => {
   if (Date.__proto__ === (() => {}).__proto__) (${replaceDate})(commandTime);
   if (Math.__proto__ === {}.__proto__) {
     const realRandom = Math.random;
-    Math.random = function random() { return commandFloat() ?? realRandom(); };
+    Math.random = function random() { return commandFloat(random) ?? realRandom(); };
   }
 }`;
 

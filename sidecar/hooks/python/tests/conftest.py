@@ -23,9 +23,14 @@ def _no_patch_fails():
 
 @pytest.fixture(params=[1, 2, 3])
 def generator(request, monkeypatch):
-    """Runs a test with commands of each generator."""
+    """Runs a test with commands of each generator before 4, which has other values."""
     monkeypatch.setattr("support.GENERATOR", request.param)
     return request.param
+
+
+@pytest.fixture
+def generator_4(monkeypatch):
+    monkeypatch.setattr("support.GENERATOR", 4)
 
 
 @pytest.fixture

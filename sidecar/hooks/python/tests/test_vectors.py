@@ -1,4 +1,4 @@
-"""Test vectors for what all generators share. A change that fails one breaks the replay of existing logs."""
+"""Test vectors for what generators 1 to 3 share. A change that fails one breaks the replay of existing logs."""
 
 import hashlib
 import os

@@ -2,6 +2,9 @@
 
 The header is added just before a request is sent, so a redirect cannot carry it to another server.
 A version of a library that lacks what is patched here keeps working, without marks.
+
+From generator 4 on, an asynchronous call also returns in the order of submission. Its body is read first, so that the
+caller does not wait for the network again.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ import _socket
 
 from .context import command_scope
 from .patching import replaces
+from .results import call_in_order, current_sequencer, note_upstream_call
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -18,11 +22,18 @@ if TYPE_CHECKING:
 HEADER = b"decree-command"
 _PREFIX = b"/v1/upstreams/"
 _LOOPBACK = ("127.0.0.1", "localhost", "::1")
+_MAX_RECORDED_BYTES = 4 << 20
 
 
 def _mark() -> bytes:
+    note_upstream_call()
     scope = command_scope()
-    return b"none" if scope is None else b"%d" % scope.request.position
+    return b"none" if scope is None or scope.request.is_load else b"%d" % scope.request.position
+
+
+def _may_be_recorded(content_length: str | bytes) -> bool:
+    """A recorded response has a known length. A stream from an upstream without `record` must not be buffered."""
+    return content_length.isdigit() and 0 < int(content_length) <= _MAX_RECORDED_BYTES
 
 
 def _is_unix(connection: Any) -> bool:
@@ -61,11 +72,14 @@ def patch_httpcore(module: Any) -> None:
         return
     real_handle = module.ConnectionPool.handle_request
 
-    def mark(pool: Any, request: Any) -> None:
+    def mark(pool: Any, request: Any) -> bool:
+        """Returns whether the request is for an upstream."""
         url = request.url
         is_local = url.host.decode("latin-1").lower() in _LOOPBACK or getattr(pool, "_uds", None)
         if is_local and url.scheme == b"http" and url.target.startswith(_PREFIX):
             request.headers = [*(pair for pair in request.headers if pair[0].lower() != HEADER), (HEADER, _mark())]
+            return True
+        return False
 
     @replaces(module.ConnectionPool, "handle_request")
     def handle_request(self: Any, request: Any) -> Any:
@@ -74,10 +88,59 @@ def patch_httpcore(module: Any) -> None:
 
     real_handle_async = module.AsyncConnectionPool.handle_async_request
 
+    async def fetch(pool: Any, request: Any) -> Any:
+        response = await real_handle_async(pool, request)
+        if not any(name.lower() == b"content-length" and _may_be_recorded(value) for name, value in response.headers):
+            return response
+        try:
+            body = await response.aread()
+        finally:
+            await response.aclose()
+        return module.Response(response.status, headers=response.headers, content=body, extensions=response.extensions)
+
     @replaces(module.AsyncConnectionPool, "handle_async_request")
     async def handle_async_request(self: Any, request: Any) -> Any:
-        mark(self, request)
-        return await real_handle_async(self, request)
+        sequencer = current_sequencer() if mark(self, request) else None
+        if sequencer is None:
+            return await real_handle_async(self, request)
+        return await call_in_order(sequencer, fetch(self, request))
+
+
+def patch_aiohttp_session(module: Any) -> None:
+    """A call takes its place in the order before it waits for a connection."""
+    if not all(hasattr(module.ClientSession, name) for name in ("_request", "_build_url")):
+        return
+    real_request = module.ClientSession._request
+
+    def is_upstream(session: Any, target: object) -> bool:
+        try:
+            url = session._build_url(target)
+        except ValueError:
+            return False  # The real method reports it.
+        is_local = url.host in _LOOPBACK or isinstance(session.connector, module.UnixConnector)
+        return bool(is_local and url.scheme == "http" and url.raw_path.startswith(_PREFIX.decode()))
+
+    async def fetch(call: Any, loop: Any) -> Any:
+        response = await call
+        content = response.content
+        if not content.is_eof() and _may_be_recorded(response.headers.get("content-length", "")):
+            try:
+                body = await content.read()
+            except BaseException:
+                response.close()
+                raise
+            # `response.read` would leave nothing for a caller that iterates over the content.
+            response.content = type(content)(content._protocol, max(len(body), _MAX_RECORDED_BYTES), loop=loop)
+            response.content.feed_data(body)
+            response.content.feed_eof()
+        return response
+
+    @replaces(module.ClientSession, "_request")
+    async def request(self: Any, method: str, str_or_url: object, **options: Any) -> Any:
+        sequencer = current_sequencer()
+        if sequencer is None or not is_upstream(self, str_or_url):
+            return await real_request(self, method, str_or_url, **options)
+        return await call_in_order(sequencer, fetch(real_request(self, method, str_or_url, **options), sequencer.loop))
 
 
 def patch_aiohttp_request(module: Any) -> None:

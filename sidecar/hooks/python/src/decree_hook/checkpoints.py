@@ -7,7 +7,7 @@ position of the shared generator. A copy or a pickle of it does not.
 
 from __future__ import annotations
 
-from .entropy import for_simulation
+from .entropy import for_checkpoint
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -28,11 +28,11 @@ class _Dict(dict):  # type: ignore[type-arg]
 def with_checkpoint(state: Any, restore: Callable[[], object]) -> Any:
     """Returns an equivalent of `state` for which `rewind` calls `restore`."""
     result = _Dict(state) if isinstance(state, dict) else _Tuple(state)
-    vars(result).update(entropy=for_simulation(), restore=restore)
+    vars(result).update(entropy=for_checkpoint(), restore=restore)
     return result
 
 
 def rewind(state: Any) -> None:
     """Returns to the checkpoint in `state`, unless it comes from another command or from outside this one."""
-    if isinstance(state, (_Tuple, _Dict)) and vars(state).get("entropy") is for_simulation():
+    if isinstance(state, (_Tuple, _Dict)) and vars(state).get("entropy") is for_checkpoint():
         vars(state)["restore"]()

@@ -22,10 +22,17 @@ SECOND = 1_000_000_000
 # After this many reads the code is taken for a busy loop, and every further read advances the clock by one step.
 BUSY_READS = 10_000
 BUSY_STEP = 1_000_000
+# Loading a snapshot may read the clock for every row, and must not pass the time of the next command.
+BUSY_READS_IN_LOAD = 10_000_000
 
 # A loop can also leave its waiting to other tasks or threads, which have their own clocks. A read lags if another
 # wait that began at the reader's time has expired since the previous read. After this many, the reader catches up.
 LAGGING_READS = 10
+
+# How often code polls for a lock depends on the replica's speed. From generator 4 on, the clock therefore omits waits
+# of at most `SHORT_WAIT`, until they add up to more than `SHORT_WAITS_TOTAL`. It then includes all of them.
+SHORT_WAIT = SECOND // 4
+SHORT_WAITS_TOTAL = 2 * SECOND
 
 real_time: Any = type(_time)("time")
 vars(real_time).update(vars(_time))
@@ -39,11 +46,21 @@ def now(scope: Scope) -> int:
         scope.seen_waits = waits
         scope.lagging_reads += 1
         if scope.lagging_reads > LAGGING_READS:
-            scope.waited = waits[1]
+            _add_wait(scope, waits[1] - scope.waited)
     scope.reads += 1
-    if scope.reads > BUSY_READS:
-        return request.time + scope.waited + (scope.reads - BUSY_READS) * BUSY_STEP
-    return request.time + scope.waited
+    time = request.time + scope.waited
+    if scope.short_waits <= SHORT_WAITS_TOTAL:
+        time -= scope.short_waits
+    limit = BUSY_READS_IN_LOAD if request.is_load else BUSY_READS
+    if scope.reads > limit:
+        time += (scope.reads - limit) * BUSY_STEP
+    return time
+
+
+def _add_wait(scope: Scope, duration: int) -> None:
+    scope.waited += duration
+    if scope.request.generator >= 4 and duration <= SHORT_WAIT:
+        scope.short_waits += duration
 
 
 def advance(scope: Scope | None, seconds: float | None) -> None:
@@ -52,7 +69,7 @@ def advance(scope: Scope | None, seconds: float | None) -> None:
         return
     duration = max(1, round(seconds * 1_000_000)) * 1000
     later, waits = scope.copy(), scope.request.waits
-    later.waited += duration
+    _add_wait(later, duration)
     count, end = waits.get(scope.waited, (0, 0))
     waits[scope.waited] = count + 1, max(end, later.waited)
     current.set(later)

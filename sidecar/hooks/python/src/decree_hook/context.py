@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from typing import Any
 
     from .generator import Entropy
+    from .sequencer import Sequencer
 
 # Seconds for which work keeps a command's values after the application has handled the request. Background
 # work that a command starts usually ends by then. A long-lived thread or task then returns to real values.
@@ -53,9 +54,11 @@ class Request:
         "generator",
         "in_flight",
         "is_command",
+        "is_load",
         "may_overlap",
         "position",
         "responded",
+        "sequencers",
         "time",
         "waits",
     )
@@ -63,10 +66,14 @@ class Request:
     generator: int
     entropy: Entropy
     position: int
+    # True for the request that loads a snapshot. It has values like a command, but its calls are not recorded.
+    is_load: bool
     # The log time, in nanoseconds since the epoch.
     time: int
     # For each clock offset at which expired waits began: their number, and the latest offset at which one ended.
     waits: dict[int, tuple[int, int]]
+    # One for each event loop on which the command has ordered work.
+    sequencers: dict[object, Sequencer]
     # The monotonic time at which the grace period ends.
     expires: float
     # The numbers from `_events` at which the handler began and returned.
@@ -77,7 +84,7 @@ class Request:
         process.serving = True
         self.is_command = False
         self.in_flight = True
-        # True for the commands of a class with keys, however this replica delivers them.
+        # True for the commands of a class with keys, however this replica delivers them, and from generator 4 on.
         self.may_overlap = False
         # True once the response is known to be complete. The handler may go on with background work.
         self.responded = False
@@ -85,11 +92,13 @@ class Request:
         self.borrowed_from: tuple[object, ...] = ()
 
     @classmethod
-    def command(cls, generator: int, position: int, time: int, entropy: Entropy) -> Request:
+    def command(cls, generator: int, position: int | None, time: int, entropy: Entropy) -> Request:
         request = cls()
         request.is_command, request.entropy, request.expires = True, entropy, _NEVER
-        request.generator, request.position, request.time, request.waits = generator, position, time, {}
+        request.generator, request.position, request.time, request.waits = generator, position or 0, time, {}
+        request.is_load = position is None
         request.may_overlap, request.began, request.ended = generator >= 3, next(_events), _NEVER
+        request.sequencers = {}
         # In a class without keys, the previous command has its response even if its handler still runs.
         previous, process.latest_command = process.latest_command, (None if request.may_overlap else request)
         if previous is not None:
@@ -117,6 +126,7 @@ class Scope:
         "reads",
         "request",
         "seen_waits",
+        "short_waits",
         "source",
         "waited",
         "works_on",
@@ -126,8 +136,8 @@ class Scope:
         self.request = request
         if request.is_command:
             self.entropy = request.entropy
-        # Nanoseconds by which waits have advanced the clock.
-        self.waited = 0
+        # Nanoseconds of expired waits, and the part of them that `clock` counts as short.
+        self.waited = self.short_waits = 0
         # What `clock.now` needs in order to recognize a loop that waits on the clock.
         self.reads = self.lagging_reads = 0
         self.seen_waits: tuple[int, int] | None = None
@@ -143,6 +153,7 @@ class Scope:
         if self.request.is_command:
             scope.entropy, scope.works_on = self.entropy, self.works_on
         scope.waited, scope.reads, scope.source, scope.expires = self.waited, self.reads, self.source, self.expires
+        scope.short_waits = self.short_waits
         return scope
 
     def resumed(self, source: object) -> Scope:

@@ -9,6 +9,7 @@ import os
 from contextvars import ContextVar
 
 from . import context
+from .callers import caller_stream
 from .generator import Entropy, real_urandom
 from .patching import replace_builtins
 from .tracers import caller_scope
@@ -36,16 +37,22 @@ def for_simulation() -> Entropy:
     """Returns the source of non-cryptographic values: the command, a fixed sequence, or real entropy."""
     scope = caller_scope()
     if scope is not None:
-        return context.stream(scope)
+        return caller_stream(scope)
     if not context.process.serving:
         return _STARTUP
     return next(iter(importing.get() or ()), _REAL)
 
 
+def for_checkpoint() -> Entropy:
+    """Like `for_simulation`, but returns the entropy from which that of each calling function is derived."""
+    scope = caller_scope()
+    return for_simulation() if scope is None else context.stream(scope)
+
+
 def for_secrets() -> Entropy:
     """Returns the source of cryptographic values: the command, or real entropy."""
     scope = caller_scope()
-    return _REAL if scope is None else context.stream(scope)
+    return _REAL if scope is None else caller_stream(scope)
 
 
 def patch_os(module: Any) -> None:
@@ -54,7 +61,7 @@ def patch_os(module: Any) -> None:
     def urandom(_: object, size: int, /) -> bytes:
         real = real_urandom(size)  # This also raises the usual errors for a bad size.
         scope = caller_scope()
-        return real if scope is None else context.stream(scope).draw("bytes", len(real))
+        return real if scope is None else caller_stream(scope).draw("bytes", len(real))
 
     def getrandom(_: object, size: int, flags: int = 0) -> bytes:
         if caller_scope() is not None:

@@ -31,11 +31,11 @@ def fork(kind: str, work: object, args: Sequence[object] = ()) -> Scope | None:
     """Returns the scope for `work`, which is a coroutine, or a function that will be called with `args`."""
     scope = capture()
     if scope is not None and has_forks(scope):
-        scope.entropy = scope.entropy.fork(f"{kind}/{_name(work, args)}")
+        scope.entropy = scope.entropy.fork(f"{kind}/{work_name(work, args)}")
     return scope
 
 
-def _name(work: Any, args: Sequence[object]) -> str:
+def work_name(work: Any, args: Sequence[object]) -> str:
     for _ in range(_MAX_WRAPPERS):
         if isinstance(work, partial):
             work, args = work.func, (*work.args, *args)

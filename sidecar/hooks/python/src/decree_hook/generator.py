@@ -3,7 +3,7 @@
 The generator is a stored format. A replay must give the same values years later, so neither `draw`, nor a
 stream name, nor the way in which a function uses its draws may change within a version. In version 1 all of a
 command's work shares its entropy. In version 2 concurrent work has forks of it. Version 3 has the values of
-version 2, for commands that may overlap.
+version 2, for commands that may overlap. Version 4 builds on 3, and gives each calling function its own entropy.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ real_urandom = os.urandom
 class Entropy:
     """Independent streams of bytes from one seed. Without a seed, the bytes are the operating system's."""
 
-    __slots__ = ("_counters", "_lineage", "_seed", "_shared")
+    __slots__ = ("_callers", "_counters", "_lineage", "_seed", "_shared")
 
     def __init__(self, seed: bytes | None) -> None:
         self._seed = seed
@@ -33,6 +33,7 @@ class Entropy:
         self._lineage: tuple[bytes | None, ...] = ()
         self._counters: dict[str, Iterator[int]] = {}
         self._shared: dict[object, Any] = {}
+        self._callers: dict[str, Entropy] = {}
 
     def draw(self, stream: str, size: int) -> bytes:
         """Returns SHAKE256(seed || stream || 0x00 || counter), and increments the stream's counter."""
@@ -51,6 +52,36 @@ class Entropy:
         child = Entropy(self.draw(stream, 32))
         child._lineage = (self._seed, *self._lineage[: _MAX_LINEAGE - 1])
         return child
+
+    def for_caller(self, name: str) -> Entropy:
+        """Returns the one entropy of a calling function, whose seed is SHAKE256(seed || "caller/" || name)."""
+        child = self._callers.get(name)
+        if child is None:
+            seed = self._seed and _shake(b"%bcaller/%b" % (self._seed, name.encode(errors="replace")), 32)
+            child = self._callers.setdefault(name, Entropy(seed))
+        return child
+
+    def checkpoint(
+        self, create: Callable[[Entropy], T], stream: str, save: Callable[[T], Callable[[], object]]
+    ) -> Callable[[], None]:
+        """Returns a function that rewinds the shared generators of this entropy and of its calling functions.
+
+        `create` seeds such a generator from `stream`. `save` returns a function that rewinds one generator.
+        """
+        users = [child for child in list(self._callers.values()) if create in child._shared]
+        saved = {entropy: entropy.shared(create) for entropy in (self, *users)}
+        rewinds = [save(generator) for generator in saved.values()]
+
+        def restore() -> None:
+            for child in list(self._callers.values()):
+                child._shared.pop(create, None)
+                child._counters.pop(stream, None)
+            for entropy, generator in saved.items():
+                entropy._shared[create] = generator
+            for rewind in rewinds:
+                rewind()
+
+        return restore
 
     def descends_from(self, other: Entropy) -> bool:
         return other._seed in self._lineage

@@ -1,4 +1,4 @@
-"""Makes every unseeded NumPy generator draw from one PCG64 that belongs to the current command.
+"""Makes every unseeded NumPy generator draw from a PCG64 that belongs to the current command.
 
 A bit generator is unseeded if its seed sequence took its entropy from the system. The hook supplies that entropy
 and marks it, and the mark is inherited by spawned generators.
@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 
 from .checkpoints import rewind, with_checkpoint
-from .entropy import for_simulation
+from .entropy import for_checkpoint, for_simulation
 from .generator import Entropy
 from .patching import extend_type, named_like, rebind
 
@@ -44,6 +44,10 @@ class _Generators:
         self.modern = random.Generator(self.bits)
         self.legacy = random.RandomState(self.bits)
 
+    def save_position(self) -> Callable[[], object]:
+        position = self.legacy.get_state(legacy=False)
+        return lambda: self.legacy.set_state(position)
+
 
 def _is_unseeded(bits: Any) -> bool:
     entropy = getattr(bits._seed_seq, "entropy", None)
@@ -51,9 +55,7 @@ def _is_unseeded(bits: Any) -> bool:
 
 
 def _with_checkpoint(state: Any) -> Any:
-    legacy = for_simulation().shared(_Generators).legacy
-    position = legacy.get_state(legacy=False)
-    return with_checkpoint(state, lambda: legacy.set_state(position))
+    return with_checkpoint(state, for_checkpoint().checkpoint(_Generators, "numpy", _Generators.save_position))
 
 
 def patch_seeding(module: Any) -> None:

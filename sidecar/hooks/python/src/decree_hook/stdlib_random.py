@@ -1,4 +1,4 @@
-"""Makes every unseeded `random.Random` draw from one Mersenne Twister that belongs to the current command.
+"""Makes every unseeded `random.Random` draw from a Mersenne Twister that belongs to the current command.
 
 The generator's own state is never used, so neither reads nor a restore can shift what a command gets.
 """
@@ -10,12 +10,13 @@ import os
 from types import SimpleNamespace
 
 from .checkpoints import rewind, with_checkpoint
-from .entropy import for_simulation
+from .entropy import for_checkpoint, for_simulation
 from .generator import Entropy, real_urandom
 from .patching import rebind, replaces
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from typing import Any
 
 _Twister: Any = _random.Random
@@ -34,6 +35,11 @@ _UNSEEDED_STATE = _seeded(int.from_bytes(b"decree: unseeded generator", "big")).
 
 def _twister(entropy: Entropy) -> Any:
     return _seeded(entropy.integer("random", 32))
+
+
+def _save_position(twister: Any) -> Callable[[], object]:
+    position = twister.getstate()
+    return lambda: twister.setstate(position)
 
 
 def patch_random(module: Any) -> None:
@@ -66,9 +72,8 @@ def patch_random(module: Any) -> None:
     def getstate(self: Any) -> Any:
         if not self._decree_unseeded:
             return real_getstate(self)
-        twister = for_simulation().shared(_twister)
-        position = twister.getstate()
-        return with_checkpoint((self.VERSION, _UNSEEDED_STATE, None), lambda: twister.setstate(position))
+        restore = for_checkpoint().checkpoint(_twister, "random", _save_position)
+        return with_checkpoint((self.VERSION, _UNSEEDED_STATE, None), restore)
 
     @replaces(cls, "setstate")
     def setstate(self: Any, state: Any) -> None:

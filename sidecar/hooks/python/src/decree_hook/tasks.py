@@ -1,8 +1,10 @@
-"""Starts each of a command's asyncio tasks with its own entropy."""
+"""Starts each of a command's asyncio tasks with its own entropy, and from generator 4 on with a repeatable hash."""
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Coroutine
+from functools import cache, partial
 
 from .context import Scope, capture, command_scope, current, run_in
 from .forks import fork, has_forks
@@ -47,6 +49,36 @@ class _Scoped(Coroutine):  # type: ignore[type-arg]
         return self
 
 
+@cache
+def _with_repeatable_hash(base: Any) -> Any:
+    """A task is hashed by its address, so a set of tasks would have another order in each replica."""
+
+    class Task(base):  # type: ignore[misc]
+        __module__ = base.__module__
+        __qualname__ = base.__qualname__
+
+        def __init__(self, coro: Any, **options: Any) -> None:
+            scope = command_scope()
+            self._decree_hash = id(self) if scope is None else scope.entropy.integer("hash", 3)
+            super().__init__(coro, **options)
+
+        def __hash__(self) -> int:
+            return self._decree_hash
+
+    return Task
+
+
+def _constructor(loop: Any, options: dict[str, Any]) -> Callable[..., Any] | None:
+    """Returns what creates a task with a repeatable hash, or None if the loop must create the task."""
+    scope = command_scope()
+    if scope is None or scope.request.generator < 4 or loop.get_task_factory() is not None or loop.is_closed():
+        return None
+    if "context" in options and sys.version_info < (3, 11):
+        return None  # Only uvloop has this option there.
+    # nest_asyncio replaces the class.
+    return partial(_with_repeatable_hash(sys.modules["asyncio.tasks"].Task), loop=loop)
+
+
 def _start(create: Callable[..., Any], coroutine: Any, options: dict[str, Any]) -> Any:
     scope = command_scope()
     if scope is None:
@@ -65,7 +97,7 @@ def _patch_loop(cls: Any) -> None:
 
     @replaces(cls, "create_task")
     def create_task(self: Any, coro: Any, **options: Any) -> Any:
-        return _start(real_create_task.__get__(self), coro, options)
+        return _start(_constructor(self, options) or real_create_task.__get__(self), coro, options)
 
     @replaces(cls, "create_future")
     def create_future(self: Any) -> Any:

@@ -15,7 +15,7 @@ TRACERS = (
 )  # fmt: skip
 
 # Code that draws for its caller. It includes the tracers' wrappers, whose target may be `uuid4` itself.
-_INTERMEDIARIES = (
+INTERMEDIARIES = (
     "decree_hook.", "logging.", "random.", "secrets.", "uuid.", "uuid_utils.",
     "ddtrace.appsec.", "ddtrace.contrib.internal.futures.", "langsmith._internal._uuid.", "langsmith.uuid.",
     "opentelemetry.instrumentation.asyncio.", "opentelemetry.instrumentation.threading.",
@@ -35,7 +35,7 @@ def caller_scope() -> Scope | None:
     frame = sys._getframe(1).f_back
     while frame is not None:
         module = f"{frame.f_globals.get('__name__')}."
-        if not module.startswith(_INTERMEDIARIES):
+        if not module.startswith(INTERMEDIARIES):
             return None if module.startswith(TRACERS) else scope
         frame = frame.f_back
     return scope

@@ -1,12 +1,14 @@
 """Derives a command's UUIDs from its clock and the `uuid` stream.
 
 The standard functions for the time-based versions use the MAC address and the last timestamp of the process.
+Those versions must increase from one calling function to the next, so only version 4 has a stream for each.
 """
 
 from __future__ import annotations
 
 from itertools import count
 
+from .callers import caller_stream
 from .clock import now
 from .context import Scope, stream
 from .patching import rebind, replaces
@@ -51,7 +53,7 @@ def _version1(scope: Scope, node: int | None = None, clock_seq: int | None = Non
 
 
 def _version4(scope: Scope) -> int:
-    return stream(scope).integer("uuid", 16)
+    return caller_stream(scope).integer("uuid", 16)
 
 
 def _version6(scope: Scope, node: int | None = None, clock_seq: int | None = None) -> int:

@@ -6,9 +6,9 @@ that all other values stay as they were. A version of a library that lacks what 
 
 from __future__ import annotations
 
-import sys
-
-from ..context import Scope, stream
+from .. import report
+from ..callers import caller_stream
+from ..context import Scope
 from ..patching import named_like, replace_builtins
 from ..tracers import caller_scope
 
@@ -19,19 +19,12 @@ if TYPE_CHECKING:
 
 
 def warn(module: str, values: str) -> None:
-    """Does not use `warnings`, whose filters could hide the message or make the import fail."""
-    try:
-        sys.stderr.write(
-            f"decree: warning: the hook does not cover {values} in {module}. "
-            "Replicas diverge if a command stores or returns them.\n"
-        )
-    except (AttributeError, OSError, ValueError):
-        pass  # The process has no standard error.
+    report.warn(f"the hook does not cover {values} in {module}. Replicas diverge if a command stores or returns them.")
 
 
 def random_bytes(scope: Scope, size: int) -> bytes:
     """From generator 2 on, these are the bytes of `os.urandom`, which the libraries' pure-Python versions call."""
-    return stream(scope).draw("native" if scope.request.generator == 1 else "bytes", size)
+    return caller_stream(scope).draw("native" if scope.request.generator == 1 else "bytes", size)
 
 
 def correct_results(module: Any, corrections: dict[str, Callable[..., Any]]) -> None:

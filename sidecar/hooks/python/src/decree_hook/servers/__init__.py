@@ -15,9 +15,9 @@ if TYPE_CHECKING:
 
 HEADER = "decree-hook"
 PROBE_PATH = "/.decree/hook"
-SUPPORTED_VERSIONS = "1,2,3"
+SUPPORTED_VERSIONS = "1,2,3,4"
 
-_COMMAND = re.compile(r"([123]) ([0-9]{1,20}) ([0-9]{1,20}) ([0-9a-fA-F]{64})")
+_COMMAND = re.compile(r"([1-4]) ([0-9]{1,20}|load) ([0-9]{1,20}) ([0-9a-fA-F]{64})")
 
 
 def begin(values: Iterable[str], method: str, path: str) -> Request | None:
@@ -32,7 +32,8 @@ def begin(values: Iterable[str], method: str, path: str) -> Request | None:
                 process.serving = True
                 return None
             if command := _COMMAND.fullmatch(fields):
-                generator, position, milliseconds = map(int, command.group(1, 2, 3))
+                generator, milliseconds = map(int, command.group(1, 3))
+                position = None if command[2] == "load" else int(command[2])
                 entropy = Entropy(bytes.fromhex(command[4]))
                 return Request.command(generator, position, milliseconds * 1_000_000, entropy)
     return Request()
