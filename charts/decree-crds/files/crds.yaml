@@ -104,6 +104,16 @@ spec:
                             log, once every pod of the class has been recreated with the hook. Default: no hook.
                           nullable: true
                           properties:
+                            generator:
+                              description: |-
+                                The rules that derive a command's values: 2 or 4. Use 4 for a new class. Its values do not depend on one-time
+                                work, short waits or the order in which parallel work finishes. Changes are recorded in the log and apply from
+                                that position. Default: 2.
+                              format: int32
+                              maximum: 4.0
+                              minimum: 2.0
+                              nullable: true
+                              type: integer
                             nodeOptions:
                               description: |-
                                 The `NODE_OPTIONS` that the image sets, if any. Injection cannot see them, and would otherwise replace them. A

@@ -11,6 +11,12 @@ use serde::{Deserialize, Serialize};
 pub struct Deterministic {
     /// The application's runtime: Python (3.9 or later) or Node (20 or later).
     pub runtime: Runtime,
+    /// The rules that derive a command's values: 2 or 4. Use 4 for a new class. Its values do not depend on one-time
+    /// work, short waits or the order in which parallel work finishes. Changes are recorded in the log and apply from
+    /// that position. Default: 2.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 2, max = 4))]
+    pub generator: Option<i32>,
     /// The `PYTHONPATH` that the image sets, if any. Injection cannot see it, and would otherwise replace it. A value
     /// in the container's `env` takes precedence.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -27,7 +33,7 @@ impl Deterministic {
     /// Settings for an image that sets neither variable.
     #[must_use]
     pub fn new(runtime: Runtime) -> Self {
-        Self { runtime, python_path: None, node_options: None }
+        Self { runtime, generator: None, python_path: None, node_options: None }
     }
 }
 

@@ -180,5 +180,13 @@ mod tests {
         assert!(matches!(Control::decode(SETTINGS, raised.as_bytes()), Control::Settings(_)));
         let unknown = raised.replace(r#""generator":2"#, r#""generator":3"#);
         assert!(matches!(Control::decode(SETTINGS, unknown.as_bytes()), Control::Unknown { .. }));
+
+        for (level, generator, is_known) in [(16, 4, false), (17, 4, true), (17, 3, false), (17, 5, false)] {
+            let changed = encoded
+                .replace(r#""level":8"#, &format!(r#""level":{level}"#))
+                .replace(r#""generator":1"#, &format!(r#""generator":{generator}"#));
+            let control = Control::decode(SETTINGS, changed.as_bytes());
+            assert_eq!(matches!(control, Control::Settings(_)), is_known, "{changed}");
+        }
     }
 }

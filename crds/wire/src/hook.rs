@@ -8,6 +8,7 @@
 //! | --- | --- |
 //! | `TOKEN probe` | Respond to [`PROBE_PATH`] with a `decree-hook` header that lists the supported generators |
 //! | `TOKEN GENERATOR POSITION MILLISECONDS ENTROPY` | Handle the request with this clock and entropy |
+//! | `TOKEN GENERATOR load MILLISECONDS ENTROPY` | The same for loading a snapshot, whose calls are not recorded |
 
 use std::fmt;
 use std::str::FromStr;
@@ -16,21 +17,35 @@ use std::str::FromStr;
 pub const GENERATOR: u32 = 1;
 /// The protocol level that adds generator 2, in which each task and thread job has its own random values.
 const GENERATOR_2_LEVEL: u32 = 11;
+/// The generator whose values depend on neither a process's one-time work nor its speed. A class must opt in to it.
+pub const GENERATOR_4: u32 = 4;
+/// The protocol level that adds [`GENERATOR_4`].
+pub const GENERATOR_4_LEVEL: u32 = 17;
 /// The hook's directory, within the directory of the sidecar's Unix socket.
 pub const DIRECTORY: &str = "hook";
 /// The path of the request that checks whether the hook handles the application's requests.
 pub const PROBE_PATH: &str = "/.decree/hook";
 
-/// The newest generator that settings at this protocol `level` can name. Every earlier one stays valid.
+/// The newest generator that a class gets at this protocol `level` without opting in. Every earlier one stays valid.
 #[must_use]
 pub fn newest_generator(level: u32) -> u32 {
     if level >= GENERATOR_2_LEVEL { 2 } else { GENERATOR }
+}
+
+/// Whether settings at this protocol `level` can name `generator`.
+#[must_use]
+pub fn is_valid_generator(generator: u32, level: u32) -> bool {
+    match generator {
+        GENERATOR_4 => level >= GENERATOR_4_LEVEL,
+        _ => (GENERATOR..=newest_generator(level)).contains(&generator),
+    }
 }
 
 /// The generator of a command whose class has the `configured` one in its settings.
 ///
 /// With keys, 3 replaces 2. It has the same values, but a hook does not assume that commands arrive one at a time.
 /// The choice depends only on the log, so a serial replay follows the same rules as an overlapping delivery.
+/// Generator 4 never makes that assumption.
 #[must_use]
 pub fn command_generator(configured: u32, has_keys: bool) -> u32 {
     if has_keys && configured == 2 { 3 } else { configured }
@@ -131,7 +146,7 @@ mod tests {
 
     #[test]
     fn the_entropy_attribute_is_stable() {
-        for (generator, stored) in [(1, "ab"), (2, "2:ab"), (3, "3:ab")] {
+        for (generator, stored) in [(1, "ab"), (2, "2:ab"), (3, "3:ab"), (4, "4:ab")] {
             assert_eq!(encode_entropy(generator, "ab".into()), stored);
             assert_eq!(decode_entropy(stored), Some((generator, "ab")));
         }
@@ -140,8 +155,8 @@ mod tests {
 
     #[test]
     fn keys_replace_only_the_generator_with_the_same_values() {
-        assert_eq!([1, 2].map(|configured| command_generator(configured, false)), [1, 2]);
-        assert_eq!([1, 2].map(|configured| command_generator(configured, true)), [1, 3]);
+        assert_eq!([1, 2, 4].map(|configured| command_generator(configured, false)), [1, 2, 4]);
+        assert_eq!([1, 2, 4].map(|configured| command_generator(configured, true)), [1, 3, 4]);
     }
 
     #[test]

@@ -185,8 +185,8 @@ impl Settings {
     /// Why a replica of this build could not give commands their entropy under these settings, if it could not.
     pub(crate) fn entropy_error(&self) -> Option<String> {
         let mut hooks = self.classes.values().filter_map(|class| class.extensions.deterministic.as_ref());
-        let known = crate::hook::GENERATOR..=crate::hook::newest_generator(self.level());
-        hooks.find_map(|hook| match (known.contains(&hook.generator), &hook.key) {
+        let is_known = |generator| crate::hook::is_valid_generator(generator, self.level());
+        hooks.find_map(|hook| match (is_known(hook.generator), &hook.key) {
             (true, Some(_)) => None,
             (true, None) => Some("a deterministic class has no entropy key".to_owned()),
             (false, _) => {
@@ -385,7 +385,7 @@ impl ClassExtensions {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct HookSettings {
-    /// See [`crate::hook::newest_generator`].
+    /// See [`crate::hook::is_valid_generator`].
     pub generator: u32,
     /// Always set in the log. See [`Settings::with_new_key`].
     #[serde(default, skip_serializing_if = "Option::is_none")]

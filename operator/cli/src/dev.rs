@@ -85,6 +85,9 @@ pub(crate) async fn run(options: Options) -> Result<()> {
         StateDir::open(&options, &spec, export.as_ref().map(|export| &export.summary), &mut ports)?;
     spec.notices.extend(state.start_run(&options.skip)?);
     spec.rename(&state.saved.id, &state.saved.engine, &state.saved.class);
+    if let Some(generator) = state.saved.generator {
+        spec.set_default_generator(generator, &options);
+    }
     state.save_spec(&portable::spec(&spec.engine.spec))?;
     subscriptions::pause(&mut spec, &state.saved);
     // The path of a Unix socket is limited to 108 bytes, which the state directory may exceed.

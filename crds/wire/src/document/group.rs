@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::group::{Durability, Genesis};
-use crate::hook::{GENERATOR, newest_generator};
+use crate::hook::{GENERATOR, is_valid_generator};
 use crate::position::Incarnation;
 use crate::settings::{
     ATTRIBUTES_LEVEL, CONCURRENCY_LEVEL, DETERMINISTIC_LEVEL, EngineSettings, FIELD_ORDER_LEVEL,
@@ -165,18 +165,17 @@ impl Group {
                 !has_extensions || settings.level() >= DETERMINISTIC_LEVEL,
                 "a class's extensions require group.fixed.settings.level 8",
             );
-            let generators = GENERATOR..=newest_generator(settings.level());
             let mut hooks =
                 settings.classes.values().filter_map(|class| class.extensions.deterministic.as_ref());
             check(
-                hooks.all(|hook| generators.contains(&hook.generator)),
-                "deterministic.generator must be 1, or 2 with group.fixed.settings.level 11",
+                hooks.all(|hook| is_valid_generator(hook.generator, settings.level())),
+                "deterministic.generator must be 1, or 2 with group.fixed.settings.level 11, or 4 with level 17",
             );
             let keyed = settings.classes.values().filter(|class| class.extensions.concurrency.is_some());
             let mut hooks = keyed.filter_map(|class| class.extensions.deterministic.as_ref());
             check(
                 hooks.all(|hook| hook.generator != GENERATOR),
-                "concurrency requires deterministic.generator 2",
+                "concurrency requires deterministic.generator 2 or 4",
             );
             check(
                 settings.level() >= READ_ONLY_LEVEL || !engine.read_only,

@@ -1,6 +1,7 @@
 //! Applies the flags of `decree dev` to an engine that will run on a cluster.
 
 use anyhow::Result;
+use decree_wire::hook::GENERATOR_4;
 use serde_json::Value;
 
 use super::options::{Options, Rule, SpecFlags};
@@ -14,6 +15,9 @@ pub(crate) fn apply(rules: &[Rule], flags: &SpecFlags, spec: &mut Value) -> Resu
     let class = &mut spec["agents"][0];
     implied::set_rules(&options, class);
     overrides::apply(flags, class)?;
+    if flags.deterministic.is_some() {
+        class["app"]["deterministic"]["generator"] = GENERATOR_4.into();
+    }
     if flags.state_check.is_some() {
         // Commands wait during a check, so the local interval is too short.
         if let Some(check) = class["app"]["stateCheck"].as_object_mut() {

@@ -29,7 +29,11 @@ pub(super) fn are_set(options: &SpecFlags) -> bool {
 /// `class` is a valid entry of `spec.agents`. Lists are extended, and other fields are replaced.
 pub(super) fn apply(options: &SpecFlags, class: &mut Value) -> Result<()> {
     if let Some(runtime) = options.deterministic {
-        class["app"]["deterministic"] = json!({"runtime": runtime.to_string()});
+        let mut hook = json!({"runtime": runtime.to_string()});
+        if let Some(generator) = class.pointer("/app/deterministic/generator") {
+            hook["generator"] = generator.clone();
+        }
+        class["app"]["deterministic"] = hook;
     }
     if options.handover {
         ensure!(
@@ -101,7 +105,7 @@ mod tests {
     #[test]
     fn flags_extend_every_rule_and_replace_single_fields() {
         let class = json!({
-            "app": {"deterministic": {"runtime": "Python", "pythonPath": "/app"}},
+            "app": {"deterministic": {"runtime": "Python", "generator": 2, "pythonPath": "/app"}},
             "replicate": {"storeHeaders": ["Cookie"], "rules": [{"digestIgnore": ["/a"]}, {}]},
         });
         let flags = "--deterministic NODE --state-check /all --store-header Cookie --store-header Authorization \
@@ -109,7 +113,7 @@ mod tests {
         let except =
             json!([{"json": "/method", "in": ["tools/list", "ping"]}, {"header": "X-Read", "in": ["a=b"]}]);
         let expected = json!({
-            "app": {"deterministic": {"runtime": "Node"}, "stateCheck": {"path": "/all", "every": "1s"}},
+            "app": {"deterministic": {"runtime": "Node", "generator": 2}, "stateCheck": {"path": "/all", "every": "1s"}},
             "replicate": {
                 "storeHeaders": ["Cookie", "Authorization"],
                 "rules": [{"digestIgnore": ["/a", "/b"], "except": except}, {"digestIgnore": ["/b"], "except": except}],

@@ -116,6 +116,24 @@ impl LocalSpec {
         Ok(spec)
     }
 
+    /// Gives `generator` to each deterministic class that names none.
+    pub(super) fn set_default_generator(&mut self, generator: i32, options: &Options) {
+        for agent in &mut self.engine.spec.agents {
+            if let Some(hook) = &mut agent.app.deterministic
+                && hook.generator.is_none()
+            {
+                hook.generator = Some(generator);
+                if !options.filename.is_empty() {
+                    self.notices.push(format!(
+                        "class {} uses generator {generator}; on a cluster, that needs app.deterministic.generator: \
+                         {generator}",
+                        agent.class
+                    ));
+                }
+            }
+        }
+    }
+
     /// Takes the names that an existing log has recorded. The only class of a run takes the name `class`.
     pub(super) fn rename(&mut self, namespace: &str, engine: &str, class: &str) {
         self.engine.metadata.namespace = Some(namespace.into());

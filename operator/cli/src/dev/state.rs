@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use decree_sidecar::backup::Summary;
+use decree_wire::hook::GENERATOR_4;
 use decree_wire::position::Position;
 use serde::{Deserialize, Serialize};
 
@@ -28,14 +29,13 @@ use super::progress::Progress;
 use super::spec::LocalSpec;
 
 const FORMAT: u32 = 1;
-/// Adds [`Saved::classes`], which earlier versions must not ignore.
-const SEVERAL_CLASSES_FORMAT: u32 = 2;
-/// Adds [`Saved::import`], without which the log cannot be read.
-const IMPORT_FORMAT: u32 = 3;
-/// Adds [`Saved::was_alone`] and [`SavedImport::subscriptions_resumed`].
+/// Adds [`Saved::was_alone`] and [`SavedImport::subscriptions_resumed`]. Format 2 adds [`Saved::classes`], and 3
+/// [`Saved::import`].
 const SUBSCRIPTIONS_FORMAT: u32 = 4;
 /// Adds [`Saved::unaffected`], without which a class may have no usable snapshot.
 const UNAFFECTED_FORMAT: u32 = 5;
+/// Adds [`Saved::generator`], which an earlier version would drop.
+const GENERATOR_FORMAT: u32 = 6;
 const SAVED: &str = "decree.json";
 const PROGRESS: &str = "progress.json";
 /// Format 2 adds the origin of each agent's revision, and 3 the commands that finished out of order.
@@ -95,6 +95,9 @@ pub(super) struct Saved {
     pub(super) accepted_replay: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) import: Option<SavedImport>,
+    /// The default of `app.deterministic.generator`. A directory of an earlier format keeps that of the CRD.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) generator: Option<i32>,
 }
 
 /// The export from which the log starts.
@@ -250,11 +253,7 @@ impl Saved {
         let classes = several_classes(spec);
         let agents = spec.classes.iter().flat_map(|class| 0..class.agents);
         Ok(Self {
-            format: match export {
-                Some(_) => IMPORT_FORMAT,
-                None if classes.is_empty() => FORMAT,
-                None => SEVERAL_CLASSES_FORMAT,
-            },
+            format: GENERATOR_FORMAT,
             id: format!("dev-{:08x}", uuid::Uuid::new_v4().as_fields().0),
             engine: spec.engine.metadata.name.clone().unwrap_or_default(),
             class: spec.classes.first().map(|class| class.name.clone()).unwrap_or_default(),
@@ -264,6 +263,7 @@ impl Saved {
             skipped: BTreeSet::new(),
             unaffected: BTreeMap::new(),
             accepted_replay: None,
+            generator: Some(GENERATOR_4.cast_signed()),
             import: export.map(|export| SavedImport {
                 id: export.id.clone(),
                 first_position: export.first_position,
@@ -424,7 +424,7 @@ fn read(root: &Path, reset: bool) -> Result<Option<Saved>> {
         }
         bytes => bytes?,
     };
-    let is_known = |saved: &Saved| (FORMAT..=UNAFFECTED_FORMAT).contains(&saved.format);
+    let is_known = |saved: &Saved| (FORMAT..=GENERATOR_FORMAT).contains(&saved.format);
     let saved = serde_json::from_slice(&bytes).ok().filter(is_known);
     let Some(saved) = saved else { bail!("its {SAVED} is not one that this version of decree wrote") };
     if !reset {

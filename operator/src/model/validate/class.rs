@@ -8,6 +8,7 @@ use decree_wire::digest_ignore::is_pointer;
 use decree_wire::document::batch::BatchLimits;
 use decree_wire::document::proxy::{Authorize, Proxy};
 use decree_wire::document::{Mode, Reads as WireReads, StateCheck};
+use decree_wire::hook::GENERATOR_4;
 use decree_wire::pattern::{literal_head, plain_prefix};
 use decree_wire::pod::port;
 use decree_wire::receive::{Receive, ReceiveRule};
@@ -105,6 +106,7 @@ pub(super) fn class(agent: &Agent, digest_generation: u64, errors: &mut Validati
         format!("spec.agents[{name}].app.deterministic cannot be combined with apply.batch"),
     );
     let mut settings = settings(agent, digest_generation);
+    settings.extensions.deterministic = hook(agent, errors);
     settings.extensions.receive = receive(agent, errors);
     settings.extensions.concurrency = keys::concurrency(agent, errors);
     for pointer in settings.extensions.digest_ignore.iter().flatten() {
@@ -189,7 +191,6 @@ fn settings(agent: &Agent, digest_generation: u64) -> ClassSettings {
         final_statuses: statuses(&rule.final_statuses),
     };
     let mut extensions = ClassExtensions::default();
-    extensions.deterministic = agent.app.deterministic.as_ref().map(|_| HookSettings::default());
     extensions.starts_now = agent.starts_now();
     extensions.handover = agent.handover().is_some();
     extensions.state_ignore.clone_from(&agent.app.state_check_ignore);
@@ -242,6 +243,20 @@ fn digest(digest: Digest) -> DigestOf {
     }
 }
 
+/// Unless the class opts in to generator 4, the log's protocol level decides on the generator later.
+fn hook(agent: &Agent, errors: &mut ValidationErrors) -> Option<HookSettings> {
+    let generator = agent.app.deterministic.as_ref()?.generator;
+    errors.require(
+        matches!(generator, None | Some(2 | 4)),
+        format!("spec.agents[{}].app.deterministic.generator must be 2 or 4", agent.class),
+    );
+    let mut hook = HookSettings::default();
+    if generator == Some(4) {
+        hook.generator = GENERATOR_4;
+    }
+    Some(hook)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -251,6 +266,19 @@ mod tests {
         let mut errors = ValidationErrors::default();
         let class = class(&serde_yaml::from_str(&yaml).unwrap(), 0, &mut errors);
         errors.into_message().map_or_else(|| Ok(class.unwrap()), Err)
+    }
+
+    #[test]
+    fn a_class_can_choose_generator_2_or_4() {
+        let opts_in = |generator: &str| {
+            let app = format!("{{port: 80, deterministic: {{runtime: Node, generator: {generator}}}}}");
+            let agent = serde_yaml::from_str(&format!("{{class: a, app: {app}}}")).unwrap();
+            let mut errors = ValidationErrors::default();
+            let settings = hook(&agent, &mut errors).unwrap();
+            errors.into_message().map_or(Ok(settings.generator == GENERATOR_4), Err)
+        };
+        assert_eq!(["null", "2", "4"].map(opts_in), [Ok(false), Ok(false), Ok(true)]);
+        assert!(opts_in("3").unwrap_err().contains("generator must be 2 or 4"));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use decree_crds::engine::status::SettingsStatus;
 use decree_wire::document::ACCESS_LEVEL;
 use decree_wire::heartbeat::{Heartbeat, reason};
+use decree_wire::hook::{GENERATOR_4, GENERATOR_4_LEVEL};
 use decree_wire::schedule::INTERVAL_LEVEL;
 use decree_wire::settings::{
     ATTRIBUTES_LEVEL, BASE_LEVEL, CLASSES_LEVEL, CONCURRENCY_LEVEL, ClassSettings, DETERMINISTIC_LEVEL,
@@ -33,6 +34,7 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
     // The engine's own image may be an older release, and the spec works without the levels that depend on this.
     let has_default_image = fetched.object.spec.sidecar.image.as_deref().is_none_or(str::is_empty);
     let needed = [
+        uses_generator_4(engine).then_some(GENERATOR_4_LEVEL),
         has_subscriptions(engine).then_some(EVENT_CONTROLS_LEVEL),
         filters_paths(engine).then_some(SPELLINGS_LEVEL),
         has_subscriptions(engine).then_some(SUBSCRIPTIONS_LEVEL),
@@ -75,6 +77,12 @@ fn uses_deterministic_level(engine: &Engine) -> bool {
         .classes
         .iter()
         .any(|class| !class.settings.clone().at_level(DETERMINISTIC_LEVEL).extensions.is_empty())
+}
+
+fn uses_generator_4(engine: &Engine) -> bool {
+    let mut hooks =
+        engine.classes.iter().filter_map(|class| class.settings.extensions.deterministic.as_ref());
+    hooks.any(|hook| hook.generator == GENERATOR_4)
 }
 
 fn has_batches_or_events(engine: &Engine) -> bool {
@@ -223,6 +231,7 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
             EVENT_CONTROLS_LEVEL,
             "Subscriptions miss other spellings of a path, and cannot list, skip or resend events",
         ),
+        (uses_generator_4(engine), GENERATOR_4_LEVEL, "app.deterministic.generator does not take effect"),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
     let mut level = known;
@@ -439,7 +448,24 @@ mod tests {
     fn a_log_below_level_11_keeps_generator_1() {
         let mut engine = example();
         engine.classes[0].settings.extensions.deterministic = Some(HookSettings::default());
-        for (level, generator) in [(8, 1), (10, 1), (11, 2)] {
+        for (level, generator) in [(8, 1), (10, 1), (11, 2), (17, 2)] {
+            let settings = engine.settings_at("c", Some(level));
+            let hook = settings.classes["opa"].extensions.deterministic.as_ref();
+            assert_eq!(hook.unwrap().generator, generator);
+        }
+    }
+
+    #[test]
+    fn generator_4_waits_for_its_level() {
+        let mut hook = HookSettings::default();
+        hook.generator = GENERATOR_4;
+        let mut engine = example();
+        engine.classes[0].settings.extensions.deterministic = Some(hook);
+        assert_eq!(first_settings(&engine, &agents(&[])).level, Some(17));
+        assert_eq!(next(&engine, &agents(&[17, 17]), Some(11)), (Some(17), None));
+        let (level, alert) = next(&engine, &agents(&[17, 16]), Some(11));
+        assert_eq!((level, alert.unwrap().reason), (Some(11), "ProtocolLevelPending"));
+        for (level, generator) in [(10, 1), (16, 2), (17, 4)] {
             let settings = engine.settings_at("c", Some(level));
             let hook = settings.classes["opa"].extensions.deterministic.as_ref();
             assert_eq!(hook.unwrap().generator, generator);
