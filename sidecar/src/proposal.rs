@@ -21,6 +21,7 @@ use crate::telemetry::metrics::{Metrics, ProposalResult};
 use crate::telemetry::trace::{Span, Tracing};
 
 pub mod barrier;
+mod deadline;
 mod enrich;
 mod error;
 mod linger;
@@ -30,6 +31,9 @@ mod retry;
 mod spans;
 mod write_gate;
 
+use deadline::Deadline;
+pub(crate) use deadline::Renewals;
+pub use deadline::{DEFAULT_WAIT, MAX_WAIT};
 pub(crate) use enrich::{Enrich, Failure};
 pub use error::Error;
 use linger::Linger;
@@ -44,10 +48,6 @@ pub const MAX_PENDING: usize = 512;
 const MAX_ENRICHING: usize = MAX_PENDING / 2;
 /// Maximum payload size, unless the class sets `replicate.maxBodySize`.
 pub const MAX_PAYLOAD: usize = decree_wire::document::proxy::DEFAULT_MAX_BODY;
-/// Timeout for a proposal if the client specifies none.
-pub const DEFAULT_WAIT: Duration = Duration::from_secs(30);
-/// The longest timeout that a client may request.
-pub const MAX_WAIT: Duration = Duration::from_secs(300);
 /// Time that a newly opened replica gets to find its log before the log counts as unavailable.
 const FIND_LOG_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for looking up a command in the journal, which may be on a slow disk.
@@ -104,6 +104,8 @@ pub(crate) struct Proxied {
     pub(crate) committed: Option<Position>,
     /// Set by the proposal if an earlier request had committed the command through this agent.
     pub(crate) is_retry: bool,
+    /// The client has not said how long it waits.
+    pub(crate) has_default_wait: bool,
 }
 
 /// The state of a command as known to this agent.
@@ -140,6 +142,7 @@ pub struct Proposer {
     queues: Queues,
     live_responses: LiveResponses,
     gate: WriteGate,
+    renewals: Renewals,
 }
 
 impl Proposer {
@@ -172,6 +175,7 @@ impl Proposer {
             queues: Queues::default(),
             live_responses: LiveResponses::default(),
             gate: WriteGate::default(),
+            renewals: Renewals::default(),
         }
     }
 
@@ -193,6 +197,11 @@ impl Proposer {
     /// Makes new commands pass `gate`.
     pub(crate) fn with_gate(self, gate: WriteGate) -> Self {
         Self { gate, ..self }
+    }
+
+    /// Lets recorded calls extend the default wait.
+    pub(crate) fn with_renewals(self, renewals: Renewals) -> Self {
+        Self { renewals, ..self }
     }
 
     /// The number of pending proposals.
@@ -283,8 +292,9 @@ impl Proposer {
             && has_client_id
         {
             let on_stream = proxied.on_stream.take();
-            Box::pin(self.wait_for_original(&command, &identity.id, position, deadline, on_stream)).await?;
-            // A stream may have outlasted the deadline.
+            let until = Deadline::new(deadline, proxied.has_default_wait);
+            Box::pin(self.wait_for_original(&command, &identity.id, position, until, on_stream)).await?;
+            // A stream or a recorded call may have outlasted the deadline.
             deadline = deadline.max(Instant::now() + LOOKUP_TIMEOUT);
         }
         if has_client_id && let Some(known) = self.look_up(&identity, deadline).await? {
@@ -340,7 +350,8 @@ impl Proposer {
                     proxied.on_stream = None;
                 }
                 let on_stream = proxied.on_stream.take();
-                let response = self.wait_until_applied(identity.id, position, deadline, on_stream).await?;
+                let until = Deadline::new(deadline, proxied.has_default_wait);
+                let response = self.wait_until_applied(identity.id, position, until, on_stream).await?;
                 self.linger.observe(committed.elapsed());
                 // A client that sent the command once must not see `duplicate` because of an internal retry.
                 // Retries made here are tracked. The log's client retries silently, which can be inferred
@@ -361,14 +372,14 @@ impl Proposer {
         command: &Command,
         id: &str,
         position: Position,
-        deadline: Instant,
+        deadline: Deadline,
         mut on_stream: OnStream,
     ) -> Result<(), Error> {
         let streams = tokio::select! {
             biased;
             _ = self.replica.resolved(position) => false,
             () = self.cancel_waits.cancelled() => false,
-            () = sleep_until(deadline) => false,
+            () = deadline.passed(position, &self.renewals) => false,
             live = self.live_responses.wait_for(position, id) => live.is_for(command),
         };
         if !streams {
@@ -564,7 +575,7 @@ impl Proposer {
         &self,
         id: String,
         position: Position,
-        deadline: Instant,
+        deadline: Deadline,
         on_stream: OnStream,
     ) -> Result<ProposalResponse, Error> {
         let resolution = tokio::select! {
@@ -614,12 +625,19 @@ impl Proposer {
 
     /// Completes when the client should stop waiting for the outcome. That is at `deadline`, unless a streamed response
     /// begins before it. The client then waits for as long as that delivery attempt can produce the outcome.
-    async fn wait_until_timeout(&self, id: &str, position: Position, deadline: Instant, on_stream: OnStream) {
-        let Some(client) = on_stream else { return sleep_until(deadline).await };
-        let Ok(LiveResponse { head, mut body, max_duration, .. }) =
-            timeout_at(deadline, self.live_responses.wait_for(position, id)).await
-        else {
-            return;
+    async fn wait_until_timeout(
+        &self,
+        id: &str,
+        position: Position,
+        deadline: Deadline,
+        on_stream: OnStream,
+    ) {
+        let passed = deadline.passed(position, &self.renewals);
+        let Some(client) = on_stream else { return passed.await };
+        let LiveResponse { head, mut body, max_duration, .. } = tokio::select! {
+            biased;
+            live = self.live_responses.wait_for(position, id) => live,
+            () = passed => return,
         };
         let head = ProposalResponse { id: id.to_owned(), position, outcome: Some(head), duplicate: false };
         // Fails if the client has left.

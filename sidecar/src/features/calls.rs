@@ -9,6 +9,7 @@
 //! ```
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -24,6 +25,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::log::Log;
+use crate::proposal::Renewals;
 use crate::protocol::calls::Recording;
 use crate::protocol::calls::message::{self, RecordedResponse, RequestHash};
 use crate::protocol::calls::records::{CommandRecords, Lookup};
@@ -54,6 +56,8 @@ pub(crate) struct Calls {
     agent: String,
     lookahead: Lookahead,
     in_delivery: Mutex<BTreeMap<Position, Arc<CommandCalls>>>,
+    /// Keeps clients waiting for the commands whose calls make progress.
+    pub(crate) renewals: Renewals,
     needs_level: AtomicBool,
     backtest: OnceLock<Arc<CallBudget>>,
 }
@@ -79,6 +83,7 @@ impl Calls {
             agent,
             lookahead: Lookahead::new(log, class),
             in_delivery: Mutex::default(),
+            renewals: Renewals::default(),
             needs_level: AtomicBool::default(),
             backtest: OnceLock::new(),
         })
@@ -228,6 +233,21 @@ message: format!(
             biased;
             () = command.ended.cancelled() => Err(Error::Ended),
             found = self.lookahead.read_until(command.position, find) => found.unwrap_or(Err(Error::Trimmed)),
+            never = self.follow_claim(command.position, id), if !command.awaits_upstream(id) => match never {},
+        }
+    }
+
+    /// Records each renewal of a call's claim. Something else must be reading the log.
+    async fn follow_claim(&self, command: Position, id: &CallId) -> Infallible {
+        let pinned = self.lookahead.pin(command);
+        let mut seen = None;
+        loop {
+            let newer = |records: &CommandRecords| {
+                let renewed = records.claim(id)?.renewed;
+                (Some(renewed) != seen).then_some(renewed)
+            };
+            seen = Some(pinned.wait_for(newer).await);
+            self.renewals.record(command);
         }
     }
 }

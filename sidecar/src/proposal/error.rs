@@ -100,7 +100,8 @@ pub enum Error {
     /// The command is committed, but this agent has not applied it yet.
     #[error(
         "the command is committed at position {position} but not yet applied by this agent ({why}); it is \
-         safe to retry with id {id:?}"
+         safe to retry with id {id:?} in the Idempotency-Key header, which fetches the outcome; to wait longer, \
+         send \"Prefer: wait=300\""
     )]
     NotApplied {
         /// The command's id.

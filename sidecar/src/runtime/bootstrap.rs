@@ -227,6 +227,7 @@ fn open_with(
         .with(features.quota.clone(), features.tracing.clone(), queues)
         .with_live_responses(features.live_responses.clone())
         .with_class(class.name.clone())
+        .with_renewals(features.calls.get().map(|calls| calls.renewals.clone()).unwrap_or_default())
         .with_gate(features.write_gate.clone()),
         name,
         port: class.port,

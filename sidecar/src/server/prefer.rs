@@ -9,25 +9,34 @@ use crate::proposal::{DEFAULT_WAIT, MAX_WAIT, Wait};
 /// Returns the requested wait. Unrecognized preferences are ignored, as the RFC requires.
 #[must_use]
 pub(crate) fn wait(headers: &HeaderMap) -> Wait {
-    let values = headers.get_all("prefer");
-    let preferences = || {
-        values
-            .iter()
-            .filter_map(|value| value.to_str().ok())
-            .flat_map(|value| value.split(','))
-            .map(|preference| preference.split(';').next().unwrap_or_default().trim())
-    };
-    let seconds = preferences().find_map(|preference| {
-        let (name, value) = preference.split_once('=')?;
-        let value = value.trim().trim_matches('"');
-        if name.trim().eq_ignore_ascii_case("wait") { value.parse().ok() } else { None }
-    });
-    let limit = seconds.map_or(DEFAULT_WAIT, Duration::from_secs).min(MAX_WAIT);
-    if preferences().any(|preference| preference.eq_ignore_ascii_case("respond-async")) {
+    let limit = seconds(headers).map_or(DEFAULT_WAIT, Duration::from_secs).min(MAX_WAIT);
+    if preferences(headers).any(|preference| preference.eq_ignore_ascii_case("respond-async")) {
         Wait::Ordered(limit)
     } else {
         Wait::Applied(limit)
     }
+}
+
+/// Whether the client leaves it to the sidecar how long to wait.
+pub(crate) fn has_default_wait(headers: &HeaderMap) -> bool {
+    seconds(headers).is_none()
+}
+
+fn seconds(headers: &HeaderMap) -> Option<u64> {
+    preferences(headers).find_map(|preference| {
+        let (name, value) = preference.split_once('=')?;
+        let value = value.trim().trim_matches('"');
+        if name.trim().eq_ignore_ascii_case("wait") { value.parse().ok() } else { None }
+    })
+}
+
+fn preferences(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+    headers
+        .get_all("prefer")
+        .into_iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|value| value.split(','))
+        .map(|preference| preference.split(';').next().unwrap_or_default().trim())
 }
 
 /// Returns only how long the client waits. A proxied request always gets the application's response.

@@ -153,6 +153,11 @@ impl CommandCalls {
         ended
     }
 
+    /// Whether the command is being delivered again because this call failed.
+    pub(super) fn awaits_upstream(&self, id: &CallId) -> bool {
+        self.state.lock().occurrences.get(&id.hash).is_some_and(|occurrences| occurrences.first > 0)
+    }
+
     pub(super) fn set_has_live_calls(&self) {
         self.state.lock().has_live_calls = true;
     }

@@ -322,3 +322,22 @@ async fn a_trim_fails_only_the_calls_of_the_commands_before_it() {
     assert_eq!(fixture.call(&agent[2], "q", 1).await, Ok("q 1".into()));
     assert_eq!(fixture.call(&agent[0], "q", 1).await, Err(Error::Trimmed));
 }
+
+#[tokio::test(start_paused = true)]
+async fn every_agent_follows_the_renewals_of_a_call_but_not_those_of_a_retry_in_an_outage() {
+    let fixture = Fixture::new().await;
+    fixture.status.store(503, Ordering::Relaxed);
+    let agents = [(); 2].map(|()| fixture.agent(None));
+    for expected_age in [0..=1, 20..=21] {
+        let (first, second) = tokio::join!(
+            Box::pin(fixture.call(&agents[0], "q", 20)),
+            Box::pin(fixture.call(&agents[1], "q", 20))
+        );
+        assert_eq!(first.unwrap(), second.unwrap());
+        for agent in &agents {
+            let age = agent.calls.renewals.last(fixture.position).unwrap().elapsed().as_secs();
+            assert!(expected_age.contains(&age), "{age} s");
+            agent.command.prepare_retry(true);
+        }
+    }
+}

@@ -36,7 +36,8 @@ pub(super) async fn propose(State(state): State<ApiState>, request: Request) -> 
     let mut enricher =
         Enricher::new(&state.agent, &state.budget, &extensions.enrich, &parts.headers, MAX_PAYLOAD);
     let enrich = enricher.as_mut().map(|enricher| enricher as _);
-    let proxied = &mut Proxied::default();
+    let proxied =
+        &mut Proxied { has_default_wait: prefer::has_default_wait(&parts.headers), ..Proxied::default() };
     let response =
         engine.proposer.propose_up_to::<Problem>(MAX_PAYLOAD, command, wait, proxied, enrich).await?;
     state.budget.reserve_response(respond(response)).await

@@ -148,12 +148,13 @@ impl Proxy {
         limit: usize,
     ) -> Result<Response, Problem> {
         let wait = Wait::Applied(prefer::timeout(&parts.headers));
+        let has_default_wait = prefer::has_default_wait(&parts.headers);
         let (on_stream, stream) = oneshot::channel();
         // With HTTP/1.0, a client cannot tell an aborted body from a complete one.
         let on_stream = (parts.version != Version::HTTP_10).then_some(on_stream);
         let committed = parts.extensions.get::<Relayed>().and_then(|relayed| relayed.committed);
         let mut proposal = Box::pin(async move {
-            let mut proxied = Proxied { on_stream, committed, is_retry: false };
+            let mut proxied = Proxied { on_stream, committed, is_retry: false, has_default_wait };
             let enrich = enricher.as_mut().map(|enricher| enricher as _);
             let result =
                 engine.proposer.propose_up_to::<Problem>(limit, command, wait, &mut proxied, enrich).await;

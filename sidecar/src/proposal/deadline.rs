@@ -1,0 +1,109 @@
+//! Decides when a client stops waiting for a command's outcome.
+//!
+//! A model can take minutes for one turn, and an unmodified client does not ask to wait that long. The default wait
+//! therefore starts again whenever a recorded call makes progress, for the client's command or an earlier one.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use decree_wire::position::Position;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep_until};
+
+/// Timeout for a proposal if the client specifies none.
+pub const DEFAULT_WAIT: Duration = Duration::from_secs(30);
+/// The longest timeout that a client may request.
+pub const MAX_WAIT: Duration = Duration::from_secs(300);
+
+/// When commands' recorded calls were last claimed or renewed, within the last [`DEFAULT_WAIT`]. Cheap to clone.
+///
+/// Both the positions and the times ascend, because a renewal also counts for all later commands.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Renewals(Arc<Mutex<VecDeque<(Position, Instant)>>>);
+
+impl Renewals {
+    pub(crate) fn record(&self, command: Position) {
+        let mut renewals = self.0.lock();
+        let earlier = renewals.partition_point(|(position, _)| *position < command);
+        renewals.truncate(earlier);
+        let expired = renewals.partition_point(|(_, time)| time.elapsed() >= DEFAULT_WAIT);
+        renewals.drain(..expired);
+        renewals.push_back((command, Instant::now()));
+    }
+
+    /// The last renewal for `command` or an earlier one.
+    pub(crate) fn last(&self, command: Position) -> Option<Instant> {
+        let renewals = self.0.lock();
+        let count = renewals.partition_point(|(position, _)| *position <= command);
+        let (_, time) = renewals.get(count.checked_sub(1)?)?;
+        Some(*time)
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Deadline {
+    earliest: Instant,
+    /// No renewal extends the wait beyond this.
+    latest: Instant,
+}
+
+impl Deadline {
+    /// Only the default wait can be extended. One that the client has chosen is exact.
+    pub(super) fn new(at: Instant, is_default: bool) -> Self {
+        let latest = if is_default { at + (MAX_WAIT - DEFAULT_WAIT) } else { at };
+        Self { earliest: at, latest }
+    }
+
+    /// Completes when the client should stop waiting for `command`.
+    pub(super) async fn passed(self, command: Position, renewals: &Renewals) {
+        sleep_until(self.earliest).await;
+        while let Some(renewed) = renewals.last(command) {
+            let extended = self.latest.min(renewed + DEFAULT_WAIT);
+            if extended <= Instant::now() {
+                break;
+            }
+            sleep_until(extended).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    /// The seconds for which a client waits for position 5, while the `callers` renew their claims for `seconds`.
+    async fn waited(is_default: bool, callers: &[u64], seconds: u64) -> u64 {
+        let renewals = Renewals::default();
+        let started = Instant::now();
+        let renewing = async {
+            for _ in 0..seconds {
+                sleep(Duration::from_secs(1)).await;
+                for caller in callers {
+                    renewals.record(Position(*caller));
+                }
+            }
+        };
+        let waiting = async {
+            Deadline::new(started + DEFAULT_WAIT, is_default).passed(Position(5), &renewals).await;
+            started.elapsed().as_secs()
+        };
+        tokio::join!(renewing, waiting).1
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_default_wait_lasts_while_the_command_or_an_earlier_one_makes_a_call() {
+        assert_eq!(waited(true, &[], 0).await, 30);
+        assert_eq!(waited(true, &[5], 40).await, 70);
+        assert_eq!(waited(true, &[7, 4, 6], 40).await, 70);
+        assert_eq!(waited(true, &[6], 40).await, 30, "a later command does not delay this one");
+        assert_eq!(waited(true, &[5], 400).await, 300);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_explicit_wait_is_exact() {
+        assert_eq!(waited(false, &[5], 40).await, 30);
+    }
+}
