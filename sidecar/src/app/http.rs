@@ -115,7 +115,7 @@ impl HttpApp {
 
     /// Opens a connection for exporting or importing the application's state.
     pub(crate) async fn connect_for_state(&self) -> Result<StateConnection, String> {
-        StateConnection::open((*self.settings()).clone()).await
+        StateConnection::open((*self.settings()).clone(), self.shared.hook.token()).await
     }
 
     fn settings(&self) -> Arc<Settings> {

@@ -41,7 +41,7 @@ impl StateTransfer for Endpoints {
     async fn save(self: Box<Self>, path: &str, out: &mut (dyn Write + Send)) -> Result<StateHeaders, String> {
         let state = self.0.export(path).await?;
         out.write_all(&state).map_err(|error| error.to_string())?;
-        Ok(StateHeaders { content_type: None, length: state.len() as u64 })
+        Ok(StateHeaders { content_type: None, length: state.len() as u64, hook: None })
     }
 
     async fn load(self: Box<Self>, _: &str, _: StateHeaders, mut content: PartReader) -> Result<(), String> {

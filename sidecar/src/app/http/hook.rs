@@ -40,6 +40,10 @@ impl HookClient {
         self.installed.get_or_init(|| hook);
     }
 
+    pub(super) fn token(&self) -> Option<HeaderValue> {
+        sensitive(self.installed.get()?.token().to_owned())
+    }
+
     /// Makes the next check ask again if `error` shows that the application is being restarted.
     pub(super) fn observe(&self, error: &HealthError) {
         if matches!(error, HealthError::Unreachable { .. }) {
@@ -96,7 +100,7 @@ impl HookClient {
     }
 }
 
-fn sensitive(text: String) -> Option<HeaderValue> {
+pub(super) fn sensitive(text: String) -> Option<HeaderValue> {
     let mut value = HeaderValue::try_from(text).ok()?;
     value.set_sensitive(true);
     Some(value)

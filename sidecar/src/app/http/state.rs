@@ -5,8 +5,12 @@ use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
+use decree_wire::attributes::header::HOOK;
+use decree_wire::hook::GENERATOR_4;
+use decree_wire::position::{Incarnation, Position};
+use decree_wire::settings::ClassSettings;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST};
-use http::{Method, Request, Response, StatusCode};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
@@ -15,6 +19,7 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::connection::{self, describe};
+use super::hook::sensitive;
 use super::settings::Settings;
 
 /// Timeout for importing a state, which is far slower than a command.
@@ -26,6 +31,7 @@ const CHUNK_BYTES: u64 = 64 << 10;
 pub(crate) struct StateConnection {
     sender: SendRequest<Body>,
     settings: Settings,
+    hook_token: Option<HeaderValue>,
     _driver: AbortOnDropHandle<hyper::Result<()>>,
 }
 
@@ -34,15 +40,35 @@ pub(crate) struct StateConnection {
 pub(crate) struct StateHeaders {
     pub(crate) content_type: Option<String>,
     pub(crate) length: u64,
+    /// For an import, the result of [`load_instruction`].
+    pub(crate) hook: Option<HeaderValue>,
+}
+
+/// The `decree-hook` header, without its token, for loading the snapshot at `position`. `None` before generator 4.
+///
+/// With the real clock, rows that the application timestamps while it loads would sort after those of replayed commands.
+pub(crate) fn load_instruction(
+    class: &ClassSettings,
+    position: Position,
+    log_time: i64,
+) -> Option<HeaderValue> {
+    let hook = class.extensions.deterministic.as_ref()?;
+    if hook.generator < GENERATOR_4 {
+        return None;
+    }
+    let entropy = hook.key.as_ref()?.entropy(&Incarnation("snapshot load".into()), position);
+    // The next command may have the snapshot's log time.
+    let time = log_time.max(1) - 1;
+    sensitive(format!("{} load {time} {entropy}", hook.generator))
 }
 
 impl StateConnection {
-    pub(super) async fn open(settings: Settings) -> Result<Self, String> {
+    pub(super) async fn open(settings: Settings, hook_token: Option<HeaderValue>) -> Result<Self, String> {
         let failed = |error: &dyn std::fmt::Display| format!("cannot connect to the application: {error}");
         let stream = connection::connect(settings.port).await.map_err(|error| failed(&error))?;
         let (sender, driver) =
             http1::handshake(TokioIo::new(stream)).await.map_err(|error| failed(&error))?;
-        Ok(Self { sender, settings, _driver: AbortOnDropHandle::new(tokio::spawn(driver)) })
+        Ok(Self { sender, settings, hook_token, _driver: AbortOnDropHandle::new(tokio::spawn(driver)) })
     }
 
     /// Streams the response to `GET path` into `out`. Fails if the application pauses for `overdueAfter`.
@@ -64,14 +90,14 @@ impl StateConnection {
             length += data.len() as u64;
         }
         let content_type = head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-        Ok(StateHeaders { content_type: content_type.map(str::to_owned), length })
+        Ok(StateHeaders { content_type: content_type.map(str::to_owned), length, hook: None })
     }
 
     /// Streams `state` to `POST path`. After an error, the application may hold any part of it.
     pub(crate) async fn load(
         mut self,
         path: &str,
-        StateHeaders { content_type, length }: StateHeaders,
+        StateHeaders { content_type, length, hook }: StateHeaders,
         mut state: impl Read + Send + 'static,
     ) -> Result<(), String> {
         let chunks = std::iter::from_fn(move || {
@@ -79,8 +105,11 @@ impl StateConnection {
             let read = state.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk);
             read.map(|read| (read > 0).then(|| Bytes::from(chunk))).transpose()
         });
-        let request = self
-            .request(Method::POST, path)
+        let mut request = self.request(Method::POST, path);
+        if let (Some(token), Some(instruction)) = (&self.hook_token, &hook) {
+            request = request.header(HOOK, [token.as_bytes(), instruction.as_bytes()].join(&b' '));
+        }
+        let request = request
             .header(CONTENT_TYPE, content_type.as_deref().unwrap_or("application/octet-stream"))
             .header(CONTENT_LENGTH, length)
             .body(Body::from_stream(futures::stream::iter(chunks)));
@@ -125,4 +154,21 @@ impl StateConnection {
 
 fn timeout_message(limit: Duration) -> String {
     format!("the application sent nothing for {limit:?}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn from_generator_4_on_a_load_precedes_the_next_command() {
+        let instruction = |generator: u32| {
+            let hook = serde_json::json!({"generator": generator, "key": "a".repeat(64)});
+            let mut class = ClassSettings::default();
+            class.extensions.deterministic = serde_json::from_value(hook).unwrap();
+            load_instruction(&class, Position(7), 1000)
+        };
+        assert!(instruction(2).is_none());
+        assert!(instruction(4).unwrap().as_bytes().starts_with(b"4 load 999 "));
+    }
 }

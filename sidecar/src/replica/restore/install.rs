@@ -7,7 +7,7 @@ use decree_wire::document::snapshots::Source;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::app::http::state::StateHeaders;
+use crate::app::http::state::{StateHeaders, load_instruction};
 use crate::app::instance::verdict::Observation;
 use crate::replica::checks::hash_state;
 use crate::replica::context::Context;
@@ -154,7 +154,9 @@ impl Installation<'_> {
             }
             AppState::Http { part, content_type, length } => {
                 release_empty_volume(self.context).await?;
-                let headers = StateHeaders { content_type: content_type.clone(), length: *length };
+                let settings = ActiveSettings::new(values.settings.clone(), &self.context.config.class);
+                let hook = load_instruction(&settings.class, values.last.position, values.log_time);
+                let headers = StateHeaders { content_type: content_type.clone(), length: *length, hook };
                 self.post_state(headers, self.open(part)?).await?;
             }
             AppState::Commands { segments } => {
