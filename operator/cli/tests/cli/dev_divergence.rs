@@ -175,3 +175,23 @@ fn a_stored_duration_is_left_out_of_the_state_check_with_the_advised_flag() {
     wait_output(&session, "field /runs/1/id");
     assert!(!session.output().contains("/elapsed"), "{}", session.output());
 }
+
+#[test]
+fn only_a_new_directory_defaults_to_generator_4() {
+    let directory = tempfile::tempdir().unwrap();
+    let state = directory.path().join("state");
+    let load = |name: &str| -> serde_json::Value {
+        serde_json::from_slice(&std::fs::read(state.join(name)).unwrap()).unwrap()
+    };
+    let hook_of_a_run = || {
+        drop(run(directory.path(), &["--deterministic=python", "--agents=1"]));
+        load("spec.json")["agents"][0]["app"]["deterministic"].take()
+    };
+    assert_eq!(hook_of_a_run()["generator"], 4);
+
+    let mut released = load("decree.json");
+    released["format"] = 1.into();
+    released.as_object_mut().unwrap().remove("generator").unwrap();
+    std::fs::write(state.join("decree.json"), released.to_string()).unwrap();
+    assert_eq!(hook_of_a_run(), serde_json::json!({"runtime": "Python"}));
+}

@@ -154,3 +154,12 @@ fn ambiguous_or_unfit_manifests_write_nothing() {
         assert!(!directory.path().join("decree").exists());
     }
 }
+
+#[test]
+fn a_deterministic_class_gets_generator_4() {
+    let directory = directory_with(DEPLOYMENT);
+    assert_script(directory.path(), &format!("{INIT} --deterministic node"), 0, "");
+    let [_group, _writer, engine] = written(&directory, "engine.yaml");
+    let hook = &engine["spec"]["agents"][0]["app"]["deterministic"];
+    assert_eq!(*hook, json!({"runtime": "Node", "generator": 4}));
+}
