@@ -36,7 +36,7 @@ async fn a_coordinator_that_returns_after_a_timeout_does_not_abort_the_process()
     cluster.create_topic("log", 1, 1).unwrap();
     cluster.coordinator(MockCoordinator::Group("agent".into()), 2).unwrap();
     cluster.broker_down(2).unwrap();
-    let connection = Connection::plain([cluster.bootstrap_servers()], "test");
+    let connection = Connection::plain(cluster.bootstrap_servers().split(',').take(1), "test");
     let admin = Admin::open(&connection, Duration::from_secs(5)).unwrap();
     let error = admin.committed("agent", "log").await.unwrap_err();
     assert!(error.retryable(), "{error:?}");
