@@ -85,7 +85,7 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Makes the replica deliver every command with [`App::deliver_batch`], if there are limits.
+    /// Makes the replica deliver every command with [`crate::app::App::deliver_batch`], if there are limits.
     #[must_use]
     pub fn with_batches(mut self, mut limits: Option<BatchLimits>) -> Self {
         // The record of a failed batch would be lost with the pod, and a poison command could never be identified.

@@ -12,10 +12,10 @@ pub(crate) fn estimates(selection: &Selection, is_cold: bool) -> Vec<(&'static s
     }
     let build = |cold: u64, warm: u64| Duration::from_mins(if is_cold { cold } else { warm });
     let tests = |default: u64, full: u64| Duration::from_mins(if selection.full { full } else { default });
-    let mut steps = vec![("compiling", build(11, 1))];
+    let mut steps = vec![("compiling", build(12, 1))];
     if !selection.only_cluster {
         steps.push(("clippy", build(7, 1)));
-        steps.push((LONG_LOCAL_TESTS, tests(9, 25)));
+        steps.push((LONG_LOCAL_TESTS, tests(8, 25)));
     }
     if !selection.only_local {
         steps.push((Stage::Installation.title(), tests(2, 5)));

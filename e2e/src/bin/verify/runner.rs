@@ -19,8 +19,11 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(3 * 60 * 60);
 const THREADS: usize = 4;
 /// The same for tests that start their own pods. With four on two cores, sidecars miss probes and heartbeats.
 const PARALLEL_THREADS: usize = 3;
+/// The sidecar's integration tests wait for real timeouts, and four of them leave most of two cores idle.
+const SIDECAR_TESTS: &str = "sidecar/tests/integration/";
+const SIDECAR_THREADS: usize = 8;
 /// The local tests that start sidecars and applications. They would starve a test cluster, and it would slow them down.
-const START_PROCESSES: [&str; 3] = ["e2e/tests/e2e/", "operator/cli/tests/", "sidecar/tests/integration/"];
+const START_PROCESSES: [&str; 3] = ["e2e/tests/e2e/", "operator/cli/tests/", SIDECAR_TESTS];
 /// The local tests that run beside those: they have the lowest CPU priority, or mostly wait for timeouts.
 const USE_IDLE_TIME: [&str; 2] = ["e2e/simulation/", "sidecar/kafka/"];
 
@@ -100,6 +103,7 @@ impl Runner<'_> {
             return Ok(());
         }
         let (threads, output) = match stage {
+            Stage::Local if binary.is_in(&[SIDECAR_TESTS]) => (SIDECAR_THREADS, "--quiet"),
             Stage::Local => (THREADS, "--quiet"),
             Stage::Installation => (THREADS, "--nocapture"),
             Stage::Kafka => (THREADS, "--show-output"),
