@@ -12,6 +12,7 @@ use decree_wire::position::Position;
 
 use crate::cluster::Cluster;
 use crate::log;
+use crate::model::Revision;
 use crate::operator::Operator;
 use crate::pod::Pod;
 use crate::scenario::{CLASSES, ClassId, ROLLING};
@@ -30,6 +31,8 @@ pub(crate) struct Engine<'a> {
 
 #[derive(Debug, Default)]
 pub(crate) struct Administrator {
+    /// The revision whose replay was accepted last. The next release may begin before that acceptance is withdrawn.
+    accepted_for: Option<Revision>,
     /// The commands whose skip was refused.
     refused: BTreeSet<Position>,
     /// Each remedy that was applied, with its position.
@@ -225,7 +228,9 @@ impl Administrator {
         };
         let is_old_pod_left =
             cluster.pods.iter().any(|pod| pod.class() == ROLLING && pod.revision() == active);
-        if let Some(accepted) = cluster.extensions.accept_replay {
+        if let Some(accepted) = cluster.extensions.accept_replay
+            && self.accepted_for == Some(wanted)
+        {
             let message =
                 format!("the replay was accepted up to {accepted} as advised, and now needs {position}");
             return cluster.world.lock().fail(&message);
@@ -237,6 +242,7 @@ impl Administrator {
         }
         self.record(cluster, "remedies by accepting a replay", position);
         cluster.extensions.accept_replay = Some(position);
+        self.accepted_for = Some(wanted);
         // As in `decree dev` with a schedule, the pods start again with the acceptance, and the log has grown by then.
         let command = Command { id: Some(format!("after {position}")), ..Command::default() };
         log::append(&mut cluster.world.lock(), &NewEntry::Command(command));
