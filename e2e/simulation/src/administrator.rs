@@ -83,6 +83,7 @@ impl Administrator {
             Some(position) => self.follow_skip(&mut engine, position),
             None => self.remedy_poison(&mut engine),
         }
+        self.remedy_later_poison(&mut engine);
         self.remedy_failed_restore(engine.cluster);
         self.remedy_mismatch(&mut engine);
         self.remedy_blocked_handover(&mut engine);
@@ -105,6 +106,22 @@ impl Administrator {
             } else {
                 return self.request_skip(engine, position);
             }
+        }
+    }
+
+    /// The operator advises on the earliest halt, which never ends in a class that has lost its only snapshot. For a later
+    /// halt in another class, only the agents' `Poisoned` advises a fix.
+    fn remedy_later_poison(&mut self, engine: &mut Engine<'_>) {
+        let is_stranded = |pod: &Pod| engine.cluster.world.lock().damage[pod.class()].prevents_recovery();
+        let first_halt = |stranded: bool| {
+            let pods = engine.cluster.pods.iter().filter(|pod| is_stranded(pod) == stranded);
+            pods.filter_map(|pod| pod.heartbeat.as_ref()?.0.poisoned).min()
+        };
+        if let Some(lasting) = first_halt(true)
+            && let Some(later) = first_halt(false)
+            && later > lasting
+        {
+            self.fix(engine, later);
         }
     }
 
