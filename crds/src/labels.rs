@@ -38,6 +38,8 @@ pub const SKIP: &str = "decree.dev/skip";
 pub const RESET_DIGESTS: &str = "decree.dev/reset-digests";
 /// Engine annotation with a position. Accepts that replays differ from the recorded history up to there.
 pub const ACCEPT_REPLAY: &str = "decree.dev/accept-replay";
+/// Engine annotation with a [`decree_wire::resync::Resync`]. Makes one pod's state that of its whole class.
+pub const RESYNC: &str = "decree.dev/resync";
 /// Engine annotation with a numbered request to skip or resend a subscription's events, or to resume it.
 pub const EVENT_REQUEST: &str = "decree.dev/event-request";
 /// Pod annotation, set by Decree, with the last time it prompted the kubelet to refresh the sidecar

@@ -7,5 +7,6 @@ pub(crate) mod cloud_event;
 pub(crate) mod note;
 pub(crate) mod revisions;
 pub(crate) mod rounds;
+pub(crate) mod snapshot_key;
 pub(crate) mod subscriptions;
 pub(crate) mod vote;

@@ -170,8 +170,13 @@ impl Sidecar {
         journal.crash_point = Some(journal_crashes);
         let endpoints = Arc::new(application::Endpoints(application.clone()));
         let calls = Calls::new(log.clone(), pod.clone(), class.clone());
-        let participant =
-            Participant { agent: pod.clone(), class: class.clone(), revision, ..Participant::default() };
+        let participant = Participant {
+            agent: pod.clone(),
+            uid: pod.clone(),
+            class: class.clone(),
+            revision,
+            ..Participant::default()
+        };
         let handover = Handover::new(participant, log.clone(), snapshots.clone());
         let subscriptions = Subscriptions::default();
         let wiring = Wiring {
@@ -308,8 +313,10 @@ impl Sidecar {
         self.handover.configure(Some(rollout));
     }
 
-    /// Applies the accepted replay and the classes that are unaffected by skips, from a new or changed configuration.
+    /// Applies the accepted replay, the shared state and the classes that are unaffected by skips, from a new or changed
+    /// configuration.
     pub fn set_extensions(&self, extensions: &Extensions) {
+        self.handover.configure_sharing(extensions.state_sharing.get(&self.class).cloned());
         self.accepted_replay.send_replace(extensions.accept_replay);
         self.unaffected.lock().clone_from(&extensions.unaffected_by_skips);
         self.snapshots.set_skips(&self.skips.borrow(), &extensions.unaffected_by_skips);
@@ -338,6 +345,19 @@ impl Sidecar {
     pub fn serving_before(&self) -> Option<Position> {
         let next = self.replica.with_progress(|progress| is_ready(progress).then_some(progress.next))?;
         self.replica.application_known().ok().map(|()| next)
+    }
+
+    /// The [`decree_wire::resync::Resync::instance`] that the status would show.
+    #[must_use]
+    pub fn instance_tag(&self) -> Option<u32> {
+        self.replica.instance_tag()
+    }
+
+    /// The number of the activation in which the agent applies commands, if it does.
+    #[must_use]
+    pub fn activation(&self) -> Option<u32> {
+        let view = self.handover.view();
+        (view.role() == Role::Active).then_some(view.revisions.active.number)
     }
 
     /// The remediation that the replica asks for.
@@ -402,10 +422,10 @@ impl Sidecar {
     /// The outcomes that this agent may emit now, and the cursor after them.
     #[must_use]
     pub fn unemitted(&self, limit: usize) -> Option<(Vec<(Position, Outcome)>, Position)> {
-        let is_wrong = self.replica.history().has_wrong_outcomes() || self.snapshots.is_outvoted();
-        let is_active = self.handover.report().is_none_or(|report| report.role == Role::Active);
+        let AgentFacts { is_wrong, is_inactive, .. } =
+            AgentFacts::of(&self.replica, &self.snapshots, Some(&self.handover));
         let (commands, cursor) = self.events.outbox().unemitted(limit)?;
-        if !is_active || is_wrong {
+        if is_inactive || is_wrong {
             return None;
         }
         Some((commands.iter().map(|command| (command.position, command.outcome.clone())).collect(), cursor))

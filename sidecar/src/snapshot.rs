@@ -20,6 +20,7 @@ use tokio::sync::{Notify, oneshot, watch};
 
 use crate::log::Log;
 use crate::protocol::rounds::Rounds;
+use crate::protocol::snapshot_key::SnapshotKey;
 use crate::protocol::vote::Vote;
 
 mod build;
@@ -29,7 +30,7 @@ pub(crate) mod catalog;
 pub(crate) mod checked_json;
 pub(crate) mod command;
 mod compaction;
-mod confirmed;
+pub(crate) mod confirmed;
 pub(crate) mod error;
 pub(crate) mod fuzz;
 pub(crate) mod local;
@@ -55,6 +56,7 @@ pub(crate) mod without_s3;
 
 use capture::Capture;
 use catalog::Catalog;
+use confirmed::Copies;
 use error::Error;
 use local::LocalStore;
 use manifest::{Lineage, Manifest};
@@ -84,12 +86,11 @@ struct Inner {
     listing: tokio::sync::Mutex<()>,
     /// Notified when the catalog is likely to be out of date.
     stale: Notify,
-    /// The last round that stored a snapshot, of any class.
-    saved: watch::Sender<Option<Position>>,
+    /// The last snapshot that any class is known to have stored.
+    saved: watch::Sender<Option<SnapshotKey>>,
     /// Whether the local store has the group's newest snapshot of this class, as far as the peers can tell.
     synced: AtomicBool,
-    /// The newest snapshot of this class that every reachable member has.
-    shared: Mutex<Option<Position>>,
+    copies: Mutex<Copies>,
     rounds: Mutex<Rounds>,
     /// The round and vote to append next.
     vote: watch::Sender<Option<(Position, Vote)>>,
@@ -296,6 +297,11 @@ impl Snapshots {
     /// Whether a majority of the class voted for another digest or state than this agent, in its last round.
     pub(crate) fn is_outvoted(&self) -> bool {
         self.0.rounds.lock().is_outvoted()
+    }
+
+    /// Forgets this agent's last vote, because its class has adopted its state.
+    pub(crate) fn forget_vote(&self) {
+        self.0.rounds.lock().own = None;
     }
 
     /// Whether this agent is taking a snapshot.

@@ -13,7 +13,7 @@ use super::deterministic::Deterministic;
 use super::enrich::Enrichment;
 use super::kafka::SecretName;
 use super::receive::{Receive, StartAt};
-use super::rollout::{Rollout, Strategy};
+use super::rollout::{InitialState, Rollout, Strategy};
 use super::snapshots::SnapshotSource;
 
 /// A class of agents that run the same application.
@@ -24,7 +24,9 @@ use super::snapshots::SnapshotSource;
     validation = Rule::new("!has(self.snapshot) || !has(self.replicate) || self.replicate.rules.all(r, !has(r.compact) || !r.compact)")
     .message("compact cannot be combined with snapshot, because such a class stores its state instead of its commands. Remove one of them."),
     validation = Rule::new("has(self.snapshot) || !has(self.rollout) || !has(self.rollout.strategy) || self.rollout.strategy != 'Handover'")
-    .message("rollout.strategy Handover requires spec.snapshots and snapshot.http or snapshot.volume, because a new revision must load the state instead of replaying commands. Set them, or use Replay."))]
+    .message("rollout.strategy Handover requires spec.snapshots and snapshot.http or snapshot.volume, because a new revision must load the state instead of replaying commands. Set them, or use Replay."),
+    validation = Rule::new("has(self.snapshot) || !has(self.rollout) || !has(self.rollout.initialState) || self.rollout.initialState != 'FirstPod'")
+    .message("rollout.initialState FirstPod requires spec.snapshots and snapshot.http or snapshot.volume, because the other pods must load the first pod's state. Set them, or use EachPod."))]
 pub struct Agent {
     /// Name of the class: a DNS label of at most 40 characters. Pods select it with the label
     /// `decree.dev/class`, which is optional for an engine's only class, not counting those added with `startAt: Now`.
@@ -86,6 +88,12 @@ impl Agent {
     #[must_use]
     pub fn handover(&self) -> Option<&Rollout> {
         self.rollout.as_ref().filter(|rollout| rollout.strategy == Strategy::Handover)
+    }
+
+    /// Whether `rollout.initialState` is `FirstPod`.
+    #[must_use]
+    pub fn shares_first_start(&self) -> bool {
+        self.rollout.as_ref().is_some_and(|rollout| rollout.initial_state == Some(InitialState::FirstPod))
     }
 }
 

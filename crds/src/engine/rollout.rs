@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// How a new revision of the application takes over.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Rollout {
     /// Replay: a new pod replays earlier commands with its own code. Handover: the active pods stop and take a
@@ -18,7 +19,13 @@ pub struct Rollout {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), pattern(r"^[!-~]+$"))]
     pub revision: Option<String>,
-    /// How long commands may wait for a handover before it is aborted. Range: 1s to 24h. Default: 2m.
+    /// EachPod: every pod of a new engine starts with an empty state. FirstPod: one pod starts, and the others restore
+    /// its snapshot. Use it if the application creates secrets, seed rows or timestamps at its first start. It requires
+    /// `snapshot`, and has an effect only when the engine is created. Default: EachPod.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub initial_state: Option<InitialState>,
+    /// How long commands may wait for a handover, a resync or the first pod's start before that attempt is aborted.
+    /// Range: 1s to 24h. Default: 2m.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     #[x_kube(validation = Rule::new("self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('24h')")
@@ -37,6 +44,16 @@ pub enum Strategy {
     Handover,
 }
 
+/// Where the state of a new engine's pods comes from.
+#[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum InitialState {
+    /// Each application creates its own.
+    EachPod,
+    /// One application creates it for all.
+    FirstPod,
+}
+
 /// The revisions of a class that uses handovers, or has had one.
 #[derive(JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -52,7 +69,7 @@ pub struct RolloutStatus {
     /// The revision that applies commands, as last reported by the agents.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub active: Option<String>,
-    /// Number of completed handovers.
+    /// Number of completed handovers and resyncs.
     pub activation: i64,
     /// First position that the active revision applied.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -60,9 +77,12 @@ pub struct RolloutStatus {
     /// Position of the snapshot from which the active revision started. No command up to there can be skipped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<i64>,
-    /// Step of the handover in progress: Stopping, Saving, Loading or Replaying.
+    /// Step of the handover in progress: Stopping, Saving, Loading, Replaying or Starting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub step: Option<String>,
+    /// Value of the last annotation `decree.dev/resync` that took effect.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resync: Option<String>,
     /// Incarnation (epoch ID) of the log for which the agents reported this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log: Option<String>,

@@ -54,6 +54,34 @@ pub struct Responses {
 #[serde(transparent)]
 pub struct ResponseFingerprint(u32);
 
+/// What an agent remembers about a command that its application has answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct AnsweredCommand {
+    /// The command's position.
+    pub position: Position,
+    /// The application's response.
+    pub response: ResponseFingerprint,
+    /// The status in the log's history, once it has one.
+    pub recorded: Option<u16>,
+    /// This agent has returned the response to a client.
+    pub acknowledged: bool,
+}
+
+impl AnsweredCommand {
+    /// Combines the fields, in their order.
+    #[must_use]
+    pub fn new(
+        position: Position,
+        response: ResponseFingerprint,
+        recorded: Option<u16>,
+        acknowledged: bool,
+    ) -> Self {
+        Self { position, response, recorded, acknowledged }
+    }
+}
+
 impl ResponseFingerprint {
     /// Marks a position without a response that the digest covers.
     pub const NONE: Self = Self(0);

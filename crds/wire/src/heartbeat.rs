@@ -156,16 +156,8 @@ impl Heartbeat {
         for problem in heartbeat.subscriptions.iter_mut().flat_map(|report| &mut report.problem) {
             truncate(problem, MAX_MESSAGE);
         }
-        if let Some(RolloutReport { revision, active, incoming, failure, .. }) =
-            heartbeat.rollout.as_deref_mut()
-        {
-            for name in [Some(revision), active.revision.as_mut(), incoming.as_mut()].into_iter().flatten() {
-                truncate(name, MAX_REVISION);
-            }
-            if let Some(failure) = failure {
-                truncate(&mut failure.revision, MAX_REVISION);
-                truncate(&mut failure.why, MAX_MESSAGE);
-            }
+        if let Some(report) = &mut heartbeat.rollout {
+            truncate_rollout(report);
         }
         Ok(heartbeat)
     }
@@ -174,6 +166,27 @@ impl Heartbeat {
     #[must_use]
     pub fn is_active(&self) -> bool {
         self.rollout.as_ref().is_none_or(|report| report.role == Role::Active)
+    }
+}
+
+fn truncate_rollout(report: &mut RolloutReport) {
+    let mut names = vec![&mut report.revision];
+    names.extend(
+        [&mut report.active.revision, &mut report.incoming, &mut report.chosen].into_iter().flatten(),
+    );
+    if let Some(failure) = &mut report.failure {
+        names.push(&mut failure.revision);
+        truncate(&mut failure.why, MAX_MESSAGE);
+    }
+    if let Some(resynced) = &mut report.resynced {
+        names.extend([&mut resynced.request.pod, &mut resynced.request.uid]);
+    }
+    if let Some(failure) = &mut report.resync_failure {
+        names.extend([&mut failure.request.pod, &mut failure.request.uid]);
+        truncate(&mut failure.why, MAX_MESSAGE);
+    }
+    for name in names {
+        truncate(name, MAX_REVISION);
     }
 }
 

@@ -6,7 +6,7 @@
 //! | Client to sidecar (HTTP) | [`proposal`], [`command`], [`attributes`], [`path`], [`pattern`], [`spelling`], [`json_pointer`] |
 //! | Log contents | [`entry`], [`record`], [`control`], [`settings`], [`position`], [`crdt`], [`schedule`], [`snapshot`], [`subscription`], [`origin`] |
 //! | Sidecar to application (HTTP) | [`delivery`], [`receive`], [`key`], [`hook`], [`entropy`], [`digest_ignore`], [`json_order`], [`validity`] |
-//! | Operator to sidecar (Secret, pod spec) | [`document`], [`pod`], [`probe`] |
+//! | Operator to sidecar (Secret, pod spec) | [`document`], [`pod`], [`probe`], [`rollout`], [`resync`] |
 //! | Sidecar to operator | [`heartbeat`], [`comparison`], [`issuance`] |
 //! | Raft group management (mutual TLS) | [`member`], [`group`], [`ancestor`], [`identity`] |
 
@@ -41,6 +41,7 @@ pub mod probe;
 pub mod proposal;
 pub mod receive;
 pub mod record;
+pub mod resync;
 pub mod rollout;
 pub mod schedule;
 pub mod settings;
@@ -54,4 +55,4 @@ pub mod validity;
 /// The newest format of configurations, records and heartbeats that this build reads and writes.
 ///
 /// Sidecars report their level in heartbeats. Nothing is written above the lowest level of any live agent.
-pub const PROTOCOL_LEVEL: u32 = 17;
+pub const PROTOCOL_LEVEL: u32 = 18;

@@ -3,12 +3,15 @@
 use serde::{Deserialize, Serialize};
 
 use crate::position::Position;
+use crate::resync::{Resync, ResyncFailure, Resynced};
 
 /// The environment variable that gives a sidecar its pod's revision.
 pub const REVISION_VARIABLE: &str = "DECREE_REVISION";
 
 /// The maximum length of a revision.
 pub(crate) const MAX_REVISION: usize = 253;
+
+const DEFAULT_TIMEOUT_MS: u64 = 120_000;
 
 /// Whether a user may give a revision this name.
 #[must_use]
@@ -31,11 +34,43 @@ pub struct Rollout {
     /// A retired pod that keeps forwarding requests although its revision is wanted again, while the others are reset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub forwarder: Option<String>,
+    /// The first agent of a new revision takes the snapshot from which the others start, once its application has
+    /// started and migrated the state. Set only if the log has [`crate::settings::ORIGIN_LEVEL`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stores_origin: bool,
 }
 
 impl Default for Rollout {
     fn default() -> Self {
-        Self { wanted: None, generation: 0, timeout_ms: 120_000, forwarder: None }
+        Self {
+            wanted: None,
+            generation: 0,
+            timeout_ms: DEFAULT_TIMEOUT_MS,
+            forwarder: None,
+            stores_origin: false,
+        }
+    }
+}
+
+/// The configuration of a class whose agents are to get one agent's state, under either rollout strategy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct StateSharing {
+    /// The log's first settings may have [`awaits_origin`](crate::settings::ClassExtensions::awaits_origin), so an agent
+    /// must read them before its application starts.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub first_start: bool,
+    /// Set only if the log has [`crate::settings::ORIGIN_LEVEL`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resync: Option<Resync>,
+    /// The time after which an attempt is aborted, in milliseconds.
+    pub timeout_ms: u64,
+}
+
+impl Default for StateSharing {
+    fn default() -> Self {
+        Self { first_start: false, resync: None, timeout_ms: DEFAULT_TIMEOUT_MS }
     }
 }
 
@@ -44,7 +79,7 @@ impl Default for Rollout {
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
 pub struct Activation {
-    /// The number of handovers up to this one.
+    /// The number of handovers, resyncs and shared first starts up to this one.
     pub number: u32,
     /// `None` while any revision may apply commands.
     pub revision: Option<String>,
@@ -83,6 +118,8 @@ pub enum Step {
     Loading,
     /// No active agent is left, so the incoming one replays the commands after the newest snapshot.
     Replaying,
+    /// The class is new. One agent starts its application, and takes the first snapshot.
+    Starting,
 }
 
 /// The last aborted handover since the activation.
@@ -115,8 +152,17 @@ pub struct RolloutReport {
     pub active: Activation,
     /// The step of the handover in progress.
     pub step: Option<Step>,
-    /// Its revision. `None` if the last active agents only save their state before they stop.
+    /// Its revision. `None` in a resync without a release, and if the last active agents only save their state.
     pub incoming: Option<String>,
     /// The last aborted handover.
     pub failure: Option<Failure>,
+    /// The pod whose state the handover in progress takes, if it is a resync.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub chosen: Option<String>,
+    /// The last completed resync.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resynced: Option<Resynced>,
+    /// Why a later request has not taken effect.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resync_failure: Option<ResyncFailure>,
 }

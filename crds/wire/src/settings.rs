@@ -61,6 +61,9 @@ pub const SPELLINGS_LEVEL: u32 = 16;
 /// The protocol level from which subscriptions list their refused events and take [requests](crate::subscription::Action).
 /// The events for one class then also keep their order across subscriptions, and have headers of a bounded size.
 pub const EVENT_CONTROLS_LEVEL: u32 = 16;
+/// The protocol level that adds [resyncs](crate::resync), [`ClassExtensions::awaits_origin`], and the snapshot that a new
+/// revision [takes itself](crate::rollout::Rollout::stores_origin).
+pub const ORIGIN_LEVEL: u32 = 18;
 
 /// The value of a `settings` control entry.
 ///
@@ -352,6 +355,10 @@ pub struct ClassExtensions {
     /// Only the [active revision](crate::rollout) applies commands. Needs [`HANDOVER_LEVEL`].
     #[serde(skip_serializing_if = "is_false")]
     pub handover: bool,
+    /// No agent applies a later entry until one has stored the snapshot from which all others start. Only a log's first
+    /// settings have this. Needs [`ORIGIN_LEVEL`].
+    #[serde(skip_serializing_if = "is_false")]
+    pub awaits_origin: bool,
     /// Set if commands with different [keys](crate::key) overlap. Needs [`CONCURRENCY_LEVEL`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency: Option<Concurrency>,
@@ -407,6 +414,7 @@ impl ClassSettings {
         self.extensions.ignore_field_order &= level >= FIELD_ORDER_LEVEL;
         self.extensions.imports &= level >= IMPORT_MARK_LEVEL;
         self.extensions.handover &= level >= HANDOVER_LEVEL;
+        self.extensions.awaits_origin &= level >= ORIGIN_LEVEL;
         for subscription in self.extensions.subscriptions.values_mut() {
             subscription.any_spelling &= level >= SPELLINGS_LEVEL;
         }

@@ -39,6 +39,8 @@ pub struct Status {
     document: ConfigStatus,
     group: Option<Group>,
     replica: Option<Replica>,
+    /// See [`decree_wire::resync::Resync::instance`].
+    instance: Option<u32>,
     proposals: Option<Proposals>,
     heartbeats: Heartbeats,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -192,6 +194,7 @@ pub fn status(agent: &Agent) -> Status {
             let early = agent.engine().map(|engine| engine.replica.finished_early()).unwrap_or_default();
             agent.progress().map(|progress| replica(progress, early))
         },
+        instance: engine.as_ref().and_then(|engine| engine.replica.instance_tag()),
         proposals: engine.map(|engine| Proposals {
             outstanding: engine.proposer.outstanding(),
             limit: MAX_PENDING,

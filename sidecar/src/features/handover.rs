@@ -2,7 +2,8 @@
 //!
 //! [`crate::protocol::revisions`] has the protocol, and [`view`] what follows from it for this agent. [`follow`] and
 //! [`respond`] take part in it even while the replica cannot. [`admission`], [`incoming`] and [`outgoing`] do the steps
-//! that involve the application, and [`wiring`] connects all this to the rest of the sidecar.
+//! that involve the application, [`resync`] begins one for the chosen agent, and [`wiring`] connects all this to the rest
+//! of the sidecar.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use decree_wire::heartbeat::State;
 use decree_wire::position::Position;
-use decree_wire::rollout::{Role, Rollout, RolloutReport};
+use decree_wire::rollout::{Role, Rollout, RolloutReport, StateSharing};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -27,9 +28,11 @@ mod messages;
 mod outgoing;
 mod respond;
 mod restore;
+mod resync;
 mod view;
 pub(crate) mod wiring;
 
+pub(crate) use resync::ResyncRole;
 use view::Shutdown;
 pub(crate) use view::{Holding, Participant, View};
 
@@ -118,6 +121,11 @@ impl Handover {
         self.change(|view| view.rollout = rollout);
     }
 
+    /// Applies the class's shared first start and its request for a resync. Call it before the replica runs.
+    pub(crate) fn configure_sharing(&self, sharing: Option<StateSharing>) {
+        self.change(|view| view.sharing = sharing);
+    }
+
     /// Sets where the engine's own log starts, which `decree import` may decide after this agent has started. Call it
     /// before the imported entries become readable.
     pub(crate) fn set_first_position(&self, first: Position) {
@@ -131,7 +139,7 @@ impl Handover {
     pub(crate) async fn run(&self, replica: &Handle) {
         let facts = || ReplicaFacts::of(replica);
         self.wait(View::is_used).await;
-        tokio::join!(biased; Box::pin(self.follow(&facts)), Box::pin(self.respond(&facts)));
+        tokio::join!(biased; Box::pin(self.follow(&facts)), Box::pin(self.respond(&facts)), Box::pin(self.begin_requested_resyncs(replica)));
     }
 
     /// Do not hold the result across an `await`, or while you call another method.
@@ -217,17 +225,20 @@ impl Handover {
     }
 
     /// Begins a handover, unless the revisions have changed since `after` or too few `voters` can vote.
-    pub(crate) async fn begin(
+    async fn begin_with_voters(
         &self,
         after: Position,
-        to: Option<(String, u64)>,
+        request: Request,
         voters: &[Presence],
     ) -> Option<Position> {
         if !voters.is_empty() && voters.iter().filter(|voter| voter.can_vote).count() * 2 <= voters.len() {
             return None;
         }
-        let (revision, generation) = to.unzip();
-        let request = Request { revision, generation: generation.unwrap_or(0), voters: voters.len() };
+        self.begin(after, Request { voters: voters.len(), ..request }).await
+    }
+
+    /// Begins a handover, unless the revisions have changed since `after`. Returns its `Begin` entry.
+    async fn begin(&self, after: Position, request: Request) -> Option<Position> {
         self.append(HandoverNote::Begin { after, request }).await?;
         let view = self.view();
         view.revisions.open.as_ref().filter(|open| open.agent == view.own.agent).map(|open| open.begin)
@@ -259,15 +270,16 @@ impl Handover {
             if voters.iter().any(|voter| !voter.is_leaving) {
                 return;
             }
-            self.begin(report.changed, None, &voters).await;
+            self.begin_with_voters(report.changed, Request::default(), &voters).await;
         }
         self.wait(|view| view.revisions.open.is_none() || view.role() != Role::Active).await;
         let saved = {
             let view = self.view();
-            if view.shutdown == Shutdown::Left { view.revisions.final_snapshot } else { None }
+            let position = if view.shutdown == Shutdown::Left { view.revisions.final_snapshot } else { None };
+            position.map(|position| view.revisions.snapshot_at(position))
         };
-        if let Some(position) = saved {
-            self.snapshots.wait_until_shared(position).await;
+        if let Some(key) = saved {
+            self.snapshots.wait_until_shared(key).await;
         }
     }
 }

@@ -17,7 +17,7 @@ use decree_wire::subscription::Request;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::handover::Handover;
+use super::handover::{Handover, ResyncRole};
 use crate::protocol::subscriptions::record::Event;
 use crate::replica::Handle;
 use crate::snapshot::Snapshots;
@@ -85,8 +85,10 @@ pub(crate) struct AgentFacts {
     pub(crate) is_inactive: bool,
     /// The replica has caught up once, or is blocked at a command.
     pub(crate) can_vote: bool,
-    /// Its outcomes differ from those of a majority of the class, or from the history.
+    /// Its outcomes differ from those of a majority of the class or from the history, or a resync discards them.
     pub(crate) is_wrong: bool,
+    /// A resync in progress keeps its outcomes, so they need no majority.
+    pub(crate) is_chosen: bool,
     /// The command that is held until a skip is decided.
     pub(crate) held: Option<Position>,
 }
@@ -94,10 +96,15 @@ pub(crate) struct AgentFacts {
 impl AgentFacts {
     /// What decides whether this agent's events may leave, for a subscription or for Kafka.
     pub(crate) fn of(replica: &Handle, snapshots: &Snapshots, handover: Option<&Handover>) -> Self {
+        let resync = handover.and_then(|handover| handover.resync_role(replica));
         Self {
             is_inactive: handover.is_some_and(Handover::is_inactive),
             can_vote: replica.with_progress(|progress| progress.reached || progress.blocked_at().is_some()),
-            is_wrong: replica.history().has_wrong_outcomes() || snapshots.is_outvoted(),
+            is_wrong: match resync {
+                Some(role) => role == ResyncRole::Replaced,
+                None => replica.history().has_wrong_outcomes() || snapshots.is_outvoted(),
+            },
+            is_chosen: resync == Some(ResyncRole::Chosen),
             held: replica.held_command(),
         }
     }

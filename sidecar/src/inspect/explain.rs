@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use decree_wire::command::{Identity, engine_source};
 use decree_wire::entry::{Body, Entry};
 use decree_wire::position::Position;
+use decree_wire::resync::Resync;
 use decree_wire::schedule::Trigger;
 use decree_wire::settings::DigestOf;
 use decree_wire::shown::truncate;
@@ -18,6 +19,7 @@ use super::scan::{NoState, Scan};
 use super::story::{Call, Cause, ClassStory, CommandResult, Story};
 use super::{shown, trimmed};
 use crate::protocol::calls::transcript::Transcript;
+use crate::protocol::note::{Content, HandoverNote, Note};
 use crate::protocol::subscriptions::ledger::Ledger;
 use crate::protocol::subscriptions::record::{Record, Step};
 use crate::replica::log_index::weight;
@@ -293,6 +295,14 @@ fn cause(body: &Body) -> Option<Cause> {
 }
 
 fn describe_other(body: &Body) -> String {
+    if let Some(Note { class, content: Content::Handover(HandoverNote::Begin { request, .. }), .. }) =
+        Note::of_any_class(body)
+        && let Some(Resync { pod, uid, .. }) = request.resync
+    {
+        return format!(
+            "This entry begins a resync of class {class} from pod {pod}, which has the UID {uid}."
+        );
+    }
     let what = match (body, cause(body)) {
         (_, Some(Cause::Event { subscription, position })) => {
             format!(

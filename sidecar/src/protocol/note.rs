@@ -6,6 +6,7 @@
 use decree_wire::control::{Barrier, Control};
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
+use decree_wire::resync::Resync;
 use serde::{Deserialize, Serialize};
 
 use crate::log::NewEntry;
@@ -108,7 +109,8 @@ pub(crate) enum HandoverNote {
     Saved {
         begin: Position,
     },
-    /// The incoming agent holds the state, which it got from the snapshot at `origin`.
+    /// The incoming agent holds the state, which it got from the snapshot at `origin`. In a resync without a release, the
+    /// chosen agent has stored that snapshot.
     Activate {
         begin: Position,
         origin: Option<Position>,
@@ -133,14 +135,28 @@ pub(crate) struct Presence {
 }
 
 /// What a handover is for.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct Request {
-    /// `None` if the last active agents only save their state before they stop.
+    /// `None` in a resync without a release, and if the last active agents only save their state before they stop.
     pub(crate) revision: Option<String>,
     /// See [`decree_wire::rollout::Rollout::generation`].
     pub(crate) generation: u64,
     /// The number of agents that answered the roll call.
     pub(crate) voters: usize,
+    /// The incoming agent takes the snapshot from which the other agents of its revision start.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) stores_origin: bool,
+    /// Names the agent whose state is taken. No other votes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) resync: Option<Resync>,
+}
+
+impl Request {
+    /// The resync that this is, unless it is also a release.
+    pub(crate) fn plain_resync(&self) -> Option<&Resync> {
+        if self.revision.is_none() { self.resync.as_ref() } else { None }
+    }
 }
 
 /// A claim to make a recorded call or, with a part, its response.

@@ -7,14 +7,22 @@
 //!
 //! No agent applies a command after a `Begin` until it has read the first `Activate` or `Abort` for it. Every command is
 //! therefore applied by only one revision, and anyone may abort at any time.
+//!
+//! Two other changes of a class's state use these steps, also in a class without handovers. In a resync, only the chosen
+//! agent votes. Without a release, it then goes from its snapshot straight to `Activate`. A shared first start has only
+//! `Begin` and `Activate`.
 
 use decree_wire::control::Control;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::position::{Incarnation, Position};
+use decree_wire::resync::{ResyncFailure, Resynced};
 use decree_wire::rollout::{Activation, Failure, Step};
+use decree_wire::settings::ClassSettings;
 use serde::{Deserialize, Serialize};
 
 use super::note::{HandoverNote, Note, Request};
+use super::snapshot_key::SnapshotKey;
+use super::vote::NO_MAJORITY_REMEDY;
 
 #[cfg(test)]
 mod tests;
@@ -36,6 +44,17 @@ pub(crate) struct Revisions {
     pub(crate) failed_in_replay: bool,
     /// The snapshot that the last active agents left when they stopped, unless one has started since.
     pub(crate) final_snapshot: Option<Position>,
+    /// The active revision took its origin itself.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_own_origin: bool,
+    /// The class is new, and applies nothing after this entry until one agent has stored a snapshot there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) awaited_origin: Option<Position>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) resynced: Option<Resynced>,
+    /// The last aborted resync since the activation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) resync_failure: Option<ResyncFailure>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +78,8 @@ pub(crate) enum Phase {
     Loading(Position),
     /// There are no voters.
     Replaying,
+    /// The incoming agent starts with an empty state, and takes the class's first snapshot at this position.
+    Starting(Position),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,6 +106,8 @@ pub(crate) struct StoredRevisions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Format {
     V1,
+    /// Adds origins and resyncs.
+    V2,
 }
 
 impl StoredRevisions {
@@ -98,33 +121,61 @@ impl StoredRevisions {
 impl Revisions {
     /// Whether agents of `revision` may apply commands.
     pub(crate) fn admits(&self, revision: &str) -> bool {
-        self.active.revision.as_deref().is_none_or(|active| active == revision)
+        self.awaited_origin.is_none()
+            && self.active.revision.as_deref().is_none_or(|active| active == revision)
+    }
+
+    /// The snapshot that has the active agents' state at `position`.
+    pub(crate) fn snapshot_at(&self, position: Position) -> SnapshotKey {
+        let is_own_origin = self.has_own_origin && self.active.origin == Some(position);
+        SnapshotKey { position, origin_of: if is_own_origin { self.began } else { None } }
+    }
+
+    /// The oldest format that can store these revisions.
+    pub(crate) fn format(&self) -> Format {
+        let mut requests = self.open.iter().map(|open| &open.request);
+        let needs_v2 = self.has_own_origin
+            || self.awaited_origin.is_some()
+            || self.resynced.is_some()
+            || self.resync_failure.is_some()
+            || requests.any(|request| request.stores_origin || request.resync.is_some());
+        if needs_v2 { Format::V2 } else { Format::V1 }
     }
 
     /// Takes the next entry. Returns its agent and step if it is a handover note for `class`.
     pub(crate) fn observe(&mut self, entry: &Entry, class: &str) -> Option<(String, HandoverNote)> {
         if let Body::Control(Control::Settings(settings)) = &entry.body {
-            let is_enabled = settings.classes.get(class).is_some_and(|class| class.extensions.handover);
-            if is_enabled != self.is_enabled {
-                self.is_enabled = is_enabled;
-                self.changed = entry.position;
-                self.active.revision = None;
-                self.open = None;
-                self.failure = None;
-                self.final_snapshot = None;
-            }
+            self.observe_settings(settings.classes.get(class), entry.position);
         }
-        let (agent, note) = self.is_enabled.then(|| Note::handover(&entry.body, class))??;
+        let (agent, note) = Note::handover(&entry.body, class)?;
         if self.step(&agent, note.clone(), entry).is_some() {
             self.changed = entry.position;
         }
         Some((agent, note))
     }
 
+    fn observe_settings(&mut self, class: Option<&ClassSettings>, position: Position) {
+        let is_enabled = class.is_some_and(|class| class.extensions.handover);
+        if is_enabled != self.is_enabled {
+            self.is_enabled = is_enabled;
+            self.changed = position;
+            self.active.revision = None;
+            self.open = None;
+            self.failure = None;
+            self.final_snapshot = None;
+        }
+        // The operator may append its first settings twice.
+        let is_new = self.began.is_none() && self.awaited_origin.is_none();
+        if is_new && class.is_some_and(|class| class.extensions.awaits_origin) {
+            self.awaited_origin = Some(position);
+            self.changed = position;
+        }
+    }
+
     /// Returns `None` if the note changes nothing.
     fn step(&mut self, agent: &str, note: HandoverNote, entry: &Entry) -> Option<()> {
         match note {
-            HandoverNote::Claim { revision } if self.active.revision.is_none() => {
+            HandoverNote::Claim { revision } if self.is_enabled && self.active.revision.is_none() => {
                 self.active.revision = Some(revision);
                 self.active.first = entry.position;
             }
@@ -134,16 +185,16 @@ impl Revisions {
                 self.final_snapshot.take()?;
             }
             HandoverNote::Begin { after, request } if after == self.changed && self.open.is_none() => {
-                let phase = if request.voters == 0 { Phase::Replaying } else { Phase::Stopping };
+                let phase = self.first_phase(&request)?;
                 let begin = entry.position;
                 let time = entry.log_time;
                 let agent = agent.to_owned();
                 self.open = Some(OpenHandover { begin, time, agent, request, phase, votes: Vec::new() });
             }
             HandoverNote::Stopped { begin, position, vote } => {
-                let open = self.open_mut(begin).filter(|open| open.stop_of(agent).is_none())?;
+                let open = self.open_mut(begin).filter(|open| open.awaits_vote_of(agent))?;
                 if let Err(why) = open.count(StoppedAgent { agent: agent.to_owned(), position, vote }) {
-                    self.abort(begin, why.into(), entry)?;
+                    self.abort(begin, why, entry)?;
                 }
             }
             HandoverNote::Saved { begin } => {
@@ -162,34 +213,70 @@ impl Revisions {
         Some(())
     }
 
+    /// Returns `None` if the request is void.
+    fn first_phase(&self, request: &Request) -> Option<Phase> {
+        if let Some(position) = self.awaited_origin {
+            return request.stores_origin.then_some(Phase::Starting(position));
+        }
+        let is_allowed = self.is_enabled || request.plain_resync().is_some();
+        let is_current = request.resync.as_ref().is_none_or(|resync| resync.activation == self.active.number);
+        let phase = if request.voters == 0 { Phase::Replaying } else { Phase::Stopping };
+        (is_allowed && is_current).then_some(phase)
+    }
+
     fn open_mut(&mut self, begin: Position) -> Option<&mut OpenHandover> {
         self.open.as_mut().filter(|open| open.begin == begin)
     }
 
     fn activate(&mut self, begin: Position, origin: Option<Position>, entry: &Entry) -> Option<()> {
-        let last = match self.open_mut(begin)?.phase {
-            Phase::Loading(position) if origin == Some(position) => position,
+        let open = self.open_mut(begin)?;
+        let last = match open.phase {
+            Phase::Loading(position) | Phase::Starting(position) if origin == Some(position) => position,
+            Phase::Saving(_, position)
+                if origin == Some(position) && open.request.plain_resync().is_some() =>
+            {
+                position
+            }
             Phase::Replaying => self.final_snapshot.unwrap_or(begin),
             _ => return None,
         };
         let OpenHandover { request, time, .. } = self.open.take()?;
         let active = &mut self.active;
         active.number += 1;
-        active.revision = request.revision;
         active.first = last.next();
         active.origin = origin;
         active.pause_ms = entry.log_time.saturating_sub(time).max(0).unsigned_abs();
         self.began = Some(begin);
-        self.generation = request.generation;
+        if self.is_enabled && request.revision.is_some() {
+            self.active.revision = request.revision;
+            self.generation = request.generation;
+        }
+        if let Some(request) = request.resync {
+            let resynced = self.resynced.insert(Resynced::default());
+            resynced.request = request;
+            resynced.position = last;
+        }
+        self.has_own_origin = request.stores_origin && origin.is_some();
+        self.awaited_origin = None;
         self.failure = None;
+        self.resync_failure = None;
         self.final_snapshot = None;
         Some(())
     }
 
     fn abort(&mut self, begin: Position, why: String, entry: &Entry) -> Option<()> {
         let open = self.open.take_if(|open| open.begin == begin)?;
+        if let Some(request) = open.request.resync {
+            let mut failure =
+                self.resync_failure.take().filter(|last| last.request == request).unwrap_or_default();
+            failure.request = request;
+            failure.why.clone_from(&why);
+            failure.count = failure.count.saturating_add(1);
+            failure.time = entry.log_time;
+            self.resync_failure = Some(failure);
+        }
         if let Some(revision) = open.request.revision {
-            self.failed_in_replay = open.phase == Phase::Replaying;
+            self.failed_in_replay = matches!(open.phase, Phase::Replaying | Phase::Starting(_));
             let mut failure =
                 self.failure.take().filter(|last| last.revision == revision).unwrap_or_default();
             failure.revision = revision;
@@ -208,24 +295,41 @@ impl OpenHandover {
         self.votes.iter().find(|stopped| stopped.agent == agent).map(|stopped| stopped.position)
     }
 
+    /// Whether a `Stopped` note of `agent` would count.
+    fn awaits_vote_of(&self, agent: &str) -> bool {
+        self.stop_of(agent).is_none() && self.request.resync.as_ref().is_none_or(|resync| resync.pod == agent)
+    }
+
+    /// The last position that the active agents may apply.
+    pub(crate) fn last_position(&self) -> Position {
+        match self.phase {
+            Phase::Saving(_, position) | Phase::Loading(position) | Phase::Starting(position) => position,
+            Phase::Stopping | Phase::Replaying => self.begin,
+        }
+    }
+
     pub(crate) fn step(&self) -> Step {
         match self.phase {
             Phase::Stopping => Step::Stopping,
             Phase::Saving(..) => Step::Saving,
             Phase::Loading(_) => Step::Loading,
             Phase::Replaying => Step::Replaying,
+            Phase::Starting(_) => Step::Starting,
         }
     }
 
     /// Adds a vote, and elects the agent that completes a majority. Before `begin`, every voter must have stopped,
     /// because any other could still apply the command at which the rest are blocked.
-    fn count(&mut self, stopped: StoppedAgent) -> Result<(), &'static str> {
+    fn count(&mut self, stopped: StoppedAgent) -> Result<(), String> {
+        if self.request.resync.is_some() && stopped.position != self.begin {
+            return Err(format!("pod {} is blocked after position {}", stopped.agent, stopped.position));
+        }
         self.votes.push(stopped);
         let furthest = self.votes.iter().map(|stopped| stopped.position).max().unwrap_or_default();
         match self.phase {
             Phase::Stopping => {}
             Phase::Saving(_, position) | Phase::Loading(position) if position == furthest => return Ok(()),
-            _ => return Err("an active agent has applied further commands"),
+            _ => return Err("an active agent has applied further commands".into()),
         }
         let is_complete = self.votes.len() >= self.request.voters;
         let leading = || self.votes.iter().filter(|stopped| stopped.position == furthest);
@@ -237,7 +341,9 @@ impl OpenHandover {
                 self.phase = Phase::Saving(elected.agent.clone(), furthest);
             }
             None if is_complete => {
-                return Err("no majority of the active agents has the same digest and state");
+                return Err(format!(
+                    "no majority of the active agents has the same digest and state; {NO_MAJORITY_REMEDY}"
+                ));
             }
             _ => {}
         }

@@ -12,7 +12,7 @@ use decree_wire::position::Position;
 use decree_wire::snapshot::Step;
 use tokio::time::Instant;
 
-use super::vote::Vote;
+use super::vote::{NO_MAJORITY_REMEDY, Vote};
 
 /// How long agents wait for a round whose agent has gone silent.
 pub(crate) const LEASE: Duration = Duration::from_secs(15);
@@ -180,7 +180,7 @@ impl Rounds {
             return Some(Ok(()));
         }
         if (received - agreeing) * 2 > expected {
-            return Some(Err(Unconfirmed::Outvoted));
+            return Some(Err(self.disagreement(round)));
         }
         if waited < VOTE_TIMEOUT {
             return None;
@@ -190,8 +190,17 @@ impl Rounds {
             Some(read) if read.elapsed() < LEASE && waited < BEHIND_TIMEOUT => None,
             Some(_) => Some(Err(Unconfirmed::Alone)),
             None if agreeing * 2 > received => Some(Ok(())),
-            None => Some(Err(Unconfirmed::Outvoted)),
+            None => Some(Err(self.disagreement(round))),
         }
+    }
+
+    /// Why a vote in `round` that most agents do not share is not confirmed.
+    fn disagreement(&self, round: Position) -> Unconfirmed {
+        let votes = || self.votes.get(&round).into_iter().flat_map(BTreeMap::values);
+        let is_majority = |vote: &Vote| {
+            votes().filter(|other| other.agrees_with(vote)).count() * 2 > votes().count().max(2)
+        };
+        if votes().any(is_majority) { Unconfirmed::Outvoted } else { Unconfirmed::Split }
     }
 
     /// Whether most agents share another vote than this replica's last.
@@ -213,6 +222,8 @@ pub(crate) enum Unconfirmed {
         "this agent's digest or state is not that of a majority of its class; see the Diverged condition"
     )]
     Outvoted,
+    #[error("no majority of the class has the same digest and state; {NO_MAJORITY_REMEDY}")]
+    Split,
     #[error("the other agents of the class are too far behind to confirm this agent's state")]
     Alone,
 }

@@ -1,5 +1,8 @@
 //! What an agent says about its replica at the start of a snapshot round.
 
+/// Ends each message about a class in which no majority agrees.
+pub(crate) const NO_MAJORITY_REMEDY: &str = "to keep one pod's state, run `decree resync`";
+
 /// The digest, optionally followed by `/`, a hash of the state check's path, `/` and the state's hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Vote(pub(crate) String);

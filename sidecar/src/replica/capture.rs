@@ -3,6 +3,7 @@
 use decree_wire::comparison::StateHash;
 use decree_wire::document::snapshots::Source;
 use decree_wire::heartbeat::reason;
+use decree_wire::position::Position;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -16,6 +17,7 @@ use super::ports::snapshots::SnapshotAccess;
 use super::schema::{Checkpoint, LastEntry};
 use super::values::Values;
 use crate::app::instance::verdict::Observation;
+use crate::protocol::snapshot_key::SnapshotKey;
 use crate::protocol::vote::Vote;
 use crate::snapshot::capture::{Capture, CapturedState};
 use crate::snapshot::error::{Error, blocking};
@@ -68,15 +70,12 @@ impl<'a> Round<'a> {
         self.dispatcher.report.set_delivering(None);
     }
 
-    /// Stores a snapshot of the state for which a majority has cast `vote`, unless an earlier handover did.
-    pub(super) async fn save(&mut self, vote: &Vote) -> Result<(), Error> {
-        if self.access.snapshots.has(self.last.position) {
-            return Ok(());
-        }
+    /// Stores a handover's snapshot, whose `key` has the round's position. The state must still match any `vote`.
+    pub(super) async fn save(&mut self, key: SnapshotKey, vote: Option<&Vote>) -> Result<(), Error> {
         self.dispatcher.report.set_working(true);
-        let capture = self.capture().await?;
+        let capture = self.capture(key.origin_of).await?;
         self.dispatcher.report.set_working(false);
-        if capture.vote != *vote {
+        if vote.is_some_and(|vote| capture.vote != *vote) {
             return Err(Error::failed("the application's state changed after the vote"));
         }
         self.access.snapshots.store_confirmed(capture).await
@@ -88,7 +87,7 @@ impl<'a> Round<'a> {
             return self.access.snapshots.vote(self.last.position, vote);
         };
         self.dispatcher.report.set_working(true);
-        let captured = self.capture().await;
+        let captured = self.capture(None).await;
         self.dispatcher.report.set_working(false);
         if let Ok(capture) = &captured {
             self.access.snapshots.vote(self.last.position, capture.vote.clone());
@@ -112,7 +111,7 @@ impl<'a> Round<'a> {
         (vote, state)
     }
 
-    async fn capture(&mut self) -> Result<Capture, Error> {
+    async fn capture(&mut self, origin_of: Option<Position>) -> Result<Capture, Error> {
         let unprocessed = || Error::failed("the replica has processed no entry");
         if self.skips.has_changed() {
             return Err(Error::failed("the skipped commands have just changed"));
@@ -124,6 +123,7 @@ impl<'a> Round<'a> {
             class: self.context.config.class.clone(),
             log: lineage.epoch_of(position).clone(),
             position,
+            origin_of,
         };
         let staging = self.access.snapshots.staging()?.create()?;
         let state =
@@ -137,7 +137,8 @@ impl<'a> Round<'a> {
         let (vote, state_hash) = self.vote().await;
         let state_hash = state_hash.map_err(|why| Error::Failed(format!("cannot check the state: {why}")))?;
         let context = self.context;
-        if context.state.status.read().findings.has_warning(reason::STATE_CHANGED) {
+        let has_changed = context.state.status.read().findings.has_warning(reason::STATE_CHANGED);
+        if has_changed && !context.admission.is_chosen() {
             return Err(Error::failed("the application's state changed without a command"));
         }
         let Current { checkpoint, settings, totals, schedules, subscriptions } = self.current;
@@ -146,7 +147,10 @@ impl<'a> Round<'a> {
         let totals = (**totals).clone();
         let schedules = (**schedules).clone();
         let revisions = context.admission.revisions(&lineage).map(Box::new);
+        // A handover changes its revisions once the loaded snapshot's events are in the log.
+        let needs_log_until = origin_of.and(revisions.as_ref()).map(|stored| stored.revisions.changed);
         let export = Box::new(ReplicaExport {
+            needs_log_until,
             values: Values {
                 last: self.last,
                 log_time,

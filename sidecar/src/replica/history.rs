@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use decree_wire::comparison::{AnsweredCommand, ResponseFingerprint};
 use decree_wire::position::Position;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -57,6 +58,8 @@ fn conflict(a: u16, b: u16) -> bool {
 struct Applied {
     position: Position,
     status: u16,
+    /// `None` if the digest does not cover the response.
+    response: Option<ResponseFingerprint>,
     /// The status in the log, or [`UNCHECKED`] before its record.
     recorded: u16,
     /// `None` if the digests were reset since.
@@ -174,12 +177,29 @@ impl History {
         self.commands.push_back(Applied {
             position,
             status,
+            response: None,
             recorded: UNCHECKED,
             digest: Some(digest),
             is_live,
             is_acknowledged: false,
             is_corrected: false,
         });
+    }
+
+    /// Completes the command that was pushed last, if it is at `position`.
+    pub(super) fn set_response(&mut self, position: Position, response: Option<ResponseFingerprint>) {
+        if let Some(last) = self.commands.back_mut().filter(|last| last.position == position) {
+            last.response = response;
+        }
+    }
+
+    /// The retained commands whose responses can be compared, oldest first.
+    pub(super) fn answered(&self) -> Vec<AnsweredCommand> {
+        let answered = |command: &Applied| {
+            let recorded = (command.recorded != UNCHECKED).then_some(command.recorded);
+            Some(AnsweredCommand::new(command.position, command.response?, recorded, command.is_acknowledged))
+        };
+        self.commands.iter().filter_map(answered).collect()
     }
 
     /// Adds a live command that has finished before an earlier one.

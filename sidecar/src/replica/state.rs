@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use decree_wire::document::skips::Skips;
 use tokio::sync::{Semaphore, watch};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::history::SharedHistory;
 use super::journal::Journal;
 use super::status::publisher::{Publisher, Writers};
-use crate::app::instance::InstanceDetector;
 use crate::app::instance::verdict::{Observation, RecordedState};
+use crate::app::instance::{InstanceDetector, InstanceId};
 
 pub(crate) mod read_gate;
 pub(crate) mod traffic;
@@ -77,6 +78,17 @@ impl ReplicaState {
     /// Which instance is listening now.
     pub(super) fn observe(&self) -> Observation {
         Observation::from_result(self.detector.current())
+    }
+
+    /// A hash of the instance that holds the applied commands, or else of the one that is listening.
+    pub(super) fn instance_tag(&self) -> Option<u32> {
+        let instance = match self.recorded().life.map_or_else(|| self.observe(), Observation::Life) {
+            Observation::Life(instance) => instance,
+            Observation::Hidden => InstanceId::unidentified(),
+            Observation::Nobody => return None,
+        };
+        let [a, b, c, d, ..] = xxh3_64(instance.to_string().as_bytes()).to_le_bytes();
+        Some(u32::from_le_bytes([a, b, c, d]))
     }
 
     /// Whether a command is held until its skip is decided.

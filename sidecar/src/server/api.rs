@@ -52,6 +52,7 @@ fn routes() -> Router<ApiState> {
         .route("/v1/inspect/commands", get(inspect::commands))
         .route("/v1/inspect/story", get(inspect::story))
         .route("/v1/inspect/responses/{position}", get(inspect::response))
+        .route("/v1/inspect/history", get(inspect::history))
         .route("/v1/subscriptions/{name}", get(subscriptions::list))
         .route("/v1/subscriptions/{name}/{action}", post(subscriptions::request))
         .route("/v1/barrier", post(barrier::wait))
@@ -79,7 +80,7 @@ fn routes() -> Router<ApiState> {
                 "available endpoints: /v1/commands, /v1/commands/{id}, /v1/decisions, /v1/barrier, \
                  /v1/counters/{name}, /v1/sets/{name}, /v1/upstreams/{name}, /v1/snapshots, /v1/export, /v1/import, \
                  /v1/inspect/commands, /v1/inspect/story, /v1/inspect/responses/{position}, \
-                 /v1/subscriptions/{name}, /v1/status",
+                 /v1/inspect/history, /v1/subscriptions/{name}, /v1/status",
             )
         })
 }

@@ -48,7 +48,7 @@ impl Snapshots {
                     Err(error) => _ = failure.get_or_insert(error),
                 }
             }
-            found.sort_by_key(|snapshot| Reverse(snapshot.manifest.id.position));
+            found.sort_by_key(|snapshot| Reverse(snapshot.manifest.key()));
             found.dedup_by(|later, first| later.manifest == first.manifest);
             found.sort_by_key(|snapshot| snapshot.is_rejected);
             match failure {

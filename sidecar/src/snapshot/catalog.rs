@@ -79,7 +79,7 @@ impl Catalog {
                 Err(error) => catalog.unsupported = Some(error.to_string()),
             }
         }
-        catalog.snapshots.sort_by_key(|manifest| manifest.id.position);
+        catalog.snapshots.sort_by_key(Manifest::key);
         Ok(catalog)
     }
 
@@ -105,8 +105,16 @@ impl Catalog {
         !self.rejected.is_empty() && self.rejected.contains_key(&manifest.name())
     }
 
-    /// Whether a snapshot may replace the log: it has failed no check, and includes no command that was skipped since.
+    /// Whether a snapshot may replace the log and older snapshots.
+    ///
+    /// A revision's own origin never does, because only the log shows whether its handover completed. It is kept for as
+    /// long as the snapshot that it was made from.
     pub(crate) fn is_trusted(&self, manifest: &Manifest) -> bool {
+        manifest.id.origin_of.is_none() && self.is_sound(manifest)
+    }
+
+    /// Whether a snapshot has failed no check, and includes no command that was skipped since.
+    pub(crate) fn is_sound(&self, manifest: &Manifest) -> bool {
         !self.is_rejected(manifest) && manifest.respects(&self.skips, &self.unaffected, &self.lineage)
     }
 
@@ -135,9 +143,9 @@ impl Catalog {
         recent.or_else(|| self.of(class).next()).map(|manifest| manifest.id.position)
     }
 
-    /// Whether any snapshot is damaged or not trusted.
+    /// Whether any snapshot is damaged or not sound.
     pub(super) fn has_doubtful(&self) -> bool {
-        self.damaged().next().is_some() || !self.snapshots.iter().all(|manifest| self.is_trusted(manifest))
+        self.damaged().next().is_some() || !self.snapshots.iter().all(|manifest| self.is_sound(manifest))
     }
 
     /// This log's files that are marked as damaged.
@@ -240,6 +248,18 @@ mod tests {
         catalog.skips.skipped.push(decree_wire::document::skips::Place { log, position: Position(15) });
         assert_eq!(trusted(&catalog), [10]);
         assert_eq!(catalog.garbage("a", 1, &[], false), Vec::<String>::new());
+    }
+
+    #[test]
+    fn an_origin_displaces_no_snapshot_and_lasts_as_long_as_its_source() {
+        let mut origin = manifest("a", 20);
+        origin.id.origin_of = Some(Position(20));
+        let snapshots = [manifest("a", 10), manifest("a", 20), origin.clone(), manifest("a", 30)];
+        let catalog = catalog(&snapshots);
+        let is_deleted =
+            |keep, manifest: &Manifest| catalog.garbage("a", keep, &[], false).contains(&manifest.name());
+        assert_eq!([3, 2].map(|keep| is_deleted(keep, &snapshots[0])), [false, true]);
+        assert_eq!([2, 1].map(|keep| is_deleted(keep, &origin)), [false, true]);
     }
 
     #[test]

@@ -11,6 +11,8 @@ use super::error::Error;
 const FORMAT: u32 = 1;
 /// The version of a manifest with `events`. A sidecar that ignored them would purge unsent events.
 pub(super) const EVENTS_FORMAT: u32 = 2;
+/// The version of a manifest with `originOf`. A sidecar that ignored it would restore the state of an aborted handover.
+pub(super) const ORIGIN_FORMAT: u32 = 3;
 
 #[derive(Serialize, Deserialize)]
 struct Versioned<T> {
@@ -35,7 +37,7 @@ pub(crate) fn decode<T: DeserializeOwned>(name: &str, bytes: &[u8]) -> Result<T,
     let unreadable = |error: serde_json::Error| Error::Failed(format!("cannot parse {name}: {error}"));
     let Versioned::<serde_json::Value> { format, content } =
         serde_json::from_str(json).map_err(unreadable)?;
-    if !(FORMAT..=EVENTS_FORMAT).contains(&format) {
+    if !(FORMAT..=ORIGIN_FORMAT).contains(&format) {
         return Err(Error::Failed(format!("{name} has snapshot format {format}; upgrade this sidecar")));
     }
     serde_json::from_value(content).map_err(unreadable)

@@ -1,9 +1,8 @@
-//! Stores and awaits the snapshot of a handover, which has its own vote instead of a round.
+//! Stores and awaits the snapshots of a handover, which has its own vote instead of a round.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use decree_wire::position::Position;
 use tokio::time::{sleep, timeout};
 
 use super::Snapshots;
@@ -11,15 +10,30 @@ use super::capture::Capture;
 use super::error::Error;
 use super::publish::Published;
 use super::save::wait_for_events;
+use crate::protocol::snapshot_key::SnapshotKey;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval between checks whether the other members have copied a snapshot. A class may be paused meanwhile.
+const COPY_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Which of this class's snapshots the other Raft members have, if there is no bucket.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Copies {
+    /// The newest one that every reachable member has.
+    pub(crate) on_all: Option<SnapshotKey>,
+    /// Those that a majority of the voters has.
+    pub(crate) on_majority: Vec<SnapshotKey>,
+}
 
 /// These methods may be called from any runtime. Their callers apply the timeouts.
 impl Snapshots {
     pub(crate) async fn store_confirmed(&self, capture: Capture) -> Result<(), Error> {
         let snapshots = self.clone();
         let stored = self.on_main_runtime(async move {
-            wait_for_events(&capture).await?;
+            // An origin has no commands beyond the snapshot that it was made from.
+            if capture.id.origin_of.is_none() {
+                wait_for_events(&capture).await?;
+            }
             Box::pin(snapshots.publish(Arc::new(capture), None)).await
         });
         match stored.await? {
@@ -28,39 +42,49 @@ impl Snapshots {
         }
     }
 
-    /// Whether the last listing had a trusted snapshot of this class at `position`.
-    pub(crate) fn has(&self, position: Position) -> bool {
+    /// Whether the last listing had this snapshot of this class, and it is sound.
+    pub(crate) fn has(&self, key: SnapshotKey) -> bool {
         self.active().zip(self.catalog()).is_some_and(|(active, catalog)| {
-            catalog.trusted_of(&active.settings.class).any(|manifest| manifest.id.position == position)
+            catalog
+                .of(&active.settings.class)
+                .any(|manifest| manifest.key() == key && catalog.is_sound(manifest))
         })
     }
 
-    /// Records that some agent has stored a snapshot at `position`.
-    pub(crate) fn announce(&self, position: Position) {
-        self.0.saved.send_replace(Some(position));
+    /// Records that some agent has stored a snapshot.
+    pub(crate) fn announce(&self, key: SnapshotKey) {
+        self.0.saved.send_replace(Some(key));
         self.0.stale.notify_one();
     }
 
-    pub(crate) async fn wait_until_stored(&self, position: Position) {
+    pub(crate) async fn wait_until_stored(&self, key: SnapshotKey) {
         let mut catalog = self.0.catalog.subscribe();
-        while !self.has(position) {
+        while !self.has(key) {
             if timeout(POLL_INTERVAL, catalog.changed()).await.is_err() {
-                self.announce(position);
+                self.announce(key);
             }
         }
     }
 
-    /// Records the newest snapshot of this class that every reachable member has.
-    pub(crate) fn set_shared(&self, position: Option<Position>) {
-        *self.0.shared.lock() = position;
+    pub(crate) fn set_copies(&self, copies: Copies) {
+        *self.0.copies.lock() = copies;
     }
 
-    /// Waits until the snapshot at `position` can outlive this member's volume.
-    pub(crate) async fn wait_until_shared(&self, position: Position) {
+    /// Waits until a snapshot can outlive this member's volume, even if all members of its class go away.
+    pub(crate) async fn wait_until_shared(&self, key: SnapshotKey) {
+        self.wait_for_copies(key, |copies| copies.on_all >= Some(key)).await;
+    }
+
+    /// Waits until a snapshot is as safe as a committed entry.
+    pub(crate) async fn wait_until_durable(&self, key: SnapshotKey) {
+        self.wait_for_copies(key, |copies| copies.on_majority.contains(&key)).await;
+    }
+
+    async fn wait_for_copies(&self, key: SnapshotKey, are_enough: impl Fn(&Copies) -> bool) {
         let is_local = self.settings().is_some_and(|settings| settings.stores_log && !settings.has_bucket());
-        while is_local && *self.0.shared.lock() < Some(position) {
-            self.announce(position);
-            sleep(POLL_INTERVAL).await;
+        while is_local && !are_enough(&self.0.copies.lock()) {
+            self.announce(key);
+            sleep(COPY_POLL_INTERVAL).await;
         }
     }
 }

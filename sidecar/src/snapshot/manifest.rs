@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   CLASS/POSITION-LOG.manifest
+//!   CLASS/POSITION-LOG.origin-BEGIN.manifest     the same position, as the first agent of a new revision holds it
 //!   CLASS/POSITION-LOG.manifest.rejected         marks a snapshot that failed its check in a restore
 //!   CLASS/POSITION-LOG.KIND-RANDOM.zst           a part, which later snapshots may reference too
 //!   CLASS/POSITION-LOG.KIND-RANDOM.zst.damaged   marks a file that failed verification
@@ -19,6 +20,7 @@ use super::checked_json;
 use super::error::Error;
 use super::part::Part;
 use crate::protocol::revisions::StoredRevisions;
+use crate::protocol::snapshot_key::SnapshotKey;
 use crate::util::ambient::random_id;
 
 pub(super) const MANIFEST_SUFFIX: &str = ".manifest";
@@ -87,6 +89,9 @@ pub(crate) struct SnapshotId {
     pub(crate) log: Incarnation,
     /// The last entry that the snapshot includes.
     pub(crate) position: Position,
+    /// See [`SnapshotKey::origin_of`].
+    #[serde(default, rename = "originOf", skip_serializing_if = "Option::is_none")]
+    pub(crate) origin_of: Option<Position>,
 }
 
 /// The application's state in a snapshot.
@@ -112,13 +117,21 @@ pub(crate) struct Segment {
 
 impl Manifest {
     pub(crate) fn name(&self) -> String {
-        format!("{}{MANIFEST_SUFFIX}", self.id.stem())
+        let origin = self.id.origin_of.map(|begin| format!(".origin-{begin}")).unwrap_or_default();
+        format!("{}{origin}{MANIFEST_SUFFIX}", self.id.stem())
+    }
+
+    pub(crate) fn key(&self) -> SnapshotKey {
+        SnapshotKey { position: self.id.position, origin_of: self.id.origin_of }
     }
 
     pub(crate) fn encode(&self) -> Result<Bytes, Error> {
-        match self.events.is_empty() {
-            true => checked_json::encode(self),
-            false => checked_json::encode_as(checked_json::EVENTS_FORMAT, self),
+        if self.id.origin_of.is_some() {
+            checked_json::encode_as(checked_json::ORIGIN_FORMAT, self)
+        } else if self.events.is_empty() {
+            checked_json::encode(self)
+        } else {
+            checked_json::encode_as(checked_json::EVENTS_FORMAT, self)
         }
     }
 
@@ -171,6 +184,10 @@ impl Manifest {
 }
 
 impl SnapshotId {
+    pub(crate) fn new(class: String, log: Incarnation, position: Position) -> Self {
+        Self { class, log, position, origin_of: None }
+    }
+
     fn stem(&self) -> String {
         stem(&class_folder(&self.class), &self.log, self.position)
     }
@@ -268,8 +285,7 @@ pub(crate) mod tests {
     }
 
     pub(crate) fn manifest(class: &str, position: u64) -> Manifest {
-        let id =
-            SnapshotId { class: class.into(), log: Incarnation("log".into()), position: Position(position) };
+        let id = SnapshotId::new(class.into(), Incarnation("log".into()), Position(position));
         let part = |kind| Part { name: id.part_name(kind), bytes: 1, sha256: String::new() };
         Manifest {
             revisions: None,
@@ -288,8 +304,7 @@ pub(crate) mod tests {
     #[test]
     fn a_file_belongs_to_the_log_only_up_to_the_fork_of_its_epoch() {
         let name = |log: &str, position| {
-            SnapshotId { class: "../a".into(), log: Incarnation(log.into()), position: Position(position) }
-                .part_name("values")
+            SnapshotId::new("../a".into(), Incarnation(log.into()), Position(position)).part_name("values")
         };
         let position = |log, position| lineage().position_of(&name(log, position)).map(|at| at.0);
         assert_eq!([position("old", 5), position("old", 6)], [Some(5), None]);

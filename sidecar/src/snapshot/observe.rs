@@ -14,6 +14,7 @@ use super::capture::Capture;
 use super::error::Error;
 use crate::protocol::note::{CallNote, Content, Note};
 use crate::protocol::rounds::{Duty, Rounds};
+use crate::protocol::snapshot_key::SnapshotKey;
 use crate::protocol::vote::Vote;
 
 /// Limit on the rejections that wait to be marked in the store.
@@ -52,7 +53,7 @@ impl Snapshots {
     ) -> Option<Task> {
         let is_own_class = self.active()?.settings.class == *class;
         if let Step::End { round, saved: true } = step {
-            self.announce(*round);
+            self.announce(SnapshotKey::at(*round));
             if is_own_class && is_live {
                 self.report(reason::SNAPSHOT_FAILED, None);
             }

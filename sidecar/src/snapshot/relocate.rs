@@ -45,10 +45,7 @@ impl Snapshots {
                 let current = self.refresh().await?;
                 let previous = self.load(&**bucket, current.lineage.clone()).await?;
                 for manifest in &previous.snapshots {
-                    if current
-                        .of(&manifest.id.class)
-                        .all(|existing| existing.id.position < manifest.id.position)
-                    {
+                    if current.of(&manifest.id.class).all(|existing| existing.key() < manifest.key()) {
                         if let Some(why) = previous.rejected.get(&manifest.name()) {
                             candidate::mark(&*self.store()?, &manifest.name(), why).await?;
                         }

@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use decree_wire::position::Position;
 use tokio::sync::watch;
 
 use super::Snapshots;
@@ -11,6 +10,7 @@ use super::catalog::Catalog;
 use super::error::Error;
 use super::manifest::{DAMAGED_SUFFIX, Manifest};
 use super::store::{self, Files, Store};
+use crate::protocol::snapshot_key::SnapshotKey;
 use crate::util::ambient;
 
 impl Snapshots {
@@ -76,8 +76,8 @@ impl Snapshots {
         self.location()?.local.read_range(name, offset, length).await
     }
 
-    /// Watches the last round that stored a snapshot, of any class.
-    pub(crate) fn saved(&self) -> watch::Receiver<Option<Position>> {
+    /// Watches the last snapshot that any class is known to have stored.
+    pub(crate) fn saved(&self) -> watch::Receiver<Option<SnapshotKey>> {
         self.0.saved.subscribe()
     }
 

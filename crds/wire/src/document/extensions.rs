@@ -18,7 +18,7 @@ use super::skips::UnaffectedClasses;
 use super::snapshots::S3;
 use super::{ACCESS_LEVEL, Document, Error, Tls, enrich};
 use crate::position::Position;
-use crate::rollout::Rollout;
+use crate::rollout::{Rollout, StateSharing};
 use crate::settings::{CLASSES_LEVEL, EVENT_CONTROLS_LEVEL, IMPORT_LEVEL};
 use crate::subscription::{Webhook, path_error};
 
@@ -36,6 +36,9 @@ pub struct Extensions {
     /// The classes whose rollout strategy is `Handover`, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub rollouts: BTreeMap<String, Rollout>,
+    /// The classes that share their first start or have a request for a resync, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub state_sharing: BTreeMap<String, StateSharing>,
     /// The classes whose agents wait for the settings entry that adds them, instead of replaying the log before it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub start_now: Vec<String>,

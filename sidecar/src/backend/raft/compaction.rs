@@ -20,8 +20,10 @@ use super::peers::client::PeerClient;
 use super::types::MemberId;
 use super::view::{MemberProgress, View};
 use crate::log::Log;
+use crate::protocol::snapshot_key::SnapshotKey;
 use crate::snapshot::Snapshots;
 use crate::snapshot::catalog::{Catalog, trim_bound};
+use crate::snapshot::confirmed::Copies;
 use crate::snapshot::error::Error;
 use crate::snapshot::manifest::Manifest;
 use crate::snapshot::settings::Settings;
@@ -47,7 +49,7 @@ pub(crate) struct Consumers {
     /// Whether the group publishes to a decisions topic.
     pub(crate) publishes: bool,
     /// The snapshot that the local replica needs to take its class over.
-    pub(crate) awaited: Option<Position>,
+    pub(crate) awaited: Option<SnapshotKey>,
     /// The first entry that a subscription still has to send. Purges rely on the snapshots' record of it instead.
     pub(crate) unsent_from: Option<Position>,
 }
@@ -112,8 +114,8 @@ impl Compaction {
         let Some(settings) = self.snapshots.settings() else { return true };
         let view = self.log.view();
         let is_local = settings.configured.s3.is_none();
-        if let Some(position) = consumers.awaited.filter(|at| is_local && !self.snapshots.has(*at)) {
-            Box::pin(self.fetch(&view, &settings.class, position)).await;
+        if let Some(key) = consumers.awaited.filter(|key| is_local && !self.snapshots.has(*key)) {
+            Box::pin(self.fetch(&view, &settings.class, key)).await;
         }
         let archived = self.archived(&settings).await;
         self.record_log_start(&archived);
@@ -137,13 +139,14 @@ impl Compaction {
         };
         let is_shared =
             |manifest: &&Manifest| inventories.values().all(|(_, other)| other.snapshots.contains(manifest));
-        self.snapshots
-            .set_shared(catalog.of(&settings.class).rfind(is_shared).map(|manifest| manifest.id.position));
+        self.snapshots.set_copies(Copies {
+            on_all: catalog.of(&settings.class).rfind(is_shared).map(Manifest::key),
+            on_majority: catalog.of(&settings.class).filter(is_durable).map(Manifest::key).collect(),
+        });
         let durable = catalog.snapshots.iter().filter(is_durable);
         settled &= durable.clone().count() == catalog.snapshots.len();
         // With S3, the catalog is refreshed in the background after each announcement.
-        settled &=
-            *self.snapshots.saved().borrow() <= catalog.snapshots.last().map(|newest| newest.id.position);
+        settled &= *self.snapshots.saved().borrow() <= catalog.snapshots.last().map(Manifest::key);
         self.log.node.holders.set(is_local.then(|| self.holders(&catalog.snapshots, &inventories)).flatten());
 
         // A full disk outweighs a fallback for the first snapshot, a rebuild of the local application, and retention.
@@ -252,7 +255,7 @@ impl Compaction {
 
     /// Copies one snapshot from the first member that offers it. The class is paused meanwhile, so this also asks the
     /// learners, and does not wait for members that are down.
-    async fn fetch(&self, view: &View, class: &str, position: Position) {
+    async fn fetch(&self, view: &View, class: &str, key: SnapshotKey) {
         let Ok(lineage) = self.snapshots.lineage().await else { return };
         let mut responses: FuturesUnordered<_> = view
             .members
@@ -263,9 +266,7 @@ impl Compaction {
         while let Some(response) = responses.next().await {
             let Some((id, (peer, inventory))) = response else { continue };
             let is_wanted = |manifest: &&Manifest| {
-                manifest.id.class == class
-                    && manifest.id.position == position
-                    && lineage.includes(&manifest.id)
+                manifest.id.class == class && manifest.key() == key && lineage.includes(&manifest.id)
             };
             let Some(manifest) = inventory.snapshots.iter().find(is_wanted).cloned() else { continue };
             if self.copy(&manifest, &Inventories::from([(id, (peer, inventory))])).await {
@@ -282,9 +283,8 @@ impl Compaction {
         let mut manifests: Vec<&Manifest> =
             offered.filter(|manifest| catalog.lineage.includes(&manifest.id)).collect();
         manifests.extend(&catalog.snapshots);
-        manifests.sort_by_key(|manifest| {
-            (manifest.id.class != settings.class, std::cmp::Reverse(manifest.id.position))
-        });
+        manifests
+            .sort_by_key(|manifest| (manifest.id.class != settings.class, std::cmp::Reverse(manifest.key())));
         manifests.dedup();
         let rejected: BTreeMap<_, _> =
             inventories.values().flat_map(|(_, inventory)| &inventory.rejected).collect();
@@ -355,15 +355,14 @@ impl Compaction {
         // An imported snapshot lies before the log's start. Every member can unpack it from the log.
         let local: Vec<_> =
             local.iter().filter(|manifest| manifest.id.position >= self.log.node.position(0)).collect();
-        let covers = |inventory: &Inventory, class: &str| {
-            inventory
-                .snapshots
-                .iter()
-                .any(|manifest| manifest.id.class == class && manifest.id.position >= first)
+        let covers = |inventory: &Inventory, own: &Manifest| {
+            // No older snapshot can stand in for a revision's origin.
+            let oldest = if own.id.origin_of.is_some() { own.key() } else { SnapshotKey::at(first) };
+            inventory.snapshots.iter().any(|other| other.id.class == own.id.class && other.key() >= oldest)
         };
         let complete = inventories
             .iter()
-            .filter(|(_, (_, inventory))| local.iter().all(|manifest| covers(inventory, &manifest.id.class)));
+            .filter(|(_, (_, inventory))| local.iter().all(|manifest| covers(inventory, manifest)));
         (!local.is_empty()).then(|| complete.map(|(id, _)| *id).collect())
     }
 }

@@ -16,7 +16,7 @@ use super::source::Source;
 use crate::backup::error::Error;
 use crate::backup::format::header::Trailer;
 use crate::log::follower::Follower;
-use crate::log::{self, Log};
+use crate::log::{self, Log, StoredEntry};
 use crate::protocol::subscriptions::ledger::Ledger;
 use crate::replica::Values;
 use crate::snapshot::catalog::Catalog;
@@ -47,7 +47,7 @@ impl Base {
         lineage: &Lineage,
         head: Position,
     ) -> Result<Self, Error> {
-        let trusted = trusted_snapshots(source, lineage, head).await?;
+        let trusted = trusted_snapshots(source, lineage, head, request.until).await?;
         let Request { until, since, .. } = *request;
         if let Some(base) = Self::of_snapshots(source, trusted.iter().rev(), [until, since]).await? {
             return Ok(base);
@@ -143,21 +143,62 @@ impl Base {
     }
 }
 
-/// The snapshots before `head` that may replace the log, oldest first.
+/// The snapshots before `head` that may replace the log, oldest first. A revision's origin takes the place of the snapshot
+/// that it was made from, if that revision became active by `until`.
 async fn trusted_snapshots(
     source: &Source,
     lineage: &Lineage,
     head: Position,
+    until: Option<Point>,
 ) -> Result<Vec<Manifest>, Error> {
     let Some((store, _)) = &source.snapshots else { return Ok(Vec::new()) };
     let mut catalog = Catalog::load(&**store, lineage.clone()).await?;
     catalog.skips.clone_from(&source.skips);
     catalog.unaffected.clone_from(&source.unaffected);
-    let trusted = catalog
-        .snapshots
-        .iter()
-        .filter(|manifest| manifest.needed_until() < head && catalog.is_trusted(manifest));
-    Ok(trusted.cloned().collect())
+    let mut trusted: Vec<Manifest> = Vec::new();
+    for manifest in &catalog.snapshots {
+        if manifest.needed_until() >= head || !catalog.is_sound(manifest) {
+            continue;
+        }
+        if manifest.id.origin_of.is_some() {
+            if !was_activated(source, manifest, head, until).await? {
+                continue;
+            }
+            trusted.retain(|earlier| {
+                (&earlier.id.class, earlier.id.position) != (&manifest.id.class, manifest.id.position)
+            });
+        }
+        trusted.push(manifest.clone());
+    }
+    Ok(trusted)
+}
+
+/// Whether the handover of an origin completed before `head` and by `until`.
+async fn was_activated(
+    source: &Source,
+    origin: &Manifest,
+    head: Position,
+    until: Option<Point>,
+) -> Result<bool, Error> {
+    let Some(mut revisions) = origin.revisions.as_ref().map(|stored| stored.revisions.clone()) else {
+        return Ok(false);
+    };
+    if !is_readable(&*source.log, revisions.changed).await? {
+        return Ok(false);
+    }
+    let mut reader = ExportReader::open(&source.log, revisions.changed.next()).await?;
+    while reader.position() < head {
+        for StoredEntry { entry, .. } in reader.read(head).await? {
+            if entry.position >= head || !is_within(until, entry.position, entry.log_time) {
+                return Ok(false);
+            }
+            revisions.observe(&entry, &origin.id.class);
+            if revisions.open.as_ref().map(|open| open.begin) != origin.id.origin_of {
+                return Ok(revisions.began == origin.id.origin_of);
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// Returns `None` if the snapshot is damaged or was just pruned.

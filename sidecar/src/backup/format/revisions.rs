@@ -10,7 +10,7 @@ use decree_wire::rollout::Activation;
 use serde::{Deserialize, Serialize};
 
 use super::header::Header;
-use crate::protocol::revisions::{Phase, Revisions};
+use crate::protocol::revisions::{OpenHandover, Revisions};
 use crate::snapshot::manifest::Manifest;
 
 const MAX_CLASSES: usize = 1024;
@@ -90,8 +90,8 @@ impl RevisionTracker {
         if let Body::Control(Control::Settings(settings)) = &entry.body {
             let index = self.gaps.iter().position(|gap| gap.contains(&entry.position));
             gap = index.map(|index| self.gaps.remove(index));
-            for (name, class) in &settings.classes {
-                if class.extensions.handover && self.classes.len() < MAX_CLASSES {
+            for name in settings.classes.keys() {
+                if self.classes.len() < MAX_CLASSES {
                     self.classes.entry(name.clone()).or_default();
                 }
             }
@@ -159,10 +159,7 @@ impl Timeline {
 
     /// The position after which the class has stopped, if the revision that continues is not decided yet.
     fn stop(&self) -> Option<Position> {
-        let open = self.revisions.open.as_ref().map(|open| match open.phase {
-            Phase::Saving(_, position) | Phase::Loading(position) => position,
-            Phase::Stopping | Phase::Replaying => open.begin,
-        });
+        let open = self.revisions.open.as_ref().map(OpenHandover::last_position);
         self.revisions.final_snapshot.or(open)
     }
 

@@ -72,8 +72,7 @@ fn adapt_all(
     lineage: &Lineage,
     staging: &Staging,
 ) -> Result<Vec<Manifest>, Error> {
-    let id =
-        |class: String, position| SnapshotId { class, log: lineage.epoch_of(position).clone(), position };
+    let id = |class: String, position| SnapshotId::new(class, lineage.epoch_of(position).clone(), position);
     let mut manifests = Vec::new();
     for original in header.snapshots() {
         let id = id(adapter.class(&original.id.class), original.id.position);

@@ -108,10 +108,15 @@ impl Engine {
 
     /// Stores a snapshot of `v1`, by an agent that has read ahead to the log's end.
     pub(crate) async fn snapshot(&self, position: Position) -> String {
+        self.store_snapshot(position, None).await
+    }
+
+    /// The same for the origin of the handover at `origin_of`, if given.
+    pub(super) async fn store_snapshot(&self, position: Position, origin_of: Option<Position>) -> String {
         let store = self.snapshots.store().unwrap();
         let staging = self.area.create().unwrap();
         let log = self.log.incarnation().await.unwrap();
-        let id = SnapshotId { class: self.class.into(), log: log.clone(), position };
+        let id = SnapshotId { origin_of, ..SnapshotId::new(self.class.into(), log.clone(), position) };
         let mut content = Values::initial(&self.read(position).await, self.settings.clone());
         content.subscriptions = self.follow(Ledger::default(), 0..position.next().0).await;
         let last = Place { log: log.clone(), position: Position(self.log.head().await.unwrap().0 - 1) };

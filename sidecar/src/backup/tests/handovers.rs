@@ -4,7 +4,8 @@ use decree_wire::position::Position;
 
 use super::engine::{BEFORE_STORED, Engine, at};
 use crate::backup::export::request::Point;
-use crate::backup::format::verify::verify;
+use crate::backup::format::frame::FrameReader;
+use crate::backup::format::verify::{read_header, verify};
 use crate::protocol::note::{self, Content, HandoverNote, Note};
 
 impl Engine {
@@ -14,7 +15,8 @@ impl Engine {
         engine.note(HandoverNote::Claim { revision: "v1".into() }).await;
         engine.command().await;
         engine.command().await;
-        let request = note::Request { revision: Some("v2".into()), generation: 1, voters };
+        let request =
+            note::Request { revision: Some("v2".into()), generation: 1, voters, ..note::Request::default() };
         engine.note(HandoverNote::Begin { after: Position(1), request }).await;
         engine.command().await;
         engine
@@ -133,4 +135,25 @@ async fn the_entry_at_a_handover_keeps_its_fingerprint_beside_an_earlier_snapsho
     let mut new = Engine::new("a").await;
     new.import(&old.export(None, at(4)).await.unwrap(), None).await.unwrap();
     assert_eq!(new.read(Position(4)).await.mark, old.read(Position(4)).await.mark);
+}
+
+#[tokio::test]
+async fn an_export_has_a_revisions_origin_only_if_its_handover_completed_in_time() {
+    let begin = Position(4);
+    let activate = HandoverNote::Activate { begin, origin: Some(begin), address: None };
+    let abort = HandoverNote::Abort { begin, why: String::new() };
+    for (end, until, expected) in
+        [(&activate, None, Some(begin)), (&activate, at(7), None), (&abort, None, None)]
+    {
+        let mut engine = Engine::handing_over(1).await;
+        engine.note(HandoverNote::Stopped { begin, position: begin, vote: String::new() }).await;
+        engine.snapshot(begin).await;
+        engine.note(HandoverNote::Saved { begin }).await;
+        engine.store_snapshot(begin, Some(begin)).await;
+        engine.note(end.clone()).await;
+        let file = engine.export(None, until).await.unwrap();
+        let header = read_header(&mut FrameReader::open(&file[..]).unwrap()).unwrap().0;
+        let origins: Vec<_> = header.snapshots().iter().map(|manifest| manifest.id.origin_of).collect();
+        assert_eq!(origins, [expected], "{end:?} until {until:?}");
+    }
 }

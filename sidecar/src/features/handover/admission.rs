@@ -25,6 +25,11 @@ impl Admission for Handover {
         self.view().is_interrupted()
     }
 
+    fn is_chosen(&self) -> bool {
+        let view = self.view();
+        view.open_resync().is_some_and(|resync| resync.uid == view.own.uid)
+    }
+
     fn observe(&self, entries: &[StoredEntry]) {
         self.view.send_if_modified(|view| {
             let mut has_changed = false;
@@ -117,14 +122,20 @@ async fn try_to_join(replica: &mut dyn Host, handover: &Handover) -> Result<bool
             handover.abort(begin, "the new pod's application or sidecar restarted").await;
         }
         handover.change(|view| {
-            let is_admitted = view.revisions.admits(&view.own.revision);
+            view.provided_for = None;
             view.holding =
-                if is_admitted { Holding::StateOf(view.revisions.began) } else { Holding::Nothing };
+                if view.may_join() { Holding::StateOf(view.revisions.began) } else { Holding::Nothing };
         });
     }
-    let (role, trouble, is_needed, is_due) = {
+    let (role, trouble, outdated, is_needed, is_due) = {
         let view = handover.view();
-        (view.role(), messages::inactive(&view), view.is_needed(), view.is_due(now_ms()))
+        (
+            view.role(),
+            messages::inactive(&view),
+            messages::outdated(&view),
+            view.is_needed(),
+            view.is_due(now_ms()),
+        )
     };
     if role == Role::Retired && !handover.view().was_retired {
         handover.change(|view| view.was_retired = true);
@@ -137,7 +148,7 @@ async fn try_to_join(replica: &mut dyn Host, handover: &Handover) -> Result<bool
             replica.retire();
             replica.save_revisions().map(|()| false)
         }
-        _ if replica.has_state() => Err(replica.discard_state(messages::OUTDATED)),
+        _ if replica.has_state() => Err(replica.discard_state(outdated)),
         _ if is_due && !replica.has_hold() => incoming::begin(replica, handover).await,
         _ => Ok(false),
     }

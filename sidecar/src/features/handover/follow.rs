@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use decree_wire::position::Position;
 use decree_wire::rollout::Role;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -10,6 +9,7 @@ use super::{Handover, RETRY_DELAY, ReplicaFacts, View};
 use crate::log;
 use crate::log::follower::Follower;
 use crate::protocol::revisions::Phase;
+use crate::protocol::snapshot_key::SnapshotKey;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long the reader stays open after it was last needed, so that a handover does not wait for a new one.
@@ -23,6 +23,8 @@ impl Handover {
             let view = self.view();
             std::mem::replace(&mut roll_call, view.roll_call) != view.roll_call
                 || view.limit().is_some()
+                // A replica whose events wait for a majority may have stopped reading.
+                || view.requested_resync().is_some()
                 || !is_running
                 || is_behind
         };
@@ -69,11 +71,11 @@ impl Handover {
                 break;
             }
             let saved = newest_snapshot(&self.view());
-            if let Some(position) = saved
+            if let Some(key) = saved
                 && announced != saved
             {
                 announced = saved;
-                self.snapshots.announce(position);
+                self.snapshots.announce(key);
             }
             if is_needed() {
                 needed = Instant::now();
@@ -98,9 +100,10 @@ impl Handover {
 }
 
 /// The last snapshot that a handover has stored, which a member without S3 must copy.
-fn newest_snapshot(View { revisions, .. }: &View) -> Option<Position> {
-    match revisions.open.as_ref().map(|open| &open.phase) {
-        Some(Phase::Loading(position)) => Some(*position),
-        _ => revisions.final_snapshot.or(revisions.active.origin),
-    }
+fn newest_snapshot(View { revisions, .. }: &View) -> Option<SnapshotKey> {
+    let position = match revisions.open.as_ref().map(|open| &open.phase) {
+        Some(Phase::Loading(position)) => *position,
+        _ => revisions.final_snapshot.or(revisions.active.origin)?,
+    };
+    Some(revisions.snapshot_at(position))
 }

@@ -7,10 +7,12 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::{Handover, Holding, Replay, View, messages};
-use crate::protocol::note::HandoverNote;
+use crate::protocol::note::{HandoverNote, Request};
 use crate::protocol::revisions::Phase;
+use crate::protocol::snapshot_key::SnapshotKey;
 use crate::replica::ports::host::Incoming;
 use crate::replica::{Halt, POLL_INTERVAL};
+use crate::snapshot::error::Error;
 
 /// How long to wait for the application before the revisions are checked again.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,38 +28,60 @@ pub(super) async fn begin(replica: &mut dyn Incoming, handover: &Handover) -> Re
         };
         started?;
     }
-    let snapshots = &handover.snapshots;
-    let after = handover.view().revisions.changed;
-    // Do not pause the class for a snapshot that cannot be fetched.
-    let is_store_readable = snapshots.candidates().await.is_ok();
-    let Some(voters) = handover.roll_call().await else { return Ok(false) };
-    if !is_store_readable {
-        return Ok(false);
-    }
-    let wanted = {
-        let view = handover.view();
-        if view.revisions.admits(&view.own.revision) {
-            return Ok(false);
-        }
-        view.wanted().map(|generation| (view.own.revision.clone(), generation))
-    };
-    let Some(wanted) = wanted else { return Ok(false) };
-    let Some(begin) = handover.begin(after, Some(wanted), &voters).await else { return Ok(false) };
-    tracing::info!(%begin, voters = voters.len(), "a handover to this agent began");
+    let Some(begin) = ask_for_class(handover).await else { return Ok(false) };
+    tracing::info!(%begin, "a handover to this agent began");
     handover.change(|view| view.holding = Holding::StateOf(Some(begin)));
     let snapshot = async {
-        if voters.is_empty() {
-            let Some(position) = handover.view().revisions.final_snapshot else { return };
-            _ = timeout(FINAL_SNAPSHOT_TIMEOUT, snapshots.wait_until_stored(position)).await;
+        let is_being_saved = |phase: &Phase| matches!(phase, Phase::Stopping | Phase::Saving(..));
+        handover.wait(|view| view.open(begin).is_some_and(|open| !is_being_saved(&open.phase))).await;
+        let Some(key) = handover.view().awaited_snapshot() else { return };
+        let stored = handover.snapshots.wait_until_stored(key);
+        if is_replay(handover, begin) {
+            _ = timeout(FINAL_SNAPSHOT_TIMEOUT, stored).await;
         } else {
-            handover
-                .wait(|view| view.open(begin).is_some_and(|open| matches!(open.phase, Phase::Loading(_))))
-                .await;
-            let position = handover.view().origin().unwrap_or_default();
-            snapshots.wait_until_stored(position).await;
+            stored.await;
         }
     };
     Ok(while_open(handover, begin, snapshot).await.is_some())
+}
+
+/// Returns the `Begin` entry, if this agent's request has won.
+async fn ask_for_class(handover: &Handover) -> Option<Position> {
+    let after = handover.view().revisions.changed;
+    // Do not pause the class for a snapshot that cannot be fetched.
+    let is_store_readable = handover.snapshots.candidates().await.is_ok();
+    let needs_majority = {
+        let view = handover.view();
+        view.revisions.awaited_origin.is_none() && view.requested_resync().is_none()
+    };
+    let voters = if needs_majority { handover.roll_call().await? } else { Vec::new() };
+    if !is_store_readable {
+        return None;
+    }
+    let request = request(&handover.view())?;
+    match request.resync {
+        Some(_) => handover.begin(after, Request { voters: 1, ..request }).await,
+        // A request that was withdrawn meanwhile leaves this agent without a roll call.
+        None if !needs_majority && handover.view().revisions.awaited_origin.is_none() => None,
+        None => handover.begin_with_voters(after, request, &voters).await,
+    }
+}
+
+/// What this agent asks for, without the number of voters. `None` if it no longer needs the class.
+fn request(view: &View) -> Option<Request> {
+    let starts_class = view.may_start_class();
+    let generation = view.wanted().or(starts_class.then_some(0))?;
+    (!view.revisions.admits(&view.own.revision)).then(|| Request {
+        revision: Some(view.own.revision.clone()),
+        generation,
+        voters: 0,
+        stores_origin: starts_class || view.rollout.as_ref().is_some_and(|rollout| rollout.stores_origin),
+        resync: if starts_class { None } else { view.requested_resync().cloned() },
+    })
+}
+
+fn is_replay(handover: &Handover, begin: Position) -> bool {
+    handover.view().open(begin).is_some_and(|open| open.phase == Phase::Replaying)
 }
 
 async fn while_open<T>(handover: &Handover, begin: Position, work: impl Future<Output = T>) -> Option<T> {
@@ -70,7 +94,7 @@ async fn while_open<T>(handover: &Handover, begin: Position, work: impl Future<O
 
 /// Aborts a handover whose snapshot could not be `restored`, and otherwise goes on with it.
 pub(super) async fn after_restore(
-    replica: &dyn Incoming,
+    replica: &mut dyn Incoming,
     handover: &Handover,
     restored: Result<(), Halt>,
     stop: &CancellationToken,
@@ -87,9 +111,18 @@ pub(super) async fn after_restore(
                 // No agent has applied a later command, so there is nothing to replay.
                 return Err(Halt::Handover);
             }
+            // The other agents will replay the same commands from the migrated state.
+            if open.request.stores_origin && origin.is_some() {
+                let prepared = stop.run_until_cancelled(prepare_origin(replica, handover, open.begin)).await;
+                if !prepared.ok_or(Halt::Stopped)?? {
+                    return Err(Halt::Handover);
+                }
+            }
             replica.set_start_head(open.begin.next());
             return Ok(());
         }
+        // There is no snapshot yet. The replica stops at the log's first settings.
+        Ok(()) if matches!(open.phase, Phase::Starting(_)) => return Ok(()),
         Ok(()) => return Err(Halt::Handover),
         Err(Halt::Wait(trouble) | Halt::Local(trouble) | Halt::Held(trouble) | Halt::Trimmed(trouble)) => {
             &trouble.message
@@ -108,28 +141,82 @@ pub(super) async fn activate(
     handover: &Handover,
     begin: Position,
 ) -> Result<(), Halt> {
-    let is_replay = handover.view().open(begin).is_some_and(|open| open.phase == Phase::Replaying);
     let replay = *handover.replay.lock();
     let origin = match replay {
         Some(replay) if replay.begin == begin => replay.origin,
-        _ if is_replay => {
+        _ if is_replay(handover, begin) => {
             handover.abort(begin, "the new pod's sidecar restarted").await;
             return Ok(());
         }
         _ => replica.position(),
     };
-    let Some(healthy) = while_open(handover, begin, replica.wait_for_application()).await else {
-        return Ok(());
+    // After a replay, the origin was stored before it.
+    let is_ready = if origin == replica.position() {
+        prepare_origin(replica, handover, begin).await?
+    } else {
+        wait_for_application(replica, handover, begin).await?
     };
-    if let Err(halt) = healthy {
-        handover.abort(begin, "the new pod's application restarted after it got the state").await;
-        return Err(halt);
+    if !is_ready {
+        return Ok(());
     }
     // No agent has applied the commands that waited, so they are not a replay.
     replica.set_start_head(replica.position().map_or(Position(0), Position::next));
     let address = handover.view().own.address.clone();
     handover.announce(begin, HandoverNote::Activate { begin, origin, address }).await;
     Ok(())
+}
+
+/// Waits until the application has started and migrated its state. Returns whether the handover is still open.
+async fn wait_for_application(
+    replica: &mut dyn Incoming,
+    handover: &Handover,
+    begin: Position,
+) -> Result<bool, Halt> {
+    let Some(healthy) = while_open(handover, begin, replica.wait_for_application()).await else {
+        return Ok(false);
+    };
+    if healthy.is_err() {
+        handover.abort(begin, "the new pod's application restarted after it got the state").await;
+    }
+    healthy.map(|()| true)
+}
+
+/// Waits for the application, and stores its state as the revision's origin if the handover asks for one. Returns whether
+/// the handover is still open.
+///
+/// A migration may draw random values or read the clock, so no other agent of the revision may repeat it.
+async fn prepare_origin(
+    replica: &mut dyn Incoming,
+    handover: &Handover,
+    begin: Position,
+) -> Result<bool, Halt> {
+    if !wait_for_application(replica, handover, begin).await? {
+        return Ok(false);
+    }
+    let stores_origin = handover.view().open(begin).is_some_and(|open| open.request.stores_origin);
+    let (true, Some(position)) = (stores_origin, replica.position()) else { return Ok(true) };
+    let key = SnapshotKey { position, origin_of: Some(begin) };
+    let store = async {
+        if !handover.snapshots.has(key) {
+            replica.save_origin(key).await?;
+        }
+        handover.snapshots.wait_until_durable(key).await;
+        Ok::<_, Error>(())
+    };
+    // A replay has no other timeout.
+    let limit = handover.view().timeout();
+    let stored = while_open(handover, begin, timeout(limit, store)).await;
+    replica.set_idle();
+    let why = match stored {
+        None => return Ok(false),
+        Some(Ok(Ok(()))) => return Ok(true),
+        Some(Ok(Err(error))) => format!("cannot take the new revision's first snapshot: {error}"),
+        Some(Err(_)) => {
+            format!("the new revision's first snapshot was not stored and copied within {limit:?}")
+        }
+    };
+    handover.abort(begin, &why).await;
+    Ok(false)
 }
 
 /// Activates a revision that has replayed another's commands, once the differences are accepted if there are any.

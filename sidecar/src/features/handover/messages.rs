@@ -6,10 +6,22 @@ use decree_wire::rollout::Role;
 
 use super::View;
 
-pub(super) const OUTDATED: &str = "its state is from an earlier or aborted handover";
-
 fn trouble(reason: &str, message: String) -> Trouble {
     Trouble { reason: reason.into(), message }
+}
+
+/// Why the state of an agent that is not active must be discarded.
+pub(super) fn outdated(view: &View) -> &'static str {
+    if is_resynced(view) {
+        "a resync has given its class the state of another pod"
+    } else {
+        "its state is from an earlier or aborted handover"
+    }
+}
+
+/// Whether the latest activation was a resync.
+fn is_resynced(View { revisions, .. }: &View) -> bool {
+    revisions.resynced.as_ref().is_some_and(|resynced| Some(resynced.position) == revisions.began)
 }
 
 /// Why the agent applies no commands, unless it is active.
@@ -17,8 +29,13 @@ pub(super) fn inactive(view: &View) -> Option<Trouble> {
     let own_revision = &view.own.revision;
     let active = view.revisions.active.revision.as_deref().unwrap_or_default();
     let failure = view.revisions.failure.as_ref().filter(|last| last.revision == *own_revision);
+    let is_new_class = view.revisions.active.revision.is_none() && !view.may_join();
     Some(match (view.role(), failure) {
         (Role::Active, _) => return None,
+        (Role::Retired, _) if is_resynced(view) && view.revisions.admits(own_revision) => trouble(
+            reason::RETIRED,
+            "A resync has given the class the state of another pod. This pod will restore it.".into(),
+        ),
         (Role::Retired, _) if own_revision == active => {
             trouble(reason::RETIRED, "This pod applies no more commands.".into())
         }
@@ -27,6 +44,17 @@ pub(super) fn inactive(view: &View) -> Option<Trouble> {
             format!(
                 "Revision {active} is active. This pod has revision {own_revision}, and applies no more commands."
             ),
+        ),
+        (_, Some(failure)) if is_new_class => trouble(
+            reason::HANDOVER_FAILED,
+            format!(
+                "The first pod's start was aborted: {}. Fix the application, or wait for the next attempt.",
+                failure.why
+            ),
+        ),
+        (_, None) if is_new_class => trouble(
+            reason::AWAITING_HANDOVER,
+            "The class is new. Its pods wait for the snapshot of the first one.".into(),
         ),
         (_, Some(failure)) => trouble(
             reason::HANDOVER_FAILED,

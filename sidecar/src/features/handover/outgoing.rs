@@ -2,9 +2,11 @@
 
 use decree_wire::position::Position;
 
-use super::{Handover, View};
+use super::resync::why_not_chosen;
+use super::{Handover, Holding, View};
 use crate::protocol::note::HandoverNote;
 use crate::protocol::revisions::Phase;
+use crate::protocol::snapshot_key::SnapshotKey;
 use crate::replica::Halt;
 use crate::replica::ports::host::Outgoing;
 
@@ -16,7 +18,9 @@ pub(super) async fn stop(
 ) -> Result<(), Halt> {
     replica.check_at_checkpoint()?;
     let part = async {
-        vote_and_save(replica, handover, begin).await;
+        if is_voter(replica, handover, begin).await {
+            vote_and_save(replica, handover, begin).await;
+        }
         std::future::pending::<()>().await;
     };
     tokio::select! {
@@ -25,7 +29,28 @@ pub(super) async fn stop(
         () = part => {}
     }
     replica.set_idle();
+    let has_kept_state = handover.view().holding == Holding::StateOf(Some(begin));
+    if has_kept_state {
+        handover.snapshots.forget_vote();
+        replica.forget_differences()?;
+    }
     Ok(())
+}
+
+/// Whether this agent votes. It aborts a resync that names it, but whose state it no longer has.
+async fn is_voter(replica: &dyn Outgoing, handover: &Handover, begin: Position) -> bool {
+    let objection = {
+        let view = handover.view();
+        let Some(request) = view.open_resync() else { return true };
+        if request.pod != view.own.agent {
+            return false;
+        }
+        why_not_chosen(&view, request, replica.instance_tag())
+    };
+    if let Some(why) = &objection {
+        handover.abort(begin, why).await;
+    }
+    objection.is_none()
 }
 
 async fn vote_and_save(replica: &mut dyn Outgoing, handover: &Handover, begin: Position) {
@@ -34,8 +59,26 @@ async fn vote_and_save(replica: &mut dyn Outgoing, handover: &Handover, begin: P
     handover.announce(begin, HandoverNote::Stopped { begin, position, vote: vote.0.clone() }).await;
     let elected = Phase::Saving(agent, position);
     handover.wait(|view: &View| view.open(begin).is_some_and(|open| open.phase == elected)).await;
-    match replica.save(&vote).await {
-        Ok(()) => handover.announce(begin, HandoverNote::Saved { begin }).await,
-        Err(error) => handover.abort(begin, &format!("cannot take the snapshot: {error}")).await,
+    let key = handover.view().revisions.snapshot_at(position);
+    // A class that is blocked right after an earlier handover's position still has that snapshot.
+    if !handover.snapshots.has(key)
+        && let Err(error) = replica.save(&vote, key).await
+    {
+        return handover.abort(begin, &format!("cannot take the snapshot: {error}")).await;
     }
+    let is_plain_resync =
+        handover.view().open(begin).is_some_and(|open| open.request.plain_resync().is_some());
+    if is_plain_resync {
+        complete_resync(handover, begin, key).await;
+    } else {
+        handover.announce(begin, HandoverNote::Saved { begin }).await;
+    }
+}
+
+/// Makes this agent the only active one. The others discard their state, so its snapshot must outlive it first.
+async fn complete_resync(handover: &Handover, begin: Position, key: SnapshotKey) {
+    handover.snapshots.wait_until_durable(key).await;
+    handover.change(|view| view.provided_for = Some(begin));
+    let address = handover.view().own.address.clone();
+    handover.announce(begin, HandoverNote::Activate { begin, origin: Some(key.position), address }).await;
 }

@@ -52,7 +52,9 @@ fn due(view: &View, replica: ReplicaFacts, is_renewal_due: bool) -> Option<Hando
         // A skip before the handover's snapshot would leave the new revision without a state to start from.
         let hold =
             (replica.has_hold && open.phase != Phase::Replaying).then(|| "a skip is being decided".into());
-        let blocked_at = if replica.has_keys && role == Role::Active { replica.blocked_at } else { None };
+        let is_voter =
+            role == Role::Active && view.open_resync().is_none_or(|resync| resync.pod == view.own.agent);
+        let blocked_at = if replica.has_keys && is_voter { replica.blocked_at } else { None };
         let blocked = blocked_at.map(|position| {
             format!(
                 "the class has keys and is blocked at position {position}. Skip that command first, or release the \
@@ -67,12 +69,13 @@ fn due(view: &View, replica: ReplicaFacts, is_renewal_due: bool) -> Option<Hando
             None => None,
         };
     }
-    if role != Role::Active || !revisions.is_enabled {
+    // Without handovers, only the agents that a resync has retired ask who is active.
+    if role != Role::Active || !revisions.is_enabled && view.roll_call.is_none() {
         return None;
     }
     let can_vote = replica.has_caught_up();
     let is_leaving = view.is_leaving();
-    if revisions.active.revision.is_none() {
+    if revisions.is_enabled && revisions.active.revision.is_none() {
         // On a log without commands, a replica catches up even if its application never starts.
         let has_started = replica.has_application || replica.blocked_at.is_some();
         return (can_vote && has_started && !replica.is_suspect)

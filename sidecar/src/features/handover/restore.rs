@@ -35,7 +35,12 @@ impl RestoreRules for Handover {
 
     fn is_foreign(&self, manifest: &Manifest) -> bool {
         let view = self.view();
-        if view.incoming().is_some() || view.origin() == Some(manifest.id.position) {
+        let position = manifest.id.position;
+        let resync = view.revisions.resynced.as_ref().filter(|resynced| resynced.position == position);
+        // In a resync, the manifest's revision is compared below.
+        let is_handed_over =
+            view.origin() == Some(position) && manifest.id.origin_of.is_none() && resync.is_none();
+        if view.incoming().is_some() || is_handed_over {
             return true;
         }
         let Some(stored) = &manifest.revisions else { return false };

@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use decree_wire::entry::Entry;
+use decree_wire::control::Control;
+use decree_wire::entry::{Body, Entry};
 use decree_wire::position::Position;
-use decree_wire::rollout::{Role, Rollout, RolloutReport};
+use decree_wire::resync::{Resync, ResyncFailure};
+use decree_wire::rollout::{Role, Rollout, RolloutReport, StateSharing};
 use tokio::time::Instant;
 
 use crate::protocol::note::{HandoverNote, Presence};
-use crate::protocol::revisions::{Format, OpenHandover, Phase, Revisions, StoredRevisions};
+use crate::protocol::revisions::{OpenHandover, Phase, Revisions, StoredRevisions};
+use crate::protocol::snapshot_key::SnapshotKey;
 use crate::snapshot::manifest::{Lineage, Manifest};
 
 /// How long an agent that a handover depends on may stay silent.
@@ -25,6 +28,7 @@ const MAX_PEERS: usize = 256;
 pub(crate) struct Participant {
     /// The pod's name.
     pub(crate) agent: String,
+    pub(crate) uid: String,
     pub(crate) class: String,
     pub(crate) revision: String,
     /// Where it accepts forwarded requests.
@@ -55,6 +59,7 @@ pub(super) enum Shutdown {
 pub(crate) struct View {
     pub(crate) own: Participant,
     pub(crate) rollout: Option<Rollout>,
+    pub(crate) sharing: Option<StateSharing>,
     pub(crate) revisions: Revisions,
     /// The first entry that `revisions` does not cover. It is never behind the replica.
     pub(crate) next: Position,
@@ -63,6 +68,12 @@ pub(crate) struct View {
     pub(crate) has_history: bool,
     /// The agent has retired, and has not caught up as an active one since. It forwards requests even while it is reset.
     pub(crate) was_retired: bool,
+    /// `revisions` cover the log's first settings.
+    has_settings: bool,
+    /// The `Begin` entry of a resync for which this very application has provided the snapshot. It keeps its state.
+    pub(super) provided_for: Option<Position>,
+    /// Why this agent does not begin the resync that names it.
+    pub(super) resync_refusal: Option<ResyncFailure>,
     /// The command at which the replica was blocked during the open handover.
     pub(super) blocked_at: Option<Position>,
     pub(super) shutdown: Shutdown,
@@ -74,13 +85,28 @@ pub(crate) struct View {
     heard: BTreeMap<String, Instant>,
 }
 
+/// Whether another attempt may follow `count` aborted ones, of which the last ended at `aborted_ms`.
+pub(super) fn has_backed_off(count: u32, aborted_ms: i64, now_ms: i64) -> bool {
+    let backoff = (MIN_BACKOFF_MS << (count.clamp(1, 16) - 1)).min(MAX_BACKOFF_MS);
+    now_ms.saturating_sub(aborted_ms) >= backoff
+}
+
 impl View {
     pub(super) fn new(own: Participant) -> Self {
         Self { next: own.first_position, own, ..Self::default() }
     }
 
     pub(crate) fn is_used(&self) -> bool {
-        self.rollout.is_some() || self.has_history || self.revisions != Revisions::default()
+        self.rollout.is_some()
+            || self.sharing.is_some()
+            || self.has_history
+            || self.revisions != Revisions::default()
+    }
+
+    /// Whether an empty application may get the class's current state now.
+    pub(super) fn may_join(&self) -> bool {
+        let shares_first_start = self.sharing.as_ref().is_some_and(|sharing| sharing.first_start);
+        (self.has_settings || !shares_first_start) && self.revisions.admits(&self.own.revision)
     }
 
     pub(crate) fn role(&self) -> Role {
@@ -103,14 +129,12 @@ impl View {
             (Role::Active, None) => None,
             (Role::Active, Some(open)) => {
                 // An agent that missed the roll call must not pass the position that the others have agreed on.
-                let last = match open.phase {
-                    Phase::Saving(_, position) | Phase::Loading(position) => position,
-                    Phase::Stopping | Phase::Replaying => open.begin,
-                };
-                let promised = open.stop_of(&self.own.agent).unwrap_or(last).next();
+                let promised = open.stop_of(&self.own.agent).unwrap_or(open.last_position()).next();
                 Some(self.blocked_at.map_or(promised, |blocked| blocked.min(promised)))
             }
-            (Role::Incoming, Some(open)) if open.phase == Phase::Replaying => Some(open.begin.next()),
+            (Role::Incoming, Some(open)) if matches!(open.phase, Phase::Replaying | Phase::Starting(_)) => {
+                Some(open.last_position().next())
+            }
             _ => Some(Position(0)),
         }
     }
@@ -141,6 +165,30 @@ impl View {
         (is_newer && !self.is_leaving()).then_some(rollout.generation)
     }
 
+    /// Whether this agent may be the one that starts a new class. That needs no wanted revision.
+    pub(super) fn may_start_class(&self) -> bool {
+        let wanted = self.rollout.as_ref().and_then(|rollout| rollout.wanted.as_ref());
+        self.revisions.awaited_origin.is_some()
+            && wanted.is_none_or(|wanted| *wanted == self.own.revision)
+            && !self.is_leaving()
+    }
+
+    /// The configured request for a resync, until that or a handover has completed.
+    pub(super) fn requested_resync(&self) -> Option<&Resync> {
+        let request = self.sharing.as_ref()?.resync.as_ref()?;
+        (request.activation == self.revisions.active.number).then_some(request)
+    }
+
+    /// The request that the open handover carries out.
+    pub(super) fn open_resync(&self) -> Option<&Resync> {
+        self.revisions.open.as_ref()?.request.resync.as_ref()
+    }
+
+    /// The aborted attempts at `request`.
+    pub(super) fn failure_of(&self, request: &Resync) -> Option<&ResyncFailure> {
+        self.revisions.resync_failure.as_ref().filter(|failure| failure.request == *request)
+    }
+
     /// Whether this agent must be reset if it is retired, because its revision is wanted or active again.
     pub(crate) fn is_needed(&self) -> bool {
         let forwarder = self.rollout.as_ref().and_then(|rollout| rollout.forwarder.as_ref());
@@ -156,12 +204,15 @@ impl View {
     pub(crate) fn is_due(&self, now_ms: i64) -> bool {
         let failure = self.revisions.failure.as_ref().filter(|last| last.revision == self.own.revision);
         // Without an active agent, a longer wait would only prolong the outage.
-        let limit = if self.revisions.failed_in_replay { MIN_BACKOFF_MS } else { MAX_BACKOFF_MS };
-        let backoff = |count: u32| (MIN_BACKOFF_MS << (count.clamp(1, 16) - 1)).min(limit);
-        self.wanted().is_some()
+        let count = |count: u32| if self.revisions.failed_in_replay { 1 } else { count };
+        let has_waited = failure.is_none_or(|last| has_backed_off(count(last.count), last.time, now_ms));
+        // It may remove the cause of the earlier aborts.
+        let has_new_resync =
+            self.requested_resync().is_some_and(|request| self.failure_of(request).is_none());
+        (self.wanted().is_some() || self.may_start_class())
             && !self.revisions.admits(&self.own.revision)
             && self.revisions.open.is_none()
-            && failure.is_none_or(|last| now_ms.saturating_sub(last.time) >= backoff(last.count))
+            && (has_waited || has_new_resync)
     }
 
     /// The oldest snapshot that the replica may start from. `None` if it may replay the whole log.
@@ -172,10 +223,21 @@ impl View {
         }
     }
 
+    /// The snapshot that this agent needs to take its class over.
+    pub(crate) fn awaited_snapshot(&self) -> Option<SnapshotKey> {
+        let position = match self.incoming()?.phase {
+            Phase::Loading(position) => position,
+            _ => self.revisions.final_snapshot?,
+        };
+        Some(self.revisions.snapshot_at(position))
+    }
+
     pub(crate) fn may_restore(&self, manifest: &Manifest) -> bool {
         let position = Some(manifest.id.position);
         let began = self.stored_in(manifest).and_then(|stored| stored.began);
-        position == self.origin() || position > self.origin() && began == self.revisions.began
+        let is_descendant = position > self.origin() && began == self.revisions.began;
+        manifest.key() == self.revisions.snapshot_at(manifest.id.position)
+            && (position == self.origin() || is_descendant)
     }
 
     pub(crate) fn stored_in<'a>(&self, manifest: &'a Manifest) -> Option<&'a StoredRevisions> {
@@ -186,7 +248,7 @@ impl View {
     pub(crate) fn stored(&self, lineage: &Lineage) -> Option<StoredRevisions> {
         let Holding::StateOf(began) = self.holding else { return None };
         (self.revisions != Revisions::default()).then(|| StoredRevisions {
-            format: Format::V1,
+            format: self.revisions.format(),
             revisions: self.revisions.clone(),
             log: lineage.epoch_of(self.revisions.changed).clone(),
             revision: self.own.revision.clone(),
@@ -199,6 +261,7 @@ impl View {
         let next = stored.map_or(next, |stored| next.max(stored.revisions.changed.next()));
         if next > self.next {
             self.next = next;
+            self.has_settings = true;
             self.revisions = stored.map(|stored| stored.revisions.clone()).unwrap_or_default();
             self.track_open();
         }
@@ -210,6 +273,7 @@ impl View {
         let rollout = self.rollout.take();
         *self = Self {
             rollout,
+            sharing: self.sharing.take(),
             has_history,
             holding: self.holding,
             shutdown: self.shutdown,
@@ -223,6 +287,7 @@ impl View {
             return false;
         }
         self.next = entry.position.next();
+        self.has_settings |= matches!(entry.body, Body::Control(Control::Settings(_)));
         let note = self.revisions.observe(entry, &self.own.class);
         let is_change = self.revisions.changed == entry.position;
         self.track_open();
@@ -237,7 +302,10 @@ impl View {
                     self.peers.retain(|_, (at, _)| Some(*at) > oldest);
                 }
             }
-            HandoverNote::Activate { address, .. } if is_change => {
+            HandoverNote::Activate { begin, address, .. } if is_change => {
+                if self.provided_for.take() == Some(begin) {
+                    self.holding = Holding::StateOf(Some(begin));
+                }
                 let presence = Presence { activation, can_vote: true, is_leaving: false, address };
                 self.peers = [(agent, (entry.position, presence))].into();
                 self.roll_call = None;
@@ -275,10 +343,12 @@ impl View {
         let is_silent = |agent: &String| self.heard.get(agent).unwrap_or(&opened).elapsed() >= LEASE;
         let is_voter = |agent: &&String| **agent != open.agent || open.request.revision.is_none();
         let voters = self.heard.keys().filter(is_voter).filter(|agent| !is_silent(agent)).count();
-        let timeout = Duration::from_millis(self.rollout.clone().unwrap_or_default().timeout_ms);
+        let chosen = open.request.resync.as_ref().map(|resync| &resync.pod);
+        let is_wanted = self.wanted().is_some() || self.may_start_class();
+        let timeout = self.timeout();
         Some(match &open.phase {
             _ if is_silent(&open.agent) => format!("pod {} stopped responding", open.agent),
-            _ if self.role() == Role::Incoming && self.wanted().is_none() => {
+            _ if self.role() == Role::Incoming && !is_wanted => {
                 format!("pod {} is stopping, or its revision is no longer wanted", open.agent)
             }
             Phase::Replaying if self.role() == Role::Active => {
@@ -287,6 +357,9 @@ impl View {
             // Nothing waits for it that could otherwise continue.
             Phase::Replaying => return None,
             Phase::Saving(agent, _) if is_silent(agent) => format!("pod {agent} stopped responding"),
+            Phase::Stopping if let Some(pod) = chosen.filter(|pod| is_silent(pod)) => {
+                format!("pod {pod} does not respond, or is not active")
+            }
             Phase::Stopping if opened.elapsed() >= LEASE && voters * 2 <= open.request.voters => {
                 "the active pods stopped responding".into()
             }
@@ -297,14 +370,25 @@ impl View {
         })
     }
 
+    /// The class's `rollout.timeout`.
+    pub(super) fn timeout(&self) -> Duration {
+        let of_rollout = self.rollout.as_ref().map(|rollout| rollout.timeout_ms);
+        let of_sharing = self.sharing.as_ref().map(|sharing| sharing.timeout_ms);
+        Duration::from_millis(of_rollout.or(of_sharing).unwrap_or_else(|| Rollout::default().timeout_ms))
+    }
+
     pub(super) fn report(&self) -> RolloutReport {
-        let Revisions { changed, active, open, failure, .. } = self.revisions.clone();
+        let Revisions { changed, active, open, failure, resynced, resync_failure, .. } =
+            self.revisions.clone();
         let mut report = RolloutReport::default();
         report.revision = self.own.revision.clone();
         report.role = self.role();
         report.changed = changed;
         report.active = active;
         report.failure = failure;
+        report.chosen = self.open_resync().map(|resync| resync.pod.clone());
+        report.resynced = resynced;
+        report.resync_failure = self.resync_refusal.clone().or(resync_failure);
         report.step = open.as_ref().map(OpenHandover::step);
         report.incoming = open.and_then(|open| open.request.revision);
         report

@@ -49,6 +49,7 @@ impl HandoverSlot {
         let replicates = matches!(class.mode, Mode::Replicate { .. });
         let participant = Participant {
             agent: pod.name.clone(),
+            uid: pod.uid.clone(),
             class: class.name.clone(),
             revision: revision.unwrap_or_else(|| UNKNOWN_REVISION.into()),
             address: replicates.then(|| advertised_address(proxy, &pod.ip)),
@@ -62,8 +63,9 @@ impl HandoverSlot {
         if let Some(first) = loaded.import.first_position {
             handover.set_first_position(first);
         }
-        let rollout = loaded.extensions.rollouts.get(&handover.view().own.class).cloned();
-        handover.configure(rollout);
+        let class = handover.view().own.class.clone();
+        handover.configure(loaded.extensions.rollouts.get(&class).cloned());
+        handover.configure_sharing(loaded.extensions.state_sharing.get(&class).cloned());
     }
 
     /// Runs until dropped. `draining` completes when the agent begins to shut down.

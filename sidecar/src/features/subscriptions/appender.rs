@@ -11,10 +11,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::merge::{Plan, merge};
 use super::state::State;
-use super::{Host, Subscriptions};
+use super::{AgentFacts, Host, Subscriptions};
 use crate::log::Log;
 use crate::protocol::subscriptions::ledger::ActiveSubscription;
 use crate::protocol::subscriptions::record::{Append, Cursor, Record, Step};
+use crate::protocol::vote::NO_MAJORITY_REMEDY;
 use crate::util::ambient::random_id;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -93,23 +94,24 @@ impl Appender<'_> {
         let mut confirmation = None;
         let mut error = None;
         while !has_moved(&self.subscriptions.state()) {
-            let confirmed = self.subscriptions.state().confirmed();
+            let facts = self.host.facts();
+            let confirmed = self.subscriptions.state().confirmed(facts);
             let mut takes_over = false;
             if confirmed > Some(cursor.cause) {
                 let (since, since_round) = *confirmation.get_or_insert_with(|| (Instant::now(), round()));
                 takes_over = since.elapsed() >= takeover_delay;
                 self.end_deferral(cursor, round().saturating_sub(since_round));
             }
-            let records = self.plan(takes_over, moved.elapsed() >= CURSOR_INTERVAL, window);
+            let records = self.plan(facts, takes_over, moved.elapsed() >= CURSOR_INTERVAL, window);
             if records.is_empty() {
-                let has_changed = |state: &State| has_moved(state) || state.confirmed() != confirmed;
+                let has_changed = |state: &State| has_moved(state) || state.confirmed(facts) != confirmed;
                 let _ = timeout(POLL_INTERVAL, self.subscriptions.wait(CHECK_SPACING, has_changed)).await;
             } else {
                 error = self.append(records).await.err();
             }
             let rounds = round().saturating_sub(first_round);
             if rounds >= REBUILD_ROUNDS {
-                self.handle_stall(cursor, rounds, error.as_deref());
+                self.handle_stall(facts, cursor, rounds, error.as_deref());
             }
         }
     }
@@ -143,14 +145,19 @@ impl Appender<'_> {
     }
 
     /// The next records, of which at most `window` have events.
-    fn plan(&self, takes_over: bool, allows_empty: bool, window: usize) -> Vec<(&str, Append)> {
-        let facts = self.host.facts();
+    fn plan(
+        &self,
+        facts: AgentFacts,
+        takes_over: bool,
+        allows_empty: bool,
+        window: usize,
+    ) -> Vec<(&str, Append)> {
         let state = self.subscriptions.state();
         let State { pending, quorum, .. } = &*state;
         let is_fit = (facts.can_vote || pending.is_full()) && !facts.is_wrong;
         let lowest = self.open(&state).map(|(_, active)| active).min_by_key(|active| active.cursor);
         let Some(lowest) = lowest else { return Vec::new() };
-        let Some(confirmed) = state.confirmed() else { return Vec::new() };
+        let Some(confirmed) = state.confirmed(facts) else { return Vec::new() };
         if !is_fit || !(takes_over || quorum.is_appender(&lowest.appender)) {
             return Vec::new();
         }
@@ -190,7 +197,7 @@ impl Appender<'_> {
         }
     }
 
-    fn handle_stall(&self, cursor: Cursor, rounds: u64, error: Option<&str>) {
+    fn handle_stall(&self, facts: AgentFacts, cursor: Cursor, rounds: u64, error: Option<&str>) {
         self.subscriptions.change(|state| {
             if self.open_cursor(state) != Some(cursor) {
                 return;
@@ -208,10 +215,12 @@ impl Appender<'_> {
                 _ if rounds < STALLED_ROUNDS => return,
                 Some(error) => error,
                 None if lacks => "an agent must replay the log to produce them again",
-                None if state.confirmed() > Some(cursor.cause) && self.defers(state, cursor) => {
+                None if state.confirmed(facts) > Some(cursor.cause) && self.defers(state, cursor) => {
                     "this agent delivered their command twice, and another may have the first response"
                 }
-                None => "no majority of the class's agents has the same digest for them",
+                None => &format!(
+                    "no majority of the class's agents has the same digest for them; {NO_MAJORITY_REMEDY}"
+                ),
             };
             let problem = format!("the events from position {} on are waiting: {why}", cursor.cause);
             state.append_problems.extend(self.names.iter().map(|name| (name.clone(), problem.clone())));

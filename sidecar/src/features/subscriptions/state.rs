@@ -9,6 +9,7 @@ use decree_wire::entry::{Body, Entry};
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::subscription::{Subscription, SubscriptionReport};
 
+use super::AgentFacts;
 use super::pending::Pending;
 use super::quorum::Quorum;
 use super::selection::CommandEvents;
@@ -154,9 +155,11 @@ impl State {
     ///
     /// A reset of the digests confirms every earlier event once the replicas reach it. They cannot if those events fill
     /// their queues first, so a long queue needs no majority up to a reset.
-    pub(super) fn confirmed(&self) -> Option<Position> {
+    pub(super) fn confirmed(&self, facts: AgentFacts) -> Option<Position> {
         let agreed = self.quorum.confirmed(self.pending.next)?;
-        if self.pending.has_backlog() {
+        if facts.is_chosen {
+            Some(self.pending.next)
+        } else if self.pending.has_backlog() {
             Some(agreed.max(self.digests_reset_at.min(self.pending.next)))
         } else {
             Some(agreed)

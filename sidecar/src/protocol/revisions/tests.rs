@@ -34,7 +34,8 @@ impl Class {
 }
 
 fn begin(after: u64, revision: Option<&str>, voters: usize) -> HandoverNote {
-    let request = Request { revision: revision.map(String::from), generation: 1, voters };
+    let request =
+        Request { revision: revision.map(String::from), generation: 1, voters, ..Request::default() };
     HandoverNote::Begin { after: Position(after), request }
 }
 
@@ -85,4 +86,82 @@ fn a_final_snapshot_leaves_the_revision_active() {
     class.append("a", HandoverNote::Saved { begin: BEGIN });
     assert!(class.0.admits("old") && !class.0.admits("new"));
     assert_eq!((class.0.final_snapshot, class.0.open), (Some(BEGIN), None));
+}
+
+fn resync(after: u64, revision: Option<&str>, request: &str) -> HandoverNote {
+    let resync = Some(request.parse().unwrap());
+    let request = Request { revision: revision.map(String::from), voters: 1, resync, ..Request::default() };
+    HandoverNote::Begin { after: Position(after), request }
+}
+
+fn activation(begin: Position, origin: Position) -> HandoverNote {
+    HandoverNote::Activate { begin, origin: Some(origin), address: None }
+}
+
+#[test]
+fn only_the_chosen_agent_votes_in_a_resync_and_its_request_counts_once() {
+    let mut class = Class(Revisions::default(), BEGIN.0);
+    class.append("b", resync(0, None, "b/uid/1/0"));
+    assert_eq!(class.stop("a", 11, "x"), Some(Phase::Stopping));
+    assert_eq!(class.stop("b", 11, "y"), Some(Phase::Saving("b".into(), BEGIN)));
+    class.append("b", activation(BEGIN, BEGIN));
+    let done = class.0.clone();
+    assert_eq!((done.active.number, done.active.origin, done.format()), (1, Some(BEGIN), Format::V2));
+    assert!(done.admits("any revision"));
+    class.append("b", resync(done.changed.0, None, "b/uid/1/0"));
+    assert_eq!(class.0, done);
+}
+
+#[test]
+fn a_resync_from_a_blocked_agent_is_aborted() {
+    let mut class = Class(Revisions::default(), BEGIN.0);
+    class.append("b", resync(0, None, "b/uid/1/0"));
+    assert_eq!(class.stop("b", 5, "y"), None);
+    assert_eq!(class.0.resync_failure.unwrap().why, "pod b is blocked after position 5");
+}
+
+#[test]
+fn a_release_can_carry_a_resync_only_in_a_class_with_handovers() {
+    for is_enabled in [false, true] {
+        let mut class = Class(Revisions { is_enabled, ..Revisions::default() }, BEGIN.0);
+        class.append("new", resync(0, Some("new"), "b/uid/1/0/release"));
+        class.stop("b", 11, "y");
+        class.append("b", activation(BEGIN, BEGIN));
+        assert_eq!(class.0.active.number, 0, "the new revision has not loaded the snapshot");
+        class.append("b", HandoverNote::Saved { begin: BEGIN });
+        class.append("new", activation(BEGIN, BEGIN));
+        assert_eq!((class.0.active.revision.is_some(), class.0.resynced.is_some()), (is_enabled, is_enabled));
+    }
+}
+
+#[test]
+fn a_new_class_admits_nobody_until_one_agent_has_stored_its_origin() {
+    let settings = Position(0);
+    let mut class = Class(Revisions { awaited_origin: Some(settings), ..Revisions::default() }, 10);
+    class.append("a", begin(0, Some("v1"), 0));
+    assert!(!class.0.admits("v1") && class.0.open.is_none());
+    let request = Request { revision: Some("v1".into()), stores_origin: true, ..Request::default() };
+    class.append("a", HandoverNote::Begin { after: settings, request });
+    class.append("a", activation(BEGIN, settings));
+    assert!(class.0.admits("v1"));
+    assert_eq!(class.0.snapshot_at(settings), SnapshotKey { position: settings, origin_of: Some(BEGIN) });
+    assert_eq!(class.0.snapshot_at(Position(20)), SnapshotKey::at(Position(20)));
+}
+
+#[test]
+fn revisions_without_an_origin_or_a_resync_keep_the_released_format() {
+    let mut class = Class::handing_over(Some("new"), 1);
+    class.stop("a", 11, "x");
+    let released = serde_json::json!({
+        "changed": 12, "isEnabled": true, "began": null, "generation": 0, "failure": null, "failedInReplay": false,
+        "finalSnapshot": null,
+        "active": {"number": 0, "revision": "old", "first": 10, "origin": null, "pauseMs": 0},
+        "open": {
+            "begin": 11, "time": 0, "agent": "new", "phase": {"saving": ["a", 11]},
+            "request": {"revision": "new", "generation": 1, "voters": 1},
+            "votes": [{"agent": "a", "position": 11, "vote": "x"}],
+        },
+    });
+    assert_eq!((class.0.format(), serde_json::to_value(&class.0).unwrap()), (Format::V1, released.clone()));
+    assert_eq!(serde_json::from_value::<Revisions>(released).unwrap(), class.0);
 }

@@ -5,12 +5,13 @@ use decree_wire::heartbeat::Trouble;
 use decree_wire::position::{EngineName, Position};
 use tokio_util::sync::CancellationToken;
 
+use crate::protocol::snapshot_key::SnapshotKey;
 use crate::protocol::vote::Vote;
 use crate::replica::capture::Round;
 use crate::replica::context::Context;
 use crate::replica::halt::Halt;
 use crate::replica::pipeline::Pipeline;
-use crate::replica::ports::host::{Host, Incoming, Outgoing};
+use crate::replica::ports::host::{Host, Incoming, Outgoing, Saving};
 use crate::replica::resume;
 use crate::replica::status::publisher::Writer;
 use crate::replica::status::{Halted, Halts};
@@ -31,6 +32,11 @@ impl<'a> ReplicaHost<'a> {
         stop: &'a CancellationToken,
     ) -> Self {
         Self { context, pipeline, halts, stop }
+    }
+
+    fn round(&mut self) -> Result<Round<'_>, Error> {
+        Round::at_checkpoint(self.context, self.pipeline)
+            .ok_or_else(|| Error::failed("the replica has processed no entry"))
     }
 }
 
@@ -99,6 +105,10 @@ impl Incoming for ReplicaHost<'_> {
         self.pipeline.dispatcher.wait_for_instance(self.stop).await.map(drop)
     }
 
+    async fn save_origin(&mut self, key: SnapshotKey) -> Result<(), Error> {
+        self.round()?.save(key, None).await
+    }
+
     fn set_start_head(&self, head: Position) {
         self.pipeline.checkpointer.set_start_head(head);
     }
@@ -129,7 +139,7 @@ impl Outgoing for ReplicaHost<'_> {
     }
 
     async fn vote(&mut self) -> Option<(Position, Vote)> {
-        if self.pipeline.checks.replay.contradiction().is_some() {
+        if self.pipeline.checks.replay.contradiction().is_some() && !self.context.admission.is_chosen() {
             return None;
         }
         let mut round = Round::at_checkpoint(self.context, self.pipeline)?;
@@ -137,11 +147,21 @@ impl Outgoing for ReplicaHost<'_> {
         Some((round.last.position, vote))
     }
 
-    async fn save(&mut self, vote: &Vote) -> Result<(), Error> {
-        let round = Round::at_checkpoint(self.context, self.pipeline);
-        round.ok_or_else(|| Error::failed("the replica has processed no entry"))?.save(vote).await
+    async fn save(&mut self, vote: &Vote, key: SnapshotKey) -> Result<(), Error> {
+        self.round()?.save(key, Some(vote)).await
     }
 
+    fn instance_tag(&self) -> Option<u32> {
+        self.context.state.instance_tag()
+    }
+
+    fn forget_differences(&mut self) -> Result<(), Halt> {
+        self.pipeline.checks.state.forget_results();
+        Ok(self.pipeline.checks.replay.forget_differences()?)
+    }
+}
+
+impl Saving for ReplicaHost<'_> {
     fn set_idle(&self) {
         self.pipeline.dispatcher.report.set_working(false);
     }

@@ -109,7 +109,10 @@ impl ApplyLoop {
     /// current application instance.
     async fn wait_for_acceptance(&self, trouble: Trouble, stop: &CancellationToken) -> Result<bool, Halt> {
         self.halts.set_halted(Some(Halted::Local(trouble)));
-        while self.pipeline.checks.replay.contradiction().is_some() && !self.has_changed() {
+        while self.pipeline.checks.replay.contradiction().is_some()
+            && !self.has_changed()
+            && !self.context.admission.is_chosen()
+        {
             sleep_or_stop(stop, POLL_INTERVAL).await?;
         }
         // The contradiction itself keeps the replica halted for as long as it lasts.

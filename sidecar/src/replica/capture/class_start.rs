@@ -48,7 +48,7 @@ pub(crate) async fn store(log: &dyn Log, snapshots: &Snapshots, role: &Role) -> 
     }
     let Some(values) = derive(log, role, base).await? else { return Ok(()) };
     let position = values.last.position;
-    let id = SnapshotId { class: role.class.clone(), log: role.lineage.epoch_of(position).clone(), position };
+    let id = SnapshotId::new(role.class.clone(), role.lineage.epoch_of(position).clone(), position);
     let content = serde_json::to_vec(&values).map_err(SnapshotError::failed)?;
     let events = LoggedEvents { unsent_from: values.subscriptions.unsent_from(), appended_by: None };
     // An agent that starts from the snapshot never reads the entry that has enabled handovers.

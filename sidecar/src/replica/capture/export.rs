@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use decree_wire::control::Control;
+use decree_wire::document::skips::Place;
 use decree_wire::entry::Body;
 use decree_wire::position::Position;
 use decree_wire::settings::Settings;
@@ -44,6 +45,8 @@ pub(crate) struct ReplicaExport {
     pub(crate) journal: FrozenJournal,
     /// The journal has deleted its rows before this position.
     pub(crate) swept: Position,
+    /// Set for an origin, which is useless in a log that ends before this entry of its handover.
+    pub(crate) needs_log_until: Option<Position>,
     pub(crate) role: Role,
     pub(crate) log: Arc<dyn Log>,
     pub(crate) queues: Queues,
@@ -73,7 +76,11 @@ impl Export for ReplicaExport {
     fn logged_events(&self) -> LoggedEvents {
         let ledger = &self.values.subscriptions;
         let is_source = ledger.iter().any(|(_, active)| active.source == self.role.class);
-        let appended_by = if is_source { self.queues.appended_by() } else { None };
+        let appended_by = match self.needs_log_until {
+            Some(position) => Some(Place { log: self.role.lineage.epoch_of(position).clone(), position }),
+            None if is_source => self.queues.appended_by(),
+            None => None,
+        };
         LoggedEvents { unsent_from: ledger.unsent_from(), appended_by }
     }
 

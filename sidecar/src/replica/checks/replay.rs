@@ -92,6 +92,7 @@ impl Observer for ReplayCheck {
             }
             if entry.settings.class.treatment(delivery.command).digest != DigestOf::None {
                 add(if applied.is_redelivery { UNCHECKED } else { outcome.status }, &request);
+                self.history.write().set_response(position, applied.response);
             } else if !entry.settings.class.extensions.recorded.is_empty() {
                 // Its history record keeps a replay from making new calls.
                 add(UNCHECKED, &String::new);
@@ -118,16 +119,8 @@ impl Observer for ReplayCheck {
             self.settings = Some(Arc::clone(&current.settings));
             return;
         }
-        self.contradictions = Vec::new();
-        self.compacted_snapshot = None;
-        self.restore_mismatch = None;
-        self.last_delivered = None;
-        self.last_uncompared = None;
-        self.absent_since = None;
         self.start_head = None;
-        *self.history.write() = History::default();
-        *self.history.recent.lock() = RecentResponses::default();
-        self.findings.update(|findings| findings.contradiction = None);
+        self.forget_history();
     }
 }
 
@@ -366,6 +359,25 @@ impl ReplayCheck {
     pub(crate) fn forget_mismatch(&mut self) -> Result<(), Error> {
         self.withdraw_mismatch();
         self.store.save_mismatch(None)
+    }
+
+    /// Forgets every difference so far, and the commands that a late history record could still contradict.
+    pub(crate) fn forget_differences(&mut self) -> Result<(), Error> {
+        self.forget_history();
+        self.save_contradictions()?;
+        self.forget_mismatch()
+    }
+
+    fn forget_history(&mut self) {
+        self.contradictions = Vec::new();
+        self.compacted_snapshot = None;
+        self.restore_mismatch = None;
+        self.last_delivered = None;
+        self.last_uncompared = None;
+        self.absent_since = None;
+        *self.history.write() = History::default();
+        *self.history.recent.lock() = RecentResponses::default();
+        self.findings.update(|findings| findings.contradiction = None);
     }
 
     fn withdraw_mismatch(&mut self) {

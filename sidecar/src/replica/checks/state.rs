@@ -41,8 +41,7 @@ impl Observer for StateChecks {
     fn applied(&mut self, applied: &Applied, _is_live: bool) -> Result<(), Error> {
         self.adopt(applied.entry.settings_after());
         if applied.entry.resets_digest() {
-            self.withdraw();
-            self.expected = None;
+            self.forget_results();
         }
         // No state check would notice a worker's restart.
         if let Some(server) =
@@ -134,6 +133,12 @@ impl StateChecks {
         });
         self.expected = Some((instance, found.clone()));
         Ok(found)
+    }
+
+    /// Makes the next check the first, so that it is compared with no earlier one.
+    pub(crate) fn forget_results(&mut self) {
+        self.withdraw();
+        self.expected = None;
     }
 
     /// Withdraws the state of an earlier instance, digest generation or configuration.

@@ -39,6 +39,11 @@ impl Handle {
         self.state.recorded() == RecordedState::default() && self.unknown_state().is_none()
     }
 
+    /// A number that changes when the application restarts or is rebuilt. `None` if no instance is known.
+    pub(crate) fn instance_tag(&self) -> Option<u32> {
+        self.state.instance_tag()
+    }
+
     pub(crate) fn detector(&self) -> Arc<dyn InstanceDetector> {
         Arc::clone(&self.state.detector)
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use decree_wire::comparison::Responses;
+use decree_wire::comparison::{AnsweredCommand, Responses};
 use decree_wire::position::Position;
 use tokio::time::Instant;
 
@@ -28,6 +28,11 @@ impl HistoryView<'_> {
     /// Whether the outcomes differ from those of a majority of the class, or from the history.
     pub(crate) fn has_wrong_outcomes(&self) -> bool {
         self.state.history.read().is_outvoted() || self.state.status.read().findings.contradiction.is_some()
+    }
+
+    /// The last commands that the current application instance has answered, oldest first.
+    pub(crate) fn answered(&self) -> Vec<AnsweredCommand> {
+        self.state.history.read().answered()
     }
 
     /// Fingerprints of the responses within the last `window`.

@@ -26,6 +26,11 @@ pub(crate) trait Admission: RestoreRules + Send + Sync + fmt::Debug {
         false
     }
 
+    /// Whether a resync in progress takes this replica's state. No difference from the history may then hold it back.
+    fn is_chosen(&self) -> bool {
+        false
+    }
+
     /// Takes entries before the replica processes them.
     fn observe(&self, _entries: &[StoredEntry]) {}
 

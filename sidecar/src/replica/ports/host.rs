@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use decree_wire::heartbeat::Trouble;
 use decree_wire::position::{EngineName, Position};
 
+use crate::protocol::snapshot_key::SnapshotKey;
 use crate::protocol::vote::Vote;
 use crate::replica::halt::Halt;
 use crate::snapshot::error::Error;
@@ -40,7 +41,7 @@ pub(crate) trait Host: Incoming + Outgoing {
 
 /// The replica of the revision that takes over.
 #[async_trait]
-pub(crate) trait Incoming: Send + Sync {
+pub(crate) trait Incoming: Saving {
     fn engine(&self) -> &EngineName;
 
     /// The checkpoint's position.
@@ -51,6 +52,9 @@ pub(crate) trait Incoming: Send + Sync {
 
     /// Waits until the application is healthy and accepts connections.
     async fn wait_for_application(&mut self) -> Result<(), Halt>;
+
+    /// Stores a snapshot of the state that the application has made of the loaded one.
+    async fn save_origin(&mut self, key: SnapshotKey) -> Result<(), Error>;
 
     /// Makes the entries before `head` count as a replay, and no others.
     fn set_start_head(&self, head: Position);
@@ -67,16 +71,25 @@ pub(crate) trait Incoming: Send + Sync {
 
 /// A replica of the revision that hands over.
 #[async_trait]
-pub(crate) trait Outgoing: Send + Sync {
+pub(crate) trait Outgoing: Saving {
     /// Fails unless the application holds exactly the commands up to the checkpoint.
     fn check_at_checkpoint(&mut self) -> Result<(), Halt>;
 
     /// The checkpoint's position and the vote on the state there. `None` if the replica cannot provide a snapshot.
     async fn vote(&mut self) -> Option<(Position, Vote)>;
 
-    /// Stores a snapshot of the state for which a majority has cast `vote`, unless an earlier handover did.
-    async fn save(&mut self, vote: &Vote) -> Result<(), Error>;
+    /// Stores a snapshot of the state for which `vote` was cast.
+    async fn save(&mut self, vote: &Vote, key: SnapshotKey) -> Result<(), Error>;
 
-    /// Reports that the application is idle, also after [`Self::save`] failed or was canceled.
+    /// See [`crate::replica::Handle::instance_tag`].
+    fn instance_tag(&self) -> Option<u32>;
+
+    /// Withdraws every finding that the state differs from the history or from other agents. It is now the class's.
+    fn forget_differences(&mut self) -> Result<(), Halt>;
+}
+
+/// A replica that may take a snapshot.
+pub(crate) trait Saving: Send + Sync {
+    /// Reports that the application is idle, also after a snapshot failed or was canceled.
     fn set_idle(&self);
 }

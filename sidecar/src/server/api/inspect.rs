@@ -1,4 +1,4 @@
-//! `GET /v1/inspect/`: the list of commands, one command's story, and this agent's response to it.
+//! `GET /v1/inspect/`: the list of commands, one command's story, and this agent's responses.
 
 use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
@@ -45,6 +45,12 @@ pub(super) async fn response(
     let _slot = state.inspection()?;
     let response = agent.response(Position(position)).await?;
     state.budget.reserve_response(Json(response).into_response()).await
+}
+
+pub(super) async fn history(State(state): State<ApiState>) -> Result<Response, Problem> {
+    let _slot = state.inspection()?;
+    let answered = state.agent.require_engine()?.replica.history().answered();
+    state.budget.reserve_response(Json(answered).into_response()).await
 }
 
 fn live(agent: &Agent) -> Result<LiveAgent, Problem> {

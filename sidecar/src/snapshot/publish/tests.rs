@@ -94,7 +94,7 @@ impl Agent {
         let log = self.log.incarnation().await.unwrap();
         let capture = Capture {
             revisions: None,
-            id: SnapshotId { class: "a".into(), log, position: Position(replica.last) },
+            id: SnapshotId::new("a".into(), log, Position(replica.last)),
             vote: Vote(String::new()),
             skips: Default::default(),
             staging: self.snapshots.staging().unwrap().create().unwrap(),

@@ -18,6 +18,7 @@ use tokio::io::AsyncWriteExt;
 use crate::backend::raft::member::LocalMember;
 use crate::backend::raft::peers::client::PeerClient;
 use crate::backend::raft::peers::{self, Target};
+use crate::protocol::snapshot_key::SnapshotKey;
 use crate::snapshot::Snapshots;
 use crate::snapshot::error::Error;
 use crate::snapshot::manifest::Manifest;
@@ -43,6 +44,27 @@ pub(super) struct Inventory {
     pub(super) published: Option<u64>,
 }
 
+/// The body of a request for an inventory. Sidecars that predate origins read only a position.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Announcement {
+    Position(Position),
+    Origin(SnapshotKey),
+}
+
+impl Announcement {
+    fn of(key: SnapshotKey) -> Self {
+        if key.origin_of.is_some() { Self::Origin(key) } else { Self::Position(key.position) }
+    }
+
+    fn key(self) -> SnapshotKey {
+        match self {
+            Self::Position(position) => SnapshotKey::at(position),
+            Self::Origin(key) => key,
+        }
+    }
+}
+
 #[derive(Debug, Serialize, Deserialize)]
 struct ChunkRequest {
     name: String,
@@ -56,17 +78,17 @@ pub(crate) fn router(member: LocalMember, snapshots: Snapshots) -> Router {
         .with_state((member, snapshots))
 }
 
-/// The body has the position of the last snapshot that the caller has heard of, if any. That is how the members of other
+/// The body names the last snapshot that the caller has heard of, if any. That is how the members of other
 /// classes learn of a handover's snapshot.
 async fn inventory(
     State((member, snapshots)): State<(LocalMember, Snapshots)>,
     body: Bytes,
 ) -> Result<Json<Inventory>, StatusCode> {
     let known = *snapshots.saved().borrow();
-    if let Some(position) =
-        serde_json::from_slice::<Position>(&body).ok().filter(|saved| Some(*saved) > known)
+    if let Ok(saved) = serde_json::from_slice(&body).map(Announcement::key)
+        && Some(saved) > known
     {
-        snapshots.announce(position);
+        snapshots.announce(saved);
     }
     let published = member.log().and_then(|log| log.view().mirrored.published);
     let (snapshots, rejected) = match snapshots.settings() {
@@ -100,8 +122,8 @@ pub(super) struct Peer {
 
 impl Peer {
     /// Returns `None` if the member does not respond.
-    pub(super) async fn inventory(&self, saved: Option<Position>) -> Option<Inventory> {
-        let request = serde_json::to_vec(&saved).ok()?;
+    pub(super) async fn inventory(&self, saved: Option<SnapshotKey>) -> Option<Inventory> {
+        let request = serde_json::to_vec(&saved.map(Announcement::of)).ok()?;
         match self.client.call(&self.target, INVENTORY_PATH, request.into(), INVENTORY_TIMEOUT).await {
             Ok(body) => serde_json::from_slice(&body).ok(),
             // A sidecar that predates snapshots.

@@ -64,7 +64,7 @@ impl Driver<'_> {
     pub(super) async fn check_replay(&mut self) -> Result<(), Halt> {
         let check = &mut self.pipeline.checks.replay;
         check.start_head = self.pipeline.checkpointer.start_head();
-        if !self.context.state.reached() {
+        if !self.context.state.reached() || self.context.admission.is_chosen() {
             return Ok(());
         }
         let Some(trouble) = check.conclude()? else { return Ok(()) };

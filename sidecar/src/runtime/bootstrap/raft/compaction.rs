@@ -11,7 +11,6 @@ use crate::backend::raft::compaction::{Compaction, Consumers};
 use crate::backend::raft::heartbeat::inbox::HeartbeatStore;
 use crate::backend::raft::peers::client::PeerClient;
 use crate::features::handover::View;
-use crate::protocol::revisions::Phase;
 
 /// Runs until dropped. `stopping` is canceled once the agent has drained.
 pub(super) async fn run(
@@ -26,7 +25,7 @@ pub(super) async fn run(
     let unsent_from = || agent.features().subscriptions.state().ledger.unsent_from();
     let consumers = || Consumers {
         replica: needed_from(&agent),
-        awaited: agent.features().handover.with_view(awaited_snapshot).flatten(),
+        awaited: agent.features().handover.with_view(View::awaited_snapshot).flatten(),
         unsent_from: unsent_from(),
         publishes: agent
             .document()
@@ -58,11 +57,4 @@ fn needed_from(agent: &Agent) -> Position {
         .flatten()
         .or_else(|| agent.progress()?.position)
         .unwrap_or_default()
-}
-
-fn awaited_snapshot(view: &View) -> Option<Position> {
-    match view.incoming()?.phase {
-        Phase::Loading(position) => Some(position),
-        _ => view.revisions.final_snapshot,
-    }
 }
