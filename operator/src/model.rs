@@ -16,6 +16,7 @@ pub mod mesh;
 pub mod pulsar;
 pub(crate) mod quantity;
 mod released_names;
+pub mod resync;
 mod rules;
 pub mod sidecar_config;
 pub mod skip;

@@ -191,7 +191,7 @@ impl Outcome {
             self.remediation.again,
             self.quotas.requeue,
             read_only,
-            rollout::recheck(fetched),
+            rollout::recheck(fetched, self.rollouts.as_ref()),
         ]
         .into_iter()
         .flatten();

@@ -14,7 +14,9 @@ use decree_wire::document::proxy_extensions::ProxyExtensions;
 use decree_wire::document::snapshots::{S3, Snapshots};
 use decree_wire::document::{ClientCertificate, FILE, Tls};
 use decree_wire::position::Position;
-use decree_wire::rollout::Rollout;
+use decree_wire::resync::Resync;
+use decree_wire::rollout::{Rollout, StateSharing};
+use decree_wire::settings::Settings;
 use decree_wire::subscription::Webhook;
 use serde::Deserialize;
 
@@ -26,7 +28,7 @@ use crate::model::{local_api, rules, subscriptions};
 const MAX_PREVIOUS_BUCKETS: usize = 4;
 
 /// The extensions that follow from an engine's spec and annotations. The caller adds each rollout's wanted revision and
-/// its generation.
+/// its generation, and any request for a resync.
 #[must_use]
 pub fn render(object: &DecisionEngine) -> Extensions {
     let mut extensions = Extensions::default();
@@ -43,6 +45,8 @@ pub fn render(object: &DecisionEngine) -> Extensions {
     extensions.webhooks =
         object.spec.subscriptions.iter().filter_map(|subscription| webhook(object, subscription)).collect();
     extensions.rollouts = object.spec.agents.iter().filter_map(rollout).collect();
+    let sharing = object.spec.agents.iter().filter(|agent| agent.shares_first_start());
+    extensions.state_sharing = sharing.map(|agent| state_sharing(agent, None)).collect();
     let added = object.spec.agents.iter().filter(|agent| agent.starts_now());
     extensions.start_now = added.map(|agent| agent.class.clone()).collect();
     extensions.accept_replay = accepted_replay(object).and_then(Result::ok);
@@ -64,6 +68,27 @@ pub(crate) fn rollout(agent: &Agent) -> Option<(String, Rollout)> {
     let mut rollout = Rollout::default();
     rollout.timeout_ms = agent.handover()?.timeout.map_or(rollout.timeout_ms, milliseconds);
     Some((agent.class.clone(), rollout))
+}
+
+/// The class's name and its entry in [`Extensions::state_sharing`].
+#[must_use]
+pub fn state_sharing(agent: &Agent, resync: Option<Resync>) -> (String, StateSharing) {
+    let mut sharing = StateSharing::default();
+    let timeout = agent.rollout.as_ref().and_then(|rollout| rollout.timeout);
+    sharing.timeout_ms = timeout.map_or(sharing.timeout_ms, milliseconds);
+    sharing.first_start = agent.shares_first_start();
+    sharing.resync = resync;
+    (agent.class.clone(), sharing)
+}
+
+/// Makes the classes with `rollout.initialState: FirstPod` wait for their first pod. `settings` must be the first of a
+/// new log. An imported class has a state already.
+pub fn await_first_pods(spec: &DecisionEngineSpec, settings: &mut Settings) {
+    for agent in spec.agents.iter().filter(|agent| agent.shares_first_start() && spec.import.is_none()) {
+        if let Some(class) = settings.classes.get_mut(&agent.class) {
+            class.extensions.awaits_origin = true;
+        }
+    }
 }
 
 fn webhook(object: &DecisionEngine, subscription: &Subscription) -> Option<(String, Webhook)> {

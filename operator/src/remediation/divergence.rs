@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use decree_crds::engine::agents::Agent;
 use decree_crds::{DecisionEngine, labels};
 use decree_wire::heartbeat::reason;
 use decree_wire::position::EngineName;
@@ -10,6 +11,7 @@ use super::detector::digests::Agreement;
 use super::detector::suspect::{AgentView, Liveness, View};
 use super::evict::Cause;
 use crate::model::conditions::Alert;
+use crate::model::resync;
 use crate::model::spec::{Class, Engine};
 use crate::model::validate::digest_generation;
 
@@ -42,6 +44,7 @@ pub(crate) fn advice(engine: &Engine, object: &DecisionEngine, view: &View) -> V
         alerts.push(Alert { reason: "ResetRefused", message });
     }
     alerts.extend(engine.classes.iter().filter_map(|class| wrong_key(class, view)));
+    alerts.extend(object.spec.agents.iter().filter_map(|agent| without_majority(&engine.name, agent, view)));
     let reasons = [reason::STATE_CHANGED, reason::NOT_DETERMINISTIC];
     if view.agreement.values().any(|agreement| matches!(agreement, Agreement::Diverged { .. }))
         || view.agents.values().any(|agent| reports(agent, &reasons))
@@ -57,6 +60,25 @@ pub(crate) fn advice(engine: &Engine, object: &DecisionEngine, view: &View) -> V
         alerts.push(Alert { reason: "Diverged", message });
     }
     alerts
+}
+
+/// Says how to repair a class in which no majority agrees.
+fn without_majority(
+    EngineName { namespace, name }: &EngineName,
+    agent: &Agent,
+    view: &View,
+) -> Option<Alert> {
+    let class = &agent.class;
+    let is_diverged = matches!(view.agreement.get(class), Some(Agreement::Diverged { .. }));
+    let has_majority =
+        view.outvoted.iter().filter_map(|uid| view.agents.get(uid)).any(|other| other.class == *class);
+    if !is_diverged || has_majority {
+        return None;
+    }
+    let remedy = resync::obstacle(agent, false).unwrap_or_else(|| {
+        format!("To keep one pod's state, run `decree resync {name} -n {namespace} --from POD`.")
+    });
+    Some(Alert { reason: "Diverged", message: format!("No majority of class {class} agrees. {remedy}") })
 }
 
 /// Suggests the likely cause if a class with keys differs between its agents, or from its own past.

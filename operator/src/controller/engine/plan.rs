@@ -9,6 +9,7 @@ pub(super) mod level;
 pub mod log;
 pub mod mirror;
 pub(super) mod read_only;
+mod resync;
 pub(super) mod rollout;
 mod secret;
 mod services;

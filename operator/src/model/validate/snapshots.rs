@@ -60,17 +60,28 @@ fn check_class(agent: &Agent, enabled: bool, errors: &mut ValidationErrors) {
 }
 
 fn check_rollout(agent: &Agent, errors: &mut ValidationErrors) {
-    let Some(rollout) = agent.handover() else { return };
+    let Some(rollout) = &agent.rollout else { return };
     let field = format!("spec.agents[{}].rollout", agent.class);
     errors.require(
-        agent.snapshot.is_some(),
+        agent.snapshot.is_some() || !agent.shares_first_start(),
+        format!(
+            "{field}.initialState FirstPod requires spec.snapshots and snapshot.http or snapshot.volume, because the other \
+             pods must load the first pod's state"
+        ),
+    );
+    errors.require(
+        !(agent.starts_now() && agent.shares_first_start()),
+        format!("{field}.initialState FirstPod must not be set with startAt: Now, because only a new engine shares its first start"),
+    );
+    errors.require(
+        agent.snapshot.is_some() || agent.handover().is_none(),
         format!(
             "{field}.strategy Handover requires spec.snapshots and snapshot.http or snapshot.volume, because a new \
              revision must load the state instead of replaying commands"
         ),
     );
     errors.require(
-        rollout.revision.as_deref().is_none_or(is_revision),
+        agent.handover().and_then(|rollout| rollout.revision.as_deref()).is_none_or(is_revision),
         format!("{field}.revision must have 1 to 253 printable ASCII characters, without spaces"),
     );
     errors.require(

@@ -298,12 +298,16 @@ impl Detector {
         if let Some(max_lag) = self.max_lag {
             agent.observe_lag(&heartbeat, max_lag, self.timeout, now);
         }
-        if agent.activation() != activation(&heartbeat) {
+        let (before, after) = (agent.activation(), activation(&heartbeat));
+        if before != after {
             agent.digests = History::default();
         }
         if heartbeat.is_active() {
             agent.digests.record_heartbeat(&heartbeat);
-        } else if heartbeat.rollout.as_ref().is_some_and(|report| report.role == Role::Retired) {
+        }
+        // In a resync, an agent can go from one activation to the next between two heartbeats.
+        let is_retired = heartbeat.rollout.as_ref().is_some_and(|report| report.role == Role::Retired);
+        if is_retired || before.is_some() && after > before {
             self.diverged.retain(|_, divergence| !divergence.pods.contains(&heartbeat.uid));
         }
         agent.troubled_since.retain(|reason, _| heartbeat.troubles.iter().any(|t| t.reason == *reason));

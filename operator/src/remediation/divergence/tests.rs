@@ -154,3 +154,36 @@ fn a_difference_in_a_class_with_keys_suggests_that_the_key_is_wrong() {
     class.digest("b", 0, 7, "y");
     assert_eq!([suggestion(&keyed, &class), suggestion(&example(), &class)], [Some("Diverged"), None]);
 }
+
+#[test]
+fn a_class_without_a_majority_is_told_how_to_repair_it() {
+    let remedy = |class: &Class, snapshot: &str| {
+        let text =
+            format!("{{metadata: {{}}, spec: {{agents: [{{class: opa, app: {{port: 1}}, {snapshot}}}]}}}}");
+        let alerts = advice(&example(), &serde_yaml::from_str(&text).unwrap(), &class.0.view(class.1));
+        alerts.into_iter().map(|alert| alert.message).find(|message| message.starts_with("No majority"))
+    };
+    let with_source = "snapshot: {volume: {name: data}}";
+    let mut class = Class::new();
+    for uid in ["a", "b", "c"] {
+        class.digest(uid, 0, 7, uid);
+    }
+    assert!(remedy(&class, with_source).unwrap().contains("`decree resync policy -n shop --from POD`"));
+    assert!(remedy(&class, "").unwrap().contains("restart the pods so that they replay the log"));
+
+    let mut class = Class::new();
+    for (uid, hash) in [("a", "x"), ("b", "x"), ("c", "y")] {
+        class.digest(uid, 0, 7, hash);
+    }
+    assert_eq!(remedy(&class, with_source), None);
+}
+
+#[test]
+fn a_resync_clears_the_divergence() {
+    let mut class = Class::new();
+    class.digest("a", 0, 7, "x");
+    class.digest("b", 0, 7, "y");
+    let report = serde_json::json!({"role": "Active", "active": {"number": 1}});
+    class.record_heartbeat("a", |heartbeat| heartbeat.rollout = serde_json::from_value(report).unwrap());
+    assert_eq!(class.found(), None);
+}

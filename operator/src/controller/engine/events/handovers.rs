@@ -1,7 +1,8 @@
-//! Builds the Events for the start and the end of handovers. No I/O.
+//! Builds the Events for the start and the end of handovers, and for resyncs. No I/O.
 
 use decree_crds::DecisionEngine;
 use decree_crds::engine::rollout::RolloutStatus;
+use decree_wire::resync::Resynced;
 use decree_wire::rollout::{Activation, Failure, RolloutReport};
 
 use crate::controller::events::EventType::{Normal, Warning};
@@ -16,7 +17,23 @@ pub(crate) fn changes(object: &DecisionEngine, rollouts: &[RolloutStatus], view:
         let has_advanced = old.log == new.log && old.observed_position < new.observed_position;
         (has_advanced && old.active.is_some()).then(|| since(object, old, report))
     };
-    rollouts.iter().filter_map(of_class).flatten().collect()
+    let resyncs = rollouts.iter().filter_map(|new| resynced(object, new, view));
+    resyncs.chain(rollouts.iter().filter_map(of_class).flatten()).collect()
+}
+
+fn resynced(object: &DecisionEngine, new: &RolloutStatus, view: &View) -> Option<PendingEvent> {
+    let class = &new.class;
+    let Resynced { request, position, .. } = view.rollout(class, new.log.as_ref()?)?.resynced.as_ref()?;
+    let mut known = object.status.as_ref()?.rollouts.iter().filter(|old| old.class == *class);
+    let is_new = new.resync.is_some() && !known.any(|old| old.resync == new.resync);
+    let message = format!("Class {class} has the state that pod {} had at position {position}.", request.pod);
+    is_new.then(|| Normal.about(object, "Resynced", message))
+}
+
+/// Whether the last activation was a resync that kept the revision.
+fn is_plain_resync(old: &RolloutStatus, report: &RolloutReport) -> bool {
+    let previous = report.resynced.as_ref().map(|resynced| resynced.request.activation);
+    previous == report.active.number.checked_sub(1) && old.active == report.active.revision
 }
 
 fn since(object: &DecisionEngine, old: &RolloutStatus, report: &RolloutReport) -> Vec<PendingEvent> {
@@ -31,6 +48,7 @@ fn since(object: &DecisionEngine, old: &RolloutStatus, report: &RolloutReport) -
     let mut is_announced = old.step.is_some();
     if let Some(revision) = revision.as_deref()
         && i64::from(*number) > old.activation
+        && !is_plain_resync(old, report)
     {
         events.extend((!is_announced).then(|| started(*number, revision)));
         let message = format!(

@@ -1,5 +1,7 @@
 //! Decides the protocol level in the log's settings, and reports the pods that block an increase. No I/O.
 
+use decree_crds::DecisionEngine;
+use decree_crds::engine::agents::Agent;
 use decree_crds::engine::status::SettingsStatus;
 use decree_wire::document::ACCESS_LEVEL;
 use decree_wire::heartbeat::{Heartbeat, reason};
@@ -8,15 +10,17 @@ use decree_wire::schedule::INTERVAL_LEVEL;
 use decree_wire::settings::{
     ATTRIBUTES_LEVEL, BASE_LEVEL, CLASSES_LEVEL, CONCURRENCY_LEVEL, ClassSettings, DETERMINISTIC_LEVEL,
     EVENT_CONTROLS_LEVEL, EVENTS_LEVEL, FIELD_ORDER_LEVEL, HANDOVER_LEVEL, IMPORT_LEVEL,
-    NORMALIZED_CALLS_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL, RULES_LEVEL, SCHEDULES_LEVEL,
-    SNAPSHOT_LEVEL, SPELLINGS_LEVEL, STATE_IGNORE_LEVEL, SUBSCRIPTIONS_LEVEL, Settings, TOTALS_LEVEL,
+    NORMALIZED_CALLS_LEVEL, ORIGIN_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL, RULES_LEVEL,
+    SCHEDULES_LEVEL, SNAPSHOT_LEVEL, SPELLINGS_LEVEL, STATE_IGNORE_LEVEL, SUBSCRIPTIONS_LEVEL, Settings,
+    TOTALS_LEVEL,
 };
 
-use super::read_only;
+use super::{read_only, resync};
 use crate::controller::cache::engines::SettingsScan;
 use crate::controller::engine::observed::Fetched;
 use crate::kubernetes::pods;
 use crate::model::conditions::Alert;
+use crate::model::extensions::await_first_pods;
 use crate::model::spec::Engine;
 use crate::remediation::outdated;
 
@@ -27,6 +31,14 @@ pub(super) fn known(recorded: Option<&SettingsStatus>, scan: Option<&SettingsSca
     recorded.max(scan.and_then(|scan| scan.last.as_ref()?.1.level))
 }
 
+/// The level that the status records for the log.
+pub(super) fn recorded(object: &DecisionEngine) -> Option<u32> {
+    let status = object.status.as_ref()?;
+    let of_topic = status.topic.as_ref().and_then(|topic| topic.settings.as_ref());
+    let of_group = status.log.as_ref().and_then(|log| log.settings.as_ref());
+    known(of_group.or(of_topic), None)
+}
+
 /// The first settings entry of a new log. It applies from the log's start, so it has the spec's `finalStatuses`, its
 /// per-rule digests and its events at once, unless an agent is known not to support them. It is never read-only.
 pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings> {
@@ -34,6 +46,7 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
     // The engine's own image may be an older release, and the spec works without the levels that depend on this.
     let has_default_image = fetched.object.spec.sidecar.image.as_deref().is_none_or(str::is_empty);
     let needed = [
+        (has_default_image && hands_over(engine)).then_some(ORIGIN_LEVEL),
         uses_generator_4(engine).then_some(GENERATOR_4_LEVEL),
         has_subscriptions(engine).then_some(EVENT_CONTROLS_LEVEL),
         filters_paths(engine).then_some(SPELLINGS_LEVEL),
@@ -55,8 +68,13 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
     let import_level = if has_subscriptions(engine) { SUBSCRIPTIONS_LEVEL } else { IMPORT_LEVEL };
     let required = fetched.object.spec.import.as_ref().map(|_| import_level);
     let required = required.max(starts_now(engine).then_some(CLASSES_LEVEL));
+    // No later entry could make the pods share their first start.
+    let shares_first_start = fetched.object.spec.agents.iter().any(Agent::shares_first_start);
+    let required = required.max(shares_first_start.then_some(ORIGIN_LEVEL));
     let level = required.max(needed.into_iter().flatten().find(is_supported));
-    Box::new(await_hooks(read_only::writable(engine.settings_at(&fetched.cluster, level)), fetched, None))
+    let mut settings = read_only::writable(engine.settings_at(&fetched.cluster, level));
+    await_first_pods(&fetched.object.spec, &mut settings);
+    Box::new(await_hooks(settings, fetched, None))
 }
 
 /// Postpones `deterministic` for each class that still has a pod without the hook, because that pod would stop at the
@@ -232,6 +250,8 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
             "Subscriptions miss other spellings of a path, and cannot list, skip or resend events",
         ),
         (uses_generator_4(engine), GENERATOR_4_LEVEL, "app.deterministic.generator does not take effect"),
+        (hands_over(engine), ORIGIN_LEVEL, "Each pod of a new revision migrates the state by itself"),
+        (matches!(resync::pending(engine, fetched), Ok(Some(_))), ORIGIN_LEVEL, "The resync does not begin"),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
     let mut level = known;
@@ -559,9 +579,26 @@ mod tests {
         engine.classes[0].settings.extensions.handover = true;
         let is_on = |levels| first_settings(&engine, &agents(levels)).classes["opa"].extensions.handover;
         assert!(is_on(&[]) && !is_on(&[11]));
-        assert_eq!(next(&engine, &agents(&[12, 12]), Some(11)), (Some(12), None));
+        let (level, alert) = next(&engine, &agents(&[12, 12]), Some(11));
+        assert!(
+            level == Some(12) && alert.unwrap().message.starts_with("Each pod of a new revision migrates")
+        );
+        assert_eq!(next(&engine, &agents(&[18, 18]), Some(12)), (Some(18), None));
         let (level, alert) = next(&engine, &agents(&[12, 11]), Some(11));
         assert!(level == Some(11) && alert.unwrap().message.starts_with("rollout.strategy"));
+    }
+
+    #[test]
+    fn only_the_first_settings_of_a_log_without_an_import_await_an_origin() {
+        let mut fetched = agents(&[]);
+        let spec = "[{class: opa, app: {port: 80}, rollout: {initialState: FirstPod}}]";
+        fetched.object.spec.agents = serde_yaml::from_str(spec).unwrap();
+        let awaits = |settings: &Settings| settings.classes["opa"].extensions.awaits_origin;
+        let first = first_settings(&example(), &fetched);
+        assert_eq!((first.level, awaits(&first)), (Some(18), true));
+        assert!(!awaits(&example().settings_at("c", Some(18))));
+        fetched.object.spec.import = Some(Default::default());
+        assert!(!awaits(&first_settings(&example(), &fetched)));
     }
 
     #[test]

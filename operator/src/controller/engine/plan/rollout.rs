@@ -1,12 +1,14 @@
-//! Decides which revision of each class should be active, and reports what hinders its handover. No I/O.
+//! Decides which revision of each class should be active and whose state it gets, and reports what hinders that. No I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use decree_wire::pod::port;
-use decree_wire::rollout::Rollout;
+use decree_wire::rollout::{Rollout, StateSharing};
+use decree_wire::settings::ORIGIN_LEVEL;
 use k8s_openapi::api::core::v1::Pod;
 
+use super::{level, resync};
 use crate::admission::inject::pre_stop::{DRAINED, awaits_drain};
 use crate::controller::engine::observed::{Fetched, agents};
 use crate::kubernetes::pods;
@@ -24,7 +26,11 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(crate) struct RolloutPlan {
     pub(crate) classes: BTreeMap<String, Rollout>,
+    /// The class that has a request for a resync, and its configuration with that request.
+    pub(crate) resync: Option<(String, StateSharing)>,
     pub(crate) alerts: Vec<Alert>,
+    /// A resync waits until the status shows the log's new level.
+    awaits_level: bool,
 }
 
 /// The agents of the classes for which `is_selected` holds.
@@ -38,15 +44,16 @@ pub(crate) fn pods_of<'a>(
 }
 
 /// When to read the workloads again. The undo or fix of a stuck rollout may change no pod, and then triggers no reconcile.
-pub(crate) fn recheck(fetched: &Fetched) -> Option<Duration> {
+pub(crate) fn recheck(fetched: &Fetched, plan: Option<&RolloutPlan>) -> Option<Duration> {
     let is_stuck = fetched.view.agents.values().any(|agent| !agent.is_active() || is_poisoned(agent));
-    is_stuck.then_some(RECHECK_INTERVAL)
+    (is_stuck || plan.is_some_and(|plan| plan.awaits_level)).then_some(RECHECK_INTERVAL)
 }
 
 /// A revision stays wanted until another one is known, so the loss of its only pod does not hand the class back.
 pub(crate) fn plan(engine: &Engine, fetched: &Fetched, workloads: &Workloads) -> RolloutPlan {
     let mut plan = RolloutPlan::default();
     let now = u64::try_from(fetched.now.as_millisecond()).unwrap_or(0);
+    let has_origin_level = level::recorded(&fetched.object) >= Some(ORIGIN_LEVEL);
     for agent in &fetched.object.spec.agents {
         let Some((class, mut rollout)) = extensions::rollout(agent) else { continue };
         let class_pods = pods_of(engine, fetched, |other| other.name == class);
@@ -61,10 +68,21 @@ pub(crate) fn plan(engine: &Engine, fetched: &Fetched, workloads: &Workloads) ->
             rollout.generation = now.max(rollout.generation.saturating_add(1));
             rollout.wanted = Some(new);
         }
+        rollout.stores_origin = has_origin_level;
         rollout.forwarder = forwarder::choose(&rollout, &class_pods, &fetched.view, workloads, now);
         plan.alerts.extend(failure(fetched, &class, &rollout));
         plan.alerts.extend(pre_stop_missing(&class_pods));
         plan.classes.insert(class, rollout);
+    }
+    match resync::pending(engine, fetched) {
+        Ok(None) => {}
+        Ok(Some(_)) if !has_origin_level => plan.awaits_level = true,
+        Ok(Some(pending)) => {
+            plan.alerts.extend(resync::failure(engine, fetched, &pending));
+            let agent = fetched.object.spec.agents.iter().find(|agent| agent.class == pending.class);
+            plan.resync = agent.map(|agent| extensions::state_sharing(agent, Some(pending.request)));
+        }
+        Err(refusal) => plan.alerts.push(refusal),
     }
     plan
 }

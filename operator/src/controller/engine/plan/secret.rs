@@ -47,6 +47,7 @@ pub(super) fn plan(
         skip::record_unaffected(engine, fetched, log, &document.skips, stored.unaffected_by_skips.clone());
     extensions.previous_buckets.clone_from(&locations.previous);
     extensions.rollouts.clone_from(&rollouts.classes);
+    extensions.state_sharing.extend(rollouts.resync.clone());
     extensions.retain_ms = extensions.retain_ms.or(locations.retain_ms);
     extensions.max_lag_ms = engine.max_lag.and_then(|lag| u64::try_from(lag.as_millis()).ok());
     files.extend(locations.files.clone());
@@ -94,6 +95,7 @@ pub(super) fn plan(
                 || extensions.read_only != stored.read_only
                 || extensions.local_api != stored.local_api
                 || extensions.rollouts != stored.rollouts
+                || extensions.state_sharing != stored.state_sharing
                 || extensions.webhooks != stored.webhooks
                 || backend.needs_refresh(&document, fetched.secret.as_ref());
             plan.actions.extend(is_urgent.then_some(Action::Hurry));

@@ -14,7 +14,9 @@ pub(super) fn reported(previous: &[RolloutStatus], view: &View, log: Option<&str
     let Some(log) = log else { return all };
     let classes: BTreeSet<&str> = view.agents.values().map(|agent| agent.class.as_str()).collect();
     for class in classes {
-        let Some(RolloutReport { changed, active, step, incoming, .. }) = view.rollout(class, log) else {
+        let Some(RolloutReport { changed, active, step, incoming, chosen, resynced, .. }) =
+            view.rollout(class, log)
+        else {
             continue;
         };
         let status = entry(&mut all, class);
@@ -28,7 +30,9 @@ pub(super) fn reported(previous: &[RolloutStatus], view: &View, log: Option<&str
         status.activation = active.number.into();
         status.first_position = active.revision.as_ref().map(|_| number(active.first.0));
         status.origin = active.origin.map(|origin| number(origin.0));
-        status.step = if incoming.is_some() { step.map(|step| format!("{step:?}")) } else { None };
+        status.resync = resynced.as_ref().map(|resynced| resynced.request.to_string());
+        let is_changing = incoming.is_some() || chosen.is_some();
+        status.step = if is_changing { step.map(|step| format!("{step:?}")) } else { None };
     }
     all
 }

@@ -1,0 +1,166 @@
+//! Checks the request in the annotation [`labels::RESYNC`], and reports why it has no effect. No I/O.
+
+use decree_crds::engine::rollout::RolloutStatus;
+use decree_crds::labels;
+use decree_wire::position::EngineName;
+use decree_wire::resync::Resync;
+use decree_wire::shown::truncate;
+use kube::ResourceExt;
+
+use crate::controller::engine::observed::{Fetched, agents};
+use crate::kubernetes::pods;
+use crate::model::conditions::Alert;
+use crate::model::resync::obstacle;
+use crate::model::spec::Engine;
+
+/// A request that the agents of a class should get.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct PendingResync {
+    pub(super) class: String,
+    pub(super) request: Resync,
+}
+
+/// Returns `None` if there is no request, or if it has taken effect.
+pub(super) fn pending(engine: &Engine, fetched: &Fetched) -> Result<Option<PendingResync>, Alert> {
+    let Some(text) = fetched.object.annotations().get(labels::RESYNC) else { return Ok(None) };
+    let refuse = |why: String| refused(&engine.name, &why);
+    let request: Resync =
+        text.parse().map_err(|error| refuse(format!("its value is {:?}; {error}", truncate(text))))?;
+    let statuses = || fetched.object.status.iter().flat_map(|status| &status.rollouts);
+    if statuses().any(|status| status.resync == Some(request.to_string())) {
+        return Ok(None);
+    }
+    let pod = agents(&fetched.pods)
+        .find(|pod| pod.uid().as_ref() == Some(&request.uid) && pod.name_any() == request.pod);
+    let class = pod.and_then(|pod| pods::class(pod, engine));
+    let agent =
+        class.and_then(|class| fetched.object.spec.agents.iter().find(|agent| agent.class == class.name));
+    let Some(agent) = agent else {
+        return Err(refuse(format!("pod {} has been deleted or replaced since the request", request.pod)));
+    };
+    if let Some(message) = obstacle(agent, request.with_release) {
+        return Err(Alert { reason: "ResyncRefused", message });
+    }
+    let status: Option<&RolloutStatus> = statuses().find(|status| status.class == agent.class);
+    if status.map_or(0, |status| status.activation) != i64::from(request.activation) {
+        return Err(refuse("a handover or another resync has completed since the request".into()));
+    }
+    Ok(Some(PendingResync { class: agent.class.clone(), request }))
+}
+
+/// Warns if the chosen agent refuses the request, or an attempt was aborted.
+pub(super) fn failure(engine: &Engine, fetched: &Fetched, pending: &PendingResync) -> Option<Alert> {
+    let PendingResync { class, request } = pending;
+    let reports = fetched.view.agents.values().filter_map(|agent| agent.rollout());
+    let failures = reports.filter_map(|report| report.resync_failure.as_ref());
+    // A refusal, which has no attempts, is the more lasting cause.
+    let failure = failures
+        .filter(|failure| failure.request == *request)
+        .max_by_key(|failure| (failure.count == 0, failure.count))?;
+    if failure.count == 0 {
+        return Some(refused(&engine.name, &failure.why));
+    }
+    let message = format!(
+        "The resync of class {class} from pod {} was aborted: {}. Wait for the next attempt, or choose another pod.",
+        request.pod, failure.why
+    );
+    Some(Alert { reason: "ResyncFailed", message })
+}
+
+fn refused(EngineName { namespace, name }: &EngineName, why: &str) -> Alert {
+    let message = format!(
+        "The annotation {} has no effect: {why}. Remove it, or make a new request with `decree resync {name} -n \
+         {namespace} --from POD`.",
+        labels::RESYNC
+    );
+    Alert { reason: "ResyncRefused", message }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::{Value, from_value, json};
+
+    use super::super::tests::fetched;
+    use super::super::{Action, level, plan};
+    use super::*;
+    use crate::model::spec::example;
+    use crate::remediation::detector::suspect::{example_view, example_with_rollout};
+
+    const REQUEST: &str = "opa-0/uid-opa-0/0000beef/0";
+
+    fn requested(text: &str, status: Value) -> Fetched {
+        let mut state = fetched(None);
+        let agent =
+            json!({"class": "opa", "app": {"port": 1}, "snapshot": {"http": {"save": "/a", "load": "/a"}}});
+        state.object.spec.agents = vec![from_value(agent).unwrap()];
+        state.object.annotations_mut().insert(labels::RESYNC.into(), text.into());
+        state.object.status = from_value(status).unwrap();
+        state.pods = vec![Arc::new(pods::example("opa-0", true))];
+        state
+    }
+
+    fn at_level(level: u32) -> Value {
+        json!({"log": {"incarnation": "one", "settings": {"position": 0, "hash": "", "level": level}}})
+    }
+
+    fn refusal(state: &Fetched) -> String {
+        pending(&example(), state).unwrap_err().message
+    }
+
+    /// The request that the sidecars get.
+    fn configured(mut state: Fetched) -> Option<String> {
+        let actions = plan(&example(), &state).actions;
+        let Some(Action::ApplySecret(secret)) = actions.first() else { panic!("{actions:?}") };
+        state.secret = Some(secret.as_ref().clone());
+        let request = state.stored_extensions().unwrap().state_sharing.remove("opa")?.resync?;
+        assert!(actions.contains(&Action::Hurry));
+        Some(request.to_string())
+    }
+
+    #[test]
+    fn a_request_raises_the_level_and_reaches_the_agents_once_the_log_has_it() {
+        let mut state = requested(REQUEST, at_level(11));
+        let mut heartbeat = example_with_rollout("uid-opa-0", Value::Null);
+        heartbeat.level = 18;
+        state.view = example_view([heartbeat]);
+        assert_eq!(level::next(&example(), &state, Some(11)).0, Some(18));
+        assert_eq!(configured(state), None);
+        assert_eq!(configured(requested(REQUEST, at_level(18))).as_deref(), Some(REQUEST));
+    }
+
+    #[test]
+    fn a_request_takes_effect_once() {
+        let done = json!({"rollouts": [{"class": "opa", "activation": 1, "resync": REQUEST}]});
+        assert_eq!(pending(&example(), &requested(REQUEST, done)), Ok(None));
+        let overtaken = json!({"rollouts": [{"class": "opa", "activation": 1}]});
+        assert!(refusal(&requested(REQUEST, overtaken)).contains("has completed since"));
+    }
+
+    #[test]
+    fn a_request_that_cannot_work_is_refused_with_the_reason() {
+        let refusal_of = |text| refusal(&requested(text, at_level(18)));
+        assert!(refusal_of("opa-0").contains("expected POD/UID/INSTANCE/ACTIVATION"));
+        assert!(refusal_of("opa-0/earlier/1/0").contains("`decree resync policy -n shop --from POD`"));
+        assert!(refusal_of("opa-0/uid-opa-0/1/0/release").contains("rollout.strategy Handover"));
+        let mut state = requested(REQUEST, at_level(18));
+        state.object.spec.agents[0].snapshot = None;
+        assert!(refusal(&state).contains("has no snapshot source"));
+    }
+
+    #[test]
+    fn the_agents_failures_are_reported_for_the_current_request_only() {
+        let reason = |request: &str, count: u32| {
+            let mut state = requested(REQUEST, at_level(18));
+            let request: Resync = request.parse().unwrap();
+            let report = json!({"resyncFailure": {"request": request, "why": "why", "count": count}});
+            state.view = example_view([example_with_rollout("uid-opa-0", report)]);
+            let pending = pending(&example(), &state).unwrap().unwrap();
+            failure(&example(), &state, &pending).map(|alert| alert.reason)
+        };
+        assert_eq!(reason(REQUEST, 0), Some("ResyncRefused"));
+        assert_eq!(reason(REQUEST, 2), Some("ResyncFailed"));
+        assert_eq!(reason("opa-0/uid-opa-0/1/0", 2), None);
+    }
+}
