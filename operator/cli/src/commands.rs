@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use clap::{CommandFactory, Parser, Subcommand};
 
+mod approval;
 #[cfg(not(decree_quickstart))]
 mod cluster;
 mod completion;
@@ -17,6 +18,7 @@ mod export;
 mod init;
 mod inspect;
 mod log;
+mod resync;
 mod status;
 mod ui;
 #[cfg(not(decree_quickstart))]
@@ -57,6 +59,8 @@ enum Command {
     Explain(Box<explain::Options>),
     /// List the subscriptions' waiting and refused events, and skip or resend them
     Events(Box<events::Options>),
+    /// Repair a diverged class by giving every pod the state of one
+    Resync(Box<resync::Options>),
     /// Serve a read-only web page with the engines and their commands
     Ui(ui::Options),
     #[cfg(not(decree_quickstart))]
@@ -109,6 +113,9 @@ fn run(arguments: Arguments) -> Result<ExitCode> {
         Command::Ui(options) => block_on(ui::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS),
         Command::Events(options) => {
             block_on(events::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS)
+        }
+        Command::Resync(options) => {
+            block_on(resync::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS)
         }
         Command::Explain(options) => {
             block_on(explain::run(&arguments.target, &options)).map(|()| ExitCode::SUCCESS)

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Each class has its own front and comparison. The sidecars of all classes form one Raft group. `replay` uses the same
-//! parts for `decree replay`. `handover` replaces the agents with a new revision.
+//! parts for `decree replay`. `handover` replaces the agents with a new revision, and `resync` repairs them.
 
 use std::future::pending;
 use std::time::Duration;
@@ -46,6 +46,7 @@ mod program;
 mod progress;
 mod relay;
 pub(crate) mod replay;
+pub(crate) mod resync;
 mod router;
 mod runtime;
 mod settings;
@@ -99,7 +100,10 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     let upstreams =
         options.run_upstream.iter().map(|flag| LocalUpstream::new(&flag.name, &flag.value, &mut ports));
     let upstreams = upstreams.collect::<Result<Vec<_>>>()?;
-    let configuration = Configuration::render(&spec, &state.saved, &agents, &upstreams)?;
+    let mut configuration = Configuration::render(&spec, &state.saved, &agents, &upstreams)?;
+    if state.is_new && export.is_none() {
+        configuration.await_first_copies(&spec.engine.spec);
+    }
     if !options.no_reorder {
         let launches = configuration.launches.iter();
         spec.notices.extend(launches.filter_map(|launch| enable_reordering(launch, &mut agents)));
@@ -169,6 +173,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
             () = reload => {}
             _ = join_all(fronts) => {}
             _ = join_all(reports) => {}
+            () = resync::run(&options.state_dir, &classes, &spec.engine.spec, &configuration) => {}
         }
         monitor::wait_for_history(&agents).await;
         subscriptions::drain(&classes, &spec.engine).await;

@@ -6,9 +6,9 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 
-mod approval;
 mod check;
 pub(crate) mod import;
+pub(super) mod patch;
 mod recover;
 mod skip;
 mod snapshot;

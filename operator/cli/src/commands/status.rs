@@ -8,6 +8,7 @@ use anyhow::Result;
 use decree_crds::engine::status::Digests;
 use decree_crds::engine::subscriptions::SubscriptionStatus;
 use decree_wire::heartbeat::{Trouble, reason};
+use decree_wire::resync::Resynced;
 use decree_wire::rollout::RolloutReport;
 use jiff::Timestamp;
 use serde::Serialize;
@@ -194,7 +195,7 @@ fn describe_rollouts(agents: &[AgentReport]) -> String {
         }
     }
     let mut text = String::new();
-    for (class, RolloutReport { active, step, incoming, failure, .. }) in newest {
+    for (class, RolloutReport { active, step, incoming, failure, chosen, resynced, .. }) in newest {
         if let Some(revision) = &active.revision {
             let first = active.first;
             let number = active.number;
@@ -202,8 +203,15 @@ fn describe_rollouts(agents: &[AgentReport]) -> String {
                 "Active revision of {class}: {revision} since position {first} (activation {number})\n"
             );
         }
+        if let Some(Resynced { request, position, .. }) = resynced {
+            text += &format!("Last resync of {class}: from {} at position {position}\n", request.pod);
+        }
+        if let Some((step, pod)) = step.zip(chosen.as_ref()) {
+            text += &format!("Resync of {class} from {pod}: {step:?}\n");
+        }
         text += &match (step, incoming, failure) {
             (Some(step), Some(revision), _) => format!("Handover of {class} to {revision}: {step:?}\n"),
+            (Some(_), None, _) if chosen.is_some() => String::new(),
             (Some(step), None, _) => format!("Final snapshot of {class}: {step:?}\n"),
             (None, _, Some(last)) => {
                 format!("Last handover of {class} to {}: aborted: {}\n", last.revision, last.why)

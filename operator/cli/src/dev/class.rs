@@ -1,9 +1,10 @@
 //! One class of a run: its agents, their front address and their latest statuses.
 
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use decree_wire::resync::Resync;
 use decree_wire::rollout::RolloutReport;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -26,6 +27,8 @@ pub(super) struct Class<'a> {
     pub(super) statuses: watch::Sender<Statuses>,
     /// The position at which the class became ready. Its copies have applied the later commands live.
     pub(super) ready_at: OnceCell<u64>,
+    /// The request that the agents have, until it completes.
+    pub(super) resync: RefCell<Option<Resync>>,
     is_only_class: bool,
 }
 
@@ -45,6 +48,7 @@ impl<'a> Class<'a> {
                 .avoiding(agents.iter().position(|agent| agent.reorders)),
             statuses: watch::Sender::new(vec![None; agents.len()]),
             ready_at: OnceCell::new(),
+            resync: RefCell::default(),
             is_only_class: agents.len() == all.len(),
         }
     }

@@ -1,5 +1,6 @@
 //! Renders the sidecars' configuration with the operator's code, and writes it to the agents' directories.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -8,6 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
+use decree_crds::DecisionEngineSpec;
 use decree_operator::model::credentials::Data;
 use decree_operator::model::extensions::{self, StoredLocations};
 use decree_operator::model::local_api;
@@ -26,7 +28,7 @@ use decree_wire::group::Durability;
 use decree_wire::hook::Runtime;
 use decree_wire::identity::Peer;
 use decree_wire::position::{Incarnation, Position};
-use decree_wire::rollout::Rollout;
+use decree_wire::rollout::{Rollout, StateSharing};
 use decree_wire::settings::{ClassSettings, Settings};
 
 use super::agent::Agent;
@@ -46,11 +48,19 @@ const DRAIN_TIME: Duration = Duration::from_secs(10);
 pub(super) struct Configuration {
     document: Document,
     extensions: Extensions,
+    /// What the run has asked of each class so far, by its name.
+    requests: RefCell<BTreeMap<String, Requests>>,
     /// How the configuration differs from the manifests.
     pub(super) notice: Option<String>,
     files: Data,
     /// One for each of [`LocalSpec::classes`].
     pub(super) launches: Vec<Launch>,
+}
+
+#[derive(Debug, Default)]
+struct Requests {
+    wanted: Option<u64>,
+    sharing: Option<StateSharing>,
 }
 
 /// What a pod template and injection would say about the agents of a class.
@@ -122,6 +132,9 @@ impl Configuration {
             |position: &u64| Place { log: Incarnation(saved.id.clone()), position: Position(*position) };
         document.skips.skipped = saved.skipped.iter().map(place).collect();
         let mut extensions = extensions::render(&object);
+        for rollout in extensions.rollouts.values_mut() {
+            rollout.stores_origin = true;
+        }
         for (position, classes) in &saved.unaffected {
             for class in classes {
                 extensions.unaffected_by_skips.insert(class, &place(position));
@@ -165,7 +178,7 @@ impl Configuration {
                 rollout: extensions.rollouts.get(&local.name).cloned(),
             });
         }
-        Ok(Self { document, extensions, notice, files, launches })
+        Ok(Self { document, extensions, requests: RefCell::default(), notice, files, launches })
     }
 
     /// Makes the sidecar write its outcomes to `file`, and accept any difference from the imported history. `key` is
@@ -197,11 +210,33 @@ impl Configuration {
 
     /// Tells the `agents` of a class which revision should be active. Its number is also the generation.
     pub(super) fn set_wanted(&self, launch: &Launch, agents: &[Agent], revision: Option<u64>) -> Result<()> {
+        self.update(launch, agents, |requests| requests.wanted = revision)
+    }
+
+    /// Gives the `agents` of a class a request for a resync.
+    pub(super) fn set_sharing(&self, launch: &Launch, agents: &[Agent], sharing: StateSharing) -> Result<()> {
+        self.update(launch, agents, |requests| requests.sharing = Some(sharing))
+    }
+
+    /// Applies `rollout.initialState`. Call it only for a new log.
+    pub(super) fn await_first_copies(&mut self, spec: &DecisionEngineSpec) {
+        if let Some(fixed) = self.document.group.as_mut().and_then(|group| group.fixed.as_mut()) {
+            extensions::await_first_pods(spec, &mut fixed.settings);
+        }
+    }
+
+    fn update(&self, launch: &Launch, agents: &[Agent], change: impl FnOnce(&mut Requests)) -> Result<()> {
+        let mut all = self.requests.borrow_mut();
+        let requests = all.entry(launch.class.clone()).or_default();
+        change(requests);
         let mut extensions = self.extensions.clone();
-        if let Some((rollout, revision)) = extensions.rollouts.get_mut(&launch.class).zip(revision) {
+        if let Some((rollout, revision)) = extensions.rollouts.get_mut(&launch.class).zip(requests.wanted) {
             rollout.wanted = Some(revision.to_string());
             rollout.generation = revision;
         }
+        extensions
+            .state_sharing
+            .extend(requests.sharing.clone().map(|sharing| (launch.class.clone(), sharing)));
         for agent in agents {
             write(&agent.config_dir(), document::FILE, &self.for_agent(agent, extensions.clone())?)
                 .with_context(|| format!("cannot write the configuration of {}", agent.name))?;

@@ -160,6 +160,7 @@ fn choose_candidate(class: &Class<'_>) -> usize {
     let cost = |index: &usize| {
         let status = statuses[*index].as_ref();
         (
+            class.resync.borrow().as_ref().is_some_and(|resync| resync.pod == class.agents[*index].name),
             !class.agents[*index].is_spare(),
             status.is_some_and(|status| status.ready),
             status.is_some_and(Status::is_leader),

@@ -308,6 +308,9 @@ impl Reporter {
                         explain_mismatch(&trouble.message, status)
                     ));
                 }
+                (_, reason::AWAITING_HANDOVER) if is_first_start(status) => {
+                    announce(&format!("{name} waits for the state of the first copy"));
+                }
                 (_, reason::AWAITING_HANDOVER) => {
                     announce(&format!("{name} waits for the state of the previous revision"));
                 }
@@ -323,6 +326,11 @@ impl Reporter {
             }
         }
     }
+}
+
+/// Whether the class has had no state yet.
+fn is_first_start(status: &Status) -> bool {
+    status.rollout.as_ref().is_some_and(|report| report.active.revision.is_none())
 }
 
 /// Replaces the advice in a `HistoryMismatch`. Locally, earlier code comes back as a new revision.

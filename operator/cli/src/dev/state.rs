@@ -4,6 +4,7 @@
 //!   decree.json      the group's identity, peer ports, export, skipped commands and accepted differences
 //!   progress.json    how far each agent got, which decides on --skip
 //!   revision.json    the number of the last revision that was started
+//!   resync.json      a request of `decree resync` that the run has not taken yet
 //!   spec.json        the part of the engine's spec that an export carries
 //!   agents.json      the running agents' addresses and process IDs
 //!   upstreams.json   the same for the programs of --run-upstream

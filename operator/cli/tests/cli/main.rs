@@ -13,6 +13,7 @@ mod dev_divergence;
 mod dev_errors;
 mod dev_handover;
 mod dev_replay;
+mod dev_resync;
 mod dev_skip;
 mod dev_subscriptions;
 mod explain;

@@ -13,7 +13,7 @@ use crate::client::agents::{self, Agent};
 use crate::client::cluster::{Cluster, engine_conditions, group_conditions, recovery_offer, refusal_code};
 
 /// Conditions under which the engine still works. Every other one is a failure, including those of a newer operator.
-const WARNINGS: [&str; 41] = [
+const WARNINGS: [&str; 43] = [
     "AcceptRefused",
     "AdminCredentialsShared",
     "BelowVoters",
@@ -40,6 +40,8 @@ const WARNINGS: [&str; 41] = [
     "RecoverUnknown",
     "ReplicationDrift",
     "ResetRefused",
+    "ResyncFailed",
+    "ResyncRefused",
     "RevisionUnknown",
     "ScheduleSuspect",
     "SetsNotReclaimed",

@@ -13,10 +13,16 @@ pub(super) fn describe_handover(barrier: &str) -> Option<String> {
         "rollCall" => "asks which agents are active".into(),
         "present" if fields["isLeaving"] == true => "is active, and is shutting down".into(),
         "present" => "is active".into(),
-        "begin" => match fields["request"]["revision"].as_str() {
-            Some(revision) => format!("begins a handover to revision {revision}"),
-            None => "asks for a final snapshot".into(),
-        },
+        "begin" => {
+            match (fields["request"]["revision"].as_str(), fields["request"]["resync"]["pod"].as_str()) {
+                (Some(revision), None) => format!("begins a handover to revision {revision}"),
+                (Some(revision), Some(pod)) => {
+                    format!("begins a handover to revision {revision}, with a resync from {pod}")
+                }
+                (None, Some(pod)) => format!("begins a resync from {pod}"),
+                (None, None) => "asks for a final snapshot".into(),
+            }
+        }
         "stopped" => format!("has stopped after position {}", fields["position"]),
         "alive" => "still takes part".into(),
         "saved" => "has stored the snapshot".into(),

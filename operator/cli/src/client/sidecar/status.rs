@@ -15,6 +15,9 @@ pub(crate) struct Status {
     /// The namespace and the name.
     pub(crate) engine: Option<String>,
     pub(crate) class: Option<String>,
+    pub(crate) uid: String,
+    /// Identifies the run of the application.
+    pub(crate) instance: Option<u32>,
     pub(crate) ready: bool,
     pub(crate) troubles: Vec<Trouble>,
     pub(crate) unready: Vec<Trouble>,

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use decree_crds::engine::status::Digests;
+use decree_wire::comparison::AnsweredCommand;
 use decree_wire::heartbeat::Digest;
 use http::Method;
 use serde::de::DeserializeOwned;
@@ -63,6 +64,11 @@ impl Agent {
         }
     }
 
+    /// The last commands that its application has answered, oldest first.
+    pub(crate) async fn answered(&self) -> Result<Vec<AnsweredCommand>> {
+        self.get("/v1/inspect/history").await
+    }
+
     /// The sidecar's metrics in OpenMetrics text.
     pub(crate) async fn metrics(&self) -> Result<String> {
         let mut connection = match &self.address {
@@ -76,7 +82,7 @@ impl Agent {
         connection.metrics().await
     }
 
-    pub(super) fn is_in(&self, class: &str) -> bool {
+    pub(crate) fn is_in(&self, class: &str) -> bool {
         self.class.as_deref() == Some(class)
     }
 

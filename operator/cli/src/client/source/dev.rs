@@ -132,10 +132,15 @@ fn divergence(class: &str, listed: &[Listed], agents: &[Agent]) -> Option<Findin
     let replicas: Vec<_> = active.filter_map(|status| status.replica.as_ref()).collect();
     // A rebuild can end a divergence.
     let are_equal = replicas.len() > 1 && replicas.windows(2).all(|pair| pair[0].digest == pair[1].digest);
+    let resyncs = members()
+        .flat_map(|agent| &agent.status)
+        .filter_map(|status| status.rollout.as_ref()?.resynced.as_ref());
+    let repaired = resyncs.map(|resynced| resynced.position.0).max();
     let first = listed
         .iter()
         .filter(|agent| agent.class == class && !are_equal)
         .filter_map(|agent| agent.diverged_at)
+        .filter(|position| Some(*position) > repaired)
         .min();
     let states = || replicas.iter().filter_map(|replica| replica.state_check.as_ref());
     let state =
@@ -148,7 +153,13 @@ fn divergence(class: &str, listed: &[Listed], agents: &[Agent]) -> Option<Findin
         (None, None) if compare_digests(members()) == Digests::Diverged => "have different digests".into(),
         (None, None) => return None,
     };
-    Some(Finding::failure(DIVERGED, format!("Agents of class {class} {what}."), manual(DIVERGED)))
+    Some(Finding::failure(
+        DIVERGED,
+        format!(
+            "Agents of class {class} {what}. To keep one agent's state, run `decree resync --from AGENT`."
+        ),
+        manual(DIVERGED),
+    ))
 }
 
 fn subscription_problems(root: &Path, reports: &[&SubscriptionReport]) -> Result<Vec<Trouble>> {

@@ -55,8 +55,9 @@ pub(crate) struct Divergence {
 
 impl Engine {
     pub(crate) async fn explain(&self, lookup: &Lookup) -> Result<Explanation> {
-        let story = Box::pin(self.story(lookup)).await?;
+        let mut story = Box::pin(self.story(lookup)).await?;
         let mut responses = Vec::new();
+        let mut resyncs = Vec::new();
         for class in &story.classes {
             let agents: Vec<_> = self.agents.iter().filter(|agent| agent.is_in(&class.class)).collect();
             let may_have_applied = matches!(
@@ -68,8 +69,10 @@ impl Engine {
             );
             if may_have_applied && !agents.is_empty() {
                 responses.push(Box::pin(class_responses(class, &agents, story.position)).await);
+                resyncs.extend(later_resync(&class.class, &agents, story.position));
             }
         }
+        story.notes.extend(resyncs);
         Ok(Explanation { story, responses })
     }
 
@@ -100,6 +103,20 @@ impl Engine {
         }
         Ok(Some(divergence))
     }
+}
+
+/// A note about the class's last resync, if that came after `position`.
+fn later_resync(class: &str, agents: &[&Agent], position: Position) -> Option<String> {
+    let reports = agents.iter().flat_map(|agent| &agent.status).filter_map(|status| status.rollout.as_ref());
+    let last =
+        reports.filter_map(|report| report.resynced.as_ref()).max_by_key(|resynced| resynced.position)?;
+    (position <= last.position).then(|| {
+        format!(
+            "A resync at position {} gave class {class} the state and outcomes of {}. Another pod may have answered the \
+             client differently.",
+            last.position, last.request.pod
+        )
+    })
 }
 
 async fn class_responses(class: &ClassStory, agents: &[&Agent], position: Position) -> ClassResponses {

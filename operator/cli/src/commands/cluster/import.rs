@@ -12,7 +12,7 @@ use kube::ResourceExt;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::approval;
+use super::patch;
 use crate::client::agents::{self, Agent};
 use crate::client::cluster::{Cluster, Target, engine_conditions, refusal_code};
 use crate::client::sidecar::status_code;
@@ -107,7 +107,7 @@ async fn prepare(cluster: &Cluster, name: &str, export: &Summary) -> Result<Deci
             "spec": {"import": {"firstPosition": needed}},
         });
         attempts += 1;
-        match approval::patch(cluster, &engine, patch).await {
+        match patch::merge(cluster, &engine, patch).await {
             Ok(()) => return Ok(engine),
             Err(error) if refusal_code(&error) == Some(409) && attempts < PATCH_ATTEMPTS => {}
             Err(error) => return Err(error.context("cannot set spec.import.firstPosition")),

@@ -4,8 +4,9 @@ use anyhow::{Context, Result, bail};
 use decree_crds::{ConsensusGroup, labels};
 use serde_json::json;
 
-use super::approval::{Confirmation, Wait, annotate};
+use super::patch::annotate;
 use crate::client::cluster::{Cluster, group_conditions, incarnation, message, recovery_offer};
+use crate::commands::approval::{Confirmation, Wait};
 use crate::util::object_name;
 use crate::util::output::Output;
 

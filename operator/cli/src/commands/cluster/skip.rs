@@ -8,11 +8,12 @@ use kube::ResourceExt;
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::approval::{Confirmation, Wait, annotate};
+use super::patch::annotate;
 use crate::client::agents::{self, Agent};
 use crate::client::cluster::{Cluster, engine_conditions, message};
 use crate::client::sidecar::entry::Entry;
 use crate::client::sidecar::status::named_command;
+use crate::commands::approval::{Confirmation, Wait};
 use crate::util::object_name;
 use crate::util::output::Output;
 

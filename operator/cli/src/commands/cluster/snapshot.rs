@@ -7,10 +7,10 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::approval::Wait;
 use crate::client::agents::{self, Agent};
 use crate::client::cluster::Cluster;
 use crate::client::sidecar::status::Status;
+use crate::commands::approval::Wait;
 use crate::util::object_name;
 use crate::util::output::Output;
 

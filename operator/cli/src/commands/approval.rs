@@ -1,24 +1,14 @@
-//! What the subcommands that change an object share: ask the user, patch it, and wait for the operator.
+//! What the subcommands that change something share: ask the user, and wait for the result.
 
-use std::fmt::Debug;
 use std::io::Write;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use k8s_openapi::NamespaceResourceScope;
-use kube::api::{Patch, PatchParams};
-use kube::{Resource, ResourceExt};
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::client::cluster::Cluster;
 use crate::util::output;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Flux reverts changes to its objects, except those of this field manager.
-const FLUX_LABEL: &str = "kustomize.toolkit.fluxcd.io/name";
-const FLUX_FIELD_MANAGER: &str = "flux-client-side-apply";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Confirmation {
@@ -75,26 +65,4 @@ impl Wait {
             sleep(POLL_INTERVAL).await;
         }
     }
-}
-
-/// Sets an annotation, unless the object was replaced since it was read.
-pub(super) async fn annotate<K>(cluster: &Cluster, object: &K, key: &str, value: &str) -> Result<()>
-where
-    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + Debug + DeserializeOwned,
-{
-    patch(cluster, object, json!({"metadata": {"uid": object.uid(), "annotations": {key: value}}})).await
-}
-
-/// Applies a merge patch.
-pub(super) async fn patch<K>(cluster: &Cluster, object: &K, changes: Value) -> Result<()>
-where
-    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + Debug + DeserializeOwned,
-{
-    let manager = if object.labels().contains_key(FLUX_LABEL) { FLUX_FIELD_MANAGER } else { "decree-cli" };
-    let params = PatchParams { field_manager: Some(manager.into()), ..PatchParams::default() };
-    let patch = Patch::Merge(changes);
-    cluster
-        .call(cluster.api::<K>(&cluster.namespace).patch(&object.name_any(), &params, &patch))
-        .await
-        .map(drop)
 }

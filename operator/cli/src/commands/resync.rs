@@ -1,0 +1,165 @@
+//! `decree resync`: shows what a class loses if it takes one pod's state, asks, and has the agents do it.
+
+use anyhow::{Context, Result, bail, ensure};
+use decree_operator::model::resync::obstacle;
+use decree_wire::position::EngineName;
+use decree_wire::resync::Resync;
+use serde::Serialize;
+
+mod channel;
+mod preview;
+
+use super::approval::{Confirmation, Wait};
+use crate::client::sidecar::status::Status;
+use crate::client::source::{self, Agent, Engine, Source, Target};
+use crate::util::object_name;
+use crate::util::output::{self, Output};
+use preview::Preview;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    /// The DecisionEngine's name [default: the `decree dev` in this directory]
+    #[arg(value_parser = object_name::name, conflicts_with_all = source::LOCAL)]
+    engine: Option<String>,
+    /// The pod whose state, digest and outcomes its class keeps
+    #[arg(long, value_name = "POD")]
+    from: String,
+    /// Wait for the next release, and hand this pod's state to it. The default while a rollout is pending
+    #[arg(long)]
+    with_release: bool,
+    /// Only show what differs, and the annotation's value
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    source: source::Options,
+    #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
+    wait: Wait,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(Serialize)]
+struct Report {
+    /// The value of the annotation.
+    request: String,
+    #[serde(flatten)]
+    preview: Preview,
+    /// Where the class took the state. `None` if it has not done so yet.
+    position: Option<u64>,
+}
+
+pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
+    let (source, name) = Source::select(&options.source, target, options.engine.as_deref()).await?;
+    ensure!(source.is_live(), "an export cannot be changed. Name a running engine.");
+    let engine = source.engine(&name).await?;
+    let (chosen, status) = find(&engine, &options.from)?;
+    let class = status.class.as_deref().unwrap_or_default();
+    let declared = Box::pin(channel::declared(&source, &name, class)).await?;
+    let with_release = options.with_release || declared.has_pending_release;
+    if let Some(why) = obstacle(&declared.agent, with_release) {
+        bail!(why);
+    }
+    let request = request(&chosen.name, status, with_release)?;
+    let preview = Box::pin(Preview::read(&engine, chosen, class)).await?;
+    let mut report = Report { request: request.to_string(), preview, position: None };
+    if options.dry_run {
+        let how = channel::describe(&source, &request);
+        options
+            .output
+            .print(&report, |report| format!("{}\nNothing was changed. {how}", report.preview.describe()));
+        return Ok(());
+    }
+
+    let consequence = format!(
+        "{}\nThe other pods of class {class} discard their state and restart. This cannot be undone.",
+        report.preview.describe()
+    );
+    options.confirmation.prompt(&consequence, &format!("Keep the state of {}?", chosen.name))?;
+    Box::pin(channel::send(&source, &name, &request)).await?;
+    if !with_release || declared.has_pending_release {
+        let mut shown = None;
+        let completed = async || progress(&source, &name, &request, &mut shown).await;
+        report.position = Some(options.wait.until("the class to take that state", completed).await?);
+    }
+    options.output.print(&report, |report| match report.position {
+        Some(position) => {
+            format!("Class {class} has the state that {} had at position {position}.", chosen.name)
+        }
+        None => format!(
+            "The next release of class {class} takes the state of {}. Keep that pod running.",
+            chosen.name
+        ),
+    });
+    Ok(())
+}
+
+fn find<'a>(engine: &'a Engine, pod: &str) -> Result<(&'a Agent, &'a Status)> {
+    let Some(agent) = engine.agents.iter().find(|agent| agent.name == pod) else {
+        engine.furthest()?;
+        let names: Vec<_> = engine.agents.iter().map(|agent| agent.name.as_str()).collect();
+        bail!("there is no agent {pod}. Choose one of: {}", names.join(", "));
+    };
+    match &agent.status {
+        Ok(status) => Ok((agent, status)),
+        Err(why) => bail!("cannot query {pod}: {why}"),
+    }
+}
+
+fn request(pod: &str, status: &Status, with_release: bool) -> Result<Resync> {
+    ensure!(status.is_active(), "{pod} applies no commands, so its state is outdated. Choose an active pod.");
+    if let Some(position) = status.blocked_at() {
+        bail!("{pod} is blocked at position {position}. Skip that command first, or choose another pod.");
+    }
+    let mut request = Resync::default();
+    request.pod = pod.to_owned();
+    request.uid.clone_from(&status.uid);
+    request.instance = status.instance.with_context(|| {
+        format!("the application in {pod} is not running, or its sidecar is too old for a resync. Choose another pod.")
+    })?;
+    request.activation = status.rollout.as_ref().map_or(0, |report| report.active.number);
+    request.with_release = with_release;
+    Ok(request)
+}
+
+/// The position of the resync, once it has completed. Fails if it never can. `shown` is the last printed failure.
+async fn progress(
+    source: &Source,
+    name: &EngineName,
+    request: &Resync,
+    shown: &mut Option<String>,
+) -> Result<Option<u64>> {
+    let engine = source.engine(name).await?;
+    let statuses = || engine.agents.iter().flat_map(|agent| &agent.status);
+    let reports = || statuses().filter_map(|status| status.rollout.as_ref());
+    if let Some(done) =
+        reports().filter_map(|report| report.resynced.as_ref()).find(|done| done.request == *request)
+    {
+        return Ok(Some(done.position.0));
+    }
+    let failures = reports().filter_map(|report| report.resync_failure.as_ref());
+    let failure = failures.filter(|failure| failure.request == *request).max_by_key(|failure| failure.count);
+    if let Some(failure) = failure
+        && shown.replace(failure.why.clone()).as_ref() != Some(&failure.why)
+    {
+        output::note(&format!("No success yet: {}.", failure.why));
+    }
+    // After a release, the chosen pod may be replaced before any other reports the result.
+    let is_open = reports().any(|report| report.chosen.is_some());
+    let chosen =
+        engine.agents.iter().find(|agent| agent.name == request.pod).map(|agent| agent.status.as_ref());
+    let has_lost_state = match chosen {
+        Some(Ok(status)) => {
+            status.uid != request.uid || status.instance.is_some_and(|tag| tag != request.instance)
+        }
+        Some(Err(_)) => false,
+        None => true,
+    };
+    ensure!(
+        is_open || !has_lost_state,
+        "the application in {} has restarted since the request. Choose a pod again.",
+        request.pod
+    );
+    Ok(None)
+}

@@ -1,0 +1,101 @@
+//! Does for `decree resync` what the operator does for its annotation: passes the request to the agents of its class.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use decree_crds::DecisionEngineSpec;
+use decree_operator::model::extensions::state_sharing;
+use decree_wire::resync::{Resync, Resynced};
+use tokio::time::sleep;
+
+use super::class::{Class, latest_report};
+use super::configuration::Configuration;
+use super::console::announce;
+use super::state::write;
+use crate::util::input::read_json;
+
+/// Holds a request until a running `decree dev` has taken it. It names a sidecar's UID, so no later run can use it.
+const REQUEST_FILE: &str = "resync.json";
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Leaves `request` for the `decree dev` that runs in the state directory `root`.
+pub(crate) fn request(root: &Path, request: &Resync) -> Result<()> {
+    write(root, REQUEST_FILE, request).with_context(|| format!("cannot write to {}", root.display()))
+}
+
+/// Runs until dropped.
+pub(super) async fn run(
+    root: &Path,
+    classes: &[Class<'_>],
+    spec: &DecisionEngineSpec,
+    configuration: &Configuration,
+) {
+    let file = root.join(REQUEST_FILE);
+    let _ = std::fs::remove_file(&file);
+    let mut is_advised = false;
+    loop {
+        sleep(POLL_INTERVAL).await;
+        if let Err(error) = take_request(&file, classes, spec, configuration) {
+            announce(&format!("cannot resync: {error:#}"));
+        }
+        for class in classes {
+            report_completion(class);
+        }
+        let mut repairable =
+            classes.iter().zip(&spec.agents).filter(|(_, declared)| declared.snapshot.is_some());
+        if !is_advised && repairable.any(|(class, _)| has_diverged(class)) {
+            is_advised = true;
+            announce("to keep the state of one copy, run: decree resync --from AGENT");
+        }
+    }
+}
+
+fn take_request(
+    file: &Path,
+    classes: &[Class<'_>],
+    spec: &DecisionEngineSpec,
+    configuration: &Configuration,
+) -> Result<()> {
+    let Some(request) = read_json::<Resync>(file).transpose() else { return Ok(()) };
+    std::fs::remove_file(file)?;
+    let request = request?;
+    let pod = &request.pod;
+    let has_pod = |class: &Class<'_>| class.agents.iter().any(|agent| agent.name == *pod);
+    let found = classes.iter().zip(&spec.agents).find(|(class, _)| has_pod(class));
+    let (class, declared) = found.with_context(|| format!("there is no agent {pod}"))?;
+    let (_, sharing) = state_sharing(declared, Some(request.clone()));
+    configuration.set_sharing(class.launch, class.agents, sharing)?;
+    if request.with_release {
+        class.announce(&format!("the next revision takes the state of {pod}; send SIGHUP to start it"));
+    }
+    class.resync.replace(Some(request));
+    Ok(())
+}
+
+fn report_completion(class: &Class<'_>) {
+    let statuses = class.statuses.borrow();
+    let Some(Resynced { request, position, .. }) =
+        latest_report(&statuses).and_then(|report| report.resynced.as_ref())
+    else {
+        return;
+    };
+    if class.resync.borrow_mut().take_if(|pending| pending == request).is_some() {
+        class.announce(&format!(
+            "every copy continues from the state of {} at position {position}",
+            request.pod
+        ));
+        for agent in class.agents {
+            agent.diverged_at.set(None);
+        }
+    }
+}
+
+/// Whether two copies have different responses or state checks.
+fn has_diverged(class: &Class<'_>) -> bool {
+    let statuses = class.statuses.borrow();
+    let states =
+        || statuses.iter().flatten().filter_map(|status| status.replica.as_ref()?.state_check.as_ref());
+    class.agents.iter().any(|agent| agent.diverged_at.get().is_some())
+        || states().any(|one| states().any(|other| one.position == other.position && one != other))
+}

@@ -1,0 +1,59 @@
+"""Opens accounts, and keeps them in memory and in a file, beside a secret that it draws at its first start.
+
+Its argument is a file that stands for its code. With "migrate", it gives each account a random token when it loads
+them. With "fixed", an account that is opened with the name "random" gets no random number.
+"""
+
+import json
+import os
+import secrets
+import sys
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+CODE = Path(sys.argv[1]).read_text()
+FILE = Path(os.environ["DECREE_DIR"], "state.json")
+state = {"secret": secrets.token_hex(8), "accounts": []}
+
+
+def load(text):
+    state.update(json.loads(text))
+    if CODE == "migrate":
+        for account in state["accounts"]:
+            account.setdefault("token", secrets.token_hex(8))
+    FILE.write_text(json.dumps(state))
+
+
+class Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+
+    def respond(self, body):
+        data = json.dumps(body).encode()
+        self.send_response(200)
+        self.send_header("Content-Length", str(len(data)))
+        self.end_headers()
+        self.wfile.write(data)
+
+    def do_GET(self):
+        self.respond(state)
+
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers["Content-Length"])).decode()
+        if self.path == "/restore":
+            load(body)
+            self.respond(None)
+            return
+        account = {"name": body, "token": "new"} if CODE == "migrate" else {"name": body}
+        if body == "random" and CODE != "fixed":
+            account["number"] = secrets.token_hex(8)
+        state["accounts"].append(account)
+        FILE.write_text(json.dumps(state))
+        self.respond(account)
+
+    def log_message(self, *_):
+        pass
+
+
+load(FILE.read_text() if FILE.exists() else "{}")
+ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()

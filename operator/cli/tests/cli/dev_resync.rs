@@ -1,0 +1,183 @@
+//! The ways in which one copy's state becomes that of all: a shared first start, a migration, and `decree resync`.
+
+use std::path::Path;
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::session::{Session, until};
+use crate::support::{assert_succeeds, run, start, take_snapshot, write_manifest};
+use crate::wait::{wait_first_revision, wait_output};
+
+const ACCOUNTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/accounts.py");
+const STATE_DIR: &str = "--state-dir=state";
+
+struct Project(TempDir);
+
+impl Project {
+    fn new(snapshot: Value, strategy: &str) -> Self {
+        let rules = json!([{"methods": ["POST"], "pathPrefix": "/accounts"}]);
+        let mut class = json!({"class": "bank", "app": {"port": 8000}, "replicate": {"rules": rules}});
+        if !snapshot.is_null() {
+            class["snapshot"] = snapshot;
+            class["rollout"] = json!({"strategy": strategy, "initialState": "FirstPod"});
+        }
+        let spec = json!({"consensusGroup": {"name": "bank"}, "snapshots": {}, "agents": [class]});
+        let engine = json!({"apiVersion": "decree.dev/v1alpha1", "kind": "DecisionEngine", "metadata": {"name": "bank"}, "spec": spec});
+        let project = Self(tempfile::tempdir().unwrap());
+        write_manifest(project.path(), &engine.to_string());
+        project.edit("first");
+        project
+    }
+
+    fn path(&self) -> &Path {
+        self.0.path()
+    }
+
+    fn edit(&self, code: &str) {
+        std::fs::write(self.path().join("code"), code).unwrap();
+    }
+
+    fn start(&self) -> Session {
+        start(self.path(), &["-f=engine.yaml", "--", "python3", ACCOUNTS, "code"])
+    }
+
+    fn release(&self, session: &Session, code: &str) {
+        wait_first_revision(session);
+        self.edit(code);
+        kill_process(Pid::from_child(&session.process), Signal::HUP).unwrap();
+        wait_output(session, "every copy runs revision 2");
+    }
+
+    /// Runs `decree resync`, and returns its exit code and all its output.
+    fn resync(&self, flags: &[&str]) -> (i32, String) {
+        let (code, out, error) = run(self.path(), &[&["resync", STATE_DIR], flags].concat());
+        (code, out + &error)
+    }
+}
+
+fn http() -> Value {
+    json!({"http": {"save": "/state", "load": "/restore"}})
+}
+
+fn volume() -> Value {
+    json!({"volume": {"name": "data"}})
+}
+
+fn open(session: &Session, name: &str) -> Value {
+    serde_json::from_str(&session.write("POST", "/accounts", name, name).unwrap().1).unwrap()
+}
+
+/// Waits until all copies have the same state and digest, and returns that state.
+fn common_state(session: &Session) -> Value {
+    let found = until("the copies to be equal", || {
+        let settled = session.settled()?;
+        let states = settled.iter().map(|(agent, replica)| Ok((agent.get("/state")?, &replica["digest"])));
+        let mut states = states.collect::<anyhow::Result<Vec<_>>>()?;
+        states.dedup();
+        anyhow::ensure!(states.len() == 1, "{states:?}");
+        Ok(states.pop().map(|(state, _)| state))
+    });
+    found.unwrap()
+}
+
+/// Opens an account that differs in each copy. Returns the copy that answered, and another.
+fn diverge(session: &Session) -> (String, String) {
+    let account = open(session, "random");
+    let agents = session.settled().unwrap().into_iter().map(|(agent, _)| agent);
+    let (responder, others): (Vec<_>, Vec<_>) = agents
+        .partition(|agent| agent.get("/state").unwrap()["accounts"].as_array().unwrap().contains(&account));
+    (responder[0].name.clone(), others[0].name.clone())
+}
+
+#[test]
+fn every_copy_has_the_first_ones_secret_and_migration_also_after_a_restart() {
+    for snapshot in [http(), volume()] {
+        let project = Project::new(snapshot, "Handover");
+        let mut session = project.start();
+        open(&session, "ann");
+        let secret = common_state(&session)["secret"].clone();
+        project.release(&session, "migrate");
+        open(&session, "bob");
+        let migrated = common_state(&session);
+        assert!(migrated["secret"] == secret && migrated["accounts"][0]["token"].is_string(), "{migrated}");
+
+        session.agents().unwrap()[1].kill().unwrap();
+        wait_output(&session, "agent-1: the application");
+        assert_eq!(common_state(&session), migrated);
+        assert!(session.interrupt().unwrap());
+        assert_eq!(common_state(&project.start()), migrated);
+    }
+}
+
+#[test]
+fn a_resync_shows_what_it_contradicts_and_gives_every_copy_the_chosen_state() {
+    let project = Project::new(http(), "Replay");
+    let mut session = project.start();
+    open(&session, "ann");
+    let (responder, other) = diverge(&session);
+    let state_of_other =
+        || session.agents().unwrap().iter().find(|agent| agent.name == other).unwrap().get("/state").unwrap();
+    let chosen = state_of_other();
+    wait_output(&session, "decree resync");
+
+    let (code, text) = project.resync(&["--from", &other, "--dry-run"]);
+    let line = text.lines().find(|line| line.ends_with("POST /accounts")).unwrap_or_default();
+    let [position, answered_by, difference, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+        panic!("{text}")
+    };
+    assert_eq!((code, answered_by, difference), (0, responder.as_str(), "body"), "{text}");
+    assert!(
+        project
+            .resync(&["--from", &responder, "--dry-run"])
+            .1
+            .contains("no acknowledged response is known to differ")
+    );
+    assert!(project.resync(&["--from", &other]).1.contains("nothing was changed"));
+    assert!(project.resync(&["--from", "nobody"]).1.contains("Choose one of: agent-0, agent-1, agent-2"));
+    assert!(project.resync(&["--from", &other, "--with-release"]).1.contains("rollout.strategy Handover"));
+
+    assert_succeeds(project.path(), &["resync", STATE_DIR, "--from", &other, "--yes"]);
+    assert_eq!(common_state(&session), chosen);
+    for _ in 0..3 {
+        assert_eq!(open(&session, "random"), chosen["accounts"][1], "a retry gets the chosen outcome");
+    }
+    let (_, story, _) = run(project.path(), &["explain", STATE_DIR, position]);
+    assert!(story.contains(&format!("the state and outcomes of {other}")), "{story}");
+    let (_, status, _) = run(project.path(), &["status", STATE_DIR]);
+    assert!(
+        status.contains(&format!("Last resync of bank: from {other}")) && status.contains("digests equal"),
+        "{status}"
+    );
+
+    open(&session, "bob");
+    let repaired = common_state(&session);
+    assert!(session.interrupt().unwrap());
+    let session = project.start();
+    assert_eq!(common_state(&session), repaired);
+    take_snapshot(&session);
+}
+
+#[test]
+fn a_release_takes_the_chosen_state_of_copies_that_all_differ() {
+    let project = Project::new(volume(), "Handover");
+    let session = project.start();
+    diverge(&session);
+    let chosen = session.agents().unwrap()[2].get("/state").unwrap();
+    assert_succeeds(project.path(), &["resync", STATE_DIR, "--from=agent-2", "--with-release", "--yes"]);
+    wait_output(&session, "the next revision takes the state of agent-2");
+    project.release(&session, "fixed");
+    assert_eq!(common_state(&session), chosen);
+}
+
+#[test]
+fn a_class_without_a_snapshot_source_is_told_what_to_do_instead() {
+    let project = Project::new(Value::Null, "Replay");
+    let _session = project.start();
+    let (code, text) = project.resync(&["--from=agent-0", "--yes"]);
+    assert!(
+        code == 1 && text.contains("has no snapshot source") && text.contains("restart the pods"),
+        "{text}"
+    );
+}
