@@ -17,6 +17,7 @@ use crate::model::{self, Revision, State};
 use crate::overlap::{self, InFlight};
 use crate::process::Process;
 use crate::scenario::{CLASSES, Class, ClassId, ROLLING, SAVE_PATH};
+use crate::sharing::{self, Drift};
 use crate::world::{HandoverStep, TakenStep, World};
 use crate::{handovers, upstream};
 
@@ -42,6 +43,9 @@ pub(crate) struct Instance {
     applied: BTreeSet<Position>,
     /// Its state is wrong in a way that the sidecar is not expected to prevent.
     pub(crate) is_excused: bool,
+    /// A random part of its state, which no command changes.
+    pub(crate) secret: u64,
+    pub(crate) drift: Option<Drift>,
 }
 
 #[derive(Debug, Default)]
@@ -51,9 +55,9 @@ pub(crate) struct Container {
 }
 
 impl Container {
-    pub(crate) fn start(&mut self) {
+    pub(crate) fn start(&mut self, secret: u64) {
         self.starts += 1;
-        self.running = Some(Instance { number: self.starts, ..Instance::default() });
+        self.running = Some(Instance { number: self.starts, secret, ..Instance::default() });
     }
 
     fn number(&self) -> Option<u32> {
@@ -146,12 +150,17 @@ impl Application {
         if self.class == ROLLING {
             handovers::check_delivery(world, &self.pod, self.revision, position);
         }
+        let mut revision = self.revision;
+        if let Some(drift) = instance.drift {
+            sharing::check_delivery(world, &self.pod, drift, position);
+            revision.rules ^= drift.bits;
+        }
         let keys = &world.models[self.class].keys;
         if !instance.applied.range(position..).any(|later| keys.share_state(*later, position)) {
             instance.applied.insert(position);
             return outcome(
                 200,
-                response(&class, model::apply(&mut instance.state, position, self.revision, keys)),
+                response(&class, model::apply(&mut instance.state, position, revision, keys)),
             );
         }
         let first = instance.state.iter().find(|(at, _)| *at == position);
@@ -285,13 +294,14 @@ impl simulation::Application for Application {
             let format = self.revision.format;
             let state = transcode(&instance.state, format);
             // A state check must see nothing but the state.
-            serde_json::to_vec(&(format, state, path == SAVE_PATH && instance.is_excused)).unwrap_or_default()
+            let is_wrong = path == SAVE_PATH && instance.is_excused;
+            serde_json::to_vec(&(format, state, is_wrong, instance.secret)).unwrap_or_default()
         });
         exporting.await
     }
 
     async fn import(&self, export: Vec<u8>) -> Result<(), String> {
-        let (format, state, is_wrong): (usize, State, bool) =
+        let (format, state, is_wrong, secret): (usize, State, bool, u64) =
             serde_json::from_slice(&export).map_err(|error| error.to_string())?;
         let importing = self.transfer(|world, instance| {
             let from = world.models[self.class].active();
@@ -310,6 +320,8 @@ impl simulation::Application for Application {
             instance.is_excused |= is_wrong && world.damage[self.class].has_undetectable_snapshot;
             instance.applied.extend(state.iter().map(|(position, _)| *position));
             instance.state = transcode(&state, format);
+            let migrates = world.scenario.shares_state && format != self.revision.format;
+            instance.secret = if migrates { world.rng.u64(..) } else { secret };
             Ok(())
         });
         importing.await?

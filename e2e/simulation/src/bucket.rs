@@ -9,6 +9,7 @@ use decree_sidecar::simulation::{Bucket, StoredSnapshot};
 
 use crate::process::Process;
 use crate::scenario::CLASSES;
+use crate::sharing_crashes::SharingStep;
 use crate::world::World;
 
 /// One sidecar's connection to the bucket.
@@ -49,6 +50,12 @@ fn set(world: &mut World, name: &str, content: Option<Bytes>) {
     if let Some(snapshot) = StoredSnapshot::read(name, &content) {
         world.count("snapshots stored");
         note_provider(world, &snapshot);
+        let attempt = world.releases.attempts.get(&snapshot.position);
+        if name.contains(".origin-") {
+            world.shared.steps.push((SharingStep::OriginSnapshot, snapshot.agent.clone()));
+        } else if attempt.is_some_and(|attempt| attempt.chosen.as_ref() == Some(&snapshot.agent)) {
+            world.shared.steps.push((SharingStep::ResyncSnapshot, snapshot.agent.clone()));
+        }
         world.snapshots.push(snapshot);
     }
     world.objects.insert(name.into(), content);

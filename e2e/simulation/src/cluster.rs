@@ -166,7 +166,9 @@ impl Cluster {
         // A native sidecar starts before the application.
         if starts_application && pod.skips.is_some() && pod.application.container.lock().running.is_none() {
             tracing::info!(parent: &pod.span, "the application starts");
-            pod.application.container.lock().start();
+            let mut world = self.world.lock();
+            let draws_secret = world.scenario.shares_first_start && pod.class() == ROLLING;
+            pod.application.container.lock().start(if draws_secret { world.rng.u64(..) } else { 0 });
         }
         if reports {
             pod.send_heartbeat();

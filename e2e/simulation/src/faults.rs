@@ -40,6 +40,7 @@ impl Faults {
             Some(4..6) => cluster.replace_pod(index),
             // An agent that votes alone cannot notice a loss of state, and the events must match the model exactly.
             Some(6..8) if cluster.world.lock().scenario.has_subscriptions() => cluster.kill_sidecar(index),
+            Some(6..8) if cluster.world.lock().scenario.shares_state => cluster.kill_application(index),
             Some(6..8) => lose_state(cluster, index),
             Some(8) => damage_snapshot(cluster, index),
             Some(9) => {

@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::model::Revision;
 use crate::scenario::{CLASSES, ROLLING};
+use crate::sharing;
 use crate::world::{Attempt, HandoverStep, TakenStep, World};
 
 fn position(value: &Value) -> Option<Position> {
@@ -29,6 +30,7 @@ pub(crate) fn observe(world: &mut World, at: Position, text: &str) {
     let from = world.models[ROLLING].active();
     let begin = position(&fields["begin"]).unwrap_or(at);
     if let Some(step) = follow(world, begin, agent, kind, fields) {
+        sharing::observe(world, begin, kind, fields);
         let requester = world.releases.attempts.get(&begin).map(|attempt| attempt.agent.clone());
         let pods = requester.into_iter().chain([agent.to_owned()]).collect();
         world.releases.steps.push(TakenStep { step, from, pods });
@@ -56,6 +58,8 @@ fn follow(
                 agent: agent.into(),
                 from: world.models[ROLLING].active(),
                 to: number.map(|number| world.releases.revisions[number]),
+                chosen: fields["request"]["resync"]["pod"].as_str().map(str::to_owned),
+                stores_origin: fields["request"]["storesOrigin"] == true,
                 voters: fields["request"]["voters"].as_u64()?,
                 stops: BTreeMap::new(),
                 has_ended: false,
@@ -80,8 +84,12 @@ fn follow(
             if attempt.stops.values().any(|stop| attempt.is_replay() || Some(*stop) > origin) {
                 return None;
             }
-            let revision = attempt.to?;
-            count_activation(world, &attempt, revision, origin);
+            let revision = attempt.to.or(attempt.chosen.as_ref().map(|_| attempt.from))?;
+            if sharing::is_first_start(world) {
+                world.releases.is_claimed = true;
+            } else if attempt.to.is_some() {
+                count_activation(world, &attempt, revision, origin);
+            }
             activate(world, &attempt, revision, origin.map_or(Position(0), Position::next));
             HandoverStep::Activate
         }

@@ -6,6 +6,7 @@ use decree_wire::position::Position;
 use crate::application::response;
 use crate::pod::Pod;
 use crate::scenario::{CLASSES, ROLLING};
+use crate::sharing;
 use crate::world::World;
 
 /// A Ready replica equals the model at its position. It may also hold later commands, each with its serial result.
@@ -14,6 +15,9 @@ pub(crate) fn check_replica(pod: &Pod) {
     let mut world = pod.application.process.world.lock();
     let container = pod.application.container.lock();
     let Some(instance) = container.running.as_ref().filter(|instance| !instance.is_excused) else { return };
+    if world.scenario.shares_state && pod.class() == ROLLING {
+        sharing::check_secret(&mut world, pod, instance);
+    }
     let model = &world.models[pod.class()];
     let state = &instance.state;
     let expected = model.before(next);
@@ -64,6 +68,7 @@ pub(crate) fn check_rebuilds(world: &mut World) {
         let damaged = world.damage[class].file.as_ref();
         let is_usable = |snapshot: &&StoredSnapshot| {
             snapshot.class == *name
+                && has_active_state(snapshot, world.shared.origin.filter(|_| class == ROLLING))
                 && snapshot.position.next() >= start
                 && skipped.iter().all(|at| *at > snapshot.position || snapshot.skipped.contains(at))
                 && snapshot.objects.iter().all(|object| world.objects.contains_key(object))
@@ -79,5 +84,14 @@ pub(crate) fn check_rebuilds(world: &mut World) {
         if !world.damage[class].is_stranded {
             world.fail(&format!("class {name} cannot rebuild without the log before position {start}"));
         }
+    }
+}
+
+/// At the position of a revision's own `origin`, only that snapshot has its state. No other origin has.
+fn has_active_state(snapshot: &StoredSnapshot, origin: Option<(Position, Position)>) -> bool {
+    let has_name = |part: &str| snapshot.objects.iter().any(|object| object.contains(part));
+    match origin {
+        Some((position, begin)) if position == snapshot.position => has_name(&format!(".origin-{begin}.")),
+        _ => !has_name(".origin-"),
     }
 }

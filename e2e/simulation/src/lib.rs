@@ -35,13 +35,16 @@ mod process;
 mod run;
 mod scenario;
 mod scheduler;
+mod sharing;
+mod sharing_crashes;
 mod subscriptions;
 mod upstream;
 mod workload;
 mod world;
 
 pub use handover_crashes::HANDOVER_CRASHES;
-pub use scenario::{COMBINED_SEEDS, KEYED_SEEDS, SUBSCRIPTION_SEEDS};
+pub use scenario::{COMBINED_SEEDS, KEYED_SEEDS, SHARING_SEEDS, SUBSCRIPTION_SEEDS};
+pub use sharing_crashes::SHARING_CRASHES;
 pub use world::Report;
 
 /// A run that broke an invariant.

@@ -19,6 +19,7 @@ pub(crate) fn append(world: &mut World, entry: &NewEntry) -> Position {
     let record = entry.record().expect("the entry fits in a record");
     world.fingerprint(record.value.as_deref().unwrap_or_default());
     let position = world.log.append_record(record, simulation::now().as_millis() as i64);
+    world.shared.last = position;
     match entry {
         NewEntry::Command(record) if record.is_subscription_record() => {
             subscriptions::observe(world, position, record)

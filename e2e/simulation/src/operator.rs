@@ -35,7 +35,11 @@ impl Operator {
     pub(crate) fn new(world: &mut World) -> Result<Self, String> {
         let spec = serde_json::from_value(world.scenario.spec()).map_err(|error| error.to_string())?;
         let planner = Planner::new(spec)?;
-        let settings = append_settings(world);
+        let mut first = world.scenario.settings();
+        if let Some(class) = first.classes.get_mut(CLASSES[ROLLING]) {
+            class.extensions.awaits_origin = world.scenario.shares_first_start;
+        }
+        let settings = log::append(world, &NewEntry::Control(Control::Settings(first)));
         Ok(Self { planner, settings, annotation: None, is_skip_refused: false })
     }
 

@@ -140,7 +140,8 @@ impl Pod {
             directory: self.directory.path(),
         };
         let hands_over = process.world.lock().scenario.hands_over(self.class());
-        let started = if hands_over {
+        let has_revisions = process.world.lock().scenario.has_revisions(self.class());
+        let started = if has_revisions {
             Sidecar::start_revision(configuration, surroundings, self.revision().number.to_string())
         } else {
             Sidecar::start(configuration, surroundings)
@@ -149,10 +150,10 @@ impl Pod {
             Ok((sidecar, tasks)) => {
                 let mut tasks = Vec::from(tasks);
                 sidecar.set_extensions(&self.extensions);
-                if hands_over {
-                    if !process.world.lock().scenario.are_handovers_off {
-                        sidecar.set_rollout(self.rollout.get_or_insert_with(|| rollout.clone()).clone());
-                    }
+                if hands_over && !process.world.lock().scenario.are_handovers_off {
+                    sidecar.set_rollout(self.rollout.get_or_insert_with(|| rollout.clone()).clone());
+                }
+                if has_revisions {
                     tasks.push(sidecar.follow_handovers());
                 }
                 if process.world.lock().scenario.has_subscriptions() {

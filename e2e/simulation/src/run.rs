@@ -19,7 +19,7 @@ use crate::scenario::ROLLING;
 use crate::scheduler::Step;
 use crate::workload::Workload;
 use crate::world::{Report, World};
-use crate::{event_requests, handover_crashes, invariants, subscriptions};
+use crate::{event_requests, handover_crashes, invariants, sharing, sharing_crashes, subscriptions};
 
 const FAULT_PERIOD: Duration = Duration::from_secs(30);
 /// How long the agents may take to converge without faults, from the last new remedy.
@@ -48,8 +48,11 @@ pub(crate) async fn run(seed: u64) -> Result<Report, String> {
     let topics =
         if world.scenario.has_events { vec![Topic::default(), Topic::default()] } else { Vec::new() };
     let mut cluster = Cluster::new(Arc::new(Mutex::new(world)));
+    if cluster.world.lock().scenario.shares_first_start {
+        sharing::configure(&mut cluster);
+    }
     let workload = Workload::new(&mut cluster);
-    let factor = if workload.is_some() { ROLLOUT_TIME_FACTOR } else { 1 };
+    let factor = if cluster.world.lock().scenario.has_revisions(ROLLING) { ROLLOUT_TIME_FACTOR } else { 1 };
     let mut run = Run {
         cluster,
         workload,
@@ -114,6 +117,9 @@ impl Run {
                 workload,
             });
         }
+        let is_releasing =
+            self.workload.as_ref().is_some_and(|workload| workload.is_releasing(&self.cluster));
+        sharing::tick(&mut self.cluster, is_releasing);
         self.cluster.tick();
         self.operator.tick(&mut self.cluster).await;
         event_requests::tick(&self.cluster);
@@ -146,6 +152,7 @@ impl Run {
             }
             invariants::check_replica(&self.cluster.pods[owner]);
             handover_crashes::inject(&mut self.cluster, &mut self.operator);
+            sharing_crashes::inject(&mut self.cluster);
             self.verdict()?;
         }
         Ok(())
@@ -198,6 +205,14 @@ impl Run {
             let troubles: Vec<_> =
                 heartbeats.map(|(heartbeat, _)| (&heartbeat.pod, &heartbeat.troubles)).collect();
             return Some(format!("the rollout of {workload:?} is not finished: {troubles:?}"));
+        }
+        if let Some(pod) = sharing::diverged(&self.cluster)
+            && !world.damage[ROLLING].prevents_recovery()
+        {
+            let reports =
+                self.cluster.pods.iter().filter_map(|pod| pod.heartbeat.as_ref()?.0.rollout.as_ref());
+            let failures: Vec<_> = reports.filter_map(|report| report.resync_failure.as_ref()).collect();
+            return Some(format!("{pod} is still diverged: {failures:?}"));
         }
         let laggard = self.cluster.pods.iter().find_map(|pod| {
             let end = world.models[pod.class()].state().last().map_or(Position(0), |(last, _)| last.next());

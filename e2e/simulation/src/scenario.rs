@@ -12,7 +12,7 @@ use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::probe::Restart;
 use decree_wire::settings::{
     CONCURRENCY_LEVEL, ClassSettings, Dedup, EVENT_CONTROLS_LEVEL, EventSettings, HANDOVER_LEVEL,
-    RECORDING_LEVEL, Settings,
+    ORIGIN_LEVEL, RECORDING_LEVEL, Settings,
 };
 use fastrand::Rng;
 use serde_json::{Value, json};
@@ -30,6 +30,9 @@ pub const SUBSCRIPTION_SEEDS: Range<u64> = 300..400;
 pub(crate) const SUBSCRIPTION_PERIOD: u64 = 600;
 /// The first seeds with keys, handovers, subscriptions and poison commands together. They repeat in the same way.
 pub const COMBINED_SEEDS: Range<u64> = 400..500;
+/// The first seeds with origins and resyncs. The pattern repeats after `SHARING_PERIOD` seeds.
+pub const SHARING_SEEDS: Range<u64> = 600..700;
+pub(crate) const SHARING_PERIOD: u64 = 1200;
 /// Every seed from here on is such a seed.
 pub(crate) const ONLY_COMBINED_FROM: u64 = 1_000_000;
 
@@ -110,6 +113,10 @@ pub(crate) struct Scenario {
     pub(crate) has_poison_events: bool,
     /// The administrator has set `rollout.strategy: Replay` for the time being.
     pub(crate) are_handovers_off: bool,
+    /// The class [`ROLLING`] diverges and is resynced, and its revisions take their own origin.
+    pub(crate) shares_state: bool,
+    /// It has `rollout.initialState: FirstPod`.
+    pub(crate) shares_first_start: bool,
 }
 
 fn pick<T: Copy, const N: usize>(rng: &mut Rng, options: [T; N]) -> T {
@@ -152,6 +159,8 @@ impl Scenario {
             poison_rate: pick(rng, [0.0, 0.02]),
             has_poison_events: false,
             are_handovers_off: false,
+            shares_state: false,
+            shares_first_start: false,
         }
     }
 
@@ -219,6 +228,26 @@ impl Scenario {
         self.has_poison_events = rng.bool();
     }
 
+    pub(crate) fn add_sharing(&mut self, rng: &mut Rng, seed: u64) {
+        self.shares_state = true;
+        self.shares_first_start = rng.u8(..3) > 0;
+        let class = &mut self.classes[ROLLING];
+        class.agents = pick(rng, [2, 3, 3]);
+        class.exports_state = true;
+        class.is_opaque = false;
+        match seed % 5 {
+            0 | 1 if !self.has_subscriptions() => self.add_subscriptions(rng, seed),
+            2 if self.keys.is_none() => self.add_keys(rng),
+            _ => {}
+        }
+        self.poison_rate = self.poison_rate.min(0.005);
+    }
+
+    /// Whether the class's sidecars read and append the notes of handovers.
+    pub(crate) fn has_revisions(&self, class: ClassId) -> bool {
+        self.hands_over(class) || self.shares_state && class == ROLLING
+    }
+
     pub(crate) fn has_subscriptions(&self) -> bool {
         !self.subscriptions.is_empty()
     }
@@ -255,6 +284,7 @@ impl Scenario {
             cluster: CLUSTER.into(),
             version: None,
             level: Some(match (self.keys, self.rollouts) {
+                _ if self.shares_state => ORIGIN_LEVEL,
                 _ if self.has_subscriptions() => EVENT_CONTROLS_LEVEL,
                 (Some(_), _) => CONCURRENCY_LEVEL,
                 (None, Some(_)) => HANDOVER_LEVEL,
@@ -276,8 +306,10 @@ impl Scenario {
             if let Some(limit) = class.concurrency {
                 agent["apply"]["concurrency"] = limit.into();
             }
-            if self.hands_over(id) {
+            if self.has_revisions(id) {
                 agent["snapshot"] = json!({"http": {"save": SAVE_PATH, "load": "/load"}});
+            }
+            if self.hands_over(id) {
                 agent["rollout"] = json!({"strategy": "Handover"});
             }
             agent

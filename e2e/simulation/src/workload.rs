@@ -87,6 +87,11 @@ impl Workload {
         self.wanted
     }
 
+    /// Whether a handover to another revision is wanted.
+    pub(crate) fn is_releasing(&self, cluster: &Cluster) -> bool {
+        self.wanted != active(cluster) && !cluster.world.lock().scenario.are_handovers_off
+    }
+
     /// Rolls out a revision that decides like the active one, and returns it.
     pub(crate) fn release_fix(&mut self, cluster: &Cluster) -> Revision {
         let number = cluster.world.lock().releases.revisions.len();
@@ -226,6 +231,7 @@ impl Workload {
             rollout.wanted = wanted;
             rollout.timeout_ms = self.settings.timeout_ms;
             rollout.generation += 1;
+            rollout.stores_origin = cluster.world.lock().scenario.shares_state;
         }
     }
 
@@ -257,6 +263,9 @@ impl Workload {
 
 /// Replaces a pod whose application has silently lost its state, because it may deny every handover a majority.
 fn replace_diverged(cluster: &mut Cluster) {
+    if cluster.world.lock().scenario.shares_state {
+        return;
+    }
     let is_damaged =
         |pod: &Pod| pod.class() == ROLLING && cluster.world.lock().damaged_pods.contains(pod.name());
     if let Some(index) = cluster.pods.iter().position(is_damaged) {

@@ -15,9 +15,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::feed::Feed;
 use crate::model::{Model, Revision};
 use crate::scenario::{
-    COMBINED_SEEDS, ClassId, KEYED_SEEDS, ONLY_COMBINED_FROM, SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS,
-    Scenario,
+    COMBINED_SEEDS, ClassId, KEYED_SEEDS, ONLY_COMBINED_FROM, SHARING_PERIOD, SHARING_SEEDS,
+    SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario,
 };
+use crate::sharing::SharedStates;
 
 pub(crate) type Shared = Arc<Mutex<World>>;
 
@@ -74,8 +75,11 @@ pub(crate) type CallId = (ClassId, Position, u8, u64);
 pub(crate) struct Attempt {
     pub(crate) agent: String,
     pub(crate) from: Revision,
-    /// `None` for a final snapshot.
+    /// `None` for a final snapshot, and for a resync without a release.
     pub(crate) to: Option<Revision>,
+    /// The pod whose state a resync takes.
+    pub(crate) chosen: Option<String>,
+    pub(crate) stores_origin: bool,
     /// How many active agents answered the roll call.
     pub(crate) voters: u64,
     /// Where each active agent first said that it stopped.
@@ -155,6 +159,7 @@ pub(crate) struct World {
     pub(crate) has_lost_data: bool,
     pub(crate) models: [Model; 2],
     pub(crate) releases: Releases,
+    pub(crate) shared: SharedStates,
     pub(crate) feeds: BTreeMap<&'static str, Feed>,
     /// The payload of each command that a class receives from a subscription.
     pub(crate) event_payloads: BTreeMap<(ClassId, Position), Bytes>,
@@ -189,6 +194,9 @@ impl World {
         if COMBINED_SEEDS.contains(&(seed % SUBSCRIPTION_PERIOD)) || seed >= ONLY_COMBINED_FROM {
             scenario.combine(&mut rng, seed);
         }
+        if SHARING_SEEDS.contains(&(seed % SHARING_PERIOD)) {
+            scenario.add_sharing(&mut rng, seed);
+        }
         tracing::info!("{scenario:#?}");
         Self {
             feeds: Feed::by_name(&scenario.subscriptions),
@@ -208,6 +216,7 @@ impl World {
             has_lost_data: false,
             models: Default::default(),
             releases: Releases { revisions: vec![Revision::default()], ..Releases::default() },
+            shared: SharedStates::default(),
             answers: BTreeMap::new(),
             upstream_outage_end: Duration::ZERO,
             failed_calls: BTreeMap::new(),

@@ -3,7 +3,8 @@
 use std::ops::Range;
 
 use decree_simulation::{
-    COMBINED_SEEDS, HANDOVER_CRASHES, KEYED_SEEDS, Report, SUBSCRIPTION_SEEDS, run, run_all,
+    COMBINED_SEEDS, HANDOVER_CRASHES, KEYED_SEEDS, Report, SHARING_CRASHES, SHARING_SEEDS,
+    SUBSCRIPTION_SEEDS, run, run_all,
 };
 
 #[test]
@@ -84,6 +85,27 @@ fn seeds_with_every_feature_leave_each_halt_by_the_printed_remedy() {
     }
 }
 
+#[test]
+fn seeds_with_origins_and_resyncs_survive_a_crash_at_every_step() {
+    let report = run_without_failure(SHARING_SEEDS.start..SHARING_SEEDS.start + 50);
+    let features = [
+        ("origins of a handover", 10),
+        ("origins before a replay", 1),
+        ("shared first starts", 10),
+        ("resyncs with a release", 1),
+        ("resyncs in a class with handovers", 5),
+        ("resyncs in a class without handovers", 5),
+        ("events posted", 500),
+        ("overlapping deliveries", 100),
+        ("trims", 1),
+    ];
+    for (what, least) in
+        features.into_iter().chain(SHARING_CRASHES.into_iter().flatten().map(|crash| (crash, 1)))
+    {
+        assert!(report.counts.get(what) >= Some(&least), "too few {what}: {report:?}");
+    }
+}
+
 /// Gives this thread, and those that it starts, the lowest CPU priority. The seeds fill every core for minutes but have
 /// no deadlines in real time, unlike the test cluster that `cargo verify` runs beside them.
 fn lower_priority() {
@@ -148,8 +170,11 @@ fn check_first_seeds(seeds: u64) {
 #[test]
 fn a_seed_replays_exactly() {
     lower_priority();
-    for seed in
-        (0..20).chain(KEYED_SEEDS.take(10)).chain(SUBSCRIPTION_SEEDS.take(2)).chain(COMBINED_SEEDS.take(1))
+    for seed in (0..20)
+        .chain(KEYED_SEEDS.take(10))
+        .chain(SUBSCRIPTION_SEEDS.take(2))
+        .chain(COMBINED_SEEDS.take(1))
+        .chain(SHARING_SEEDS.take(2))
     {
         assert_eq!(run(seed), run(seed), "seed {seed}");
     }
