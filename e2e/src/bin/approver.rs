@@ -1,13 +1,15 @@
 //! Test application: approves payments up to a limit, so that its decisions depend on its pod template.
 //!
 //! - `POST /payments` takes an object with an `amount`, and stores and returns the decision. Without `--fixed`, its
-//!   `fault` can be `reject` for status 503, or `crash`.
+//!   `fault` can be `reject` for status 503, `crash`, or `random` for a decision that differs in every pod.
 //! - `POST /propose` passes such an object to the sidecar, for a class with `apply`.
 //! - `GET /snapshot` returns all decisions, and `POST /restore` appends such a list.
+//! - `POST /events` stores its body like a decision, for a subscription's endpoint.
 //! - `GET /health` is the health check.
 
 use std::fmt;
 use std::fs::{self, File};
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -120,6 +122,7 @@ impl Approver {
             (Method::Post, "/propose") => return propose(&serde_json::from_str(&body)?),
             (Method::Get, "/snapshot") => return Ok(self.decisions.lock().clone().into()),
             (Method::Post, "/restore") => self.restore(serde_json::from_str(&body)?)?,
+            (Method::Post, "/events") => self.store(serde_json::from_str(&body)?)?,
             (Method::Get, "/release") => self.is_held.store(false, Ordering::SeqCst),
             (Method::Get, "/health") => {}
             (method, path) => bail!("no route for {method} {path}"),
@@ -137,8 +140,11 @@ impl Approver {
         let position: u64 = header.context("find the position")?.value.as_str().parse()?;
         let limit = self.arguments.limit;
         let approved = payment["amount"].as_u64().context("find the amount")? <= limit;
-        let decision =
+        let mut decision =
             json!({"payment": payment, "position": position, "limit": limit, "approved": approved});
+        if payment["fault"] == "random" && !self.arguments.fixed {
+            decision["reference"] = json!(RandomState::new().hash_one(position));
+        }
         self.store(decision.clone())?;
         Ok(decision)
     }

@@ -3,6 +3,7 @@
 mod clients;
 mod fixture;
 mod init;
+mod resync;
 mod scenarios;
 mod timeline;
 

@@ -58,7 +58,7 @@ impl Clients {
         })
     }
 
-    /// Makes the next payment a poison command. Its client retries it like any other.
+    /// Makes the next payment cause a fault in the application. Its client retries it like any other.
     pub(super) fn send_poison(&self, fault: &'static str) {
         *self.poison.lock() = Some(fault);
     }

@@ -47,7 +47,7 @@ pub(super) struct Release<'a> {
     backend: Backend,
     pub(super) clients: &'a Clients,
     timeline: &'a Timeline,
-    /// The first position and the limit after each handover.
+    /// The first position and the limit of each activation.
     handovers: Vec<(u64, u64)>,
 }
 
@@ -59,12 +59,23 @@ pub(super) fn run(
     retries: Retries,
     scenario: impl FnOnce(&mut Release<'_>) -> Result<()>,
 ) -> Result<()> {
+    run_changed(workload, backend, retries, |_, _| Ok(()), scenario)
+}
+
+/// Like [`run`], with an engine that `change` has edited.
+pub(super) fn run_changed(
+    workload: Workload,
+    backend: Backend,
+    retries: Retries,
+    change: impl FnOnce(&Namespace, &mut Value) -> Result<()>,
+    scenario: impl FnOnce(&mut Release<'_>) -> Result<()>,
+) -> Result<()> {
     TestCluster::of_test()?.in_namespace("handover", |namespace| {
         Timeline::during(namespace, ENGINE, |timeline| {
             let clients = &Clients::default();
             let mut release =
                 Release { namespace, workload, backend, clients, timeline, handovers: Vec::new() };
-            release.start()?;
+            release.start(change)?;
             clients.during(&release.target()?, timeline, || {
                 release.wait_decisions()?;
                 scenario(&mut release)?;
@@ -106,7 +117,7 @@ impl Workload {
 }
 
 impl Release<'_> {
-    fn start(&self) -> Result<()> {
+    fn start(&mut self, change: impl FnOnce(&Namespace, &mut Value) -> Result<()>) -> Result<()> {
         let mut engine = guides::examples(GUIDE)?.pop().context("find the guide's engine")?;
         engine["spec"]["snapshots"]["everyCommands"] = json!(SNAPSHOT_EVERY);
         if self.backend == Backend::Kafka || self.workload == Workload::Recreate {
@@ -115,6 +126,10 @@ impl Release<'_> {
         }
         if self.workload == Workload::StatefulSet {
             engine["spec"]["agents"][0]["snapshot"] = json!({"volume": {"name": "state"}});
+        }
+        change(self.namespace, &mut engine)?;
+        if engine["spec"]["agents"][0]["rollout"]["initialState"] == "FirstPod" {
+            self.handovers.push((0, OLD_LIMIT));
         }
         if self.workload.is_from_init() {
             self.init(engine)?;
