@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use decree_wire::document::backtest::Backtest;
 use decree_wire::key::Concurrency;
-use decree_wire::position::Incarnation;
+use decree_wire::position::{Incarnation, Position};
 
 use super::config::Config;
 use super::halt::Halt;
@@ -26,6 +26,8 @@ pub(crate) struct Options {
     pub(crate) backtest: Option<Backtest>,
     /// Set if the replica reorders commands with different keys, and lists them in this file.
     pub(crate) order_file: Option<PathBuf>,
+    /// Set if the replica avoids the snapshots from this position on, in order to replay the commands in them.
+    pub(crate) restore_before: Option<Position>,
     /// The class has `startAt: Now`, so an empty replica starts at the settings entry that adds it.
     pub(crate) starts_now: bool,
 }

@@ -137,6 +137,9 @@ impl Restorer {
                 && !self.unloadable.contains(position)
                 && !self.failed_checks.contains(position)
         });
+        if let Some(limit) = context.options.restore_before {
+            drop_later_snapshots(context, &mut candidates, limit).await?;
+        }
         let mut failure = None;
         for (index, snapshot) in candidates.iter().enumerate() {
             let position = snapshot.manifest.id.position;
@@ -303,6 +306,23 @@ impl Restorer {
             halts.set_halted(None);
         }
     }
+}
+
+/// Drops the snapshots from `limit` on, except the oldest if the replica cannot start without one.
+async fn drop_later_snapshots(
+    context: &Context,
+    candidates: &mut Vec<Candidate>,
+    limit: Position,
+) -> Result<(), Halt> {
+    let can_replay_all =
+        context.admission.origin().is_none() && log_continues(&*context.log, Position(0)).await?;
+    let position = |snapshot: &Candidate| snapshot.manifest.id.position;
+    let oldest = candidates.iter().filter(|snapshot| !snapshot.is_rejected).map(position).min();
+    candidates.retain(|snapshot| {
+        let is_needed = !can_replay_all && oldest.is_none_or(|oldest| position(snapshot) == oldest);
+        position(snapshot) < limit || is_needed
+    });
+    Ok(())
 }
 
 /// Whether the log can be read from `position`. It may be trimmed past it, or have lost its end.

@@ -92,6 +92,10 @@ pub struct Extensions {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub order_file: Option<PathBuf>,
+    /// Makes an empty replica start before this position, or else as early as it can. Set only by `decree dev`.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore_before: Option<Position>,
 }
 
 /// How an engine starts from an export.

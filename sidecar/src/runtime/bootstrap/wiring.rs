@@ -55,6 +55,7 @@ pub(super) fn wire(
             agent: pod.name.clone(),
             backtest: extensions.backtest.clone(),
             order_file: extensions.order_file.clone(),
+            restore_before: extensions.restore_before,
             starts_now: extensions.start_now.contains(&class.name),
         },
         calls: Some(calls.clone()),
