@@ -95,14 +95,17 @@ pub(crate) async fn run(options: Options) -> Result<()> {
         .prefix("decree-")
         .tempdir()
         .context("cannot create a temporary directory")?;
-    let mut agents = Agent::create_all(&state, sockets.path(), &mut ports)?;
+    let agents = Agent::create_all(&state, sockets.path(), &mut ports)?;
     let upstreams =
         options.run_upstream.iter().map(|flag| LocalUpstream::new(&flag.name, &flag.value, &mut ports));
     let upstreams = upstreams.collect::<Result<Vec<_>>>()?;
-    let configuration = Configuration::render(&spec, &state.saved, &agents, &upstreams)?;
+    let mut configuration = Configuration::render(&spec, &state.saved, &agents, &upstreams)?;
+    if options.check_replay {
+        configuration.retain_history();
+    }
     if !options.no_reorder {
         let launches = configuration.launches.iter();
-        spec.notices.extend(launches.filter_map(|launch| enable_reordering(launch, &mut agents)));
+        spec.notices.extend(launches.filter_map(|launch| enable_reordering(launch, &agents)));
     }
     configuration.install(&agents)?;
     let hands_over = configuration.launches.iter().any(|launch| launch.rollout.is_some());
@@ -173,7 +176,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
         monitor::wait_for_history(&agents).await;
         subscriptions::drain(&classes, &spec.engine).await;
         let checked = if options.check_replay {
-            check_replay(&classes, start_timeout, signaled_with(!hands_over)?).await
+            check_replay(&classes, &configuration, start_timeout, signaled_with(!hands_over)?).await
         } else {
             Ok(())
         };
@@ -202,10 +205,10 @@ pub(crate) async fn run(options: Options) -> Result<()> {
 }
 
 /// Makes the last copy of a class with keys reorder them, and returns a notice about that.
-fn enable_reordering(launch: &Launch, agents: &mut [Agent]) -> Option<String> {
-    let last = agents.iter_mut().rfind(|agent| agent.class == launch.class)?;
-    last.reorders = launch.has_keys() && launch.copies > 1;
-    last.reorders.then(|| {
+fn enable_reordering(launch: &Launch, agents: &[Agent]) -> Option<String> {
+    let last = agents.iter().rfind(|agent| agent.class == launch.class)?;
+    last.reorders.set(launch.has_keys() && launch.copies > 1);
+    last.reorders.get().then(|| {
         format!("{} delays and reorders commands to check their keys; --no-reorder turns that off", last.name)
     })
 }
@@ -213,12 +216,13 @@ fn enable_reordering(launch: &Launch, agents: &mut [Agent]) -> Option<String> {
 /// Checks one class at a time, so that the group keeps its quorum.
 async fn check_replay(
     classes: &[Class<'_>],
+    configuration: &Configuration,
     start_timeout: Duration,
     canceled: impl Future<Output = ()>,
 ) -> Result<()> {
     let check = async {
         for class in classes {
-            compare::replayed::check(class, start_timeout).await?;
+            compare::replayed::check(class, configuration, start_timeout).await?;
         }
         anyhow::Ok(())
     };
@@ -234,9 +238,16 @@ async fn serve(class: &Class<'_>, listener: TcpListener, options: &Options, hand
     let (reads, queue) = compare::reads::queue();
     let replicates = launch.apply_path.is_none();
     let reads = (options.compare_reads && replicates && launch.copies > 1).then_some(reads);
+    let takes_snapshots = options.check_replay && launch.has_snapshot_source;
+    let take_snapshots = async {
+        if takes_snapshots {
+            compare::replayed::snapshots::take_during_run(class).await;
+        }
+    };
     tokio::join!(
+        Box::pin(take_snapshots),
         Box::pin(compare::run(agents, launch, queue, statuses.subscribe())),
-        front::serve(listener, class, reads, hands_over),
+        front::serve(listener, class, reads, hands_over || takes_snapshots),
     );
 }
 

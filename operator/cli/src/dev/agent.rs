@@ -56,7 +56,10 @@ pub(super) struct Agent {
     pub(super) replace: Notify,
     /// The sidecar delays and reorders commands with different keys.
     #[serde(skip)]
-    pub(super) reorders: bool,
+    pub(super) reorders: Cell<bool>,
+    /// A new sidecar starts from a snapshot before this position, or from the log's start.
+    #[serde(skip)]
+    pub(super) restore_before: Cell<Option<u64>>,
     #[serde(skip)]
     root: PathBuf,
     #[serde(skip)]
@@ -89,7 +92,8 @@ impl Agent {
                 failure: RefCell::default(),
                 is_starting: Cell::new(true),
                 replace: Notify::new(),
-                reorders: false,
+                reorders: Cell::new(false),
+                restore_before: Cell::default(),
                 socket_dir: sockets.join(&name),
                 root: state.agent_dir(&name),
                 class: class.to_owned(),
@@ -134,7 +138,7 @@ impl Agent {
 
     /// Where a sidecar that reorders lists the commands as it delivers them.
     pub(super) fn order_file(&self) -> Option<PathBuf> {
-        self.reorders.then(|| self.root.join("order.jsonl"))
+        self.reorders.get().then(|| self.root.join("order.jsonl"))
     }
 
     /// The application's own directory.

@@ -42,7 +42,7 @@ impl<'a> Class<'a> {
             agents,
             front,
             router: Router::new(agents.iter().map(target))
-                .avoiding(agents.iter().position(|agent| agent.reorders)),
+                .avoiding(agents.iter().position(|agent| agent.reorders.get())),
             statuses: watch::Sender::new(vec![None; agents.len()]),
             ready_at: OnceCell::new(),
             is_only_class: agents.len() == all.len(),

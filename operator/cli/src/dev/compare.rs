@@ -6,7 +6,7 @@
 //!            state ─▶ sample ─┘
 //! ```
 //!
-//! `replayed` repeats the comparison of commands and state with a fresh copy.
+//! `replayed` repeats the comparison of commands and state with fresh copies.
 
 use tokio::sync::watch;
 
@@ -15,7 +15,9 @@ use super::class::Statuses;
 use super::configuration::Launch;
 
 mod advice;
+mod cause;
 mod commands;
+mod pattern;
 pub(super) mod reads;
 pub(super) mod replayed;
 mod report;
@@ -23,6 +25,7 @@ pub(super) mod sample;
 mod state;
 pub(super) mod swap;
 
+use cause::Trial;
 use report::Reports;
 
 /// Runs until dropped. `queue` has the reads to compare.
@@ -34,7 +37,7 @@ pub(super) async fn run(
 ) {
     drop(statuses.wait_for(|all| !sample::ready(agents, all).is_empty()).await);
     let class = &launch.settings;
-    let reports = Reports::new(agents, class, launch.hook).await;
+    let reports = Reports::new(agents, launch, Trial::Live).await;
     tokio::join!(
         commands::run(agents, launch, statuses.clone(), &reports),
         reads::run(agents, class, queue, statuses.clone(), &reports),

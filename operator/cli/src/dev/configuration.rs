@@ -41,6 +41,9 @@ use crate::client::sidecar::entry::Entry;
 const IDENTITY_FILES: [&str; 3] = ["peers-ca.crt", "peer.crt", "peer.key"];
 /// What a drain takes besides the final snapshot.
 const DRAIN_TIME: Duration = Duration::from_secs(10);
+/// How much history `--check-replay` keeps, and how many of the newest snapshots.
+const CHECKED_HISTORY: Duration = Duration::from_secs(24 * 3600);
+const CHECKED_SNAPSHOTS: u32 = 3;
 
 #[derive(Debug)]
 pub(super) struct Configuration {
@@ -63,7 +66,11 @@ pub(super) struct Launch {
     pub(super) apply_batch: Option<String>,
     /// Whether the application's files are its snapshot.
     pub(super) has_volume: bool,
+    /// Whether restoring a snapshot differs from delivering every command again.
+    pub(super) has_snapshot_source: bool,
     pub(super) has_state_check: bool,
+    /// The engine's upstreams, each with whether its calls are recorded.
+    pub(super) upstreams: BTreeMap<String, bool>,
     pub(super) version: u32,
     pub(super) hook: Option<Runtime>,
     pub(super) environment: Vec<(String, String)>,
@@ -151,6 +158,15 @@ impl Configuration {
                 apply_path: class.apply.as_ref().map(|apply| apply.path.clone()),
                 apply_batch: validated.batch.map(|batch| batch.to_string()),
                 has_volume: sources.and_then(|all| all.get(&local.name)) == Some(&Source::Volume {}),
+                has_snapshot_source: sources
+                    .and_then(|all| all.get(&local.name))
+                    .is_some_and(replaces_commands),
+                upstreams: object
+                    .spec
+                    .upstreams
+                    .iter()
+                    .map(|upstream| (upstream.name.clone(), upstream.record))
+                    .collect(),
                 has_state_check: class.app.state_check.is_some(),
                 version: engine.version.unwrap_or(1),
                 hook: class.app.deterministic.as_ref().map(|hook| hook.runtime.into()),
@@ -190,6 +206,15 @@ impl Configuration {
         }
     }
 
+    /// Keeps the log and the snapshots from which the replay check rebuilds a copy.
+    pub(super) fn retain_history(&mut self) {
+        if let Some(snapshots) = &mut self.document.features.snapshots {
+            snapshots.keep = snapshots.keep.max(CHECKED_SNAPSHOTS);
+            self.extensions.retain_ms =
+                self.extensions.retain_ms.max(Some(CHECKED_HISTORY.as_millis() as u64));
+        }
+    }
+
     /// The settings that the leader appends to the log, unless it has them.
     pub(super) fn settings(&self) -> Option<&Settings> {
         Some(&self.document.group.as_ref()?.fixed.as_ref()?.settings)
@@ -211,6 +236,7 @@ impl Configuration {
 
     fn for_agent(&self, agent: &Agent, mut extensions: Extensions) -> Result<serde_json::Value> {
         extensions.order_file = agent.order_file();
+        extensions.restore_before = agent.restore_before.get().map(Position);
         Ok(serde_json::from_slice(&extensions.encode_with(&self.document)?)?)
     }
 
@@ -243,6 +269,13 @@ impl Configuration {
             }
         }
         Ok(())
+    }
+}
+
+fn replaces_commands(source: &Source) -> bool {
+    match source {
+        Source::Http { .. } | Source::Volume {} => true,
+        Source::Commands { rules } => rules.iter().any(|rule| rule.compact),
     }
 }
 

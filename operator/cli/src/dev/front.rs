@@ -33,9 +33,9 @@ pub(super) async fn serve(
     listener: TcpListener,
     class: &Class<'_>,
     reads: Option<reads::Handle>,
-    hands_over: bool,
+    holds_requests: bool,
 ) {
-    let relays = hands_over || reads.is_some();
+    let relays = holds_requests || reads.is_some();
     let mut connections = JoinSet::new();
     let mut next = 0;
     loop {

@@ -66,7 +66,7 @@ pub(crate) struct Options {
     /// Repeat each read on all copies at one position, and compare the responses
     #[arg(long)]
     pub(super) compare_reads: bool,
-    /// At Ctrl-C, replay the history into a fresh copy, and fail if it differs from the copies that ran live
+    /// At Ctrl-C, rebuild one copy by a replay, with other timing and from a snapshot, and fail if it differs
     #[arg(long)]
     pub(super) check_replay: bool,
     /// Start one copy of a program as this upstream. It must listen on {port}. Repeat it for several

@@ -94,6 +94,11 @@ impl Entry {
         }
     }
 
+    /// Whether this is a step of a snapshot round.
+    pub(crate) fn is_snapshot(&self) -> bool {
+        self.is_control() && self.kind.strip_prefix(TYPE_CONTROL_PREFIX) == Some("snapshot")
+    }
+
     pub(crate) fn is_trigger(&self) -> bool {
         self.kind == TYPE_SCHEDULE
     }

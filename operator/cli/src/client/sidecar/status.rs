@@ -72,6 +72,8 @@ pub(crate) struct Replica {
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Snapshots {
     pub(crate) newest: Option<SnapshotReport>,
+    /// The positions of the class's usable snapshots, oldest first.
+    pub(crate) kept: Vec<u64>,
     /// The position of the snapshot that the application was restored from.
     pub(crate) restored: Option<u64>,
     pub(crate) failed: u64,

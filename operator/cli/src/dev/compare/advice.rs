@@ -3,18 +3,17 @@
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use decree_sidecar::mask;
 use decree_wire::hook::Runtime;
 use regex::Regex;
 
+use super::cause::{Evidence, Trial};
+use super::pattern::{Pattern, looks_generated, matches};
 use crate::dev::hook;
 use crate::render::compare::difference::{Difference, Place, with_wildcards};
 use crate::render::compare::response::Response;
 
 /// More fields than this are hardly noise.
 const MAX_IGNORED_FIELDS: usize = 8;
-/// Only the start of a large value is examined.
-const MAX_EXAMINED_WORDS: usize = 10_000;
 const DURATION_NAME: &str = r"(?x) (?i:duration|elapsed|latency|performance|timing|timer|took|uptime)
     | (?i:(exec|process|query|response|run)[a-z_]*time) | [/_](ms|us|ns|millis)$ | [a-z](Ms|Millis)$";
 /// The last segment of a pointer to an ID or to a model's answer, whatever its parents and its value suggest.
@@ -22,11 +21,7 @@ const RESULT_NAME: &str = r"(?x) [a-z](Id|ID)s?(/\*)*$ | (?i:predicted|estimated
     | (?i:[/_-](id|uuid|key|answer|content|text|completion|output|reply|result|score)s?)(/\*)*$";
 /// Parts of the `Server` headers of the servers that the Python hook supports.
 const PYTHON_SERVERS: [&str; 6] = ["python", "gunicorn", "uvicorn", "waitress", "hypercorn", "daphne"];
-const RECORD_CALLS: &str =
-    "If the values come from a model or another service, record its calls with --upstream and --record.";
 const DURATION_VALUE: &str = r#"^"[0-9.]+ ?(ns|µs|us|ms|s)"$"#;
-/// A fraction, a long number, a time of day, or a word that is long or mixes letters with digits.
-const GENERATED_WORD: &str = r"[0-9]\.[0-9]|[0-9]{5}|[0-9]:[0-9]{2}|[[:word:]-]{16}|[0-9][a-zA-Z][[:word:]-]{4}|[[:word:]-]{4}[a-zA-Z][0-9]";
 
 /// What was compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,6 +39,14 @@ pub(super) enum Hook {
     /// The runtime has a hook, but that does not see the requests of the server on the application's port.
     Bypassed(Runtime),
     Unavailable,
+}
+
+/// How likely a wrong key is the cause of a difference.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Suspicion {
+    None,
+    Possible,
+    Likely,
 }
 
 impl Hook {
@@ -67,49 +70,66 @@ impl Hook {
 /// Says what causes the differences and what to do. Flags are on a line of their own, quoted for a shell.
 ///
 /// Only durations are ever left out. Ignoring an ID, an answer or a whole body would hide that the states differ.
-pub(super) fn advise(source: Source, differences: &[Difference], hook: Hook) -> String {
+pub(super) fn advise(source: Source, differences: &[Difference], hook: Hook, evidence: &Evidence) -> String {
     let (durations, others): (Vec<_>, Vec<_>) = differences.iter().partition(|found| is_duration(found));
     let ignore = ignore_flags(source, &durations);
     if others.is_empty() {
         return about_durations(source, ignore);
     }
+    let pattern = Pattern::of(&others);
     let use_headers =
         "must take the time and random numbers from the request headers decree-time and decree-seed.";
-    match hook {
-        Hook::Off(runtime) => {
-            let cause = match others.iter().any(|found| looks_generated(found)) {
-                true => {
-                    "Otherwise they look like IDs, times or random numbers. To make them equal in every copy,"
-                }
-                false => "If it uses the clock or random numbers,",
+    let record_calls = evidence.about_calls();
+    let fact = if evidence.trial == Trial::Replay {
+        "The application is not deterministic: its copies agreed live, but a replay runs later and faster."
+    } else {
+        "The application is not deterministic."
+    };
+    match (evidence.explain(pattern), hook) {
+        (Some(cause), _) => cause,
+        (None, Hook::Off(runtime)) => {
+            let cause = if pattern == Pattern::Other {
+                "If it uses the clock or random numbers,"
+            } else {
+                "Otherwise they look like IDs, times or random numbers. To make them equal in every copy,"
             };
             let ignore = ignore.map(|flags| format!(" {flags}")).unwrap_or_default();
             let flags = format!("{}{ignore} --reset", hook::flag(runtime));
-            format!("The application is not deterministic. {RECORD_CALLS} {cause} {}", run_again(&flags))
+            format!("{fact} {record_calls} {cause} {}", run_again(&flags))
         }
-        Hook::On => format!(
-            "The application is not deterministic, although the hook is on. The hook does not cover native code, \
-             background jobs or values from start-up. {RECORD_CALLS}"
+        (None, Hook::Bypassed(runtime)) => format!(
+            "{fact} It runs on {runtime}, but its response headers name no server that the hook supports. If native \
+             code serves its port, it {use_headers} {record_calls}"
         ),
-        Hook::Bypassed(runtime) => format!(
-            "The application is not deterministic. It runs on {runtime}, but its response headers name no server that \
-             the hook supports. If native code serves its port, it {use_headers} {RECORD_CALLS}"
-        ),
-        Hook::Unavailable => format!(
-            "The application is not deterministic. Decree has hooks only in Python and Node, so this program \
-             {use_headers} {RECORD_CALLS}"
+        (None, Hook::On | Hook::Unavailable) => format!(
+            "{fact} Decree has hooks only in Python and Node, so this program {use_headers} {record_calls}"
         ),
     }
 }
 
-/// Whether state that commands share could cause the difference.
-pub(super) fn may_depend_on_order(found: &Difference) -> bool {
-    !is_duration(found)
-}
-
-/// Whether that is also the likeliest cause, as for a small number.
-pub(super) fn suggests_shared_state(found: &Difference) -> bool {
-    may_depend_on_order(found) && !looks_generated(found)
+/// How well the differences fit state that commands with different keys share. `reordering` is the index of the values
+/// of the copy that applied such commands in reverse order.
+pub(super) fn suspect_key(differences: &[Difference], reordering: Option<usize>, hook: Hook) -> Suspicion {
+    let others: Vec<_> = differences.iter().filter(|found| !is_duration(found)).collect();
+    let plain: Vec<_> = others.iter().filter(|found| !looks_generated(found)).collect();
+    let is_only_outlier = |found: &Difference| {
+        let in_order = found.values.iter().enumerate().filter(|(index, _)| Some(*index) != reordering);
+        in_order.map(|(_, value)| value).collect::<BTreeSet<_>>().len() == 1
+    };
+    let fits_reordering = plain.iter().all(|found| is_only_outlier(found));
+    match Pattern::of(&others) {
+        // A race or a timeout has the same effect, but in any copy.
+        Pattern::Reordered | Pattern::ServerError if others.iter().all(|found| is_only_outlier(found)) => {
+            Suspicion::Possible
+        }
+        Pattern::Reordered | Pattern::ServerError => Suspicion::None,
+        _ if plain.is_empty() => Suspicion::None,
+        // With the hook, a command's generated values do not depend on its place in the order.
+        Pattern::Generated if matches!(hook, Hook::On) && fits_reordering => Suspicion::Possible,
+        Pattern::Generated if matches!(hook, Hook::On) => Suspicion::None,
+        _ if fits_reordering => Suspicion::Likely,
+        _ => Suspicion::Possible,
+    }
 }
 
 fn about_durations(source: Source, ignore: Option<String>) -> String {
@@ -155,30 +175,20 @@ fn is_duration(Difference { place, values }: &Difference) -> bool {
     values.iter().all(|value| matches(&VALUE, value) || matches(&NAME, pointer) && is_small(value))
 }
 
-fn looks_generated(found: &Difference) -> bool {
-    static WORD: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(GENERATED_WORD).ok());
-    let words = |value: &String| -> BTreeSet<String> {
-        let words =
-            value.split(|character: char| !character.is_alphanumeric() && !"-_.:<".contains(character));
-        words.take(MAX_EXAMINED_WORDS).map(str::to_owned).collect()
-    };
-    let words: Vec<_> = found.values.iter().map(words).collect();
-    let mut differing = words.windows(2).flat_map(|pair| pair[0].symmetric_difference(&pair[1]));
-    differing.any(|word| word.contains(mask::HIDDEN) || matches(&WORD, word))
-}
-
-fn matches(pattern: &Option<Regex>, text: &str) -> bool {
-    pattern.as_ref().is_some_and(|pattern| pattern.is_match(text))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     const PYTHON: Hook = Hook::Off(Runtime::Python);
 
-    fn field(pointer: &str, values: [&str; 2]) -> Difference {
+    fn field<const COPIES: usize>(pointer: &str, values: [&str; COPIES]) -> Difference {
         Difference { place: Place::Field(pointer.into()), values: values.map(Into::into).into() }
+    }
+
+    /// The advice about live copies of an engine without upstreams.
+    fn advise(source: Source, differences: &[Difference], hook: Hook) -> String {
+        let generator = matches!(hook, Hook::On).then_some(4);
+        super::advise(source, differences, hook, &Evidence { generator, ..Evidence::default() })
     }
 
     fn flags(source: Source, differences: &[Difference], hook: Hook) -> String {
@@ -204,10 +214,31 @@ mod tests {
     }
 
     #[test]
-    fn a_counter_suggests_shared_state_but_a_time_or_a_duration_does_not() {
-        assert!(suggests_shared_state(&field("/id", ["1", "2"])));
-        assert!(!suggests_shared_state(&field("/at", ["1790000000", "1790000001"])));
-        assert!(!suggests_shared_state(&field("/tookMs", ["1", "2"])));
+    fn the_key_is_blamed_only_for_plain_values_that_differ_in_the_reordering_copy() {
+        let times = ["1790000000", "1790000000", "1790000001"];
+        let ids = ["0b9e6c1e", "0b9e6c1e", "7d1f0a44"];
+        for (fields, expected) in [
+            (&[("/id", ["1", "1", "2"])][..], Suspicion::Likely),
+            (&[("/id", ["1", "2", "2"])], Suspicion::Possible),
+            (&[("/0", ["a", "a", "b"]), ("/1", ["b", "b", "a"])], Suspicion::Possible),
+            (&[("/0", ["a", "b", "b"]), ("/1", ["b", "a", "a"])], Suspicion::None),
+            (&[("/id", ids)], Suspicion::None),
+            (&[("/id", ids), ("/n", ["1", "1", "2"])], Suspicion::Possible),
+            (&[("/at", times)], Suspicion::None),
+            (&[("/tookMs", ["1", "1", "2"])], Suspicion::None),
+        ] {
+            let differences: Vec<_> =
+                fields.iter().map(|(pointer, values)| field(pointer, *values)).collect();
+            assert_eq!(suspect_key(&differences, Some(2), Hook::On), expected, "{fields:?}");
+        }
+    }
+
+    #[test]
+    fn a_server_error_in_one_copy_is_not_blamed_on_the_key() {
+        let failed =
+            [Difference { place: Place::Status, values: ["500", "200", "200"].map(Into::into).into() }];
+        assert_eq!(suspect_key(&failed, Some(2), Hook::On), Suspicion::None);
+        assert!(advise(Source::Command, &failed, Hook::On).contains("Only some copies failed"));
     }
 
     #[test]

@@ -71,35 +71,35 @@ pub(super) async fn run(
     }
 }
 
-/// Compares the commands at `positions` once, and returns their number. The caller limits the time.
+/// Compares the commands at `positions` once, and returns their positions. The caller limits the time.
 pub(super) async fn compare_range(
     agents: &[Agent],
     launch: &Launch,
     statuses: watch::Receiver<Statuses>,
     reports: &Reports,
     positions: RangeInclusive<u64>,
-) -> Result<u64> {
+) -> Result<Vec<u64>> {
     if positions.is_empty() {
-        return Ok(0);
+        return Ok(Vec::new());
     }
     let connections = agents.iter().map(|_| None).collect();
     let mut comparison = Comparison { agents, connections, statuses, launch, next: None, reports };
     let source = agents.first().context("no agent runs")?;
     let mut entries = source.connect().await?.entries(None).await?;
-    let mut count = 0;
+    let mut compared = Vec::new();
     while let Ok(entry) = timeout(END_OF_LOG_TIMEOUT, entries.next()).await {
         let entry = entry?;
         if let Some(command) = launch.command(&entry)
             && positions.contains(&entry.position)
         {
             comparison.compare(&entry, &command).await?;
-            count += 1;
+            compared.push(entry.position);
         }
         if entry.position >= *positions.end() {
             break;
         }
     }
-    Ok(count)
+    Ok(compared)
 }
 
 /// The ready agents' indexes and digests.

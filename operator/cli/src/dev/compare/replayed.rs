@@ -1,29 +1,50 @@
-//! `--check-replay`: replaces one agent of a class, and compares the fresh copy with those that ran live.
+//! `--check-replay`: rebuilds the last agent of a class in several ways, and compares it with those that ran live.
 //!
-//! Live copies apply a command at nearly the same time, so they can agree although they read the real clock. The
-//! sidecars' digests and state hashes decide the result. The comparisons of commands and state then show the details.
+//! Live copies apply a command at nearly the same time and have the same past, so they can agree by accident. Each
+//! [`Trial`] changes one thing, so the first that fails points to the cause. The sidecars' digests and state hashes
+//! decide the result. The comparisons of commands and state then show the details.
 
+use std::slice;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use decree_wire::heartbeat::reason;
+use decree_wire::heartbeat::{Trouble, reason};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::cause::Trial;
 use super::report::Reports;
-use super::{commands, state};
+use super::{commands, sample, state};
 use crate::client::sidecar::status::Status;
 use crate::dev::agent::Agent;
 use crate::dev::class::{Class, Statuses};
+use crate::dev::configuration::Configuration;
 use crate::dev::console::announce;
+
+mod pauses;
+pub(in crate::dev) mod snapshots;
 
 /// How long the replay may stand still, in addition to the time that the application may take to start.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Limit on finding the commands and fields that differ.
 const DETAILS_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Fails unless the fresh copy is equal to the others. The monitor must keep publishing the class's statuses.
-pub(in crate::dev) async fn check(class: &Class<'_>, start_timeout: Duration) -> Result<()> {
-    let Class { launch, agents, statuses, .. } = class;
+struct Check<'a> {
+    class: &'a Class<'a>,
+    configuration: &'a Configuration,
+    /// The agent that is rebuilt.
+    fresh: &'a Agent,
+    /// This run's commands follow this position.
+    ready_at: u64,
+    patience: Duration,
+}
+
+/// Fails unless every fresh copy is equal to the others. The monitor must keep publishing the class's statuses.
+pub(in crate::dev) async fn check(
+    class: &Class<'_>,
+    configuration: &Configuration,
+    start_timeout: Duration,
+) -> Result<()> {
+    let Class { launch, agents, .. } = class;
     let (fresh, ready_at) =
         agents.last().zip(class.ready_at.get()).context("the agents never became ready")?;
     ensure!(
@@ -36,35 +57,28 @@ pub(in crate::dev) async fn check(class: &Class<'_>, start_timeout: Duration) ->
         "the last handover did not complete, so a fresh copy would run other code than the live ones"
     );
     let name = &fresh.name;
-    let reports = Reports::new(agents, &launch.settings, launch.hook).await;
+    let patience = start_timeout + STALL_TIMEOUT;
+    let check = Check { class, configuration, fresh, ready_at: *ready_at, patience };
+
+    let live = check.run(Trial::Live).await?;
+    ensure!(!live.is_empty(), "this run applied no new command. Send requests before you press Ctrl-C.");
     announce(&format!("replaying the history into a fresh {name} (Ctrl-C to cancel)"));
-    let settled = replace(class, fresh, start_timeout + STALL_TIMEOUT).await?;
-    let fresh_status = settled.last().context("no agent runs")?;
-    let restored =
-        fresh_status.snapshots.as_ref().and_then(|snapshots| snapshots.restored).filter(|at| at > ready_at);
-    let positions = restored.unwrap_or(*ready_at) + 1..=fresh_status.position().unwrap_or_default();
-    let has_equal_state = agree(&settled, |status| status.replica.as_ref()?.state_check.clone());
-    let details = async {
-        let count = commands::compare_range(agents, launch, statuses.subscribe(), &reports, positions).await;
-        if !has_equal_state {
-            state::run(agents, &launch.settings, statuses.subscribe(), &reports).await;
+    let replayed = check.run(Trial::Replay).await?;
+    fresh.reorders.set(false);
+    if !replayed.is_empty() {
+        announce("replaying it again with random pauses");
+        check.run(Trial::Paused).await?;
+    }
+    if launch.has_snapshot_source && !replayed.is_empty() {
+        let position = snapshots::choose(class, &replayed, patience).await?;
+        announce(&format!("restoring the snapshot at position {position}, and replaying the rest"));
+        if check.run(Trial::Restored(position)).await?.is_empty() {
+            announce("No command followed the snapshot. To check those that do, send more requests.");
         }
-        count
-    };
-    let count = timeout(DETAILS_TIMEOUT, Box::pin(details)).await;
-    ensure!(
-        has_equal_state
-            && agree(&settled, |status| status.replica.as_ref()?.digest.clone())
-            && !reports.has_divergence()
-            && fresh_status.troubles.iter().all(|trouble| trouble.reason != reason::NOT_DETERMINISTIC),
-        "the copies differ after {name} has replayed the history. A restarted pod would differ too."
-    );
-    let count = count.context("the comparison timed out")??;
-    ensure!(
-        count > 0 || restored.is_some(),
-        "this run applied no new command. Send requests before you press Ctrl-C."
-    );
-    let snapshot = restored.map(|at| format!("the snapshot at position {at} and ")).unwrap_or_default();
+    }
+
+    let snapshot = if replayed.len() < live.len() { "a snapshot and " } else { "" };
+    let count = replayed.len();
     let noun = if count == 1 { "command" } else { "commands" };
     announce(&format!(
         "replay check passed: {name} is equal to the live copies after {snapshot}{count} new {noun}"
@@ -75,43 +89,148 @@ pub(in crate::dev) async fn check(class: &Class<'_>, start_timeout: Duration) ->
     Ok(())
 }
 
-/// Replaces `fresh`, which is the last agent. Returns the statuses once they can be compared.
-async fn replace(class: &Class<'_>, fresh: &Agent, patience: Duration) -> Result<Vec<Status>> {
-    let mut statuses = class.statuses.subscribe();
-    let old_pid = fresh.sidecar_pid.get();
-    let end = statuses.borrow().iter().flatten().filter_map(Status::furthest).max();
-    fresh.replace.notify_one();
-    let mut deadline = Instant::now() + patience;
-    let mut reached = None;
-    let mut is_replaced = false;
-    while let Ok(Ok(())) = timeout_at(deadline, statuses.changed()).await {
-        let current = statuses.borrow_and_update().clone();
-        if !is_replaced {
-            // These statuses may still include the old sidecar's.
-            is_replaced = fresh.sidecar_pid.get().is_some_and(|pid| Some(pid) != old_pid);
-            continue;
+impl Check<'_> {
+    /// Returns the positions of the commands that were compared.
+    async fn run(&self, trial: Trial) -> Result<Vec<u64>> {
+        let Class { launch, agents, statuses, .. } = self.class;
+        let reports = Reports::new(agents, launch, trial).await;
+        let end = statuses.borrow().iter().flatten().filter_map(Status::furthest).max();
+        let settle = async {
+            match trial {
+                // This ends the wait of a command that the agent holds in order to reorder it.
+                Trial::Live => drop(sample::barrier(self.fresh).await),
+                Trial::Replay | Trial::Paused => self.replace(self.ready_at + 1).await?,
+                Trial::Restored(position) => self.replace(position + 1).await?,
+            }
+            self.settle(trial, end, &reports).await
+        };
+        let settled = tokio::select! {
+            settled = Box::pin(settle) => settled?,
+            never = pauses::run(self.fresh), if trial == Trial::Paused => match never {},
+        };
+        Box::pin(self.compare(trial, &settled, &reports)).await
+    }
+
+    /// Replaces both processes with ones that start before `position`. Later statuses are the new sidecar's.
+    async fn replace(&self, position: u64) -> Result<()> {
+        let Self { class, fresh, patience, .. } = *self;
+        let revision = fresh.revision.borrow().as_ref().and_then(|revision| revision.parse().ok());
+        fresh.restore_before.set(Some(position));
+        self.configuration.set_wanted(class.launch, slice::from_ref(fresh), revision)?;
+        let old_pid = fresh.sidecar_pid.get();
+        fresh.replace.notify_one();
+        let new_pid = |_: &Statuses| fresh.sidecar_pid.get().filter(|pid| Some(*pid) != old_pid);
+        let started = class.wait(patience, new_pid).await;
+        started.map(drop).with_context(|| format!("{} did not restart within {patience:?}", fresh.name))
+    }
+
+    /// Returns the statuses once they can be compared at `end` or later.
+    async fn settle(&self, trial: Trial, end: Option<u64>, reports: &Reports) -> Result<Vec<Status>> {
+        let Self { class, fresh, patience, .. } = *self;
+        let mut statuses = class.statuses.subscribe();
+        let known: Vec<_> = snapshot_troubles(&statuses.borrow()).cloned().collect();
+        let mut deadline = Instant::now() + patience;
+        let mut reached = None;
+        while let Ok(Ok(())) = timeout_at(deadline, statuses.changed()).await {
+            let current = statuses.borrow_and_update().clone();
+            for (agent, status) in class.agents.iter().zip(&current) {
+                let Some(halted) = status.as_ref().and_then(Status::halted) else { continue };
+                if halted.trouble.as_ref().is_some_and(|trouble| trouble.reason == reason::HISTORY_MISMATCH) {
+                    reports.explain_failure();
+                }
+                bail!("{} has halted. See its message above.", agent.name);
+            }
+            // The sidecar would fall back to a replay, which hides the fault.
+            if let Trial::Restored(position) = trial
+                && let Some(trouble) = snapshot_troubles(&current).find(|trouble| !known.contains(trouble))
+            {
+                if trouble.reason == reason::SNAPSHOT_REJECTED {
+                    reports.explain_failure();
+                }
+                bail!(
+                    "{} cannot restore the snapshot at position {position}: {}",
+                    fresh.name,
+                    trouble.message
+                );
+            }
+            let position = current.last().and_then(|status| status.as_ref()?.position()).min(end);
+            if position > reached {
+                deadline = Instant::now() + patience;
+                reached = position;
+            }
+            if let Some(settled) = comparable(current, end, class.launch.has_state_check) {
+                return Ok(settled);
+            }
         }
-        for (agent, status) in class.agents.iter().zip(&current) {
+        bail!(
+            "the copies could not be compared after {patience:?} without progress. See the messages above. If {} \
+             only starts slowly, raise --start-timeout.",
+            fresh.name
+        )
+    }
+
+    async fn compare(&self, trial: Trial, settled: &[Status], reports: &Reports) -> Result<Vec<u64>> {
+        let Class { launch, agents, statuses, .. } = self.class;
+        let fresh = settled.last().context("no agent runs")?;
+        let restored = fresh.snapshots.as_ref().and_then(|snapshots| snapshots.restored);
+        let start = match trial {
+            Trial::Live => self.ready_at,
+            _ => restored.unwrap_or_default().max(self.ready_at),
+        };
+        let positions = start + 1..=fresh.position().unwrap_or_default();
+        let has_equal_state = agree(settled, |status| status.replica.as_ref()?.state_check.clone());
+        let details = async {
+            let compared =
+                commands::compare_range(agents, launch, statuses.subscribe(), reports, positions).await;
+            if !has_equal_state {
+                state::run(agents, &launch.settings, statuses.subscribe(), reports).await;
+            }
+            compared
+        };
+        let compared = timeout(DETAILS_TIMEOUT, Box::pin(details)).await;
+        let is_equal = has_equal_state
+            && agree(settled, |status| status.replica.as_ref()?.digest.clone())
+            && !reports.has_divergence()
+            && fresh.troubles.iter().all(|trouble| trouble.reason != reason::NOT_DETERMINISTIC);
+        if !is_equal {
+            reports.explain_failure();
+            bail!(describe_failure(trial, &self.fresh.name));
+        }
+        if let Trial::Restored(position) = trial {
             ensure!(
-                status.as_ref().and_then(Status::halted).is_none(),
-                "{} has halted. See its message above.",
-                agent.name
+                restored == Some(position),
+                "{} did not restore the snapshot at position {position}. Pass --verbose to see why.",
+                self.fresh.name
             );
         }
-        let position = current.last().and_then(|status| status.as_ref()?.position()).min(end);
-        if position > reached {
-            deadline = Instant::now() + patience;
-            reached = position;
-        }
-        if let Some(settled) = comparable(current, end, class.launch.has_state_check) {
-            return Ok(settled);
-        }
+        compared.context("the comparison timed out")?
     }
-    bail!(
-        "the copies could not be compared after {patience:?} without progress. See the messages above. If {} only \
-         starts slowly, raise --start-timeout.",
-        fresh.name
-    )
+}
+
+fn describe_failure(trial: Trial, name: &str) -> String {
+    match trial {
+        Trial::Live => "the copies that ran live already differ".into(),
+        Trial::Replay => {
+            format!(
+                "the copies differ after {name} has replayed the history. A restarted pod would differ too."
+            )
+        }
+        Trial::Paused => format!(
+            "the copies differ after {name} has replayed the history with pauses. A pod on a busy node would differ too."
+        ),
+        Trial::Restored(position) => format!(
+            "the copies differ after {name} has restored the snapshot at position {position}. A restarted pod would \
+             differ too."
+        ),
+    }
+}
+
+/// The reports of snapshots that could not be loaded, or that failed their check afterward.
+fn snapshot_troubles(statuses: &Statuses) -> impl Iterator<Item = &Trouble> {
+    let troubles = statuses.iter().flatten().flat_map(|status| &status.troubles);
+    troubles.filter(|trouble| {
+        [reason::SNAPSHOT_FAILED, reason::SNAPSHOT_REJECTED].contains(&trouble.reason.as_str())
+    })
 }
 
 /// The statuses, if all agents are ready, and have their digests and state hashes at common positions from `end` on.

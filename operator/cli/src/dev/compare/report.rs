@@ -4,12 +4,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use decree_wire::hook::Runtime;
-use decree_wire::settings::ClassSettings;
-
-use super::advice::{Hook, Source, advise, may_depend_on_order, suggests_shared_state};
+use super::advice::{Hook, Source, Suspicion, advise, suspect_key};
+use super::cause::{Evidence, Trial};
+use super::pattern::Pattern;
 use super::swap::{Swap, WRONG_KEY};
 use crate::dev::agent::Agent;
+use crate::dev::configuration::Launch;
 use crate::dev::console::announce;
 use crate::dev::runtime;
 use crate::render::compare::difference::{Difference, Place, with_wildcards};
@@ -62,7 +62,7 @@ pub(super) struct Finding<'a> {
 #[derive(Debug)]
 pub(super) struct Reports {
     hook: Hook,
-    has_keys: bool,
+    evidence: Evidence,
     /// The agent that reorders commands, and its order file.
     reordering: Option<(String, PathBuf)>,
     kinds: RefCell<BTreeSet<Kind>>,
@@ -72,22 +72,30 @@ pub(super) struct Reports {
 }
 
 impl Reports {
-    /// `hook` is the one that is installed in `agents`.
-    pub(super) async fn new(agents: &[Agent], class: &ClassSettings, hook: Option<Runtime>) -> Self {
-        let hook = match hook {
+    pub(super) async fn new(agents: &[Agent], launch: &Launch, trial: Trial) -> Self {
+        let hook = match launch.hook {
             Some(_) => Hook::On,
             None => runtime::detect(agents).await.map_or(Hook::Unavailable, Hook::Off),
         };
+        let unrecorded = launch.upstreams.iter().filter(|(_, is_recorded)| !**is_recorded);
+        let evidence = Evidence {
+            trial,
+            generator: launch.settings.extensions.deterministic.as_ref().map(|hook| hook.generator),
+            has_keys: launch.has_keys(),
+            records_calls: launch.upstreams.values().any(|is_recorded| *is_recorded),
+            unrecorded: unrecorded.map(|(name, _)| name.clone()).collect(),
+        };
         let (kinds, count, advice, notes) = Default::default();
         let reordering = agents.iter().find_map(|agent| Some((agent.name.clone(), agent.order_file()?)));
-        Self {
-            hook,
-            has_keys: class.extensions.concurrency.is_some(),
-            reordering,
-            kinds,
-            count,
-            advice,
-            notes,
+        Self { hook, evidence, reordering, kinds, count, advice, notes }
+    }
+
+    /// Names the likely cause of a failure, unless a report has done so from the differing values.
+    pub(super) fn explain_failure(&self) {
+        if !self.has_divergence()
+            && let Some(cause) = self.evidence.explain(Pattern::Other)
+        {
+            announce(&cause);
         }
     }
 
@@ -134,8 +142,8 @@ impl Reports {
         if self.explain_by_key(&finding) {
             return;
         }
-        let advice =
-            advise(subject.source, &finding.differences, self.hook.for_server_of(&finding.responses));
+        let hook = self.hook.for_server_of(&finding.responses);
+        let advice = advise(subject.source, &finding.differences, hook, &self.evidence);
         // The last line has the flags.
         if self.advice.borrow_mut().insert(advice.lines().last().unwrap_or_default().into()) {
             announce(&advice);
@@ -143,23 +151,30 @@ impl Reports {
     }
 
     /// Reports what points to a wrong key. Returns whether that is the likeliest cause.
-    fn explain_by_key(&self, Finding { position, differences, .. }: &Finding<'_>) -> bool {
-        if !self.has_keys || !differences.iter().any(may_depend_on_order) {
+    fn explain_by_key(&self, Finding { position, names, differences, .. }: &Finding<'_>) -> bool {
+        // The later trials follow a replay that has confirmed the key.
+        if !self.evidence.has_keys || !matches!(self.evidence.trial, Trial::Live | Trial::Replay) {
             return false;
         }
-        if let Some((name, file)) = &self.reordering
-            && let Some(swap) = Swap::find(file, *position)
-        {
+        let swap =
+            self.reordering.as_ref().and_then(|(name, file)| Some((name, Swap::find(file, *position)?)));
+        let reordering = swap.as_ref().and_then(|(name, _)| names.iter().position(|other| other == name));
+        let suspicion = suspect_key(differences, reordering, self.hook);
+        if suspicion == Suspicion::None {
+            return false;
+        }
+        if let Some((name, swap)) = swap {
             announce(&format!("{name} {swap}"));
-            if differences.iter().any(suggests_shared_state) {
-                announce(&format!(
-                    "{WRONG_KEY}\nIf the copies also differ without keys, the application is not deterministic."
-                ));
-                return true;
-            }
+        }
+        if suspicion == Suspicion::Likely {
+            announce(&format!(
+                "{WRONG_KEY}\nIf the copies also differ without keys, the application is not deterministic."
+            ));
+            return true;
         }
         self.note(
-            "If the copies are equal without keys, the key is wrong. Otherwise, see the advice below.".into(),
+            "If commands with different keys share these values, the key is wrong. Otherwise, see the advice below."
+                .into(),
         );
         false
     }

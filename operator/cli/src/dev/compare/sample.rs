@@ -119,7 +119,7 @@ impl Sampler<'_> {
 }
 
 /// Waits until the agent has applied everything that is committed, and returns that position.
-async fn barrier(agent: &Agent) -> Result<u64> {
+pub(super) async fn barrier(agent: &Agent) -> Result<u64> {
     let request = async { agent.connect().await?.send(Method::POST, "/v1/barrier").await };
     let response = timeout(BARRIER_TIMEOUT, request).await??;
     Ok(response.headers().get(POSITION).context("no position")?.to_str()?.parse()?)

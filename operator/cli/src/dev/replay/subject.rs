@@ -99,7 +99,7 @@ impl Subject {
         let mut agents = Agent::create_all(&state, directory.path(), ports)?;
         for agent in &mut agents {
             agent.name = name.into();
-            agent.reorders = reorders;
+            agent.reorders.set(reorders);
         }
         let mut configuration = Configuration::render(spec, &state.saved, &agents, &[])?;
         let live_calls = (!options.fields.upstream.is_empty()).then(|| {

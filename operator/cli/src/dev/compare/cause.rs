@@ -1,0 +1,200 @@
+//! Names the likely cause of a difference, from when it appeared, its pattern and the class's settings. No I/O.
+
+use super::pattern::Pattern;
+
+/// The first generator with a stream for each function, ordered results and short waits that leave the clock alone.
+const STABLE_GENERATOR: u32 = 4;
+
+const RACE: &str = "a race: parallel work within one command finishes in any order";
+const KEEP_ORDER: &str = "Collect its results in the order in which the work was started.";
+const UNCOVERED: &str = "The hook does not cover native code, background jobs or values from start-up.";
+
+/// What the last copy did before the comparison. Each trial follows only if the earlier ones found no difference.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Trial {
+    /// It applied the commands together with the other copies.
+    #[default]
+    Live,
+    /// It replayed them in a new process.
+    Replay,
+    /// It replayed them while its process was paused at random.
+    Paused,
+    /// It restored the snapshot at this position in a new process, and replayed the rest.
+    Restored(u64),
+}
+
+/// What is known about a difference besides its values.
+#[derive(Debug, Default)]
+pub(super) struct Evidence {
+    pub(super) trial: Trial,
+    /// Set if the hook is on.
+    pub(super) generator: Option<u32>,
+    pub(super) has_keys: bool,
+    pub(super) records_calls: bool,
+    /// The upstreams whose calls are not recorded.
+    pub(super) unrecorded: Vec<String>,
+}
+
+impl Evidence {
+    /// `None` if the likeliest cause is the real clock or real randomness, because the hook is off.
+    pub(super) fn explain(&self, pattern: Pattern) -> Option<String> {
+        let has_hook = self.generator.is_some();
+        Some(match (self.trial, pattern) {
+            (Trial::Restored(position), _) => self.after_restore(position, pattern),
+            (_, Pattern::ServerError) => {
+                "Only some copies failed. See their output above for the cause, such as a \
+                timeout, a locked database or a call that differs from its record."
+                    .into()
+            }
+            (_, Pattern::Reordered) => format!(
+                "The copies have the same values in another order. That suggests {RACE}. {}",
+                self.remedy("orders the results of thread pools and calls", KEEP_ORDER)
+            ),
+            (_, Pattern::Times) if has_hook => format!(
+                "Only times differ, although the hook is on. Waits advance a command's clock, so code that polls or \
+                 retries gets another time in each copy. {} {UNCOVERED}",
+                self.remedy(
+                    "leaves the clock alone during short waits",
+                    "Read the time before the wait, or wait without a timeout."
+                )
+            ),
+            (Trial::Paused, _) => format!(
+                "A replay at full speed was equal, so the result depends on timing. Look for a timeout, for code that \
+                 measures time, or for {RACE}. {}",
+                self.remedy("orders the results of thread pools and calls", KEEP_ORDER)
+            ),
+            _ if !has_hook => return None,
+            (_, Pattern::Generated) => self.about_generated_values(),
+            _ => format!(
+                "The application is not deterministic, although the hook is on. Look for {RACE}. {UNCOVERED} {}",
+                self.about_calls()
+            ),
+        })
+    }
+
+    /// Advises recording only those calls that are not recorded yet.
+    pub(super) fn about_calls(&self) -> String {
+        match self.unrecorded.first() {
+            Some(name) => {
+                format!("If the values come from upstream {name}, record its calls with --record {name}.")
+            }
+            None if self.records_calls => {
+                "Calls through the upstreams are recorded, so only a call that bypasses them can differ."
+                    .into()
+            }
+            None => {
+                "If the values come from a model or another service, record its calls with --upstream and \
+                     --record."
+                    .into()
+            }
+        }
+    }
+
+    fn after_restore(&self, position: u64, pattern: Pattern) -> String {
+        let fact = format!(
+            "A replay was equal, but a copy that restored the snapshot at position {position} is not."
+        );
+        let missing = "Save and load everything that commands depend on, including counters and seeded generators. \
+                       Then run again with --reset, because the stored snapshots lack it.";
+        if self.generator.is_some() && pattern == Pattern::Generated {
+            format!(
+                "{fact} A new process repeats one-time work, such as filling a cache, and that shifts a command's \
+                 random values. {} Otherwise the snapshot lacks some state. {missing}",
+                self.about_one_time_work()
+            )
+        } else {
+            format!("{fact} The snapshot probably lacks some state. {missing}")
+        }
+    }
+
+    fn about_generated_values(&self) -> String {
+        // Without keys, all copies that start together do their one-time work in the same command.
+        let one_time_work = if self.has_keys {
+            format!(
+                " With keys, each copy may do one-time work, such as filling a cache, in another command. That shifts \
+                 the command's random values, even if the key is right. {}",
+                self.about_one_time_work()
+            )
+        } else {
+            String::new()
+        };
+        format!(
+            "Generated values differ, although the hook is on.{one_time_work} They also differ after {RACE}. \
+             {UNCOVERED} {}",
+            self.about_calls()
+        )
+    }
+
+    fn about_one_time_work(&self) -> String {
+        self.remedy("gives each function its own random values", "Do such work at start-up.")
+    }
+
+    /// Advises the newer generator, which has this `effect`, or else a change to the application.
+    fn remedy(&self, effect: &str, change: &str) -> String {
+        if self.generator.is_some_and(|generator| generator < STABLE_GENERATOR) {
+            format!(
+                "Generator {STABLE_GENERATOR} {effect}: set app.deterministic.generator to {STABLE_GENERATOR}, and \
+                 run again with --reset."
+            )
+        } else {
+            change.into()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PATTERNS: [Pattern; 5] =
+        [Pattern::ServerError, Pattern::Reordered, Pattern::Times, Pattern::Generated, Pattern::Other];
+    const TRIALS: [Trial; 4] = [Trial::Live, Trial::Replay, Trial::Paused, Trial::Restored(7)];
+
+    fn hooked(trial: Trial, generator: u32) -> Evidence {
+        Evidence {
+            trial,
+            generator: Some(generator),
+            has_keys: true,
+            records_calls: true,
+            unrecorded: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn each_kind_of_difference_is_named_and_only_an_older_generator_is_to_be_replaced() {
+        for (trial, pattern, cause) in [
+            (Trial::Live, Pattern::Reordered, "a race"),
+            (Trial::Live, Pattern::Generated, "one-time work"),
+            (Trial::Replay, Pattern::Times, "Waits advance"),
+            (Trial::Paused, Pattern::Other, "depends on timing"),
+            (Trial::Restored(7), Pattern::Generated, "one-time work"),
+        ] {
+            for generator in [2, 3, 4] {
+                let advice = hooked(trial, generator).explain(pattern).unwrap();
+                assert!(advice.contains(cause), "{advice}");
+                assert_eq!(advice.contains("generator to 4"), generator < 4, "{advice}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_calls_that_are_not_recorded_are_to_be_recorded() {
+        for trial in TRIALS {
+            for pattern in PATTERNS {
+                let advice = hooked(trial, 4).explain(pattern).unwrap();
+                assert!(!advice.contains("--record"), "{advice}");
+            }
+        }
+        let evidence = Evidence { unrecorded: vec!["search".into()], ..hooked(Trial::Live, 4) };
+        assert!(evidence.explain(Pattern::Other).unwrap().contains("--record search"));
+    }
+
+    #[test]
+    fn without_the_hook_a_restore_points_only_to_the_snapshot() {
+        let evidence = Evidence { trial: Trial::Restored(7), ..Evidence::default() };
+        for pattern in PATTERNS {
+            let advice = evidence.explain(pattern).unwrap();
+            assert!(advice.contains("lacks some state") && !advice.contains("one-time"), "{advice}");
+        }
+    }
+}
