@@ -284,7 +284,7 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Records the instance to which commands are about to be delivered side by side.
+    /// Records the instance before any command has: for deliveries side by side, or for an origin.
     pub(super) fn set_instance(&mut self, instance: InstanceId) -> Result<(), Error> {
         let Some(Current { checkpoint, .. }) = &mut self.current else { return Ok(()) };
         checkpoint.instance = Some(instance);

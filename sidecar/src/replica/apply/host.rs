@@ -106,6 +106,13 @@ impl Incoming for ReplicaHost<'_> {
     }
 
     async fn save_origin(&mut self, key: SnapshotKey) -> Result<(), Error> {
+        // An application that has received no command counts as empty. This one's state is now unique, so its restart
+        // must be noticed.
+        let Pipeline { dispatcher, checkpointer, .. } = &mut *self.pipeline;
+        let instance =
+            dispatcher.connected().ok_or_else(|| Error::failed("the application is not connected"))?;
+        checkpointer.set_instance(instance.clone()).map_err(Error::failed)?;
+        dispatcher.report.set_instance(Some(instance));
         self.round()?.save(key, None).await
     }
 
