@@ -150,9 +150,7 @@ async fn progress(
     let chosen =
         engine.agents.iter().find(|agent| agent.name == request.pod).map(|agent| agent.status.as_ref());
     let has_lost_state = match chosen {
-        Some(Ok(status)) => {
-            status.uid != request.uid || status.instance.is_some_and(|tag| tag != request.instance)
-        }
+        Some(Ok(status)) => status.has_restarted_since(request),
         Some(Err(_)) => false,
         None => true,
     };

@@ -238,9 +238,14 @@ impl Configuration {
         self.update(launch, agents, |requests| requests.wanted = revision)
     }
 
-    /// Gives the `agents` of a class a request for a resync.
-    pub(super) fn set_sharing(&self, launch: &Launch, agents: &[Agent], sharing: StateSharing) -> Result<()> {
-        self.update(launch, agents, |requests| requests.sharing = Some(sharing))
+    /// Gives the `agents` of a class a request for a resync, or withdraws it.
+    pub(super) fn set_sharing(
+        &self,
+        launch: &Launch,
+        agents: &[Agent],
+        sharing: Option<StateSharing>,
+    ) -> Result<()> {
+        self.update(launch, agents, |requests| requests.sharing = sharing)
     }
 
     /// Applies `rollout.initialState`. Call it only for a new log.

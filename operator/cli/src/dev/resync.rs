@@ -41,6 +41,9 @@ pub(super) async fn run(
         }
         for class in classes {
             report_completion(class);
+            if let Err(error) = withdraw_outdated(class, configuration) {
+                announce(&format!("{error:#}"));
+            }
         }
         let mut repairable =
             classes.iter().zip(&spec.agents).filter(|(_, declared)| declared.snapshot.is_some());
@@ -65,7 +68,7 @@ fn take_request(
     let found = classes.iter().zip(&spec.agents).find(|(class, _)| has_pod(class));
     let (class, declared) = found.with_context(|| format!("there is no agent {pod}"))?;
     let (_, sharing) = state_sharing(declared, Some(request.clone()));
-    configuration.set_sharing(class.launch, class.agents, sharing)?;
+    configuration.set_sharing(class.launch, class.agents, Some(sharing))?;
     if request.with_release {
         class.announce(&format!("the next revision takes the state of {pod}; send SIGHUP to start it"));
     }
@@ -89,6 +92,19 @@ fn report_completion(class: &Class<'_>) {
             agent.diverged_at.set(None);
         }
     }
+}
+
+/// Withdraws a request whose state is gone, because it would make every handover fail.
+fn withdraw_outdated(class: &Class<'_>, configuration: &Configuration) -> Result<()> {
+    let statuses = class.statuses.borrow();
+    let is_outdated = |request: &mut Resync| {
+        let mut chosen =
+            class.agents.iter().zip(statuses.iter()).filter(|(agent, _)| agent.name == request.pod);
+        chosen.any(|(_, status)| status.as_ref().is_some_and(|status| status.has_restarted_since(request)))
+    };
+    let Some(request) = class.resync.borrow_mut().take_if(is_outdated) else { return Ok(()) };
+    class.announce(&format!("the resync is canceled, because {} has restarted", request.pod));
+    configuration.set_sharing(class.launch, class.agents, None)
 }
 
 /// Whether two copies have different responses or state checks.

@@ -52,7 +52,7 @@ async fn ask_for_class(handover: &Handover) -> Option<Position> {
     let is_store_readable = handover.snapshots.candidates().await.is_ok();
     let needs_majority = {
         let view = handover.view();
-        view.revisions.awaited_origin.is_none() && view.requested_resync().is_none()
+        view.revisions.awaited_origin.is_none() && view.resync_for_release().is_none()
     };
     let voters = if needs_majority { handover.roll_call().await? } else { Vec::new() };
     if !is_store_readable {
@@ -76,7 +76,7 @@ fn request(view: &View) -> Option<Request> {
         generation,
         voters: 0,
         stores_origin: starts_class || view.rollout.as_ref().is_some_and(|rollout| rollout.stores_origin),
-        resync: if starts_class { None } else { view.requested_resync().cloned() },
+        resync: if starts_class { None } else { view.resync_for_release().cloned() },
     })
 }
 

@@ -179,6 +179,11 @@ impl View {
         (request.activation == self.revisions.active.number).then_some(request)
     }
 
+    /// That request, if the next handover must carry it out.
+    pub(super) fn resync_for_release(&self) -> Option<&Resync> {
+        self.requested_resync().filter(|request| request.with_release)
+    }
+
     /// The request that the open handover carries out.
     pub(super) fn open_resync(&self) -> Option<&Resync> {
         self.revisions.open.as_ref()?.request.resync.as_ref()
@@ -208,7 +213,7 @@ impl View {
         let has_waited = failure.is_none_or(|last| has_backed_off(count(last.count), last.time, now_ms));
         // It may remove the cause of the earlier aborts.
         let has_new_resync =
-            self.requested_resync().is_some_and(|request| self.failure_of(request).is_none());
+            self.resync_for_release().is_some_and(|request| self.failure_of(request).is_none());
         (self.wanted().is_some() || self.may_start_class())
             && !self.revisions.admits(&self.own.revision)
             && self.revisions.open.is_none()

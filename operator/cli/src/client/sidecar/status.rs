@@ -4,6 +4,7 @@
 use decree_wire::comparison::StateHash;
 use decree_wire::heartbeat::{Digest, Refused, SkipFacts, Trouble, reason};
 use decree_wire::position::Position;
+use decree_wire::resync::Resync;
 use decree_wire::rollout::{Role, RolloutReport};
 use decree_wire::snapshot::SnapshotReport;
 use decree_wire::subscription::SubscriptionReport;
@@ -92,6 +93,11 @@ impl Status {
     /// Whether the agent applies its class's commands. Without handovers, every agent does.
     pub(crate) fn is_active(&self) -> bool {
         self.rollout.as_ref().is_none_or(|rollout| rollout.role == Role::Active)
+    }
+
+    /// Whether this agent, which `request` names, no longer has the chosen state.
+    pub(crate) fn has_restarted_since(&self, request: &Resync) -> bool {
+        self.uid != request.uid || self.instance.is_some_and(|instance| instance != request.instance)
     }
 
     /// Orders agents by how well they can serve a command. A retired agent can be ready, because it forwards requests.

@@ -69,7 +69,7 @@ pub(super) fn failure(engine: &Engine, fetched: &Fetched, pending: &PendingResyn
 
 fn refused(EngineName { namespace, name }: &EngineName, why: &str) -> Alert {
     let message = format!(
-        "The annotation {} has no effect: {why}. Remove it, or make a new request with `decree resync {name} -n \
+        "The request in the annotation {} is refused: {why}. Remove it, or make a new request with `decree resync {name} -n \
          {namespace} --from POD`.",
         labels::RESYNC
     );
