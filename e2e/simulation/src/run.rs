@@ -70,6 +70,10 @@ pub(crate) async fn run(seed: u64) -> Result<Report, String> {
     tracing::info!("the faults end");
     run.cluster.world.lock().has_faults = false;
     run.converge(RECOVERY_TIMEOUT * factor).await?;
+    if run.cluster.world.lock().scenario.shares_state {
+        run.diverge_once_more(&mut clients).await?;
+        run.converge(RECOVERY_TIMEOUT * factor).await?;
+    }
     // Only without traffic can the history confirm a whole replay.
     let is_claimed = run.cluster.world.lock().releases.is_claimed;
     if let Some(workload) = &mut run.workload
@@ -154,6 +158,24 @@ impl Run {
             handover_crashes::inject(&mut self.cluster, &mut self.operator);
             sharing_crashes::inject(&mut self.cluster);
             self.verdict()?;
+        }
+        Ok(())
+    }
+
+    /// Amid the other faults, a restart ends most divergences before their resync does, and few meet a release.
+    async fn diverge_once_more(&mut self, clients: &mut Clients) -> Result<(), String> {
+        sharing::diverge(&self.cluster);
+        self.cluster.world.lock().shared.late_crashes = 2;
+        let is_claimed = self.cluster.world.lock().releases.is_claimed;
+        if let Some(workload) = &mut self.workload
+            && is_claimed
+            && !self.cluster.once_in(3)
+        {
+            workload.release_gradually(&self.cluster);
+        }
+        for _ in 0..20 {
+            clients.tick(&mut self.cluster);
+            self.tick().await?;
         }
         Ok(())
     }

@@ -32,6 +32,8 @@ pub(crate) struct SharedStates {
     resyncs: Vec<Position>,
     /// The position of the last entry.
     pub(crate) last: Position,
+    /// How many crashes may still follow a step after the other faults have ended.
+    pub(crate) late_crashes: u32,
     /// The steps since the last opportunity for a crash, each with the pod that provides the state.
     pub(crate) steps: Vec<(SharingStep, String)>,
 }
@@ -125,6 +127,9 @@ pub(crate) fn tick(cluster: &mut Cluster, is_releasing: bool) {
         if cluster.world.lock().injects(DIVERGENCE_RATE) {
             diverge(cluster);
         }
+        if cluster.once_in(20) {
+            withdraw_outdated(cluster);
+        }
     } else if cluster.once_in(6) {
         repair(cluster, is_releasing);
     }
@@ -136,7 +141,34 @@ fn is_serving(pod: &Pod) -> bool {
         .is_some_and(|sidecar| sidecar.serving_before().is_some() && sidecar.activation().is_some())
 }
 
-fn diverge(cluster: &Cluster) {
+/// Removes a request whose state is gone, as `ResyncRefused` advises.
+fn withdraw_outdated(cluster: &mut Cluster) {
+    let last = last_request(cluster);
+    if last.is_some_and(|last| {
+        members(cluster).all(|pod| request(pod, last.with_release).as_ref() != Some(last))
+    }) {
+        configure(cluster).resync = None;
+    }
+}
+
+fn last_request(cluster: &Cluster) -> Option<&Resync> {
+    cluster.extensions.state_sharing.get(CLASSES[ROLLING])?.resync.as_ref()
+}
+
+/// The request that chooses `pod`, unless it has diverged or is not active.
+fn request(pod: &Pod, with_release: bool) -> Option<Resync> {
+    let sidecar = pod.sidecar.as_ref().filter(|_| !has_drifted(pod) && !pod.is_terminating())?;
+    let mut request = Resync::default();
+    request.pod = pod.name().into();
+    request.uid = pod.name().into();
+    request.instance = sidecar.instance_tag()?;
+    request.activation = sidecar.activation()?;
+    request.with_release = with_release;
+    Some(request)
+}
+
+/// Makes all serving applications but one diverge.
+pub(crate) fn diverge(cluster: &Cluster) {
     let mut serving: Vec<_> = members(cluster).filter(|pod| is_serving(pod)).collect();
     let mut world = cluster.world.lock();
     // Only a pod that is still there can be chosen.
@@ -159,25 +191,13 @@ fn diverge(cluster: &Cluster) {
 
 /// Makes a request, unless the last one can still take effect.
 fn repair(cluster: &mut Cluster, is_releasing: bool) {
-    let request = |pod: &Pod, with_release: bool| {
-        let sidecar = pod.sidecar.as_ref().filter(|_| !has_drifted(pod) && !pod.is_terminating())?;
-        let mut request = Resync::default();
-        request.pod = pod.name().into();
-        request.uid = pod.name().into();
-        request.instance = sidecar.instance_tag()?;
-        request.activation = sidecar.activation()?;
-        request.with_release = with_release;
-        Some(request)
-    };
     let is_blocked =
         |pod: &Pod| pod.heartbeat.as_ref().is_some_and(|(heartbeat, _)| heartbeat.poisoned.is_some());
     if members(cluster).any(is_blocked) && !cluster.world.lock().has_faults {
         // A blocked pod cannot be chosen.
         return cluster.replace_pods(has_drifted);
     }
-    let last =
-        cluster.extensions.state_sharing.get(CLASSES[ROLLING]).and_then(|sharing| sharing.resync.as_ref());
-    if let Some(last) = last
+    if let Some(last) = last_request(cluster)
         && (is_releasing || !last.with_release)
         && members(cluster).any(|pod| request(pod, last.with_release).as_ref() == Some(last))
     {

@@ -124,6 +124,10 @@ impl Workload {
         self.want(active(cluster), Strategy::Rolling);
     }
 
+    pub(crate) fn release_gradually(&mut self, cluster: &Cluster) {
+        self.want(self.release(cluster), Strategy::Rolling);
+    }
+
     /// Replaces all pods with a new revision's at once.
     pub(crate) fn release_abruptly(&mut self, cluster: &Cluster) {
         self.want(self.release(cluster), Strategy::Abrupt);
