@@ -1,0 +1,98 @@
+package dev.decree.hook;
+
+import dev.decree.hook.bytecode.Edit;
+import dev.decree.hook.bytecode.MethodEdit;
+import dev.decree.hook.bytecode.Rule;
+import dev.decree.hook.clients.ApacheClients;
+import dev.decree.hook.clients.JdkClients;
+import dev.decree.hook.clients.NettyClients;
+import dev.decree.hook.clients.OkHttp;
+import dev.decree.hook.command.Scopes;
+import dev.decree.hook.jdk.CollectionOrder;
+import dev.decree.hook.jdk.Generators;
+import dev.decree.hook.jdk.SecureGenerators;
+import dev.decree.hook.jdk.Stages;
+import dev.decree.hook.jdk.Tasks;
+import dev.decree.hook.jdk.Tls;
+import dev.decree.hook.jdk.Waits;
+import dev.decree.hook.jdk.WallClock;
+import dev.decree.hook.libraries.DroolsTimers;
+import dev.decree.hook.libraries.EventLoops;
+import dev.decree.hook.libraries.HibernateIds;
+import dev.decree.hook.servers.JdkServer;
+import dev.decree.hook.servers.Jetty;
+import dev.decree.hook.servers.Netty;
+import dev.decree.hook.servers.Tomcat;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import static dev.decree.hook.bytecode.Call.call;
+import static dev.decree.hook.bytecode.Operand.CLASS_NAME;
+import static dev.decree.hook.command.Scopes.scoped;
+
+/** Everything that the hook changes in classes. */
+final class Rules {
+    /** The edits for every class. */
+    final List<Edit> everywhere = List.of(new MethodEdit("<clinit>(..)", scoped(call(Scopes.class, "enterInitializer", CLASS_NAME))));
+
+    /** The edits for classes outside the JDK that get a command's values. */
+    final List<Edit> inApplication = new ArrayList<>();
+
+    private final Map<String, List<Rule>> bySimpleName = new HashMap<>();
+
+    Rules() {
+        inApplication.add(WallClock.applicationEdit());
+        inApplication.addAll(Waits.applicationEdits());
+
+        add(WallClock.rules());
+        add(Waits.rules());
+        add(Generators.rules());
+        add(SecureGenerators.rules());
+        add(CollectionOrder.rules());
+        add(Tls.rules());
+        add(Tasks.rules());
+        add(Stages.rules());
+
+        add(JdkServer.rules());
+        add(Tomcat.rules());
+        add(Jetty.rules());
+        add(Netty.rules());
+
+        add(JdkClients.rules());
+        add(OkHttp.rules());
+        add(ApacheClients.rules());
+        add(NettyClients.rules());
+
+        add(EventLoops.rules());
+        add(HibernateIds.rules());
+        add(DroolsTimers.rules());
+    }
+
+    /** Returns the rules for the class with this internal name. */
+    List<Rule> forClass(String className) {
+        List<Rule> candidates = bySimpleName.get(simpleName(className));
+        if (candidates == null) {
+            return List.of();
+        }
+        List<Rule> matching = new ArrayList<>();
+        for (Rule rule : candidates) {
+            if (rule.matches(className)) {
+                matching.add(rule);
+            }
+        }
+        return matching;
+    }
+
+    private void add(List<Rule> rules) {
+        for (Rule rule : rules) {
+            String name = simpleName(rule.className());
+            bySimpleName.putIfAbsent(name, new ArrayList<>());
+            bySimpleName.get(name).add(rule);
+        }
+    }
+
+    private static String simpleName(String className) {
+        return className.substring(className.lastIndexOf('/') + 1);
+    }
+}

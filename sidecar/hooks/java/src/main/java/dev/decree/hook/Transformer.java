@@ -1,0 +1,68 @@
+package dev.decree.hook;
+
+import dev.decree.hook.bytecode.ClassFile;
+import dev.decree.hook.bytecode.Edit;
+import dev.decree.hook.bytecode.Rule;
+import dev.decree.hook.command.Role;
+import dev.decree.hook.support.Status;
+import java.lang.instrument.ClassFileTransformer;
+import java.security.ProtectionDomain;
+
+/**
+ * Applies the rules to each class that loads. The JVM ignores a transformer's exceptions, so this reports them itself.
+ *
+ * <p>It runs while the JDK's own classes load. Neither it nor the editor may therefore use lambdas or {@code +} on
+ * strings, except to report an error: linking those loads many classes, which the JVM would not transform.
+ */
+final class Transformer implements ClassFileTransformer {
+    private static final String HOOK_PACKAGE = "dev/decree/hook/";
+
+    private final Rules rules;
+    private final ClassLoader platformLoader = ClassLoader.getPlatformClassLoader();
+
+    Transformer(Rules rules) {
+        this.rules = rules;
+    }
+
+    @Override
+    public byte[] transform(ClassLoader loader, String name, Class<?> redefined, ProtectionDomain domain, byte[] bytes) {
+        if (name != null && name.startsWith(HOOK_PACKAGE)) {
+            return null;
+        }
+        try {
+            ClassFile file = new ClassFile(bytes);
+            edit(file, loader == null || loader == platformLoader);
+            return file.isEdited() ? file.toBytes() : null;
+        } catch (RuntimeException | LinkageError error) {
+            reportUnchanged(name == null ? "without a name" : name, error);
+            return null;
+        }
+    }
+
+    private void edit(ClassFile file, boolean isInJdk) {
+        String name = file.name();
+        for (Rule rule : rules.forClass(name)) {
+            if (!rule.edit().applyTo(file) && rule.isRequired()) {
+                throw new IllegalArgumentException("it has no " + rule.edit());
+            }
+        }
+        if (!isInJdk && Role.of(name) != Role.INFRASTRUCTURE) {
+            for (Edit edit : rules.inApplication) {
+                edit.applyTo(file);
+            }
+        }
+        for (Edit edit : rules.everywhere) {
+            edit.applyTo(file);
+        }
+    }
+
+    private void reportUnchanged(String name, Throwable error) {
+        String className = name.replace('/', '.');
+        String cause = error.getMessage() == null ? error.toString() : error.getMessage();
+        if (rules.forClass(name).isEmpty()) {
+            Status.warn("the hook left the class " + className + " unchanged, so it reads the real clock: " + cause);
+        } else {
+            Status.fail("The Java hook does not support this version of " + className + ": " + cause + ".");
+        }
+    }
+}

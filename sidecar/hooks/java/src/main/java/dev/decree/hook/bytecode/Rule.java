@@ -1,0 +1,30 @@
+package dev.decree.hook.bytecode;
+
+/**
+ * An edit to one class.
+ *
+ * @param className the internal name. A longer name that ends with it also matches, as that of a shaded copy does.
+ * @param isRequired whether the hook fails if the class is loaded and the edit finds nothing
+ */
+public record Rule(String className, Edit edit, boolean isRequired) {
+    /** Returns a required rule that adds advice to methods. See {@link MethodEdit}. */
+    public static Rule rule(String className, String methods, Advice... advice) {
+        return rule(className, new MethodEdit(methods, advice));
+    }
+
+    /** Returns a required rule. */
+    public static Rule rule(String className, Edit edit) {
+        return new Rule(className, edit, true);
+    }
+
+    /** Returns this rule for something that only some versions of the class have. */
+    public Rule optional() {
+        return new Rule(className, edit, false);
+    }
+
+    /** Returns whether the rule is for the class with this internal name. */
+    public boolean matches(String name) {
+        int prefixLength = name.length() - className.length();
+        return name.endsWith(className) && (prefixLength == 0 || name.charAt(prefixLength - 1) == '/');
+    }
+}

@@ -1,0 +1,2 @@
+/** The rules that make HTTP clients mark each call to an upstream with the command that makes it. */
+package dev.decree.hook.clients;

@@ -1,0 +1,78 @@
+package dev.decree.hook.command;
+
+import java.lang.StackWalker.StackFrame;
+import java.util.Iterator;
+import java.util.Set;
+import java.util.concurrent.ForkJoinTask;
+import java.util.stream.Stream;
+
+/**
+ * The method that asks for a value or starts a task: the nearest one on the stack that is not an
+ * {@linkplain Role#INTERMEDIARY intermediary}.
+ *
+ * @param name such as {@code shop.Orders.create}. It omits the numbers that compilers give to lambdas and anonymous
+ *     classes, because unrelated edits change those.
+ */
+public record Caller(String name, Role role) {
+    /** Stands for a task that consists only of intermediaries, such as {@code UUID::randomUUID}. */
+    private static final Caller TASK = new Caller("", Role.APPLICATION);
+
+    private static final int USUAL_DEPTH = 12;
+    private static final StackWalker WALKER =
+            StackWalker.getInstance(Set.of(StackWalker.Option.RETAIN_CLASS_REFERENCE), USUAL_DEPTH);
+
+    /** For each class, its role and the start of its methods' names. */
+    private static final ClassValue<Caller> CLASSES = new ClassValue<>() {
+        @Override
+        protected Caller computeValue(Class<?> type) {
+            return new Caller(withoutNumbers(type.getName()).concat("."), Role.of(type.getName().replace('.', '/')));
+        }
+    };
+
+    /** Inspects the stack, which takes a few microseconds. */
+    public static Caller find() {
+        return WALKER.walk(Caller::nearest);
+    }
+
+    /** Returns whether the caller gets the real clock and real randomness. */
+    public boolean isInfrastructure() {
+        return role == Role.INFRASTRUCTURE;
+    }
+
+    private static Caller nearest(Stream<StackFrame> stack) {
+        Iterator<StackFrame> frames = stack.iterator();
+        while (frames.hasNext()) {
+            StackFrame frame = frames.next();
+            if (beginsTask(frame)) {
+                break;
+            }
+            Caller type = CLASSES.get(frame.getDeclaringClass());
+            if (type.role != Role.INTERMEDIARY) {
+                return new Caller(type.name.concat(withoutNumbers(frame.getMethodName())), type.role);
+            }
+        }
+        return TASK;
+    }
+
+    /** What lies below a task on the stack depends on which thread has taken it. */
+    private static boolean beginsTask(StackFrame frame) {
+        Class<?> type = frame.getDeclaringClass();
+        return type == Scoped.class || type == ForkJoinTask.class && frame.getMethodName().equals("doExec");
+    }
+
+    /** Removes the digits after each dollar sign. */
+    static String withoutNumbers(String name) {
+        if (name.indexOf('$') < 0) {
+            return name;
+        }
+        StringBuilder result = new StringBuilder();
+        boolean isAfterDollar = false;
+        for (char character : name.toCharArray()) {
+            if (!isAfterDollar || !Character.isDigit(character)) {
+                result.append(character);
+                isAfterDollar = character == '$';
+            }
+        }
+        return result.toString();
+    }
+}

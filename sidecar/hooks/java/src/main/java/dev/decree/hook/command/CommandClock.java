@@ -1,0 +1,66 @@
+package dev.decree.hook.command;
+
+/**
+ * The wall clock of one piece of a command's work.
+ *
+ * <p>It stands at the log time, so an extra read changes nothing. It advances only so that a loop which waits on it
+ * ends, by rules that never depend on real time.
+ */
+public final class CommandClock {
+    /** After this many reads the code is taken for a busy loop, and each further read adds a millisecond. */
+    static final long BUSY_READS = 100_000;
+    /** Loading a snapshot may read the clock for every row, and must not pass the time of the next command. */
+    static final long BUSY_READS_IN_LOAD = 10_000_000;
+
+    private static final long NANOS_PER_MILLI = 1_000_000;
+    /**
+     * How often code polls for a lock depends on the replica's speed. The clock therefore omits waits of at most this
+     * length, until they add up to more than {@link #SHORT_WAITS_TOTAL}. It then includes all of them.
+     */
+    private static final long SHORT_WAIT = 250 * NANOS_PER_MILLI;
+
+    private static final long SHORT_WAITS_TOTAL = 2_000 * NANOS_PER_MILLI;
+
+    private final long busyReads;
+    private long millis;
+    private long reads;
+    private long shortWaits;
+
+    CommandClock(long millis, long busyReads) {
+        this.millis = millis;
+        this.busyReads = busyReads;
+    }
+
+    /** Reads the clock for the application, in milliseconds since the epoch. */
+    public synchronized long read() {
+        if (++reads > busyReads) {
+            millis++;
+        }
+        return peek();
+    }
+
+    /** Returns the time without counting a read. */
+    public synchronized long peek() {
+        return shortWaits > SHORT_WAITS_TOTAL ? millis + shortWaits / NANOS_PER_MILLI : millis;
+    }
+
+    /** Records a sleep or an expired timeout of this nominal length. */
+    public synchronized void addWait(long nanos) {
+        if (nanos > SHORT_WAIT) {
+            millis += nanos / NANOS_PER_MILLI;
+        } else if (nanos > 0) {
+            shortWaits += nanos;
+        }
+    }
+
+    synchronized CommandClock copy() {
+        CommandClock copy = at(millis);
+        copy.reads = reads;
+        copy.shortWaits = shortWaits;
+        return copy;
+    }
+
+    CommandClock at(long otherMillis) {
+        return new CommandClock(otherMillis, busyReads);
+    }
+}

@@ -1,0 +1,43 @@
+package dev.decree.hook.command;
+
+import java.nio.charset.StandardCharsets;
+import java.util.HashMap;
+import java.util.Map;
+
+/**
+ * Independent streams of random bytes from one seed.
+ *
+ * <p>A process fills a lazy cache in whichever command comes first. Each calling method therefore has its own stream,
+ * so that such draws do not shift the command's other values.
+ */
+public final class Entropy {
+    static final int SEED_LENGTH = 32;
+
+    private final byte[] seed;
+    private final Map<String, Shake256> streams = new HashMap<>();
+
+    Entropy(byte[] seed) {
+        this.seed = seed;
+    }
+
+    /** Fills the array with the next bytes of {@code SHAKE256(seed || "caller/" || caller)}. */
+    public void draw(String caller, byte[] output) {
+        read("caller/".concat(caller), output);
+    }
+
+    /** Returns independent entropy, whose seed is the next 32 bytes of {@code SHAKE256(seed || "fork/" || name)}. */
+    Entropy fork(String name) {
+        byte[] childSeed = new byte[SEED_LENGTH];
+        read("fork/".concat(name), childSeed);
+        return new Entropy(childSeed);
+    }
+
+    private synchronized void read(String name, byte[] output) {
+        Shake256 stream = streams.get(name);
+        if (stream == null) {
+            stream = new Shake256(seed, name.getBytes(StandardCharsets.UTF_8));
+            streams.put(name, stream);
+        }
+        stream.squeeze(output);
+    }
+}

@@ -1,0 +1,94 @@
+package dev.decree.hook.command;
+
+import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
+
+/**
+ * One thread's or task's view of a command.
+ *
+ * <p>Each has its own clock. Otherwise a background task that sleeps would change the time that the handler sees, by
+ * an amount that depends on the speed of the replica.
+ */
+public final class Scope {
+    private final Command command;
+    private final Entropy entropy;
+    private final Map<Object, Object> generatorStates;
+    private final CommandClock clock;
+    /** The {@code nanoTime} at which this work's own grace period ends, or null if it has had none. */
+    private volatile Long graceEnd;
+
+    private Scope(Command command, Entropy entropy, Map<Object, Object> generatorStates, CommandClock clock, Long graceEnd) {
+        this.command = command;
+        this.entropy = entropy;
+        this.generatorStates = generatorStates;
+        this.clock = clock;
+        this.graceEnd = graceEnd;
+    }
+
+    /** Returns the scope of a new command's handler. */
+    static Scope begin(String position, long logTime, byte[] seed) {
+        Command command = new Command(position);
+        long busyReads = command.isLoad() ? CommandClock.BUSY_READS_IN_LOAD : CommandClock.BUSY_READS;
+        CommandClock clock = new CommandClock(logTime, busyReads);
+        return new Scope(command, new Entropy(seed), new ConcurrentHashMap<>(), clock, null);
+    }
+
+    public Command command() {
+        return command;
+    }
+
+    public Entropy entropy() {
+        return entropy;
+    }
+
+    public CommandClock clock() {
+        return clock;
+    }
+
+    /** Returns a place for the state that a library's generator would otherwise carry from one command to the next. */
+    public Map<Object, Object> generatorStates() {
+        return generatorStates;
+    }
+
+    /** Returns a scope for parallel work. Its values depend on the name, and on the number of earlier such forks. */
+    public Scope fork(String name) {
+        return new Scope(command, entropy.fork(name), new ConcurrentHashMap<>(), clock.copy(), graceEnd);
+    }
+
+    /**
+     * Returns a scope that continues this one's streams in another thread. An event loop runs a callback at once in one
+     * replica and queues it in another, and both must give the same values.
+     */
+    public Scope continuation() {
+        return new Scope(command, entropy, generatorStates, clock.copy(), graceEnd);
+    }
+
+    /** Returns a continuation for work that starts after a delay. It gets no grace period of its own. */
+    public Scope delayedBy(long nanos) {
+        if (nanos <= 0) {
+            return this;
+        }
+        CommandClock later = clock.copy();
+        later.addWait(nanos);
+        return new Scope(command, entropy, generatorStates, later, System.nanoTime());
+    }
+
+    /** Returns a continuation whose clock shows another time. */
+    public Scope at(long millis) {
+        return new Scope(command, entropy, generatorStates, clock.at(millis), graceEnd);
+    }
+
+    /**
+     * Records that queued work begins. A replay can fill a queue much faster than its workers empty it, so the grace
+     * period starts again. It does so only once, or a task that queues itself would never leave the command.
+     */
+    void resume() {
+        if (graceEnd == null && command.isFinished()) {
+            graceEnd = System.nanoTime() + Command.GRACE_NANOS;
+        }
+    }
+
+    boolean isLive() {
+        return command.isLive() || graceEnd != null && System.nanoTime() - graceEnd < 0;
+    }
+}

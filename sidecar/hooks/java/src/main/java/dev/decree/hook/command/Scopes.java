@@ -1,0 +1,102 @@
+package dev.decree.hook.command;
+
+import static dev.decree.hook.bytecode.Call.call;
+
+import dev.decree.hook.bytecode.Advice;
+import dev.decree.hook.bytecode.Call;
+import dev.decree.hook.support.WeakIdentityMap;
+
+/**
+ * Tracks which command each thread works for.
+ *
+ * <p>A thread has a stack of scopes, on which each {@code enter} is paired with an {@link #exit}. A null scope stands
+ * for code outside any command, such as a read.
+ */
+public final class Scopes {
+    private static final Call EXIT = call(Scopes.class, "exit");
+
+    /** Runs a method outside any command. */
+    public static final Advice SUSPENDED = scoped(call(Scopes.class, "suspend"));
+
+    private static final WeakIdentityMap<Scope> NEW_THREADS = new WeakIdentityMap<>();
+
+    private static final ThreadLocal<Stack> STACKS = new ThreadLocal<>() {
+        @Override
+        protected Stack initialValue() {
+            Stack stack = new Stack();
+            stack.top = new Frame(null, NEW_THREADS.remove(Thread.currentThread()), null);
+            return stack;
+        }
+    };
+
+    private static final class Stack {
+        private Frame top;
+    }
+
+    private record Frame(Frame parent, Scope scope, Initialization initialization) {}
+
+    private Scopes() {}
+
+    /** Returns advice that runs a method in the scope which {@code enter} enters. */
+    public static Advice scoped(Call enter) {
+        return Advice.around(enter, EXIT);
+    }
+
+    /** Returns the scope of the running code, or null unless it belongs to a command whose values still apply. */
+    public static Scope current() {
+        Scope scope = STACKS.get().top.scope();
+        return scope != null && scope.isLive() ? scope : null;
+    }
+
+    /** Returns a {@linkplain Scope#continuation continuation} of the current scope, or null. */
+    public static Scope continuation() {
+        Scope scope = current();
+        return scope == null ? null : scope.continuation();
+    }
+
+    /** Enters a scope, which may be null. */
+    public static void enter(Scope scope) {
+        Stack stack = STACKS.get();
+        stack.top = new Frame(stack.top, scope, null);
+    }
+
+    /** Enters the scope of work that has waited in a queue. It may be null. */
+    public static void resume(Scope scope) {
+        if (scope != null) {
+            scope.resume();
+        }
+        enter(scope);
+    }
+
+    /** Leaves the current command until the next {@link #exit}. */
+    public static void suspend() {
+        Stack stack = STACKS.get();
+        stack.top = new Frame(stack.top, null, stack.top.initialization());
+    }
+
+    /** Leaves the current command for a static initializer, which runs in whichever request first needs its class. */
+    public static void enterInitializer(String className) {
+        Stack stack = STACKS.get();
+        stack.top = new Frame(stack.top, null, new Initialization(className));
+    }
+
+    /** Returns to the previous scope. */
+    public static void exit() {
+        Stack stack = STACKS.get();
+        // The JDK erases the thread-local variables of some of its own threads.
+        if (stack.top.parent() != null) {
+            stack.top = stack.top.parent();
+        }
+    }
+
+    /** Sets the scope in which a thread will start. */
+    public static void startIn(Thread thread, Scope scope) {
+        NEW_THREADS.put(thread, scope);
+    }
+
+    /** Returns the fixed entropy of the running static initializer or of start-up, or null. */
+    public static Entropy initialEntropy() {
+        Initialization initialization = STACKS.get().top.initialization();
+        return initialization == null ? Initialization.startupEntropy() : initialization.entropy();
+    }
+}

@@ -1,0 +1,126 @@
+package dev.decree.hook.servers;
+
+import dev.decree.hook.bytecode.Advice;
+import dev.decree.hook.bytecode.Call;
+import dev.decree.hook.bytecode.Operand;
+import dev.decree.hook.bytecode.Rule;
+import dev.decree.hook.command.HookHeader;
+import dev.decree.hook.command.Scoped;
+import dev.decree.hook.command.Scopes;
+import dev.decree.hook.jdk.Tasks;
+import dev.decree.hook.support.Reflect;
+import java.util.ArrayList;
+import java.util.List;
+import static dev.decree.hook.bytecode.Advice.before;
+import static dev.decree.hook.bytecode.Advice.replaceArgument;
+import static dev.decree.hook.bytecode.Advice.returnIf;
+import static dev.decree.hook.bytecode.Advice.skipIf;
+import static dev.decree.hook.bytecode.Call.call;
+import static dev.decree.hook.bytecode.Operand.THIS;
+import static dev.decree.hook.bytecode.Operand.argument;
+import static dev.decree.hook.bytecode.Operand.field;
+import static dev.decree.hook.bytecode.Rule.rule;
+import static dev.decree.hook.command.Scopes.scoped;
+
+/**
+ * Jetty 9.4 to 12. Requests are known by their {@code HttpConnection}.
+ *
+ * <p>A request's headers are immutable from Jetty 10 on, so the hook drops its own as it leaves the parser.
+ */
+public final class Jetty {
+    private static final String SERVER = "org/eclipse/jetty/server/";
+    /** The field through which an inner class refers to its outer object. */
+    private static final Operand OUTER = field("this$0");
+
+    private Jetty() {}
+
+    public static List<Rule> rules() {
+        List<Rule> rules = new ArrayList<>(rulesUpTo11());
+        rules.addAll(rulesFrom12());
+        for (String servletPackage : List.of("server", "ee8/nested", "ee9/nested", "ee10/servlet", "ee11/servlet")) {
+            String asyncContext = String.join("/", "org/eclipse/jetty", servletPackage, "AsyncContextState");
+            rules.add(rule(asyncContext, "start(Runnable)", Tasks.BIND_RUNNABLE));
+        }
+        return rules;
+    }
+
+    /** Jetty 12 has classes of the same names as the optional ones here. */
+    private static List<Rule> rulesUpTo11() {
+        Operand connection = field("_httpConnection");
+        return List.of(
+                rule(SERVER + "HttpChannelOverHttp", "parsedHeader(HttpField)", skipIf(call(Jetty.class, "takeHeader", connection, argument(0)))),
+                rule(SERVER + "HttpChannelOverHttp", "recycle()", before(call(Requests.class, "end", connection))),
+                rule(SERVER + "HttpChannel", "handle()", scoped(call(Jetty.class, "enterChannel", THIS))).optional(),
+                rule(SERVER + "Server", "handle(HttpChannel)", skipIf(call(Jetty.class, "respondOnChannel", argument(0)))).optional());
+    }
+
+    private static List<Rule> rulesFrom12() {
+        String stream = SERVER + "internal/HttpConnection$HttpStreamOverHTTP1";
+        Advice inChannel = scoped(call(Jetty.class, "enterChannel", THIS));
+        Call hasReply = call(Jetty.class, "hasReply", argument(0));
+        Call respond = call(Jetty.class, "respond", argument(0), argument(1), argument(2));
+        return List.of(
+                rule(stream, "parsedHeader(HttpField)", skipIf(call(Jetty.class, "takeHeader", OUTER, argument(0)))),
+                rule(stream, "succeeded() | failed(Throwable)", before(call(Requests.class, "end", OUTER))),
+                rule(SERVER + "internal/HttpChannelState$HandlerInvoker", "run()", scoped(call(Jetty.class, "enterHandler", OUTER))),
+                rule(SERVER + "internal/HttpChannelState$ChannelRequest", "demand(Runnable)", replaceArgument(0, call(Jetty.class, "bindDemand", argument(0)))),
+                rule(SERVER + "Server", "handle(Request, Response, Callback)", returnIf(hasReply, respond)).optional(),
+                // An asynchronous servlet is dispatched again through these.
+                rule("org/eclipse/jetty/ee8/nested/HttpChannel", "handle()", inChannel),
+                rule("org/eclipse/jetty/ee9/nested/HttpChannel", "handle()", inChannel),
+                rule("org/eclipse/jetty/ee10/servlet/ServletChannel", "handle()", inChannel),
+                rule("org/eclipse/jetty/ee11/servlet/ServletChannel", "handle()", inChannel));
+    }
+
+    /** Returns whether the field is the hook's header. */
+    public static boolean takeHeader(Object connection, Object field) {
+        boolean isHookHeader = HookHeader.NAME.equalsIgnoreCase((String) Reflect.call(field, "getName"));
+        Requests.begin(connection, isHookHeader ? Reflect.call(field, "getValue") : null);
+        return isHookHeader;
+    }
+
+    public static void enterChannel(Object channel) {
+        Requests.enter(connectionOfChannel(channel));
+    }
+
+    public static void enterHandler(Object channelState) {
+        Requests.enter(connectionOf(channelState));
+    }
+
+    /** Returns whether the hook has responded. */
+    public static boolean respondOnChannel(Object channel) {
+        Reply reply = Requests.reply(connectionOfChannel(channel));
+        if (reply != null) {
+            reply.setOn(Reflect.call(channel, "getResponse"));
+            Reflect.call(Reflect.call(channel, "getRequest"), "setHandled", true);
+        }
+        return reply != null;
+    }
+
+    public static boolean hasReply(Object request) {
+        return Requests.reply(connectionOf(request)) != null;
+    }
+
+    /** Returns true, which tells Jetty that the request was handled. */
+    public static boolean respond(Object request, Object response, Object callback) {
+        Reply reply = Requests.reply(connectionOf(request));
+        Reflect.call(response, "setStatus", reply.status);
+        Object headers = Reflect.call(response, "getHeaders");
+        reply.headers.forEach((name, value) -> Reflect.call(headers, "put", name, value));
+        Reflect.call(callback, "succeeded");
+        return true;
+    }
+
+    /** The callback runs when more of the body arrives. Jetty picks its thread by the interfaces that it implements. */
+    public static Object bindDemand(Runnable callback) {
+        return Scoped.proxy(Scopes.continuation(), callback);
+    }
+
+    private static Object connectionOfChannel(Object channel) {
+        return Reflect.get(channel, "getEndPoint", "getConnection");
+    }
+
+    private static Object connectionOf(Object requestOrChannelState) {
+        return Reflect.get(requestOrChannelState, "getConnectionMetaData", "getConnection");
+    }
+}

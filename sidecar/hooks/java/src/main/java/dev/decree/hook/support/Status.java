@@ -1,0 +1,56 @@
+package dev.decree.hook.support;
+
+import java.io.File;
+import java.io.FileOutputStream;
+import java.io.IOException;
+import java.io.OutputStream;
+import java.nio.charset.StandardCharsets;
+
+/**
+ * Reports the hook's problems to the sidecar and on standard error.
+ *
+ * <p>The sidecar reads the file {@code status/loaded} when its probe fails. It is empty while the hook works, and
+ * otherwise has the first cause.
+ */
+public final class Status {
+    private static File file;
+    private static volatile boolean hasFailed;
+
+    private Status() {}
+
+    /** Tells the sidecar that a JVM has loaded the hook in {@code directory}. */
+    public static synchronized void reportLoaded(File directory) {
+        file = new File(directory, "status/loaded");
+        write("");
+    }
+
+    /** Records that the hook cannot keep its promises. It then refuses the probe and all commands. */
+    public static synchronized void fail(String cause) {
+        System.err.println("decree: error: " + cause);
+        if (!hasFailed) {
+            hasFailed = true;
+            write(cause);
+        }
+    }
+
+    /** Reports a problem that may be harmless. */
+    public static void warn(String message) {
+        System.err.println("decree: warning: " + message);
+    }
+
+    /** Returns whether {@link #fail} was called. */
+    public static boolean hasFailed() {
+        return hasFailed;
+    }
+
+    private static void write(String text) {
+        if (file == null) {
+            return;
+        }
+        try (OutputStream output = new FileOutputStream(file)) {
+            output.write(text.getBytes(StandardCharsets.UTF_8));
+        } catch (IOException ignored) {
+            // The file only improves the sidecar's message. Another user's process may own it.
+        }
+    }
+}

@@ -1,0 +1,2 @@
+/** Utilities that know nothing about commands. */
+package dev.decree.hook.support;
