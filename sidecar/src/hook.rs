@@ -1,17 +1,25 @@
-//! Installs the hooks that make Python and Node applications deterministic. See [`decree_wire::hook`].
+//! Installs the hooks that make Python, Node and Java applications deterministic. See [`decree_wire::hook`].
+
+mod java;
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use decree_wire::hook::{DIRECTORY, Runtime};
+use decree_wire::hook::{DIRECTORY, JAVA_JAR, Runtime};
 
-/// The path and content of each file of both hooks.
+pub use java::java_jar;
+
+/// The path and content of each file of the Python and Node hooks.
 const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/hook_files.rs"));
 const TOKEN: &str = "token";
 /// The hook reports here that it was loaded, whichever user the application runs as.
 const STATUS: &str = "status";
+/// The report in [`STATUS`]: empty, or the reason why the hook cannot run.
+const LOADED: &str = "loaded";
+/// How many characters of that reason a message quotes.
+const REASON_LENGTH: usize = 500;
 
 /// Writes the hook for `runtime` into `run`, the directory of the sidecar's Unix socket, and returns the hook's
 /// directory. A sidecar that then starts with this directory is ready only while its application has loaded the hook.
@@ -19,10 +27,10 @@ const STATUS: &str = "status";
 /// An existing token is kept, because the application may be running.
 ///
 /// # Errors
-/// Fails if a file cannot be written.
+/// Fails if a file cannot be written, or if [`java_jar`] fails.
 pub fn install(run: &Path, runtime: Runtime) -> io::Result<PathBuf> {
     let directory = run.join(DIRECTORY);
-    let language = runtime.to_string().to_ascii_lowercase();
+    let language = subdirectory(runtime);
     create_directory(&directory, 0o755)?;
     create_directory(&directory.join(STATUS), 0o777)?;
     for (path, content) in FILES.iter().filter(|(path, _)| Path::new(path).starts_with(&language)) {
@@ -31,12 +39,17 @@ pub fn install(run: &Path, runtime: Runtime) -> io::Result<PathBuf> {
             parent.push(component);
             create_directory(&parent, 0o755)?;
         }
-        replace_file(&directory.join(path), content)?;
+        replace_file(&directory.join(path), content.as_bytes())?;
+    }
+    if runtime == Runtime::Java {
+        let jar = java_jar()?;
+        create_directory(&directory.join(&language), 0o755)?;
+        replace_file(&directory.join(&language).join(JAVA_JAR), &jar)?;
     }
     if !directory.join(TOKEN).try_exists()? {
         let mut token = [0; 32];
         getrandom::getrandom(&mut token).map_err(|error| io::Error::other(error.to_string()))?;
-        replace_file(&directory.join(TOKEN), &hex::encode(token))?;
+        replace_file(&directory.join(TOKEN), hex::encode(token).as_bytes())?;
     }
     Ok(directory)
 }
@@ -52,6 +65,10 @@ pub fn uninstall(run: &Path) -> io::Result<()> {
     }
 }
 
+fn subdirectory(runtime: Runtime) -> String {
+    runtime.to_string().to_ascii_lowercase()
+}
+
 /// Sets the mode explicitly, because the umask could hide the hook from the application's user.
 fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
     fs::create_dir_all(path)?;
@@ -59,7 +76,7 @@ fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
 }
 
 /// A process that starts meanwhile never reads half a file.
-fn replace_file(path: &Path, content: &str) -> io::Result<()> {
+fn replace_file(path: &Path, content: &[u8]) -> io::Result<()> {
     let temporary = path.with_added_extension("new");
     fs::write(&temporary, content)?;
     fs::set_permissions(&temporary, Permissions::from_mode(0o644))?;
@@ -69,6 +86,7 @@ fn replace_file(path: &Path, content: &str) -> io::Result<()> {
 /// An installed hook.
 pub(crate) struct Installed {
     directory: PathBuf,
+    runtime: Runtime,
     token: String,
 }
 
@@ -82,23 +100,39 @@ impl Installed {
     /// The hook in `run`, if there is one.
     pub(crate) fn find(run: &Path) -> Option<Self> {
         let directory = run.join(DIRECTORY);
-        Some(Self { token: fs::read_to_string(directory.join(TOKEN)).ok()?, directory })
+        let token = fs::read_to_string(directory.join(TOKEN)).ok()?;
+        let is_installed = |runtime: &Runtime| directory.join(subdirectory(*runtime)).exists();
+        let runtime =
+            [Runtime::Python, Runtime::Java].into_iter().find(is_installed).unwrap_or(Runtime::Node);
+        Some(Self { directory, runtime, token })
     }
 
     pub(crate) fn token(&self) -> &str {
         &self.token
     }
 
+    /// Whether a hook that has responded may have failed since. The JVM loads classes on first use, so the Java hook
+    /// can meet a library that it does not support at any time.
+    pub(crate) fn may_have_failed(&self) -> bool {
+        self.runtime == Runtime::Java && self.report().is_ok_and(|reason| !reason.trim().is_empty())
+    }
+
+    fn report(&self) -> io::Result<String> {
+        fs::read_to_string(self.directory.join(STATUS).join(LOADED))
+    }
+
     /// Explains why the hook does not respond, from what it reported when it was loaded.
     pub(crate) fn diagnosis(&self) -> String {
-        let is_python = self.directory.join("python").exists();
-        let runtime = if is_python { Runtime::Python } else { Runtime::Node };
-        let hidden =
-            if is_python { "; a sitecustomize module earlier on that path can hide the hook" } else { "" };
-        match fs::read_to_string(self.directory.join(STATUS).join("loaded")).as_deref().map(str::trim) {
+        let runtime = self.runtime;
+        let hidden = match runtime {
+            Runtime::Python => "; a sitecustomize module earlier on that path can hide the hook",
+            _ => "",
+        };
+        let native = if runtime == Runtime::Java { "; a native image cannot load the hook" } else { "" };
+        match self.report().as_deref().map(str::trim) {
             Err(_) => format!(
                 "no {runtime} process has loaded the hook; check app.deterministic.runtime, and that the \
-                 application's command neither replaces nor ignores {}{hidden}",
+                 application's command neither replaces nor ignores {}{hidden}{native}",
                 runtime.variable()
             ),
             Ok("") => format!(
@@ -106,7 +140,9 @@ impl Installed {
                  application's port; use a supported server, and check that it gets {}{hidden}",
                 runtime.variable()
             ),
-            Ok(reason) => format!("the hook cannot run: {}", reason.chars().take(300).collect::<String>()),
+            Ok(reason) => {
+                format!("the hook cannot run: {}", reason.chars().take(REASON_LENGTH).collect::<String>())
+            }
         }
     }
 }
@@ -149,5 +185,22 @@ mod tests {
         assert!(hook.diagnosis().contains("use a supported server"));
         fs::write(&status, "Node 18 is too old.\n").unwrap();
         assert_eq!(hook.diagnosis(), "the hook cannot run: Node 18 is too old.");
+        assert!(!hook.may_have_failed());
+    }
+
+    #[test]
+    fn the_java_hook_can_report_a_failure_after_it_was_loaded() {
+        let run = tempfile::tempdir().unwrap();
+        let directory = run.path().join(DIRECTORY);
+        fs::create_dir_all(directory.join("java")).unwrap();
+        fs::create_dir(directory.join(STATUS)).unwrap();
+        fs::write(directory.join(TOKEN), "token").unwrap();
+        let hook = Installed::find(run.path()).unwrap();
+        assert!(hook.diagnosis().ends_with("JAVA_TOOL_OPTIONS; a native image cannot load the hook"));
+        fs::write(directory.join("status/loaded"), "").unwrap();
+        assert!(!hook.may_have_failed());
+        fs::write(directory.join("status/loaded"), "a rule did not match").unwrap();
+        assert!(hook.may_have_failed());
+        assert_eq!(hook.diagnosis(), "the hook cannot run: a rule did not match");
     }
 }

@@ -12,7 +12,7 @@
 //! | --- | --- |
 //! | [`log`] | The log trait and its conformance suite |
 //! | `protocol` | What agents write to the log for each other, and what follows from it |
-//! | [`hook`] | Installs the hooks for Python and Node applications |
+//! | [`hook`] | Installs the hooks for Python, Node and Java applications |
 //! | [`mask`] | Hides credentials in what is shown |
 //! | [`app`] | The application's HTTP client, instance detection and probes |
 //! | `snapshot` | The snapshot format and stores, and when snapshots are taken |

@@ -29,10 +29,15 @@ enum Command {
     Run {
         #[command(flatten)]
         config: Box<Config>,
-        /// Write the hook for this runtime, python or node, to the directory `hook` in --run. The sidecar is then ready
-        /// only while the application has loaded it.
+        /// Write the hook for this runtime, python, node or java, to the directory `hook` in --run. The sidecar is then
+        /// ready only while the application has loaded it.
         #[arg(long, env = env::DETERMINISTIC, value_name = "RUNTIME")]
         deterministic: Option<Runtime>,
+    },
+    /// Write the Java hook's jar to a file, for a machine or an image without a JDK.
+    JavaHook {
+        /// The file to write. The sidecar uses a decree-hook.jar in its own directory.
+        file: std::path::PathBuf,
     },
     /// Ask the running sidecar to drain and wait for it. Used by the preStop hook.
     PreStop {
@@ -69,8 +74,18 @@ fn main() -> ExitCode {
 fn arguments() -> Command {
     let mut arguments: Vec<_> = std::env::args_os().collect();
     let is_subcommand = |argument: &std::ffi::OsString| {
-        let known =
-            ["run", pod::PRE_STOP, pod::ALIVE, pod::WAIT_VOLUME, "help", "--help", "-h", "--version", "-V"];
+        let known = [
+            "run",
+            "java-hook",
+            pod::PRE_STOP,
+            pod::ALIVE,
+            pod::WAIT_VOLUME,
+            "help",
+            "--help",
+            "-h",
+            "--version",
+            "-V",
+        ];
         argument.to_str().is_some_and(|argument| known.contains(&argument))
     };
     if !arguments.get(1).is_some_and(is_subcommand) {
@@ -91,6 +106,8 @@ fn start(command: Command) -> anyhow::Result<()> {
             .with_context(|| format!("cannot update the hook in {}", run.display()))?;
             runtime::run_blocking(*config)
         }
+        Command::JavaHook { file } => std::fs::write(&file, hook::java_jar()?)
+            .with_context(|| format!("cannot write {}", file.display())),
         Command::PreStop { run, linger_seconds } => {
             let socket = run.join(std::path::Path::new(path::SOCKET).file_name().unwrap_or_default());
             process::block_on(

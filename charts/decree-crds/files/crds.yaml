@@ -99,9 +99,9 @@ spec:
                           type: object
                         deterministic:
                           description: |-
-                            Injects a hook into a Python or Node application. While the application handles a command, its clock is then
-                            the command's log time, and its random numbers are the same in every replica. It applies from a position in the
-                            log, once every pod of the class has been recreated with the hook. Default: no hook.
+                            Injects a hook into a Python, Node or Java application. While the application handles a command, its clock is
+                            then the command's log time, and its random numbers are the same in every replica. It applies from a position in
+                            the log, once every pod of the class has been recreated with the hook. Default: no hook.
                           nullable: true
                           properties:
                             generator:
@@ -114,6 +114,13 @@ spec:
                               minimum: 2.0
                               nullable: true
                               type: integer
+                            javaToolOptions:
+                              description: |-
+                                The `JAVA_TOOL_OPTIONS` that the image sets, if any. Injection cannot see them, and would otherwise replace them.
+                                A value in the container's `env` takes precedence.
+                              maxLength: 4096
+                              nullable: true
+                              type: string
                             nodeOptions:
                               description: |-
                                 The `NODE_OPTIONS` that the image sets, if any. Injection cannot see them, and would otherwise replace them. A
@@ -129,10 +136,11 @@ spec:
                               nullable: true
                               type: string
                             runtime:
-                              description: 'The application''s runtime: Python (3.9 or later) or Node (20 or later).'
+                              description: 'The application''s runtime: Python (3.9 or later), Node (20 or later) or Java (17 or later).'
                               enum:
                               - Python
                               - Node
+                              - Java
                               type: string
                           required:
                           - runtime

@@ -164,9 +164,9 @@ pub struct App {
     /// differs from a majority of its class, so that it is rebuilt from the log. Default: Report.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_divergence: Option<OnDivergence>,
-    /// Injects a hook into a Python or Node application. While the application handles a command, its clock is then
-    /// the command's log time, and its random numbers are the same in every replica. It applies from a position in the
-    /// log, once every pod of the class has been recreated with the hook. Default: no hook.
+    /// Injects a hook into a Python, Node or Java application. While the application handles a command, its clock is
+    /// then the command's log time, and its random numbers are the same in every replica. It applies from a position in
+    /// the log, once every pod of the class has been recreated with the hook. Default: no hook.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deterministic: Option<Deterministic>,
     /// Headers added to every delivery, such as an API token. Clients' `Authorization` and `Cookie` headers are not

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Deterministic {
-    /// The application's runtime: Python (3.9 or later) or Node (20 or later).
+    /// The application's runtime: Python (3.9 or later), Node (20 or later) or Java (17 or later).
     pub runtime: Runtime,
     /// The rules that derive a command's values: 2 or 4. Use 4 for a new class. Its values do not depend on one-time
     /// work, short waits or the order in which parallel work finishes. Changes are recorded in the log and apply from
@@ -27,13 +27,18 @@ pub struct Deterministic {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4096))]
     pub node_options: Option<String>,
+    /// The `JAVA_TOOL_OPTIONS` that the image sets, if any. Injection cannot see them, and would otherwise replace them.
+    /// A value in the container's `env` takes precedence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 4096))]
+    pub java_tool_options: Option<String>,
 }
 
 impl Deterministic {
-    /// Settings for an image that sets neither variable.
+    /// Settings for an image that sets none of these variables.
     #[must_use]
     pub fn new(runtime: Runtime) -> Self {
-        Self { runtime, generator: None, python_path: None, node_options: None }
+        Self { runtime, generator: None, python_path: None, node_options: None, java_tool_options: None }
     }
 }
 
@@ -45,6 +50,8 @@ pub enum Runtime {
     Python,
     /// Node.js.
     Node,
+    /// The JVM.
+    Java,
 }
 
 impl From<Runtime> for hook::Runtime {
@@ -52,6 +59,7 @@ impl From<Runtime> for hook::Runtime {
         match runtime {
             Runtime::Python => Self::Python,
             Runtime::Node => Self::Node,
+            Runtime::Java => Self::Java,
         }
     }
 }

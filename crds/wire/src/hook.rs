@@ -1,4 +1,4 @@
-//! The contract with the hooks that make a Python or Node application deterministic.
+//! The contract with the hooks that make a Python, Node or Java application deterministic.
 //!
 //! The sidecar writes a hook and a random token to [`DIRECTORY`], and the application's runtime loads the hook because
 //! of [`Runtime::variable`]. The hook removes the header `decree-hook` from every request, and trusts it only with that
@@ -23,6 +23,8 @@ pub const GENERATOR_4: u32 = 4;
 pub const GENERATOR_4_LEVEL: u32 = 17;
 /// The hook's directory, within the directory of the sidecar's Unix socket.
 pub const DIRECTORY: &str = "hook";
+/// The file name of the Java hook, which is installed in the subdirectory `java`.
+pub const JAVA_JAR: &str = "decree-hook.jar";
 /// The path of the request that checks whether the hook handles the application's requests.
 pub const PROBE_PATH: &str = "/.decree/hook";
 
@@ -75,6 +77,8 @@ pub enum Runtime {
     Python,
     /// Node.js 20 or later.
     Node,
+    /// A JVM of version 17 or later.
+    Java,
 }
 
 impl Runtime {
@@ -84,6 +88,7 @@ impl Runtime {
         match self {
             Self::Python => "PYTHONPATH",
             Self::Node => "NODE_OPTIONS",
+            Self::Java => "JAVA_TOOL_OPTIONS",
         }
     }
 
@@ -96,6 +101,7 @@ impl Runtime {
                 let escaped = directory.replace('\\', "\\\\").replace('"', "\\\"");
                 (format!("--require \"{escaped}/node/register.cjs\""), ' ')
             }
+            Self::Java => (quote_for_jvm(format!("-javaagent:{directory}/java/{JAVA_JAR}")), ' '),
         };
         // An empty entry in `PYTHONPATH` would add the working directory.
         if existing.is_empty() { entry } else { format!("{entry}{separator}{existing}") }
@@ -107,8 +113,17 @@ impl Runtime {
         match self {
             // The order of a set of strings depends on it.
             Self::Python => &[("PYTHONHASHSEED", "0")],
-            Self::Node => &[],
+            Self::Node | Self::Java => &[],
         }
+    }
+}
+
+/// The JVM splits its options at white space. It understands both kinds of quotes, but no escapes.
+fn quote_for_jvm(option: String) -> String {
+    if option.contains(|character: char| character.is_whitespace() || matches!(character, '"' | '\'')) {
+        format!("\"{}\"", option.replace('"', r#""'"'""#))
+    } else {
+        option
     }
 }
 
@@ -117,6 +132,7 @@ impl fmt::Display for Runtime {
         f.write_str(match self {
             Self::Python => "Python",
             Self::Node => "Node",
+            Self::Java => "Java",
         })
     }
 }
@@ -126,7 +142,10 @@ impl FromStr for Runtime {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let is_named = |runtime: &Self| runtime.to_string().eq_ignore_ascii_case(text);
-        [Self::Python, Self::Node].into_iter().find(is_named).ok_or("expected python or node")
+        [Self::Python, Self::Node, Self::Java]
+            .into_iter()
+            .find(is_named)
+            .ok_or("expected python, node or java")
     }
 }
 
@@ -142,6 +161,13 @@ mod tests {
             Runtime::Node.value(r#"/a "b""#, "--max-old-space-size=64"),
             r#"--require "/a \"b\"/node/register.cjs" --max-old-space-size=64"#
         );
+    }
+
+    #[test]
+    fn the_java_agent_comes_first_and_is_quoted_only_if_necessary() {
+        assert_eq!(Runtime::Java.value("/hook", "-Xmx1g"), "-javaagent:/hook/java/decree-hook.jar -Xmx1g");
+        assert_eq!(Runtime::Java.value("/a b", ""), r#""-javaagent:/a b/java/decree-hook.jar""#);
+        assert_eq!(Runtime::Java.value(r#"/a"b"#, ""), r#""-javaagent:/a"'"'"b/java/decree-hook.jar""#);
     }
 
     #[test]
@@ -162,6 +188,7 @@ mod tests {
     #[test]
     fn a_runtime_is_parsed_in_any_case() {
         assert_eq!(("python".parse(), "Node".parse()), (Ok(Runtime::Python), Ok(Runtime::Node)));
+        assert_eq!("java".parse(), Ok(Runtime::Java));
         assert!("go".parse::<Runtime>().is_err());
     }
 }

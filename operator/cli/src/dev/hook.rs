@@ -10,7 +10,7 @@ use super::agent::Agent;
 /// Installs the hook where the agent's sidecar finds it. Returns the variables that make the application load it.
 pub(super) fn install(agent: &Agent, runtime: Runtime) -> Result<Vec<(&'static str, String)>> {
     let directory = decree_sidecar::hook::install(&agent.socket_dir, runtime)
-        .with_context(|| format!("cannot write the hook to {}", agent.socket_dir.display()))?;
+        .with_context(|| format!("cannot install the hook in {}", agent.socket_dir.display()))?;
     let directory = directory.to_str().context("the temporary directory's path is not UTF-8. Set TMPDIR.")?;
     let existing = match env::var(runtime.variable()) {
         Err(VarError::NotUnicode(_)) => bail!("{} is not UTF-8", runtime.variable()),
@@ -33,7 +33,7 @@ pub(super) fn explain(message: &str, installed: Option<Runtime>, running: Option
         (None, _) => format!(
             "the log has commands that were applied with the hook, so it cannot be replayed without. Run decree dev \
              again with {}, or with --reset to delete the log.",
-            running.map_or("--deterministic python or node".into(), flag)
+            running.map_or("--deterministic python, node or java".into(), flag)
         ),
         (Some(installed), Some(running)) if installed != running => {
             format!(

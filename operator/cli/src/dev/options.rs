@@ -107,7 +107,7 @@ pub(crate) struct SpecFlags {
     /// Without manifests, what to compare between the copies' responses [default: Outcome]
     #[arg(long, value_enum, ignore_case = true)]
     pub(super) digest: Option<Digest>,
-    /// Give each command the same clock and random numbers in every copy: python or node
+    /// Give each command the same clock and random numbers in every copy: python, node or java
     #[arg(long, value_name = "RUNTIME")]
     pub(super) deterministic: Option<Runtime>,
     /// Store this header with each command, although it holds credentials: Cookie. Repeat it for several

@@ -1,4 +1,4 @@
-//! Finds out whether an application runs on Python or Node.
+//! Finds out whether an application runs on Python, Node or Java.
 //!
 //! It examines the process that listens on the application's port, because the command may be a shell, a script or a
 //! launcher such as `npm` or `uv`.
@@ -46,6 +46,7 @@ fn of_file(path: &Path) -> Option<Runtime> {
     match name.trim_start_matches("lib").split(|character: char| !character.is_ascii_alphabetic()).next()? {
         "python" | "pypy" => Some(Runtime::Python),
         "node" | "nodejs" => Some(Runtime::Node),
+        "java" | "jvm" => Some(Runtime::Java),
         _ => None,
     }
 }
@@ -61,6 +62,8 @@ mod tests {
             ("/usr/lib/libpython3.11.so.1.0", Some(Runtime::Python)),
             ("/opt/node", Some(Runtime::Node)),
             ("/usr/lib/libnode.so.108", Some(Runtime::Node)),
+            ("/opt/jdk/bin/java", Some(Runtime::Java)),
+            ("/opt/jdk/lib/server/libjvm.so", Some(Runtime::Java)),
             ("/opt/python/node_exporter", None),
             ("/usr/bin/opa", None),
         ] {

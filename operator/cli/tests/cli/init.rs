@@ -157,9 +157,11 @@ fn ambiguous_or_unfit_manifests_write_nothing() {
 
 #[test]
 fn a_deterministic_class_gets_generator_4() {
-    let directory = directory_with(DEPLOYMENT);
-    assert_script(directory.path(), &format!("{INIT} --deterministic node"), 0, "");
-    let [_group, _writer, engine] = written(&directory, "engine.yaml");
-    let hook = &engine["spec"]["agents"][0]["app"]["deterministic"];
-    assert_eq!(*hook, json!({"runtime": "Node", "generator": 4}));
+    for (flag, runtime) in [("node", "Node"), ("java", "Java")] {
+        let directory = directory_with(DEPLOYMENT);
+        assert_script(directory.path(), &format!("{INIT} --deterministic {flag}"), 0, "");
+        let [_group, _writer, engine] = written(&directory, "engine.yaml");
+        let hook = &engine["spec"]["agents"][0]["app"]["deterministic"];
+        assert_eq!(*hook, json!({"runtime": runtime, "generator": 4}));
+    }
 }

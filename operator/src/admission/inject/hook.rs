@@ -5,7 +5,7 @@ use decree_wire::hook::{DIRECTORY, Runtime};
 use decree_wire::pod::path;
 use k8s_openapi::api::core::v1::{Container, EnvFromSource, EnvVar, SecretEnvSource};
 
-use crate::model::env_defaults;
+use crate::model::env_defaults::EnvDefaults;
 
 /// The application's `env` with the hook. The existing value of each variable is kept.
 pub(super) fn environment(application: &Container, hook: &Deterministic) -> Vec<EnvVar> {
@@ -27,11 +27,12 @@ pub(super) fn environment(application: &Container, hook: &Deterministic) -> Vec<
         None => {
             let (from_image, separator) = match runtime {
                 Runtime::Python => (&hook.python_path, ":"),
+                Runtime::Java => (&hook.java_tool_options, " "),
                 _ => (&hook.node_options, " "),
             };
             let from_image =
                 from_image.iter().filter(|value| !value.is_empty()).map(|value| value.replace('$', "$$"));
-            // If no source defines the variable, Python ignores the reference. For Node, see `sources`.
+            // If no source defines the variable, Python ignores the reference. For the others, see `sources`.
             let from_source = application.env_from.iter().flatten().next().map(|_| format!("$({name})"));
             let existing: Vec<_> = from_image.chain(from_source).collect();
             variables.push(literal(name, with_hook(&existing.join(separator))));
@@ -45,18 +46,19 @@ pub(super) fn environment(application: &Container, hook: &Deterministic) -> Vec<
     variables
 }
 
-/// The application's `envFrom` after the [defaults](env_defaults), if the injected `variables` need them.
+/// The application's `envFrom` after the [defaults](EnvDefaults), if the injected `variables` need them.
 pub(super) fn sources(
     application: &Container,
     variables: &[EnvVar],
+    runtime: Runtime,
     engine: &str,
 ) -> Option<Vec<EnvFromSource>> {
-    let options =
-        variables.iter().rfind(|variable| variable.name == Runtime::Node.variable())?.value.as_ref()?;
-    env_defaults::VARIABLES.iter().any(|name| options.contains(&format!("$({name})"))).then(|| {
-        let secret = SecretEnvSource { name: env_defaults::name(engine), optional: Some(true) };
-        let defaults = EnvFromSource { secret_ref: Some(secret), ..EnvFromSource::default() };
-        std::iter::once(defaults).chain(application.env_from.iter().flatten().cloned()).collect()
+    let defaults = EnvDefaults::of(runtime)?;
+    let options = variables.iter().rfind(|variable| variable.name == runtime.variable())?.value.as_ref()?;
+    defaults.variables.iter().any(|name| options.contains(&format!("$({name})"))).then(|| {
+        let secret = SecretEnvSource { name: defaults.secret_name(engine), optional: Some(true) };
+        let first = EnvFromSource { secret_ref: Some(secret), ..EnvFromSource::default() };
+        std::iter::once(first).chain(application.env_from.iter().flatten().cloned()).collect()
     })
 }
 
@@ -91,7 +93,7 @@ mod tests {
         let secrets = |container: &str| -> Vec<String> {
             let container: Container = serde_yaml::from_str(&format!("{{name: app, {container}}}")).unwrap();
             let variables = environment(&container, &serde_yaml::from_str("runtime: Node").unwrap());
-            let found = sources(&container, &variables, "shop").unwrap_or_default();
+            let found = sources(&container, &variables, Runtime::Node, "shop").unwrap_or_default();
             found.into_iter().map(|source| source.secret_ref.unwrap().name).collect()
         };
         assert_eq!(secrets("envFrom: [{secretRef: {name: a}}]"), ["decree-shop.env", "a"]);
@@ -99,6 +101,23 @@ mod tests {
             "env: [{name: NODE_OPTIONS, valueFrom: {secretKeyRef: {name: a, key: b, optional: true}}}]";
         assert_eq!(secrets(optional), ["decree-shop.env"]);
         assert!(secrets("env: [{name: NODE_OPTIONS, value: --no-warnings}]").is_empty());
+    }
+
+    #[test]
+    fn the_java_agent_precedes_the_options_of_the_image_and_of_other_sources() {
+        let hook = "{runtime: Java, javaToolOptions: -Xmx1g, nodeOptions: --unused}";
+        let container = "envFrom: [{secretRef: {name: a}}]";
+        assert_eq!(
+            injected(hook, container),
+            [
+                "JAVA_TOOL_OPTIONS=-javaagent:/run/decree/hook/java/decree-hook.jar -Xmx1g $(JAVA_TOOL_OPTIONS)"
+            ]
+        );
+        let container: Container = serde_yaml::from_str(&format!("{{name: app, {container}}}")).unwrap();
+        let variables = environment(&container, &serde_yaml::from_str(hook).unwrap());
+        let found = sources(&container, &variables, Runtime::Java, "shop").unwrap();
+        let names: Vec<_> = found.into_iter().map(|source| source.secret_ref.unwrap().name).collect();
+        assert_eq!(names, ["decree-shop.java-env", "a"]);
     }
 
     #[test]

@@ -77,7 +77,9 @@ pub(super) fn load_hook(pod: &Pod, injection: &Injection, settings: &Determinist
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers).enumerate();
     for (index, application) in containers.filter(|(_, container)| container.name == injection.application) {
         let variables = hook::environment(application, settings);
-        if let Some(sources) = hook::sources(application, &variables, &injection.engine) {
+        if let Some(sources) =
+            hook::sources(application, &variables, settings.runtime.into(), &injection.engine)
+        {
             edit.add(&["spec", "containers", &index.to_string(), "envFrom"], sources);
         }
         edit.add(&["spec", "containers", &index.to_string(), "env"], variables);

@@ -48,6 +48,7 @@ pub(super) fn check(spec: &DecisionEngineSpec, errors: &mut ValidationErrors) {
             ("apply.path", agent.apply.as_ref().map(|apply| apply.path.as_str())),
             ("app.deterministic.pythonPath", hook.and_then(|hook| hook.python_path.as_deref())),
             ("app.deterministic.nodeOptions", hook.and_then(|hook| hook.node_options.as_deref())),
+            ("app.deterministic.javaToolOptions", hook.and_then(|hook| hook.java_tool_options.as_deref())),
         ] {
             check_variable(format!("spec.agents[{}].{field}", agent.class), value.unwrap_or_default());
         }

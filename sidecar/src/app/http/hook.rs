@@ -63,8 +63,15 @@ impl HookClient {
                 )),
             };
         };
-        if !self.is_verified.load(Ordering::Relaxed) || !self.supports(needed) {
-            let newest = probe(hook, port).await?;
+        let may_have_failed = hook.may_have_failed();
+        if may_have_failed || !self.is_verified.load(Ordering::Relaxed) || !self.supports(needed) {
+            let probed = probe(hook, port).await;
+            if may_have_failed && probed.is_err() {
+                // This also stops deliveries on connections that are already open.
+                self.supported.store(0, Ordering::Relaxed);
+                self.is_verified.store(false, Ordering::Relaxed);
+            }
+            let newest = probed?;
             self.supported.store(newest, Ordering::Relaxed);
             self.is_verified.store(true, Ordering::Relaxed);
         }

@@ -96,7 +96,7 @@ pub(super) fn advise(source: Source, differences: &[Difference], hook: Hook) -> 
              the hook supports. If native code serves its port, it {use_headers} {RECORD_CALLS}"
         ),
         Hook::Unavailable => format!(
-            "The application is not deterministic. Decree has hooks only in Python and Node, so this program \
+            "The application is not deterministic. Decree has hooks only in Python, Node and Java, so this program \
              {use_headers} {RECORD_CALLS}"
         ),
     }

@@ -70,7 +70,7 @@ pub(crate) struct Options {
     /// Do not compare this JSON field of responses: /elapsed. Repeat it for several
     #[arg(long, value_name = "POINTER", value_parser = parse_pointer)]
     pub(super) digest_ignore: Vec<String>,
-    /// Load the hook that gives each command its original clock and random numbers: python or node
+    /// Load the hook that gives each command its original clock and random numbers: python, node or java
     #[arg(long, value_name = "RUNTIME")]
     pub(super) deterministic: Option<Runtime>,
     /// Send this upstream's calls that have no record to this URL. Repeat it for several. Without it, nothing is called

@@ -38,7 +38,7 @@ pub(crate) struct ReplayOptions {
     /// The engine to use, if the manifests have several
     #[arg(long, value_name = "NAME", requires = "filename")]
     engine: Option<String>,
-    /// Load the hook that gives each command its original clock and random numbers: python or node
+    /// Load the hook that gives each command its original clock and random numbers: python, node or java
     #[arg(long, value_name = "RUNTIME", requires = "command")]
     deterministic: Option<Runtime>,
     /// How long the program may take to open its port

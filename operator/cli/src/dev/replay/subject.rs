@@ -227,7 +227,7 @@ impl Subject {
             Some(_) => hook::explain(message, self.launch.hook, running),
             None => format!(
                 "the history has commands that were applied with the hook. Pass {}.",
-                running.map_or("--deterministic python or node".into(), hook::flag)
+                running.map_or("--deterministic python, node or java".into(), hook::flag)
             ),
         }
     }

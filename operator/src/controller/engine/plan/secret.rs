@@ -1,12 +1,11 @@
 //! Plans the Secret that holds the sidecar configuration. No I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use decree_crds::labels;
 use decree_wire::document::Document;
 use decree_wire::document::local_api::TOKEN_FILE;
-use decree_wire::hook::Runtime;
 use decree_wire::shown::truncate;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
@@ -20,6 +19,7 @@ use crate::controller::engine::log_backend::{LogBackend, LogPlan};
 use crate::controller::engine::observed::{Fetched, agents};
 use crate::model::conditions::{Alert, Problem};
 use crate::model::credentials::Data;
+use crate::model::env_defaults::EnvDefaults;
 use crate::model::spec::Engine;
 use crate::model::{extensions, sidecar_config};
 use crate::resources;
@@ -101,15 +101,17 @@ pub(super) fn plan(
     }
 }
 
-/// Writes the defaults for a Node class's variables. They are constant, so the operator never reads them. It writes
-/// them before the configuration, without which no pod starts, and again while a pod is starting.
-fn env_defaults(engine: &Engine, fetched: &Fetched) -> Option<Action> {
-    let mut hooks = fetched.object.spec.agents.iter().filter_map(|agent| agent.app.deterministic.as_ref());
-    hooks.any(|hook| Runtime::from(hook.runtime) == Runtime::Node).then(|| {
-        let mut secret = resources::env_defaults::secret(engine);
+/// Writes the defaults for the variables of Node and Java classes. They are constant, so the operator never reads them.
+/// It writes them before the configuration, without which no pod starts, and again while a pod is starting.
+fn env_defaults(engine: &Engine, fetched: &Fetched) -> Vec<Action> {
+    let hooks = fetched.object.spec.agents.iter().filter_map(|agent| agent.app.deterministic.as_ref());
+    let needed: BTreeSet<_> = hooks.filter_map(|hook| EnvDefaults::of(hook.runtime.into())).collect();
+    let write = |defaults| {
+        let mut secret = resources::env_defaults::secret(engine, defaults);
         secret.metadata.owner_references.get_or_insert_default().extend(secret_owners(&fetched.pods));
         Action::ApplySecret(Box::new(secret))
-    })
+    };
+    needed.into_iter().map(write).collect()
 }
 
 /// Stores a token that the sidecars do not have yet. If this write fails, the next reconcile generates another.
@@ -209,6 +211,18 @@ mod tests {
         assert!(defaults.data.as_ref().unwrap()["NODE_OPTIONS"].0.is_empty());
         fetched.secret = Some(config.as_ref().clone());
         assert!(!action_names(&super::super::plan(&example(), &fetched)).contains(&"secret"));
+    }
+
+    #[test]
+    fn java_classes_share_defaults_that_leave_node_options_alone() {
+        let mut fetched = fetched(Some(Ok(provisioned())));
+        let agent = |class| json!({"class": class, "app": {"port": 1, "deterministic": {"runtime": "Java"}}});
+        fetched.object.spec.agents = serde_json::from_value(json!([agent("a"), agent("b")])).unwrap();
+        let actions = env_defaults(&example(), &fetched);
+        let [Action::ApplySecret(defaults)] = actions.as_slice() else { panic!("{actions:?}") };
+        assert!(defaults.name_any().ends_with(".java-env"));
+        let variables: Vec<_> = defaults.data.as_ref().unwrap().keys().collect();
+        assert_eq!(variables, ["DECREE_ORIGINAL_JAVA_TOOL_OPTIONS", "JAVA_TOOL_OPTIONS"]);
     }
 
     #[test]
