@@ -100,10 +100,13 @@ pub fn load_images(cluster: &TestCluster, progress: &Progress) -> Result<()> {
     })
 }
 
-/// This checkout's sidecar image, under the short name `name`.
+/// This checkout's sidecar image, under the short name `name`. It lacks the Java hook on a machine without a JDK, which
+/// the demo does not need.
 pub fn sidecar_image(cluster: &TestCluster, name: &str) -> Result<Image> {
     let binary = target_directory(cluster)?.join(TEST_PROFILE).join("decree-sidecar");
-    Image::of_containerfile(&cluster.image(name), &workspace().join("sidecar/Containerfile"), &binary)
+    let containerfile = workspace().join("sidecar/Containerfile");
+    let image = Image::of_containerfile(&cluster.image(name), &containerfile, &binary)?;
+    if images::java::has_jdk() { image.with_java_hook(&containerfile, &binary) } else { Ok(image) }
 }
 
 fn operator_image(cluster: &TestCluster, profile: &str) -> Result<Image> {

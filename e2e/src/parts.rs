@@ -192,12 +192,22 @@ impl Parts {
         Ok(self.ensure_part(&node::frameworks_recipe(), progress, node::build)?.join("node_modules"))
     }
 
-    /// Only Drools, with a JDK and Maven. Returns the directory of its jars.
-    pub fn ensure_drools(&self, progress: &Progress) -> Result<PathBuf> {
-        if debian::is_available() {
-            debian::ensure(debian::JDK, progress)?;
-        }
-        self.ensure_part(&maven::drools_recipe(), progress, maven::build)
+    /// Only a JDK and Maven. Without Debian's package manager, they are prerequisites.
+    pub fn ensure_jdk(progress: &Progress) -> Result<()> {
+        if debian::is_available() { debian::ensure(debian::JDK, progress) } else { Ok(()) }
+    }
+
+    /// Only the Java libraries of the manual's recipes, with a JDK and Maven. Returns the directory of their jars.
+    pub fn ensure_java_frameworks(&self, progress: &Progress) -> Result<PathBuf> {
+        Self::ensure_jdk(progress)?;
+        self.ensure_part(&maven::frameworks_recipe(), progress, maven::build)
+    }
+
+    /// Only the Quarkus service, with a JDK and Maven. Returns the jar that starts it.
+    pub fn ensure_quarkus(&self, progress: &Progress) -> Result<PathBuf> {
+        Self::ensure_jdk(progress)?;
+        let part = self.ensure_part(&maven::quarkus_recipe(), progress, maven::build_quarkus)?;
+        Ok(part.join("quarkus-app/quarkus-run.jar"))
     }
 
     /// Only pouchdb-server. Returns its `node_modules`.

@@ -2,13 +2,16 @@
 
 mod archive;
 mod containerfile;
+pub(crate) mod java;
+mod libraries;
 mod python;
 mod root;
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, ensure};
+use decree_wire::hook::JAVA_JAR;
 use sha2::{Digest, Sha256};
 
 use crate::cluster::node;
@@ -55,13 +58,38 @@ impl Image {
     pub fn of_python(name: &str, packages: &Path) -> Result<Self> {
         let Python { interpreter, home, files } = Python::with_packages(packages)?;
         let mut image = Self::of_binary(name, &interpreter)?;
-        for file in files {
-            let content = fs::read(&file).with_context(|| format!("read {}", file.display()))?;
-            image.files.add(&file.to_string_lossy(), 0o755, content);
-        }
+        image.add_host_files(files)?;
         Ok(image
             .with_environment("PYTHONHOME", &home)
             .with_environment("PYTHONPATH", &packages.to_string_lossy()))
+    }
+
+    /// Builds an image of a Java runtime that has only `modules`, and no compiler. `java` is the entry point.
+    pub fn of_java_runtime(name: &str, modules: &[&str]) -> Result<Self> {
+        let directory = tempfile::tempdir()?;
+        let home = directory.path().join("jre");
+        let files = java::link_runtime(&home, modules)?;
+        let launcher = home.join("bin/java");
+        let mut image = Self::of_binary(name, &launcher)?;
+        image.add_host_files(files)?;
+        // The launcher finds the runtime relative to its own path.
+        image.entrypoint = vec![launcher.display().to_string()];
+        Ok(image)
+    }
+
+    fn add_host_files(&mut self, files: impl IntoIterator<Item = PathBuf>) -> Result<()> {
+        for file in files {
+            let content = fs::read(&file).with_context(|| format!("read {}", file.display()))?;
+            self.files.add(&file.to_string_lossy(), 0o755, content);
+        }
+        Ok(())
+    }
+
+    /// Adds the Java hook's jar, as the sidecar's `containerfile` does.
+    pub(crate) fn with_java_hook(self, containerfile: &Path, sidecar: &Path) -> Result<Self> {
+        let step = format!("RUN target/dist/decree-sidecar java-hook /root-of-image/{JAVA_JAR}\n");
+        ensure!(fs::read_to_string(containerfile)?.contains(&step), "the build stage has no line {step:?}");
+        Ok(self.with_file(JAVA_JAR, java::hook_jar(sidecar)?))
     }
 
     /// Builds the image that a Containerfile describes, from a locally built binary.

@@ -34,7 +34,7 @@ pub(super) const NETWORK: &[&str] = &["iproute2", "iptables", "kmod", "ca-certif
 pub(super) const NODES: &[&str] = &["containerd", "runc", "containernetworking-plugins", "conntrack", "curl"];
 /// Needed to test the web page.
 pub(super) const BROWSER: &[&str] = &["chromium", "fonts-inter", "fonts-liberation"];
-/// Needed to compile the Drools recipe.
+/// Needed to compile the Java hook and the Java applications.
 pub(super) const JDK: &[&str] = &["openjdk-17-jdk-headless", "maven"];
 /// Needed for Kafka and Pulsar brokers and their clients.
 pub(super) const KAFKA: &[&str] = &["openjdk-17-jre-headless", "maven", "python3", "python3-pip"];

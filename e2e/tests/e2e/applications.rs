@@ -6,6 +6,7 @@ mod backtest;
 mod browser;
 mod django;
 mod hooks;
+pub(crate) mod java;
 mod model_server;
 mod opa;
 mod opa_snapshots;

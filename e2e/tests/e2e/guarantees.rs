@@ -24,6 +24,7 @@ mod group_remediation;
 mod group_sizes;
 mod handover;
 mod healing;
+mod java;
 mod jobs;
 mod kafka_clients;
 mod lost_logs;

@@ -199,6 +199,9 @@ fn fetch_parts(
         cluster.parts().ensure_python_hook_tools(progress)?;
         cluster.parts().ensure_node_hook_tools(progress)?;
     }
+    if ["applications::hooks::", "applications::java::", "guarantees::java::"].into_iter().any(selected) {
+        Parts::ensure_jdk(progress)?;
+    }
     if selected("applications::recorded_calls::") {
         cluster.parts().ensure_python_hook_tools(progress)?;
     }

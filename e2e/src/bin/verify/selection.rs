@@ -47,6 +47,9 @@ const SLOW_LOCAL: &[&str] = &[
     // These install packages in every run.
     "applications::payments::the_script_installs",
     "applications::recipes::",
+    // These start large JVM frameworks.
+    "applications::hooks::the_java_hook_passes_its_slow_tests",
+    "applications::java::quarkus::",
     // These compile an earlier release.
     "applications::upgrade::",
     // These need Chromium and Playwright.
@@ -84,6 +87,7 @@ const NEED_A_TEST_CLUSTER: &[(&str, &str)] = &[
     ("guarantees::group_odd_members::", "fills a disk, reads keys and loads an image onto the nodes"),
     ("guarantees::group_remediation::a_leader", "kills container processes"),
     ("guarantees::handover::", "loads images onto the nodes, and stops container processes"),
+    ("guarantees::java::", "loads an image onto the nodes"),
     ("guarantees::lost_logs::a_log_trimmed", "stops container processes"),
     ("guarantees::payments::", "loads an image onto the nodes"),
     ("guarantees::quota::", "changes Kafka quotas, users and ACLs"),

@@ -6,6 +6,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
+use super::libraries;
+
 const LOCATE: &str = "import os, sys, sysconfig
 print(os.path.realpath(sys.executable), sys.base_prefix, sysconfig.get_path('stdlib'), sep='\\n')";
 /// Large folders that no program imports.
@@ -30,12 +32,7 @@ impl Python {
         let mut files = BTreeSet::new();
         add_files(Path::new(standard_library), &mut files)?;
         add_files(packages, &mut files)?;
-        let modules = files.iter().filter(|file| file.extension().is_some_and(|end| end == "so"));
-        let listed =
-            String::from_utf8(Command::new("ldd").args(modules).output().context("run ldd")?.stdout)?;
-        let libraries =
-            listed.lines().filter_map(|line| Some(Path::new(line.split_once(" => ")?.1.split_once(" (")?.0)));
-        files.extend(libraries.filter(|library| !library.starts_with(packages)).map(Path::to_owned));
+        files.extend(libraries::needed_by(&files, packages)?);
         Ok(Self { interpreter: interpreter.into(), home: home.into(), files })
     }
 }

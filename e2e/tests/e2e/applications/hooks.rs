@@ -13,7 +13,7 @@ fn copy(language: &str) -> Result<tempfile::TempDir> {
     let copy = tempfile::tempdir()?;
     for entry in source.read_dir()? {
         let entry = entry?;
-        if entry.file_name() != "node_modules" {
+        if entry.file_name() != "node_modules" && entry.file_name() != "target" {
             run(Command::new("cp").arg("-R").arg(entry.path()).arg(copy.path()))?;
         }
     }
@@ -44,6 +44,14 @@ fn npm(scripts: &[&str]) -> Result<()> {
     })
 }
 
+fn maven(arguments: &[&str]) -> Result<()> {
+    let hook = copy("java")?;
+    Parts::ensure_jdk(&Progress::new())?;
+    let mut maven = Command::new("timeout");
+    maven.args(["1800", "mvn", "--quiet", "--batch-mode", "verify"]).args(arguments);
+    run(maven.env("MAVEN_OPTS", "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC").current_dir(&hook))
+}
+
 #[test]
 #[ignore = "needs ruff and mypy: cargo verify"]
 fn the_python_hook_passes_the_linter_and_the_type_checker() -> Result<()> {
@@ -66,4 +74,16 @@ fn the_node_hook_passes_the_linter_and_the_type_checker() -> Result<()> {
 #[ignore = "needs npm packages: cargo verify"]
 fn the_node_hook_passes_its_unit_tests() -> Result<()> {
     npm(&["test"])
+}
+
+#[test]
+#[ignore = "needs a JDK and Maven: cargo verify"]
+fn the_java_hook_passes_the_formatter_the_linter_and_its_quick_tests() -> Result<()> {
+    maven(&[])
+}
+
+#[test]
+#[ignore = "needs a JDK and Java servers: cargo verify --full"]
+fn the_java_hook_passes_its_slow_tests() -> Result<()> {
+    maven(&["--activate-profiles", "full"])
 }

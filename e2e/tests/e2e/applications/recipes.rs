@@ -1,13 +1,13 @@
 //! The recipes for agent frameworks and Drools, started with the commands in their README.
 
 mod conversations;
+mod java;
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use decree_e2e::fixtures::guides;
@@ -19,9 +19,6 @@ use tempfile::TempDir;
 
 use super::session::{Session, client, until};
 use super::{problems, programs, restore_second_agent, run, state_hashes};
-
-/// Longer than the window of the Drools rule.
-const PAUSE: Duration = Duration::from_secs(6);
 
 /// Importing a framework takes seconds of CPU time in each copy, so several groups at once start too slowly.
 static RUNNING: Mutex<()> = Mutex::new(());
@@ -52,7 +49,7 @@ impl Recipes {
     }
 
     fn java() -> Result<Self> {
-        Self::new("lib", &Parts::locate()?.ensure_drools(&Progress::new())?)
+        Self::new("lib", &Parts::locate()?.ensure_java_frameworks(&Progress::new())?)
     }
 
     fn read(&self, file: &str) -> Result<String> {
@@ -78,6 +75,7 @@ impl Recipes {
         let mut shell = Command::new("sh");
         shell.args(["-ec", &script]).arg(programs()?.join("decree")).current_dir(&self.0);
         shell.envs([("LANGSMITH_TRACING_V2", "false"), ("LANGSMITH_TRACING", "false")]);
+        shell.env("JAVA_TOOL_OPTIONS", super::java::OPTIONS);
         Session::of_command(&mut shell, &self.0.path().join(".decree"), true)?.ready()
     }
 
@@ -216,30 +214,6 @@ fn the_openai_agents_sdk_stays_equal() -> Result<()> {
 #[ignore = "needs the Vercel AI SDK: cargo verify --full"]
 fn the_vercel_ai_sdk_stays_equal() -> Result<()> {
     Recipes::node()?.check_agent("Vercel AI SDK")
-}
-
-#[test]
-#[ignore = "needs a JDK and Drools: cargo verify --full"]
-fn drools_passes_the_replay_check_only_with_a_clock_that_follows_the_log() -> Result<()> {
-    for follows_log in [true, false] {
-        let recipes = Recipes::java()?;
-        if !follows_log {
-            recipes.remove_lines("Fraud.java", "Clock")?;
-            recipes.remove_lines("Fraud.java", "clock.")?;
-        }
-        let mut session = recipes.start("Drools")?;
-        for id in ["1", "2", "3"] {
-            session.write("POST", "/", id, "fast")?;
-        }
-        session.write("POST", "/", "4", "slow")?;
-        session.settled()?;
-        std::thread::sleep(PAUSE);
-        let (_, alerts) = session.write("POST", "/", "5", "slow")?;
-        ensure!(alerts == "[fast]", "{alerts}");
-        ensure!(session.interrupt()? == follows_log);
-        wait_output(&session, if follows_log { "replay check passed" } else { "agent-2: 200 [fast, slow]" })?;
-    }
-    Ok(())
 }
 
 #[test]

@@ -1,0 +1,88 @@
+package recipes;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.ObjectMapper;
+import com.sun.net.httpserver.HttpServer;
+import dev.langchain4j.agent.tool.Tool;
+import dev.langchain4j.data.message.ChatMessageDeserializer;
+import dev.langchain4j.data.message.ChatMessageSerializer;
+import dev.langchain4j.memory.ChatMemory;
+import dev.langchain4j.memory.chat.MessageWindowChatMemory;
+import dev.langchain4j.model.openai.OpenAiChatModel;
+import dev.langchain4j.service.AiServices;
+import dev.langchain4j.service.MemoryId;
+import dev.langchain4j.service.SystemMessage;
+import dev.langchain4j.service.UserMessage;
+import java.io.IOException;
+import java.net.InetSocketAddress;
+import java.util.Map;
+import java.util.UUID;
+import java.util.concurrent.ConcurrentSkipListMap;
+import java.util.concurrent.Executors;
+
+/** An agent of LangChain4j that keeps each conversation's messages. */
+public class Assistant {
+    interface Agent {
+        @SystemMessage("Be brief.")
+        String chat(@MemoryId String name, @UserMessage String message);
+    }
+
+    static class Tools {
+        @Tool("Book a trip to a city.")
+        String book(String city) {
+            return "booking " + UUID.randomUUID() + " for " + city;
+        }
+    }
+
+    static final ObjectMapper JSON = new ObjectMapper();
+
+    final Map<String, ChatMemory> conversations = new ConcurrentSkipListMap<>();
+    final Agent agent = AiServices.builder(Agent.class)
+            .chatModel(OpenAiChatModel.builder()
+                    .baseUrl(System.getenv("OPENAI_BASE_URL"))
+                    .apiKey(System.getenv("OPENAI_API_KEY"))
+                    .modelName("gpt-4o")
+                    .build())
+            .chatMemoryProvider(name -> memory((String) name))
+            .tools(new Tools())
+            .executeToolsConcurrently()
+            .build();
+
+    ChatMemory memory(String name) {
+        return conversations.computeIfAbsent(name, unused -> MessageWindowChatMemory.withMaxMessages(100));
+    }
+
+    Object respond(String route, JsonNode body) throws IOException {
+        if (route.startsWith("POST /chat/")) {
+            var name = route.substring("POST /chat/".length());
+            return Map.of("answer", agent.chat(name, body.path("message").asText()));
+        }
+        if (route.equals("POST /restore")) {
+            for (var saved : body.properties()) {
+                memory(saved.getKey()).add(ChatMessageDeserializer.messagesFromJson(saved.getValue().toString()));
+            }
+        }
+        var state = JSON.createObjectNode();
+        for (var conversation : conversations.entrySet()) {
+            var messages = ChatMessageSerializer.messagesToJson(conversation.getValue().messages());
+            state.set(conversation.getKey(), JSON.readTree(messages));
+        }
+        return state;
+    }
+
+    public static void main(String[] arguments) throws IOException {
+        var assistant = new Assistant();
+        int port = Integer.parseInt(System.getenv().getOrDefault("PORT", "8000"));
+        var server = HttpServer.create(new InetSocketAddress("127.0.0.1", port), 256);
+        server.createContext("/", exchange -> {
+            var route = exchange.getRequestMethod() + " " + exchange.getRequestURI().getPath();
+            byte[] response = JSON.writeValueAsBytes(assistant.respond(route, JSON.readTree(exchange.getRequestBody())));
+            exchange.getResponseHeaders().set("Content-Type", "application/json");
+            exchange.sendResponseHeaders(200, response.length);
+            exchange.getResponseBody().write(response);
+            exchange.close();
+        });
+        server.setExecutor(Executors.newCachedThreadPool());
+        server.start();
+    }
+}
