@@ -3,8 +3,8 @@
 use anyhow::{Result, ensure};
 
 use super::{ORDERS, compile, dev, spawn};
+use crate::applications::send;
 use crate::applications::session::{Session, until};
-use crate::applications::{problems, send};
 
 const OWN_SERVER: (&str, &str) = ("OwnServer.java", include_str!("OwnServer.java"));
 /// A version of Tomcat without the method in which the hook meets each request.
@@ -45,8 +45,15 @@ fn without_a_compiler_decree_dev_asks_for_a_jdk() -> Result<()> {
 }
 
 fn expect_unready(session: &Session, cause: &str) -> Result<()> {
-    until(cause, || Ok(session.output().contains(cause).then_some(())))?;
-    let agent = session.agents()?.remove(0);
-    ensure!(problems(&agent)?.contains(&"HookNotLoaded".into()), "{}", agent.status()?);
-    until("the agent to be unready", || Ok((agent.status()?["ready"] == false).then_some(())))
+    until("the agent to be unready", || {
+        let status = session.agents()?.remove(0).status()?;
+        let troubles = status["troubles"].to_string();
+        let is_explained = troubles.contains("HookNotLoaded") && troubles.contains(cause);
+        ensure!(status["ready"] == false && is_explained, "{status}");
+        Ok(Some(()))
+    })?;
+    until("the report", || {
+        let is_report = |line: &str| line.starts_with("decree ") && line.contains(cause);
+        Ok(session.output().lines().any(is_report).then_some(()))
+    })
 }
