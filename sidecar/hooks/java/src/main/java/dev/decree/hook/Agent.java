@@ -33,14 +33,19 @@ public final class Agent {
             }
             Requests.trust(new HookHeader(readToken(directory)));
             install(instrumentation);
-        } catch (IOException | URISyntaxException | UnmodifiableClassException | RuntimeException | LinkageError error) {
+        } catch (IOException
+                | URISyntaxException
+                | UnmodifiableClassException
+                | RuntimeException
+                | LinkageError error) {
             Status.fail("The Java hook could not start: " + error + ".");
         }
     }
 
     /** Returns the directory that holds {@code java/decree-hook.jar}. */
     private static File hookDirectory() throws URISyntaxException {
-        String entry = ClassLoader.getSystemResource("dev/decree/hook/Agent.class").getPath();
+        String entry =
+                ClassLoader.getSystemResource("dev/decree/hook/Agent.class").getPath();
         File jar = new File(new URI(entry.substring(0, entry.lastIndexOf("!/"))));
         return jar.getParentFile().getParentFile();
     }
@@ -70,7 +75,8 @@ public final class Agent {
     private static List<Class<?>> unedited(Instrumentation instrumentation, Rules rules, Set<Class<?>> edited) {
         List<Class<?>> found = new ArrayList<>();
         for (Class<?> type : instrumentation.getAllLoadedClasses()) {
-            if (!edited.contains(type) && !rules.forClass(type.getName().replace('.', '/')).isEmpty()) {
+            if (!edited.contains(type)
+                    && !rules.forClass(type.getName().replace('.', '/')).isEmpty()) {
                 found.add(type);
             }
         }

@@ -1,5 +1,9 @@
 package dev.decree.hook;
 
+import static dev.decree.hook.bytecode.Call.call;
+import static dev.decree.hook.bytecode.Operand.CLASS_NAME;
+import static dev.decree.hook.command.Scopes.scoped;
+
 import dev.decree.hook.bytecode.Edit;
 import dev.decree.hook.bytecode.MethodEdit;
 import dev.decree.hook.bytecode.Rule;
@@ -27,14 +31,12 @@ import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import static dev.decree.hook.bytecode.Call.call;
-import static dev.decree.hook.bytecode.Operand.CLASS_NAME;
-import static dev.decree.hook.command.Scopes.scoped;
 
 /** Everything that the hook changes in classes. */
 final class Rules {
     /** The edits for every class. */
-    final List<Edit> everywhere = List.of(new MethodEdit("<clinit>(..)", scoped(call(Scopes.class, "enterInitializer", CLASS_NAME))));
+    final List<Edit> everywhere =
+            List.of(new MethodEdit("<clinit>(..)", scoped(call(Scopes.class, "enterInitializer", CLASS_NAME))));
 
     /** The edits for classes outside the JDK that get a command's values. */
     final List<Edit> inApplication = new ArrayList<>();

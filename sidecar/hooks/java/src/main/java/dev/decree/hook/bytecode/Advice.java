@@ -81,9 +81,8 @@ public abstract class Advice {
             @Override
             void emit(MethodInfo method, Snippet onEntry, Snippet onReturn, Snippet onThrow) {
                 Snippet branch = new Snippet(method);
-                Type returnType = method.member().returnType();
-                if (!returnType.isVoid()) {
-                    value.emit(branch, returnType);
+                if (!method.isVoid()) {
+                    value.emit(branch, method.member().returnType());
                 }
                 branch.returnValue();
                 condition.emit(onEntry);

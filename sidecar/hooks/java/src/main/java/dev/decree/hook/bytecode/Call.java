@@ -35,7 +35,8 @@ public final class Call {
     /** Emits the call, and casts its result. */
     void emit(Snippet snippet, Type wanted) {
         emit(snippet);
-        if (wanted.isReference() && !wanted.descriptor().equals(target.returnType().descriptor())) {
+        if (wanted.isReference()
+                && !wanted.descriptor().equals(target.returnType().descriptor())) {
             snippet.cast(wanted);
         }
     }

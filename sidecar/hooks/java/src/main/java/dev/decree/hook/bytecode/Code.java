@@ -65,7 +65,11 @@ final class Code {
             int end = instructions.length;
             handlers.add(new Handler(relocation.newOffset(0), end, end, ANY_EXCEPTION));
             stackMap.addHandlerFrame(end, pool.addClass("java/lang/Throwable"));
-            instructions = new ByteWriter().bytes(instructions).bytes(onThrow.toAlignedBytes()).u1(Opcodes.ATHROW).toArray();
+            instructions = new ByteWriter()
+                    .bytes(instructions)
+                    .bytes(onThrow.toAlignedBytes())
+                    .u1(Opcodes.ATHROW)
+                    .toArray();
         }
         if (!stackMap.isEmpty()) {
             attributes.add(new Attribute(StackMap.ATTRIBUTE, stackMap.toAttribute()));
@@ -85,7 +89,9 @@ final class Code {
         }
         output.u2(attributes.size());
         for (Attribute attribute : attributes) {
-            output.u2(pool.addText(attribute.name())).s4(attribute.content().length).bytes(attribute.content());
+            output.u2(pool.addText(attribute.name()))
+                    .s4(attribute.content().length)
+                    .bytes(attribute.content());
         }
         return output.toArray();
     }

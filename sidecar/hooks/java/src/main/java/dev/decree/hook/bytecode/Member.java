@@ -31,7 +31,10 @@ record Member(String owner, String name, String descriptor) {
         for (Class<?> parameter : method.getParameterTypes()) {
             descriptor.append(parameter.descriptorString());
         }
-        return descriptor.append(')').append(method.getReturnType().descriptorString()).toString();
+        return descriptor
+                .append(')')
+                .append(method.getReturnType().descriptorString())
+                .toString();
     }
 
     List<Type> parameterTypes() {

@@ -9,7 +9,8 @@ public final class MethodEdit implements Edit {
 
     private record Signature(String name, String parameters) {
         boolean matches(MethodInfo method) {
-            return method.isNamed(name) && (parameters.equals(ANY_PARAMETERS) || parameters.equals(method.parameterList()));
+            return method.isNamed(name)
+                    && (parameters.equals(ANY_PARAMETERS) || parameters.equals(method.parameterList()));
         }
     }
 

@@ -37,6 +37,11 @@ public final class MethodInfo {
         return owner.pool().textEquals(nameIndex, name);
     }
 
+    /** Returns whether the method has no result. */
+    public boolean isVoid() {
+        return member().returnType().isVoid();
+    }
+
     ClassFile owner() {
         return owner;
     }
@@ -46,7 +51,8 @@ public final class MethodInfo {
     }
 
     Member member() {
-        return new Member(owner.name(), owner.pool().text(nameIndex), owner.pool().text(descriptorIndex));
+        return new Member(
+                owner.name(), owner.pool().text(nameIndex), owner.pool().text(descriptorIndex));
     }
 
     /** Returns the simple names of the parameter types, as in {@code (long, TimeUnit)}. */

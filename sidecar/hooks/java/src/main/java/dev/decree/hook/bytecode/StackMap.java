@@ -46,7 +46,8 @@ final class StackMap {
 
     /** Adds a last frame, which has no local variables and an exception on the stack. */
     void addHandlerFrame(int offset, int exceptionClass) {
-        byte[] content = new ByteWriter().u2(0).u2(1).u1(OBJECT).u2(exceptionClass).toArray();
+        byte[] content =
+                new ByteWriter().u2(0).u2(1).u1(OBJECT).u2(exceptionClass).toArray();
         frames.add(new Frame(offset, FULL, content));
     }
 

@@ -1,5 +1,12 @@
 package dev.decree.hook.clients;
 
+import static dev.decree.hook.bytecode.Advice.before;
+import static dev.decree.hook.bytecode.Advice.replaceArgument;
+import static dev.decree.hook.bytecode.Call.call;
+import static dev.decree.hook.bytecode.Operand.THIS;
+import static dev.decree.hook.bytecode.Operand.argument;
+import static dev.decree.hook.bytecode.Rule.rule;
+
 import dev.decree.hook.bytecode.Rule;
 import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scoped;
@@ -7,12 +14,6 @@ import dev.decree.hook.command.Scopes;
 import dev.decree.hook.support.Reflect;
 import java.net.InetAddress;
 import java.util.List;
-import static dev.decree.hook.bytecode.Advice.before;
-import static dev.decree.hook.bytecode.Advice.replaceArgument;
-import static dev.decree.hook.bytecode.Call.call;
-import static dev.decree.hook.bytecode.Operand.THIS;
-import static dev.decree.hook.bytecode.Operand.argument;
-import static dev.decree.hook.bytecode.Rule.rule;
 
 /** Apache HttpClient 4, and the classic and asynchronous clients of version 5. */
 public final class ApacheClients {
@@ -22,10 +23,22 @@ public final class ApacheClients {
 
     public static List<Rule> rules() {
         return List.of(
-                rule("org/apache/http/impl/DefaultBHttpClientConnection", "sendRequestHeader(HttpRequest)", before(call(ApacheClients.class, "markVersion4", THIS, argument(0)))),
-                rule("org/apache/hc/core5/http/impl/io/DefaultBHttpClientConnection", "sendRequestHeader(ClassicHttpRequest)", before(call(ApacheClients.class, "markClassic", THIS, argument(0)))),
-                rule(ASYNC_CLIENT, "doExecute(..)", replaceArgument(5, call(ApacheClients.class, "bindCallback", argument(5)))),
-                rule(ASYNC_CLIENT, "executeImmediate(..)", before(call(ApacheClients.class, "markAsync", argument(0)))));
+                rule(
+                        "org/apache/http/impl/DefaultBHttpClientConnection",
+                        "sendRequestHeader(HttpRequest)",
+                        before(call(ApacheClients.class, "markVersion4", THIS, argument(0)))),
+                rule(
+                        "org/apache/hc/core5/http/impl/io/DefaultBHttpClientConnection",
+                        "sendRequestHeader(ClassicHttpRequest)",
+                        before(call(ApacheClients.class, "markClassic", THIS, argument(0)))),
+                rule(
+                        ASYNC_CLIENT,
+                        "doExecute(..)",
+                        replaceArgument(5, call(ApacheClients.class, "bindCallback", argument(5)))),
+                rule(
+                        ASYNC_CLIENT,
+                        "executeImmediate(..)",
+                        before(call(ApacheClients.class, "markAsync", argument(0)))));
     }
 
     public static void markVersion4(Object connection, Object request) {
@@ -37,7 +50,8 @@ public final class ApacheClients {
     }
 
     public static void markClassic(Object connection, Object request) {
-        if (CallMark.hasUpstreamPath(Reflect.call(request, "getPath")) && CallMark.isLocal(Reflect.call(connection, "getRemoteAddress"))) {
+        if (CallMark.hasUpstreamPath(Reflect.call(request, "getPath"))
+                && CallMark.isLocal(Reflect.call(connection, "getRemoteAddress"))) {
             mark(request);
         }
     }
@@ -47,7 +61,8 @@ public final class ApacheClients {
         Object authority = Reflect.call(request, "getAuthority");
         Object host = authority == null ? null : Reflect.call(authority, "getHostName");
         boolean isRetry = Scopes.current() == null && Reflect.call(request, "getFirstHeader", CallMark.HEADER) != null;
-        if (!isRetry && CallMark.isUpstream(Reflect.call(request, "getScheme"), host, Reflect.call(request, "getPath"))) {
+        if (!isRetry
+                && CallMark.isUpstream(Reflect.call(request, "getScheme"), host, Reflect.call(request, "getPath"))) {
             mark(request);
         }
     }

@@ -18,7 +18,9 @@ final class CallMark {
     /** Returns the position of the current command, or {@code none}. */
     static String value() {
         Scope scope = Scopes.current();
-        return scope == null || scope.command().isLoad() ? "none" : scope.command().position();
+        return scope == null || scope.command().isLoad()
+                ? "none"
+                : scope.command().position();
     }
 
     /** Returns whether a request with these parts of a URL goes to the sidecar's upstreams. Any may be null. */

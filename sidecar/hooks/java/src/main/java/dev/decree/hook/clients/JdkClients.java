@@ -1,5 +1,13 @@
 package dev.decree.hook.clients;
 
+import static dev.decree.hook.bytecode.Advice.after;
+import static dev.decree.hook.bytecode.Advice.replaceArgument;
+import static dev.decree.hook.bytecode.Call.call;
+import static dev.decree.hook.bytecode.Operand.THIS;
+import static dev.decree.hook.bytecode.Operand.argument;
+import static dev.decree.hook.bytecode.Rule.rule;
+import static dev.decree.hook.command.Scopes.SUSPENDED;
+
 import dev.decree.hook.bytecode.Rule;
 import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scoped;
@@ -9,16 +17,8 @@ import java.net.URI;
 import java.net.URL;
 import java.net.URLConnection;
 import java.util.List;
-import java.util.function.BiPredicate;
-import static dev.decree.hook.bytecode.Advice.after;
-import static dev.decree.hook.bytecode.Advice.replaceArgument;
-import static dev.decree.hook.bytecode.Call.call;
-import static dev.decree.hook.bytecode.Operand.THIS;
-import static dev.decree.hook.bytecode.Operand.argument;
-import static dev.decree.hook.bytecode.Rule.rule;
-import static dev.decree.hook.command.Scopes.SUSPENDED;
-
 import java.util.concurrent.Flow;
+import java.util.function.BiPredicate;
 
 /** {@code java.net.http.HttpClient} and {@code HttpURLConnection}. */
 public final class JdkClients {
@@ -27,11 +27,16 @@ public final class JdkClients {
     public static List<Rule> rules() {
         return List.of(
                 // How many tasks the client starts depends on the network, so it runs outside the command.
-                rule("jdk/internal/net/http/HttpClientFacade", "send(..) | sendAsync(..)",
+                rule(
+                        "jdk/internal/net/http/HttpClientFacade",
+                        "send(..) | sendAsync(..)",
                         replaceArgument(0, call(JdkClients.class, "markRequest", argument(0))),
                         replaceArgument(1, call(JdkClients.class, "bindBodyHandler", argument(1))),
                         SUSPENDED),
-                rule("sun/net/www/protocol/http/HttpURLConnection", "<init>(URL, Proxy, Handler)", after(call(JdkClients.class, "markConnection", THIS))));
+                rule(
+                        "sun/net/www/protocol/http/HttpURLConnection",
+                        "<init>(URL, Proxy, Handler)",
+                        after(call(JdkClients.class, "markConnection", THIS))));
     }
 
     /** Returns a marked copy of a request to an upstream, and any other as it is. */
@@ -52,7 +57,8 @@ public final class JdkClients {
     /** Makes the handler, and the subscriber that it returns, receive a streamed body within the command. */
     public static Object bindBodyHandler(Object handler) {
         Scope scope = Tasks.capture("call");
-        return Scoped.proxy(scope, handler, result -> result instanceof Flow.Subscriber ? Scoped.proxy(scope, result) : result);
+        return Scoped.proxy(
+                scope, handler, result -> result instanceof Flow.Subscriber ? Scoped.proxy(scope, result) : result);
     }
 
     public static void markConnection(Object created) {

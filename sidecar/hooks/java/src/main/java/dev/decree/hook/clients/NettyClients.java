@@ -1,17 +1,18 @@
 package dev.decree.hook.clients;
 
-import dev.decree.hook.bytecode.Rule;
-import dev.decree.hook.command.Scope;
-import dev.decree.hook.command.Scopes;
-import dev.decree.hook.support.Reflect;
-import dev.decree.hook.support.WeakIdentityMap;
-import java.util.List;
 import static dev.decree.hook.bytecode.Advice.after;
 import static dev.decree.hook.bytecode.Call.call;
 import static dev.decree.hook.bytecode.Operand.THIS;
 import static dev.decree.hook.bytecode.Operand.field;
 import static dev.decree.hook.bytecode.Rule.rule;
 import static dev.decree.hook.command.Scopes.scoped;
+
+import dev.decree.hook.bytecode.Rule;
+import dev.decree.hook.command.Scope;
+import dev.decree.hook.command.Scopes;
+import dev.decree.hook.support.Reflect;
+import dev.decree.hook.support.WeakIdentityMap;
+import java.util.List;
 
 /**
  * Clients on Netty, such as Reactor Netty's (Spring's {@code WebClient}) and Vert.x's.
@@ -30,7 +31,10 @@ public final class NettyClients {
     public static List<Rule> rules() {
         return List.of(
                 rule(REACTOR + "$HttpClientHandler", "<init>(..)", after(call(NettyClients.class, "subscribe", THIS))),
-                rule(REACTOR + "$HttpIOHandlerObserver", "onStateChange(..)", scoped(call(NettyClients.class, "enter", field("handler")))));
+                rule(
+                        REACTOR + "$HttpIOHandlerObserver",
+                        "onStateChange(..)",
+                        scoped(call(NettyClients.class, "enter", field("handler")))));
     }
 
     public static void subscribe(Object handler) {
@@ -44,7 +48,8 @@ public final class NettyClients {
     /** Marks a request that is being written, and binds its channel to the current command. */
     public static void onRequest(Object pipeline, Object request) {
         BY_PIPELINE.put(pipeline, Scopes.continuation());
-        if (CallMark.hasUpstreamPath(Reflect.call(request, "uri")) && CallMark.isLocal(Reflect.get(pipeline, "channel", "remoteAddress"))) {
+        if (CallMark.hasUpstreamPath(Reflect.call(request, "uri"))
+                && CallMark.isLocal(Reflect.get(pipeline, "channel", "remoteAddress"))) {
             Reflect.call(Reflect.call(request, "headers"), "set", CallMark.HEADER, CallMark.value());
         }
     }

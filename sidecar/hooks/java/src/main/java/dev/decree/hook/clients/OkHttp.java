@@ -1,12 +1,5 @@
 package dev.decree.hook.clients;
 
-import dev.decree.hook.bytecode.Advice;
-import dev.decree.hook.bytecode.Rule;
-import dev.decree.hook.command.Scope;
-import dev.decree.hook.command.Scopes;
-import dev.decree.hook.support.Reflect;
-import dev.decree.hook.support.WeakIdentityMap;
-import java.util.List;
 import static dev.decree.hook.bytecode.Advice.after;
 import static dev.decree.hook.bytecode.Advice.replaceArgument;
 import static dev.decree.hook.bytecode.Call.call;
@@ -14,6 +7,14 @@ import static dev.decree.hook.bytecode.Operand.THIS;
 import static dev.decree.hook.bytecode.Operand.argument;
 import static dev.decree.hook.bytecode.Rule.rule;
 import static dev.decree.hook.command.Scopes.scoped;
+
+import dev.decree.hook.bytecode.Advice;
+import dev.decree.hook.bytecode.Rule;
+import dev.decree.hook.command.Scope;
+import dev.decree.hook.command.Scopes;
+import dev.decree.hook.support.Reflect;
+import dev.decree.hook.support.WeakIdentityMap;
+import java.util.List;
 
 /** OkHttp 3.14 to 5. */
 public final class OkHttp {
@@ -26,7 +27,10 @@ public final class OkHttp {
         Advice enqueue = after(call(OkHttp.class, "enqueue", THIS));
         Advice inCall = scoped(call(OkHttp.class, "enter", THIS));
         return List.of(
-                rule("okhttp3/internal/http1/Http1ExchangeCodec", "writeRequestHeaders(Request)", replaceArgument(0, call(OkHttp.class, "mark", argument(0)))),
+                rule(
+                        "okhttp3/internal/http1/Http1ExchangeCodec",
+                        "writeRequestHeaders(Request)",
+                        replaceArgument(0, call(OkHttp.class, "mark", argument(0)))),
                 rule("okhttp3/internal/connection/RealCall$AsyncCall", "<init>(..)", enqueue),
                 rule("okhttp3/internal/connection/RealCall$AsyncCall", "run()", inCall),
                 // Before version 4.4.
@@ -37,7 +41,8 @@ public final class OkHttp {
     /** Returns a marked copy of a request to an upstream, and any other as it is. */
     public static Object mark(Object request) {
         Object url = Reflect.call(request, "url");
-        if (!CallMark.isUpstream(Reflect.call(url, "scheme"), Reflect.call(url, "host"), Reflect.call(url, "encodedPath"))) {
+        if (!CallMark.isUpstream(
+                Reflect.call(url, "scheme"), Reflect.call(url, "host"), Reflect.call(url, "encodedPath"))) {
             return request;
         }
         Object builder = Reflect.call(request, "newBuilder");

@@ -25,7 +25,9 @@ public record Caller(String name, Role role) {
     private static final ClassValue<Caller> CLASSES = new ClassValue<>() {
         @Override
         protected Caller computeValue(Class<?> type) {
-            return new Caller(withoutNumbers(type.getName()).concat("."), Role.of(type.getName().replace('.', '/')));
+            return new Caller(
+                    withoutNumbers(type.getName()).concat("."),
+                    Role.of(type.getName().replace('.', '/')));
         }
     };
 
@@ -57,7 +59,8 @@ public record Caller(String name, Role role) {
     /** What lies below a task on the stack depends on which thread has taken it. */
     private static boolean beginsTask(StackFrame frame) {
         Class<?> type = frame.getDeclaringClass();
-        return type == Scoped.class || type == ForkJoinTask.class && frame.getMethodName().equals("doExec");
+        return type == Scoped.class
+                || type == ForkJoinTask.class && frame.getMethodName().equals("doExec");
     }
 
     /** Removes the digits after each dollar sign. */

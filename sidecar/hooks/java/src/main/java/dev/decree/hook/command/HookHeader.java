@@ -50,7 +50,9 @@ public final class HookHeader {
                 && time.length() <= MAX_TIME_DIGITS
                 && isNumber(entropy, 16)
                 && entropy.length() == 2 * Entropy.SEED_LENGTH;
-        return isValid ? Scope.begin(position, Long.parseLong(time), HexFormat.of().parseHex(entropy)) : null;
+        return isValid
+                ? Scope.begin(position, Long.parseLong(time), HexFormat.of().parseHex(entropy))
+                : null;
     }
 
     /** Compares in constant time. */

@@ -17,7 +17,8 @@ public final class Scope {
     /** The {@code nanoTime} at which this work's own grace period ends, or null if it has had none. */
     private volatile Long graceEnd;
 
-    private Scope(Command command, Entropy entropy, Map<Object, Object> generatorStates, CommandClock clock, Long graceEnd) {
+    private Scope(
+            Command command, Entropy entropy, Map<Object, Object> generatorStates, CommandClock clock, Long graceEnd) {
         this.command = command;
         this.entropy = entropy;
         this.generatorStates = generatorStates;

@@ -1,7 +1,5 @@
 package dev.decree.hook.command;
 
-import java.util.function.UnaryOperator;
-
 import dev.decree.hook.support.Reflect;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.InvocationTargetException;
@@ -12,6 +10,7 @@ import java.util.function.BiFunction;
 import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.function.Supplier;
+import java.util.function.UnaryOperator;
 
 /**
  * Wraps callbacks so that they run in a given scope, whichever thread calls them.
@@ -60,7 +59,9 @@ public final class Scoped {
     }
 
     public static <T, U, R> BiFunction<T, U, R> biFunction(Scope scope, BiFunction<T, U, R> task) {
-        return scope == null || task == null ? task : (first, second) -> evaluate(scope, () -> task.apply(first, second));
+        return scope == null || task == null
+                ? task
+                : (first, second) -> evaluate(scope, () -> task.apply(first, second));
     }
 
     /** Wraps an object of a type that the hook cannot name. The result has the same public interfaces. */

@@ -1,13 +1,5 @@
 package dev.decree.hook.jdk;
 
-import dev.decree.hook.bytecode.Edit;
-import dev.decree.hook.bytecode.Redirect;
-import dev.decree.hook.bytecode.Rule;
-import java.util.Arrays;
-import java.util.Comparator;
-import java.util.HashSet;
-import java.util.List;
-import java.util.Set;
 import static dev.decree.hook.bytecode.Advice.before;
 import static dev.decree.hook.bytecode.Advice.replaceResult;
 import static dev.decree.hook.bytecode.Call.call;
@@ -15,7 +7,15 @@ import static dev.decree.hook.bytecode.Operand.THIS;
 import static dev.decree.hook.bytecode.Operand.argument;
 import static dev.decree.hook.bytecode.Rule.rule;
 
+import dev.decree.hook.bytecode.Edit;
+import dev.decree.hook.bytecode.Redirect;
+import dev.decree.hook.bytecode.Rule;
 import java.lang.reflect.Method;
+import java.util.Arrays;
+import java.util.Comparator;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Set;
 
 /**
  * Fixes the orders that differ from one JVM to the next: that of {@code Set.of} and {@code Map.of}, that of hash tables
@@ -55,7 +55,10 @@ public final class CollectionOrder {
                 rule(IMMUTABLE + "$MapN$MapNIterator", salt),
                 rule(IMMUTABLE + "$MapN$MapNIterator", reverse),
                 rule("java/lang/Enum", "hashCode()", replaceResult(call(CollectionOrder.class, "enumHash", THIS))),
-                rule("jdk/internal/reflect/Reflection", "filterMethods(Class, Method[])", before(call(CollectionOrder.class, "sort", argument(1)))));
+                rule(
+                        "jdk/internal/reflect/Reflection",
+                        "filterMethods(Class, Method[])",
+                        before(call(CollectionOrder.class, "sort", argument(1)))));
     }
 
     /** Gives every enum that is not among the {@code loaded} classes the hash codes of its constants' names. */

@@ -1,5 +1,15 @@
 package dev.decree.hook.jdk;
 
+import static dev.decree.hook.bytecode.Advice.after;
+import static dev.decree.hook.bytecode.Advice.assignField;
+import static dev.decree.hook.bytecode.Advice.replaceResult;
+import static dev.decree.hook.bytecode.Advice.returnIf;
+import static dev.decree.hook.bytecode.Call.call;
+import static dev.decree.hook.bytecode.Operand.THIS;
+import static dev.decree.hook.bytecode.Operand.argument;
+import static dev.decree.hook.bytecode.Operand.field;
+import static dev.decree.hook.bytecode.Rule.rule;
+
 import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Operand;
 import dev.decree.hook.bytecode.Rule;
@@ -13,15 +23,6 @@ import java.security.SecureRandom;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Random;
-import static dev.decree.hook.bytecode.Advice.after;
-import static dev.decree.hook.bytecode.Advice.assignField;
-import static dev.decree.hook.bytecode.Advice.replaceResult;
-import static dev.decree.hook.bytecode.Advice.returnIf;
-import static dev.decree.hook.bytecode.Call.call;
-import static dev.decree.hook.bytecode.Operand.THIS;
-import static dev.decree.hook.bytecode.Operand.argument;
-import static dev.decree.hook.bytecode.Operand.field;
-import static dev.decree.hook.bytecode.Rule.rule;
 
 /**
  * Makes the JDK's unseeded generators draw from the command's entropy, whenever they were created. A generator with an
@@ -61,15 +62,24 @@ public final class Generators {
                 rule(RANDOM, "<init>()", assignField(MARK_FIELD, call(Generators.class, "unseededMark"))),
                 rule(RANDOM, "setSeed(long)", assignField(MARK_FIELD, call(Generators.class, "seededMark"))),
                 rule(RANDOM, "next(int)", replaceResult(call(Generators.class, "nextBits", argument(0), mark))),
-                rule(RANDOM, "nextGaussian()", returnIf(call(Generators.class, "isUnseeded", THIS, mark), call(Generators.class, "nextGaussian", THIS))),
-                rule("java/util/concurrent/ThreadLocalRandom", "nextSeed()", replaceResult(call(Generators.class, "draw")))));
+                rule(
+                        RANDOM,
+                        "nextGaussian()",
+                        returnIf(
+                                call(Generators.class, "isUnseeded", THIS, mark),
+                                call(Generators.class, "nextGaussian", THIS))),
+                rule(
+                        "java/util/concurrent/ThreadLocalRandom",
+                        "nextSeed()",
+                        replaceResult(call(Generators.class, "draw")))));
 
         Advice register = after(call(Generators.class, "registerUnseeded", THIS));
         Advice nextLong = replaceResult(call(Generators.class, "nextLong", THIS));
         rules.add(rule("java/util/SplittableRandom", "<init>()", register));
         rules.add(rule("java/util/SplittableRandom", "nextSeed()", nextLong));
         rules.add(rule("random/L32X64MixRandom", "<init>()", register).optional());
-        rules.add(rule("random/L32X64MixRandom", "nextInt()", replaceResult(call(Generators.class, "nextInt", THIS))).optional());
+        rules.add(rule("random/L32X64MixRandom", "nextInt()", replaceResult(call(Generators.class, "nextInt", THIS)))
+                .optional());
         for (String generator : LONG_GENERATORS) {
             // Other libraries have classes of these names, with other constructors.
             rules.add(rule(generator, "<init>()", register).optional());

@@ -1,5 +1,12 @@
 package dev.decree.hook.jdk;
 
+import static dev.decree.hook.bytecode.Advice.after;
+import static dev.decree.hook.bytecode.Advice.replaceResult;
+import static dev.decree.hook.bytecode.Call.call;
+import static dev.decree.hook.bytecode.Operand.THIS;
+import static dev.decree.hook.bytecode.Operand.argument;
+import static dev.decree.hook.bytecode.Rule.rule;
+
 import dev.decree.hook.bytecode.Rule;
 import dev.decree.hook.command.Caller;
 import dev.decree.hook.command.Scope;
@@ -7,12 +14,6 @@ import dev.decree.hook.command.Scopes;
 import dev.decree.hook.support.WeakIdentityMap;
 import java.security.SecureRandom;
 import java.util.List;
-import static dev.decree.hook.bytecode.Advice.after;
-import static dev.decree.hook.bytecode.Advice.replaceResult;
-import static dev.decree.hook.bytecode.Call.call;
-import static dev.decree.hook.bytecode.Operand.THIS;
-import static dev.decree.hook.bytecode.Operand.argument;
-import static dev.decree.hook.bytecode.Rule.rule;
 
 /**
  * Makes {@code SecureRandom}, and with it {@code UUID.randomUUID}, draw from the command's entropy.
@@ -30,7 +31,10 @@ public final class SecureGenerators {
 
     public static List<Rule> rules() {
         return List.of(
-                rule(SECURE_RANDOM, "<init>(byte[]) | setSeed(byte[])", after(call(SecureGenerators.class, "onSeed", THIS))),
+                rule(
+                        SECURE_RANDOM,
+                        "<init>(byte[]) | setSeed(byte[])",
+                        after(call(SecureGenerators.class, "onSeed", THIS))),
                 rule(SECURE_RANDOM, "nextBytes(..)", after(call(SecureGenerators.class, "onDraw", THIS, argument(0)))),
                 rule(SECURE_RANDOM, "generateSeed(int)", replaceResult(call(SecureGenerators.class, "overwrite"))));
     }

@@ -1,5 +1,11 @@
 package dev.decree.hook.jdk;
 
+import static dev.decree.hook.bytecode.Advice.replaceArgument;
+import static dev.decree.hook.bytecode.Call.call;
+import static dev.decree.hook.bytecode.Operand.argument;
+import static dev.decree.hook.bytecode.Rule.rule;
+import static dev.decree.hook.command.Scopes.SUSPENDED;
+
 import dev.decree.hook.bytecode.Rule;
 import dev.decree.hook.command.Scoped;
 import java.util.List;
@@ -8,11 +14,6 @@ import java.util.function.BiFunction;
 import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.function.Supplier;
-import static dev.decree.hook.bytecode.Advice.replaceArgument;
-import static dev.decree.hook.bytecode.Call.call;
-import static dev.decree.hook.bytecode.Operand.argument;
-import static dev.decree.hook.bytecode.Rule.rule;
-import static dev.decree.hook.command.Scopes.SUSPENDED;
 
 /**
  * Follows a command into the stages of a {@code CompletableFuture}.
@@ -45,7 +46,8 @@ public final class Stages {
     }
 
     private static Rule stage(String methods, int function, String binder) {
-        return rule(FUTURE, methods, replaceArgument(function, call(Stages.class, binder, argument(function))), SUSPENDED);
+        return rule(
+                FUTURE, methods, replaceArgument(function, call(Stages.class, binder, argument(function))), SUSPENDED);
     }
 
     public static Runnable bindRunnable(Runnable function) {

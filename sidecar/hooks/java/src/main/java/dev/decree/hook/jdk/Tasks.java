@@ -1,5 +1,15 @@
 package dev.decree.hook.jdk;
 
+import static dev.decree.hook.bytecode.Advice.after;
+import static dev.decree.hook.bytecode.Advice.before;
+import static dev.decree.hook.bytecode.Advice.replaceArgument;
+import static dev.decree.hook.bytecode.Call.call;
+import static dev.decree.hook.bytecode.Operand.THIS;
+import static dev.decree.hook.bytecode.Operand.argument;
+import static dev.decree.hook.bytecode.Rule.rule;
+import static dev.decree.hook.command.Scopes.SUSPENDED;
+import static dev.decree.hook.command.Scopes.scoped;
+
 import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Edit;
 import dev.decree.hook.bytecode.Redirect;
@@ -19,15 +29,6 @@ import java.util.concurrent.ForkJoinTask;
 import java.util.concurrent.ForkJoinWorkerThread;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
-import static dev.decree.hook.bytecode.Advice.after;
-import static dev.decree.hook.bytecode.Advice.before;
-import static dev.decree.hook.bytecode.Advice.replaceArgument;
-import static dev.decree.hook.bytecode.Call.call;
-import static dev.decree.hook.bytecode.Operand.THIS;
-import static dev.decree.hook.bytecode.Operand.argument;
-import static dev.decree.hook.bytecode.Rule.rule;
-import static dev.decree.hook.command.Scopes.SUSPENDED;
-import static dev.decree.hook.command.Scopes.scoped;
 
 /**
  * Follows a command into threads and the JDK's executors.
@@ -49,7 +50,8 @@ public final class Tasks {
      */
     public static final Advice SUBMIT = before(call(Tasks.class, "submit", argument(0)));
     /** Makes a class run each {@code Runnable} in the scope in which it was submitted. */
-    public static final Edit RUN_SUBMITTED = Redirect.instanceMethod("java/lang/Runnable", "run", Tasks.class, "runSubmitted");
+    public static final Edit RUN_SUBMITTED =
+            Redirect.instanceMethod("java/lang/Runnable", "run", Tasks.class, "runSubmitted");
 
     private static final String POOL = "java/util/concurrent/ThreadPoolExecutor";
     private static final String SCHEDULED_POOL = "java/util/concurrent/ScheduledThreadPoolExecutor";
@@ -110,7 +112,8 @@ public final class Tasks {
 
     /** A pool starts a thread for whichever task finds none idle. */
     private static boolean isPoolThread(Thread thread) {
-        return thread instanceof ForkJoinWorkerThread || thread.getClass().getName().startsWith("java.util.concurrent.");
+        return thread instanceof ForkJoinWorkerThread
+                || thread.getClass().getName().startsWith("java.util.concurrent.");
     }
 
     public static Runnable bindRunnable(Runnable task) {
@@ -165,7 +168,9 @@ public final class Tasks {
                 || name.equals("java.util.concurrent.ForkJoinTask$RunnableExecuteAction");
     }
 
-    /** A thread that joins one task may run any other meanwhile, so a task without a scope also leaves the current one. */
+    /**
+     * A thread that joins one task may run any other meanwhile, so a task without a scope also leaves the current one.
+     */
     public static void enterForkJoinTask(ForkJoinTask<?> task) {
         Scopes.resume(FORK_JOIN_SCOPES.remove(task));
     }

@@ -1,13 +1,14 @@
 package dev.decree.hook.jdk;
 
-import dev.decree.hook.bytecode.Rule;
-import java.util.List;
 import static dev.decree.hook.bytecode.Rule.rule;
 import static dev.decree.hook.command.Scopes.SUSPENDED;
 
+import dev.decree.hook.bytecode.Rule;
+import java.util.List;
+
 /**
- * Runs TLS handshakes outside the command. In a replay, a certificate may not be valid yet at the log time. Session keys
- * must also not be derivable from the log.
+ * Runs TLS handshakes outside the command. In a replay, a certificate may not be valid yet at the log time. Session
+ * keys must also not be derivable from the log.
  */
 public final class Tls {
     private Tls() {}

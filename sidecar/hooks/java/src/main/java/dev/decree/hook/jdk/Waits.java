@@ -1,5 +1,11 @@
 package dev.decree.hook.jdk;
 
+import static dev.decree.hook.bytecode.Advice.around;
+import static dev.decree.hook.bytecode.Call.call;
+import static dev.decree.hook.bytecode.Operand.THIS;
+import static dev.decree.hook.bytecode.Operand.argument;
+import static dev.decree.hook.bytecode.Rule.rule;
+
 import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Call;
 import dev.decree.hook.bytecode.Edit;
@@ -12,11 +18,6 @@ import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
-import static dev.decree.hook.bytecode.Advice.around;
-import static dev.decree.hook.bytecode.Call.call;
-import static dev.decree.hook.bytecode.Operand.THIS;
-import static dev.decree.hook.bytecode.Operand.argument;
-import static dev.decree.hook.bytecode.Rule.rule;
 
 /**
  * Advances a command's clock by the nominal length of each sleep and each timeout that expires, so that a loop which
@@ -44,7 +45,10 @@ public final class Waits {
         Call end = call(Waits.class, "end");
         Advice timed = around(call(Waits.class, "begin", argument(0), argument(1)), end);
         return List.of(
-                rule(CONCURRENT + "TimeUnit", "sleep(long)", around(call(Waits.class, "begin", argument(0), THIS), end)),
+                rule(
+                        CONCURRENT + "TimeUnit",
+                        "sleep(long)",
+                        around(call(Waits.class, "begin", argument(0), THIS), end)),
                 rule("java/lang/Thread", "join(long)", around(call(Waits.class, "beginMillis", argument(0)), end)),
                 rule(CONCURRENT + "ArrayBlockingQueue", "poll(long, TimeUnit)", timed),
                 rule(CONCURRENT + "CompletableFuture", "get(long, TimeUnit)", timed),

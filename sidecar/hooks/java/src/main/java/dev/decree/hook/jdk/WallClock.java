@@ -1,5 +1,9 @@
 package dev.decree.hook.jdk;
 
+import static dev.decree.hook.bytecode.Advice.replaceResult;
+import static dev.decree.hook.bytecode.Call.call;
+import static dev.decree.hook.bytecode.Rule.rule;
+
 import dev.decree.hook.bytecode.Edit;
 import dev.decree.hook.bytecode.Redirect;
 import dev.decree.hook.bytecode.Rule;
@@ -8,9 +12,6 @@ import dev.decree.hook.command.Scope;
 import dev.decree.hook.command.Scopes;
 import java.time.Instant;
 import java.util.List;
-import static dev.decree.hook.bytecode.Advice.replaceResult;
-import static dev.decree.hook.bytecode.Call.call;
-import static dev.decree.hook.bytecode.Rule.rule;
 
 /**
  * Makes the wall clock show a command's log time. {@code System.nanoTime} stays real.

@@ -1,13 +1,5 @@
 package dev.decree.hook.libraries;
 
-import dev.decree.hook.bytecode.Advice;
-import dev.decree.hook.bytecode.Call;
-import dev.decree.hook.bytecode.Rule;
-import dev.decree.hook.command.Scope;
-import dev.decree.hook.command.Scopes;
-import dev.decree.hook.support.WeakIdentityMap;
-import java.util.List;
-import java.util.concurrent.ThreadPoolExecutor;
 import static dev.decree.hook.bytecode.Advice.assignField;
 import static dev.decree.hook.bytecode.Advice.before;
 import static dev.decree.hook.bytecode.Call.call;
@@ -15,7 +7,15 @@ import static dev.decree.hook.bytecode.Operand.THIS;
 import static dev.decree.hook.bytecode.Operand.field;
 import static dev.decree.hook.bytecode.Rule.rule;
 
+import dev.decree.hook.bytecode.Advice;
+import dev.decree.hook.bytecode.Call;
+import dev.decree.hook.bytecode.Rule;
+import dev.decree.hook.command.Scope;
+import dev.decree.hook.command.Scopes;
+import dev.decree.hook.support.WeakIdentityMap;
 import java.lang.ref.WeakReference;
+import java.util.List;
+import java.util.concurrent.ThreadPoolExecutor;
 
 /**
  * Runs the timers of Drools' default clock on log time.
@@ -34,7 +34,10 @@ public final class DroolsTimers {
         Call replace = call(DroolsTimers.class, "replaceScheduler", THIS, field("scheduler"));
         Advice runDueJobs = before(call(DroolsTimers.class, "runDueJobs", field("timerService")));
         return List.of(
-                rule("org/drools/core/time/impl/JDKTimerService", "<init>(int) | reset()", assignField("scheduler", replace)),
+                rule(
+                        "org/drools/core/time/impl/JDKTimerService",
+                        "<init>(int) | reset()",
+                        assignField("scheduler", replace)),
                 rule("org/drools/kiesession/session/StatefulKnowledgeSessionImpl", "startOperation(..)", runDueJobs));
     }
 

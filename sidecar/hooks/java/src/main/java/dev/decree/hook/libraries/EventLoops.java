@@ -1,5 +1,13 @@
 package dev.decree.hook.libraries;
 
+import static dev.decree.hook.bytecode.Advice.before;
+import static dev.decree.hook.bytecode.Advice.replaceArgument;
+import static dev.decree.hook.bytecode.Call.call;
+import static dev.decree.hook.bytecode.Operand.argument;
+import static dev.decree.hook.bytecode.Rule.rule;
+import static dev.decree.hook.command.Scopes.SUSPENDED;
+import static dev.decree.hook.command.Scopes.scoped;
+
 import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Rule;
 import dev.decree.hook.command.Scope;
@@ -9,13 +17,6 @@ import dev.decree.hook.jdk.Tasks;
 import dev.decree.hook.support.InstanceOf;
 import dev.decree.hook.support.WeakIdentityMap;
 import java.util.List;
-import static dev.decree.hook.bytecode.Advice.before;
-import static dev.decree.hook.bytecode.Advice.replaceArgument;
-import static dev.decree.hook.bytecode.Call.call;
-import static dev.decree.hook.bytecode.Operand.argument;
-import static dev.decree.hook.bytecode.Rule.rule;
-import static dev.decree.hook.command.Scopes.SUSPENDED;
-import static dev.decree.hook.command.Scopes.scoped;
 
 /** Follows a command through Netty's event loops, Vert.x's futures and workers, and the worker pool of Quarkus. */
 public final class EventLoops {
@@ -25,7 +26,8 @@ public final class EventLoops {
     private static final String FUTURE_BASE = "io/vertx/core/impl/future/FutureBase";
 
     /** Vert.x combines several listeners of one future in such an object. */
-    private static final InstanceOf LISTENER_ARRAY = new InstanceOf("io.vertx.core.impl.future.FutureImpl$ListenerArray");
+    private static final InstanceOf LISTENER_ARRAY =
+            new InstanceOf("io.vertx.core.impl.future.FutureImpl$ListenerArray");
 
     private static final WeakIdentityMap<Scope> LISTENERS = new WeakIdentityMap<>();
 
@@ -40,10 +42,21 @@ public final class EventLoops {
                 rule("org/jboss/threads/EnhancedQueueExecutor", "execute(Runnable)", Tasks.BIND_RUNNABLE),
                 rule(TASK_QUEUE, "execute(..)", Tasks.SUBMIT),
                 rule(TASK_QUEUE, Tasks.RUN_SUBMITTED),
-                rule("io/vertx/core/impl/future/FutureImpl", "addListener(..)", before(call(EventLoops.class, "addListener", argument(0)))),
+                rule(
+                        "io/vertx/core/impl/future/FutureImpl",
+                        "addListener(..)",
+                        before(call(EventLoops.class, "addListener", argument(0)))),
                 // The first is for Vert.x 4, and the second for 5.
-                rule(FUTURE_BASE, "emitSuccess(Object, Listener) | emitFailure(Throwable, Listener)", scoped(call(EventLoops.class, "enterListener", argument(1)))).optional(),
-                rule(FUTURE_BASE, "emitResult(Object, Throwable, Completable)", scoped(call(EventLoops.class, "enterListener", argument(2)))).optional());
+                rule(
+                                FUTURE_BASE,
+                                "emitSuccess(Object, Listener) | emitFailure(Throwable, Listener)",
+                                scoped(call(EventLoops.class, "enterListener", argument(1))))
+                        .optional(),
+                rule(
+                                FUTURE_BASE,
+                                "emitResult(Object, Throwable, Completable)",
+                                scoped(call(EventLoops.class, "enterListener", argument(2))))
+                        .optional());
     }
 
     public static Runnable bindContinuation(Runnable task) {

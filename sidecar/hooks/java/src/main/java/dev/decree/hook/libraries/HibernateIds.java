@@ -1,5 +1,10 @@
 package dev.decree.hook.libraries;
 
+import static dev.decree.hook.bytecode.Advice.after;
+import static dev.decree.hook.bytecode.Call.call;
+import static dev.decree.hook.bytecode.Operand.field;
+import static dev.decree.hook.bytecode.Rule.rule;
+
 import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Edit;
 import dev.decree.hook.bytecode.Redirect;
@@ -11,10 +16,6 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.UnaryOperator;
-import static dev.decree.hook.bytecode.Advice.after;
-import static dev.decree.hook.bytecode.Call.call;
-import static dev.decree.hook.bytecode.Operand.field;
-import static dev.decree.hook.bytecode.Rule.rule;
 
 /**
  * Hibernate's UUIDs of versions 6 and 7.
@@ -28,10 +29,12 @@ public final class HibernateIds {
     private HibernateIds() {}
 
     public static List<Rule> rules() {
-        Edit update = Redirect.instanceMethod("java/util/concurrent/atomic/AtomicReference", "updateAndGet", HibernateIds.class, "nextState");
+        Edit update = Redirect.instanceMethod(
+                "java/util/concurrent/atomic/AtomicReference", "updateAndGet", HibernateIds.class, "nextState");
         Advice remember = after(call(HibernateIds.class, "rememberInitialState", field("lastState")));
         List<Rule> rules = new ArrayList<>();
-        for (String generator : List.of("org/hibernate/id/uuid/UuidVersion6Strategy", "org/hibernate/id/uuid/UuidVersion7Strategy")) {
+        for (String generator :
+                List.of("org/hibernate/id/uuid/UuidVersion6Strategy", "org/hibernate/id/uuid/UuidVersion7Strategy")) {
             rules.add(rule(generator, "<init>(..)", remember));
             rules.add(rule(generator, update));
         }

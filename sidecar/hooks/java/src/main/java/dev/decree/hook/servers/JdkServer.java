@@ -1,12 +1,5 @@
 package dev.decree.hook.servers;
 
-import dev.decree.hook.bytecode.Rule;
-import dev.decree.hook.command.HookHeader;
-import dev.decree.hook.command.Scopes;
-import java.io.IOException;
-import java.io.OutputStream;
-import java.util.List;
-import java.util.Map;
 import static dev.decree.hook.bytecode.Advice.before;
 import static dev.decree.hook.bytecode.Advice.replaceResult;
 import static dev.decree.hook.bytecode.Call.call;
@@ -14,6 +7,14 @@ import static dev.decree.hook.bytecode.Operand.argument;
 import static dev.decree.hook.bytecode.Operand.field;
 import static dev.decree.hook.bytecode.Rule.rule;
 import static dev.decree.hook.command.Scopes.scoped;
+
+import dev.decree.hook.bytecode.Rule;
+import dev.decree.hook.command.HookHeader;
+import dev.decree.hook.command.Scopes;
+import java.io.IOException;
+import java.io.OutputStream;
+import java.util.List;
+import java.util.Map;
 
 /** The server of the module {@code jdk.httpserver}. Requests are known by their connection. */
 public final class JdkServer {
@@ -26,10 +27,19 @@ public final class JdkServer {
 
     public static List<Rule> rules() {
         return List.of(
-                rule(PACKAGE + "ServerImpl$Exchange", "run()", before(call(JdkServer.class, "beginExchange", field("connection")))),
+                rule(
+                        PACKAGE + "ServerImpl$Exchange",
+                        "run()",
+                        before(call(JdkServer.class, "beginExchange", field("connection")))),
                 rule(PACKAGE + "Request", "headers()", replaceResult(call(JdkServer.class, "takeHeader", field("os")))),
-                rule("com/sun/net/httpserver/Filter$Chain", "doFilter(HttpExchange)", scoped(call(JdkServer.class, "enterFilter"))),
-                rule(PACKAGE + "ServerImpl", "responseCompleted(HttpConnection) | closeConnection(HttpConnection)", before(call(Requests.class, "end", argument(0)))));
+                rule(
+                        "com/sun/net/httpserver/Filter$Chain",
+                        "doFilter(HttpExchange)",
+                        scoped(call(JdkServer.class, "enterFilter"))),
+                rule(
+                        PACKAGE + "ServerImpl",
+                        "responseCompleted(HttpConnection) | closeConnection(HttpConnection)",
+                        before(call(Requests.class, "end", argument(0)))));
     }
 
     public static void beginExchange(Object connection) {

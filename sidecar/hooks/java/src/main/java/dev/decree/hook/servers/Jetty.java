@@ -1,5 +1,16 @@
 package dev.decree.hook.servers;
 
+import static dev.decree.hook.bytecode.Advice.before;
+import static dev.decree.hook.bytecode.Advice.replaceArgument;
+import static dev.decree.hook.bytecode.Advice.returnIf;
+import static dev.decree.hook.bytecode.Advice.skipIf;
+import static dev.decree.hook.bytecode.Call.call;
+import static dev.decree.hook.bytecode.Operand.THIS;
+import static dev.decree.hook.bytecode.Operand.argument;
+import static dev.decree.hook.bytecode.Operand.field;
+import static dev.decree.hook.bytecode.Rule.rule;
+import static dev.decree.hook.command.Scopes.scoped;
+
 import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Call;
 import dev.decree.hook.bytecode.Operand;
@@ -11,16 +22,6 @@ import dev.decree.hook.jdk.Tasks;
 import dev.decree.hook.support.Reflect;
 import java.util.ArrayList;
 import java.util.List;
-import static dev.decree.hook.bytecode.Advice.before;
-import static dev.decree.hook.bytecode.Advice.replaceArgument;
-import static dev.decree.hook.bytecode.Advice.returnIf;
-import static dev.decree.hook.bytecode.Advice.skipIf;
-import static dev.decree.hook.bytecode.Call.call;
-import static dev.decree.hook.bytecode.Operand.THIS;
-import static dev.decree.hook.bytecode.Operand.argument;
-import static dev.decree.hook.bytecode.Operand.field;
-import static dev.decree.hook.bytecode.Rule.rule;
-import static dev.decree.hook.command.Scopes.scoped;
 
 /**
  * Jetty 9.4 to 12. Requests are known by their {@code HttpConnection}.
@@ -48,10 +49,18 @@ public final class Jetty {
     private static List<Rule> rulesUpTo11() {
         Operand connection = field("_httpConnection");
         return List.of(
-                rule(SERVER + "HttpChannelOverHttp", "parsedHeader(HttpField)", skipIf(call(Jetty.class, "takeHeader", connection, argument(0)))),
+                rule(
+                        SERVER + "HttpChannelOverHttp",
+                        "parsedHeader(HttpField)",
+                        skipIf(call(Jetty.class, "takeHeader", connection, argument(0)))),
                 rule(SERVER + "HttpChannelOverHttp", "recycle()", before(call(Requests.class, "end", connection))),
-                rule(SERVER + "HttpChannel", "handle()", scoped(call(Jetty.class, "enterChannel", THIS))).optional(),
-                rule(SERVER + "Server", "handle(HttpChannel)", skipIf(call(Jetty.class, "respondOnChannel", argument(0)))).optional());
+                rule(SERVER + "HttpChannel", "handle()", scoped(call(Jetty.class, "enterChannel", THIS)))
+                        .optional(),
+                rule(
+                                SERVER + "Server",
+                                "handle(HttpChannel)",
+                                skipIf(call(Jetty.class, "respondOnChannel", argument(0))))
+                        .optional());
     }
 
     private static List<Rule> rulesFrom12() {
@@ -62,9 +71,16 @@ public final class Jetty {
         return List.of(
                 rule(stream, "parsedHeader(HttpField)", skipIf(call(Jetty.class, "takeHeader", OUTER, argument(0)))),
                 rule(stream, "succeeded() | failed(Throwable)", before(call(Requests.class, "end", OUTER))),
-                rule(SERVER + "internal/HttpChannelState$HandlerInvoker", "run()", scoped(call(Jetty.class, "enterHandler", OUTER))),
-                rule(SERVER + "internal/HttpChannelState$ChannelRequest", "demand(Runnable)", replaceArgument(0, call(Jetty.class, "bindDemand", argument(0)))),
-                rule(SERVER + "Server", "handle(Request, Response, Callback)", returnIf(hasReply, respond)).optional(),
+                rule(
+                        SERVER + "internal/HttpChannelState$HandlerInvoker",
+                        "run()",
+                        scoped(call(Jetty.class, "enterHandler", OUTER))),
+                rule(
+                        SERVER + "internal/HttpChannelState$ChannelRequest",
+                        "demand(Runnable)",
+                        replaceArgument(0, call(Jetty.class, "bindDemand", argument(0)))),
+                rule(SERVER + "Server", "handle(Request, Response, Callback)", returnIf(hasReply, respond))
+                        .optional(),
                 // An asynchronous servlet is dispatched again through these.
                 rule("org/eclipse/jetty/ee8/nested/HttpChannel", "handle()", inChannel),
                 rule("org/eclipse/jetty/ee9/nested/HttpChannel", "handle()", inChannel),

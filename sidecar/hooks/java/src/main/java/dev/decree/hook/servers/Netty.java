@@ -1,5 +1,14 @@
 package dev.decree.hook.servers;
 
+import static dev.decree.hook.bytecode.Advice.before;
+import static dev.decree.hook.bytecode.Advice.returnIf;
+import static dev.decree.hook.bytecode.Call.call;
+import static dev.decree.hook.bytecode.Operand.THIS;
+import static dev.decree.hook.bytecode.Operand.argument;
+import static dev.decree.hook.bytecode.Operand.field;
+import static dev.decree.hook.bytecode.Rule.rule;
+import static dev.decree.hook.command.Scopes.scoped;
+
 import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Operand;
 import dev.decree.hook.bytecode.Rule;
@@ -11,18 +20,10 @@ import dev.decree.hook.support.InstanceOf;
 import dev.decree.hook.support.Reflect;
 import dev.decree.hook.support.WeakIdentityMap;
 import java.util.List;
-import static dev.decree.hook.bytecode.Advice.before;
-import static dev.decree.hook.bytecode.Advice.returnIf;
-import static dev.decree.hook.bytecode.Call.call;
-import static dev.decree.hook.bytecode.Operand.THIS;
-import static dev.decree.hook.bytecode.Operand.argument;
-import static dev.decree.hook.bytecode.Operand.field;
-import static dev.decree.hook.bytecode.Rule.rule;
-import static dev.decree.hook.command.Scopes.scoped;
 
 /**
- * Servers on Netty 4.1 and 4.2, such as those of Reactor Netty (Spring WebFlux) and Vert.x (Quarkus). Requests are known
- * by their channel's pipeline.
+ * Servers on Netty 4.1 and 4.2, such as those of Reactor Netty (Spring WebFlux) and Vert.x (Quarkus). Requests are
+ * known by their channel's pipeline.
  *
  * <p>One thread serves many channels, so each event enters its own channel's scope.
  */
@@ -40,13 +41,17 @@ public final class Netty {
 
     public static List<Rule> rules() {
         Operand pipeline = field("pipeline");
-        Advice intercept = returnIf(call(Netty.class, "intercept", pipeline, argument(0)), call(Netty.class, "drop", THIS, argument(0)));
+        Advice intercept = returnIf(
+                call(Netty.class, "intercept", pipeline, argument(0)), call(Netty.class, "drop", THIS, argument(0)));
         Advice inChannel = scoped(call(Netty.class, "enter", pipeline));
         return List.of(
                 rule(CONTEXT, "fireChannelRead(Object)", intercept, inChannel),
                 rule(CONTEXT, "fireChannelReadComplete() | fireExceptionCaught(Throwable)", inChannel),
                 rule(CONTEXT, "fireChannelInactive()", inChannel, before(call(Requests.class, "end", pipeline))),
-                rule(CONTEXT, "write(Object, boolean, ChannelPromise)", before(call(Netty.class, "onWrite", pipeline, argument(0)))));
+                rule(
+                        CONTEXT,
+                        "write(Object, boolean, ChannelPromise)",
+                        before(call(Netty.class, "onWrite", pipeline, argument(0)))));
     }
 
     /** Removes the header as a request leaves the decoder. Returns whether the message is not for the application. */

@@ -30,8 +30,10 @@ enum Reply {
 
     /** Returns the last response of a connection, as it is sent. */
     byte[] toBytes() {
-        StringBuilder text = new StringBuilder("HTTP/1.1 ").append(status).append(' ').append(reason);
-        headers.forEach((name, value) -> text.append("\r\n").append(name).append(": ").append(value));
+        StringBuilder text =
+                new StringBuilder("HTTP/1.1 ").append(status).append(' ').append(reason);
+        headers.forEach(
+                (name, value) -> text.append("\r\n").append(name).append(": ").append(value));
         return text.append("\r\nconnection: close\r\n\r\n").toString().getBytes(StandardCharsets.ISO_8859_1);
     }
 }

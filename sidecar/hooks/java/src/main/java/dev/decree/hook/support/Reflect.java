@@ -47,8 +47,8 @@ public final class Reflect {
                 return invoke(candidate.method(), target, arguments);
             }
         }
-        String cause = "The Java hook does not support this version of " + target.getClass().getName()
-                + ": it has no method " + name + ".";
+        String cause = "The Java hook does not support this version of "
+                + target.getClass().getName() + ": it has no method " + name + ".";
         Status.fail(cause);
         throw new IllegalStateException(cause);
     }
@@ -64,7 +64,8 @@ public final class Reflect {
 
     /** Returns whether the name of a type or supertype ends with {@code suffix}. */
     public static boolean hasSupertype(Class<?> type, String suffix) {
-        return supertypes(type).stream().anyMatch(supertype -> supertype.getName().endsWith(suffix));
+        return supertypes(type).stream()
+                .anyMatch(supertype -> supertype.getName().endsWith(suffix));
     }
 
     /** Returns the interfaces of a type that a proxy can implement and call. */

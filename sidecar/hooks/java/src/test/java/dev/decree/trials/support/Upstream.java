@@ -1,0 +1,44 @@
+package dev.decree.trials.support;
+
+import com.sun.net.httpserver.HttpExchange;
+import com.sun.net.httpserver.HttpServer;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.nio.charset.StandardCharsets;
+import java.util.List;
+
+/** Stands for the sidecar's local API, inside the application's JVM. It responds with the call's mark. */
+public final class Upstream {
+    private static final String ORIGIN = start();
+
+    /** A URL of a recorded upstream. */
+    public static final String URL = ORIGIN + "/v1/upstreams/model/chat";
+    /** A URL of some other local service. */
+    public static final String OTHER_URL = ORIGIN + "/chat";
+
+    private Upstream() {}
+
+    /** Returns a response's body, followed by the values that the calling code sees. */
+    public static String withValues(String body) {
+        return body + " " + Programs.values();
+    }
+
+    private static String start() {
+        try {
+            HttpServer server = HttpServer.create(Programs.anyPort(), 100);
+            server.createContext("/", Upstream::respond);
+            server.start();
+            return "http://127.0.0.1:" + server.getAddress().getPort();
+        } catch (IOException error) {
+            throw new UncheckedIOException(error);
+        }
+    }
+
+    private static void respond(HttpExchange exchange) throws IOException {
+        try (exchange) {
+            List<String> marks = exchange.getRequestHeaders().getOrDefault("decree-command", List.of("unmarked"));
+            exchange.sendResponseHeaders(200, 0);
+            exchange.getResponseBody().write(String.join(",", marks).getBytes(StandardCharsets.UTF_8));
+        }
+    }
+}
