@@ -60,10 +60,20 @@ final class Transformer implements ClassFileTransformer {
     private void reportUnchanged(String name, Throwable error) {
         String className = name.replace('/', '.');
         String cause = error.getMessage() == null ? error.toString() : error.getMessage();
-        if (rules.forClass(name).isEmpty()) {
-            Status.warn("the hook left the class " + className + " unchanged, so it reads the real clock: " + cause);
-        } else {
+        if (isNeeded(name)) {
             Status.fail("The Java hook does not support this version of " + className + ": " + cause + ".");
+        } else {
+            Status.warn("the hook left the class " + className + " unchanged: " + cause);
         }
+    }
+
+    /** A shaded copy is often some driver's private one. If it is the application's server, the probe still fails. */
+    private boolean isNeeded(String name) {
+        for (Rule rule : rules.forClass(name)) {
+            if (rule.className().equals(name)) {
+                return true;
+            }
+        }
+        return false;
     }
 }

@@ -3,7 +3,7 @@ package dev.decree.hook.bytecode;
 /**
  * An edit to one class.
  *
- * @param className the internal name. A longer name that ends with it also matches, as that of a shaded copy does.
+ * @param className the internal name. Unless the class is in the JDK, a shaded copy in another package also matches.
  * @param isRequired whether the hook fails if the class is loaded and the edit finds nothing
  */
 public record Rule(String className, Edit edit, boolean isRequired) {
@@ -24,7 +24,10 @@ public record Rule(String className, Edit edit, boolean isRequired) {
 
     /** Returns whether the rule is for the class with this internal name. */
     public boolean matches(String name) {
-        int prefixLength = name.length() - className.length();
-        return name.endsWith(className) && (prefixLength == 0 || name.charAt(prefixLength - 1) == '/');
+        return name.equals(className) || !isForJdk() && name.endsWith("/".concat(className));
+    }
+
+    private boolean isForJdk() {
+        return className.startsWith("java/") || className.startsWith("jdk/") || className.startsWith("sun/");
     }
 }

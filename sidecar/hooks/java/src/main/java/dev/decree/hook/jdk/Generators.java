@@ -10,7 +10,7 @@ import static dev.decree.hook.bytecode.Operand.argument;
 import static dev.decree.hook.bytecode.Operand.field;
 import static dev.decree.hook.bytecode.Rule.rule;
 
-import dev.decree.hook.bytecode.Advice;
+import dev.decree.hook.bytecode.Call;
 import dev.decree.hook.bytecode.Operand;
 import dev.decree.hook.bytecode.Rule;
 import dev.decree.hook.command.Caller;
@@ -30,6 +30,7 @@ import java.util.Random;
  */
 public final class Generators {
     private static final String RANDOM = "java/util/Random";
+    private static final String THREAD_LOCAL_RANDOM = "java/util/concurrent/ThreadLocalRandom";
 
     /**
      * A field of {@code Random} that holds a spare Gaussian value. An unseeded generator needs no spare, so the hook
@@ -39,17 +40,19 @@ public final class Generators {
 
     private static final double UNSEEDED_MARK = Double.MAX_VALUE;
 
-    /** The generators of {@code java.util.random} that produce 64 bits at a time. JDK 22 moved their package. */
-    private static final List<String> LONG_GENERATORS = List.of(
-            "random/L64X128MixRandom",
-            "random/L64X128StarStarRandom",
-            "random/L64X256MixRandom",
-            "random/L64X1024MixRandom",
-            "random/L128X128MixRandom",
-            "random/L128X256MixRandom",
-            "random/L128X1024MixRandom",
-            "random/Xoroshiro128PlusPlus",
-            "random/Xoshiro256PlusPlus");
+    /** Where the algorithms of {@code java.util.random} are in JDK 17 and 21, and where in JDK 25. */
+    private static final List<String> ALGORITHM_PACKAGES = List.of("jdk/random/", "jdk/internal/random/");
+    /** The algorithms that produce 64 bits at a time. */
+    private static final List<String> LONG_ALGORITHMS = List.of(
+            "L64X128MixRandom",
+            "L64X128StarStarRandom",
+            "L64X256MixRandom",
+            "L64X1024MixRandom",
+            "L128X128MixRandom",
+            "L128X256MixRandom",
+            "L128X1024MixRandom",
+            "Xoroshiro128PlusPlus",
+            "Xoshiro256PlusPlus");
 
     /** The unseeded generators other than {@code Random}. */
     private static final WeakIdentityMap<Boolean> UNSEEDED = new WeakIdentityMap<>();
@@ -58,34 +61,28 @@ public final class Generators {
 
     public static List<Rule> rules() {
         Operand mark = field(MARK_FIELD);
+        Call isUnseeded = call(Generators.class, "isUnseeded", THIS, mark);
         List<Rule> rules = new ArrayList<>(List.of(
                 rule(RANDOM, "<init>()", assignField(MARK_FIELD, call(Generators.class, "unseededMark"))),
                 rule(RANDOM, "setSeed(long)", assignField(MARK_FIELD, call(Generators.class, "seededMark"))),
                 rule(RANDOM, "next(int)", replaceResult(call(Generators.class, "nextBits", argument(0), mark))),
-                rule(
-                        RANDOM,
-                        "nextGaussian()",
-                        returnIf(
-                                call(Generators.class, "isUnseeded", THIS, mark),
-                                call(Generators.class, "nextGaussian", THIS))),
-                rule(
-                        "java/util/concurrent/ThreadLocalRandom",
-                        "nextSeed()",
-                        replaceResult(call(Generators.class, "draw")))));
-
-        Advice register = after(call(Generators.class, "registerUnseeded", THIS));
-        Advice nextLong = replaceResult(call(Generators.class, "nextLong", THIS));
-        rules.add(rule("java/util/SplittableRandom", "<init>()", register));
-        rules.add(rule("java/util/SplittableRandom", "nextSeed()", nextLong));
-        rules.add(rule("random/L32X64MixRandom", "<init>()", register).optional());
-        rules.add(rule("random/L32X64MixRandom", "nextInt()", replaceResult(call(Generators.class, "nextInt", THIS)))
-                .optional());
-        for (String generator : LONG_GENERATORS) {
-            // Other libraries have classes of these names, with other constructors.
-            rules.add(rule(generator, "<init>()", register).optional());
-            rules.add(rule(generator, "nextLong()", nextLong).optional());
+                rule(RANDOM, "nextGaussian()", returnIf(isUnseeded, call(Generators.class, "nextGaussian", THIS))),
+                rule(THREAD_LOCAL_RANDOM, "nextSeed()", replaceResult(call(Generators.class, "draw")))));
+        rules.addAll(rulesFor("java/util/SplittableRandom", "nextSeed()", "nextLong"));
+        for (String packageName : ALGORITHM_PACKAGES) {
+            rules.addAll(rulesFor(packageName.concat("L32X64MixRandom"), "nextInt()", "nextInt"));
+            for (String algorithm : LONG_ALGORITHMS) {
+                rules.addAll(rulesFor(packageName.concat(algorithm), "nextLong()", "nextLong"));
+            }
         }
         return rules;
+    }
+
+    /** Returns the rules for a generator that derives all its values from one method, {@code source}. */
+    private static List<Rule> rulesFor(String generator, String source, String replacement) {
+        return List.of(
+                rule(generator, "<init>()", after(call(Generators.class, "registerUnseeded", THIS))),
+                rule(generator, source, replaceResult(call(Generators.class, replacement, THIS))));
     }
 
     public static double unseededMark() {
