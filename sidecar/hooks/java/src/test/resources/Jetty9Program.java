@@ -1,5 +1,3 @@
-package dev.decree.trials.full;
-
 import dev.decree.trials.support.Programs;
 import java.io.IOException;
 import java.util.Collections;

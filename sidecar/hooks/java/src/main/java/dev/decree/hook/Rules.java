@@ -4,6 +4,7 @@ import static dev.decree.hook.bytecode.Call.call;
 import static dev.decree.hook.bytecode.Operand.CLASS_NAME;
 import static dev.decree.hook.command.Scopes.scoped;
 
+import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Edit;
 import dev.decree.hook.bytecode.MethodEdit;
 import dev.decree.hook.bytecode.Rule;
@@ -11,6 +12,8 @@ import dev.decree.hook.clients.ApacheClients;
 import dev.decree.hook.clients.JdkClients;
 import dev.decree.hook.clients.NettyClients;
 import dev.decree.hook.clients.OkHttp;
+import dev.decree.hook.command.CallSites;
+import dev.decree.hook.command.Role;
 import dev.decree.hook.command.Scopes;
 import dev.decree.hook.jdk.CollectionOrder;
 import dev.decree.hook.jdk.Generators;
@@ -34,18 +37,21 @@ import java.util.Map;
 
 /** Everything that the hook changes in classes. */
 final class Rules {
-    /** The edits for every class. */
-    final List<Edit> everywhere =
-            List.of(new MethodEdit("<clinit>(..)", scoped(call(Scopes.class, "enterInitializer", CLASS_NAME))));
-
-    /** The edits for classes outside the JDK that get a command's values. */
-    final List<Edit> inApplication = new ArrayList<>();
-
     private final Map<String, List<Rule>> bySimpleName = new HashMap<>();
+    private final List<Edit> forEveryClass;
+    private final List<Edit> forIntermediaries = new ArrayList<>();
+    private final List<Edit> forApplication = new ArrayList<>();
 
     Rules() {
-        inApplication.add(WallClock.applicationEdit());
-        inApplication.addAll(Waits.applicationEdits());
+        Advice asInitializer = scoped(call(Scopes.class, "enterInitializer", CLASS_NAME));
+        forEveryClass = List.of(new MethodEdit("<clinit>(..)", asInitializer));
+
+        forIntermediaries.addAll(forEveryClass);
+        forIntermediaries.add(WallClock.applicationEdit());
+        forIntermediaries.addAll(Waits.applicationEdits());
+
+        forApplication.addAll(forIntermediaries);
+        forApplication.add(CallSites.applicationEdit());
 
         add(WallClock.rules());
         add(Waits.rules());
@@ -69,6 +75,18 @@ final class Rules {
         add(EventLoops.rules());
         add(HibernateIds.rules());
         add(DroolsTimers.rules());
+    }
+
+    /** Returns the edits that a class gets besides its rules. It need not have anything to apply them to. */
+    List<Edit> generalEdits(String className, boolean isInJdk) {
+        if (isInJdk) {
+            return forEveryClass;
+        }
+        return switch (Role.of(className)) {
+            case INFRASTRUCTURE -> forEveryClass;
+            case INTERMEDIARY -> forIntermediaries;
+            case APPLICATION, REACTIVE -> forApplication;
+        };
     }
 
     /** Returns the rules for the class with this internal name. */

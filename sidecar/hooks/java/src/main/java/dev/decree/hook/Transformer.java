@@ -3,7 +3,6 @@ package dev.decree.hook;
 import dev.decree.hook.bytecode.ClassFile;
 import dev.decree.hook.bytecode.Edit;
 import dev.decree.hook.bytecode.Rule;
-import dev.decree.hook.command.Role;
 import dev.decree.hook.support.Status;
 import java.lang.instrument.ClassFileTransformer;
 import java.security.ProtectionDomain;
@@ -47,12 +46,7 @@ final class Transformer implements ClassFileTransformer {
                 throw new IllegalArgumentException("it has no " + rule.edit());
             }
         }
-        if (!isInJdk && Role.of(name) != Role.INFRASTRUCTURE) {
-            for (Edit edit : rules.inApplication) {
-                edit.applyTo(file);
-            }
-        }
-        for (Edit edit : rules.everywhere) {
+        for (Edit edit : rules.generalEdits(name, isInJdk)) {
             edit.applyTo(file);
         }
     }

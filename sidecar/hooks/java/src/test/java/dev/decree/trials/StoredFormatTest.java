@@ -15,6 +15,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
+import java.util.function.Supplier;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -39,6 +40,17 @@ class StoredFormatTest {
         Scenario ids = StoredFormatTest::twoIds;
         String header = "%s %d 1 0 %064x".formatted(Replica.TOKEN, generator, 1);
         assertEquals(IDS, first().body(first().send(ids.path(), header)));
+    }
+
+    @Test
+    void aDrawThroughAnIntermediaryUsesTheSameStreamAsADirectOne() throws Exception {
+        Scenario direct = () -> idFrom(null);
+        Scenario indirect = () -> idFrom(UUID::randomUUID);
+        assertEquals(first().command(direct), first().command(indirect));
+    }
+
+    private static UUID idFrom(Supplier<UUID> source) {
+        return source == null ? UUID.randomUUID() : source.get();
     }
 
     @Test

@@ -2,6 +2,7 @@ package dev.decree.hook.bytecode;
 
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Set;
 
 /** A method's {@code Code} attribute: its instructions, and the tables that refer to their offsets. */
 final class Code {
@@ -51,33 +52,48 @@ final class Code {
         }
     }
 
+    /** Adds code around each call of one of the {@code methods}, which are indexes in the constant pool. */
+    void surroundCalls(Set<Integer> methods, Snippet before, Snippet after) {
+        Relocation.Insertion insertion = new Relocation.Insertion(before.toAlignedBytes(), after.toAlignedBytes());
+        Relocation.Insertion[] insertions = new Relocation.Insertion[instructions.length];
+        for (int offset = 0; offset < instructions.length; offset = Opcodes.next(instructions, offset)) {
+            if (isCall(offset, methods)) {
+                insertions[offset] = insertion;
+            }
+        }
+        StackMap stackMap = new StackMap();
+        relocate(new Relocation(instructions, new byte[0], insertions), stackMap);
+        finishEdit(stackMap, before.maxStack() + after.maxStack());
+    }
+
+    boolean callsAny(Set<Integer> methods) {
+        for (int offset = 0; offset < instructions.length; offset = Opcodes.next(instructions, offset)) {
+            if (isCall(offset, methods)) {
+                return true;
+            }
+        }
+        return false;
+    }
+
     /** Adds code at the entry, before each return, and for when an exception leaves the method. Each may be empty. */
     void surround(Snippet onEntry, Snippet onReturn, Snippet onThrow) {
-        Relocation relocation = new Relocation(instructions, onEntry.toAlignedBytes(), onReturn.toAlignedBytes());
+        Relocation.Insertion epilogue = new Relocation.Insertion(onReturn.toAlignedBytes(), new byte[0]);
+        Relocation.Insertion[] insertions = new Relocation.Insertion[instructions.length];
+        for (int offset = 0; offset < instructions.length; offset = Opcodes.next(instructions, offset)) {
+            if (Opcodes.isReturn(Opcodes.at(instructions, offset))) {
+                insertions[offset] = epilogue;
+            }
+        }
         StackMap stackMap = new StackMap();
         if (onEntry.jumpTarget() > 0) {
             stackMap.addEntryFrame(onEntry.jumpTarget());
         }
-        instructions = relocation.instructions();
-        relocateHandlers(relocation);
-        relocateAttributes(relocation, stackMap);
+        Relocation relocation = new Relocation(instructions, onEntry.toAlignedBytes(), insertions);
+        relocate(relocation, stackMap);
         if (!onThrow.isEmpty()) {
-            int end = instructions.length;
-            handlers.add(new Handler(relocation.newOffset(0), end, end, ANY_EXCEPTION));
-            stackMap.addHandlerFrame(end, pool.addClass("java/lang/Throwable"));
-            instructions = new ByteWriter()
-                    .bytes(instructions)
-                    .bytes(onThrow.toAlignedBytes())
-                    .u1(Opcodes.ATHROW)
-                    .toArray();
+            appendHandler(relocation.newOffset(0), onThrow, stackMap);
         }
-        if (!stackMap.isEmpty()) {
-            attributes.add(new Attribute(StackMap.ATTRIBUTE, stackMap.toAttribute()));
-        }
-        if (instructions.length > MAX_LENGTH) {
-            throw new TooLargeException("a method would be too long");
-        }
-        maxStack += Math.max(onEntry.maxStack(), Math.max(onReturn.maxStack(), onThrow.maxStack()));
+        finishEdit(stackMap, Math.max(onEntry.maxStack(), Math.max(onReturn.maxStack(), onThrow.maxStack())));
     }
 
     byte[] toBytes() {
@@ -94,6 +110,36 @@ final class Code {
                     .bytes(attribute.content());
         }
         return output.toArray();
+    }
+
+    private boolean isCall(int offset, Set<Integer> methods) {
+        return Opcodes.isCall(Opcodes.at(instructions, offset))
+                && methods.contains(ByteReader.u2(instructions, offset + 1));
+    }
+
+    /** Appends a handler for any exception from {@code start} on, which throws it again. */
+    private void appendHandler(int start, Snippet onThrow, StackMap stackMap) {
+        int end = instructions.length;
+        handlers.add(new Handler(start, end, end, ANY_EXCEPTION));
+        stackMap.addHandlerFrame(end, pool.addClass("java/lang/Throwable"));
+        ByteWriter extended = new ByteWriter().bytes(instructions).bytes(onThrow.toAlignedBytes());
+        instructions = extended.u1(Opcodes.ATHROW).toArray();
+    }
+
+    private void finishEdit(StackMap stackMap, int addedStack) {
+        if (instructions.length > MAX_LENGTH) {
+            throw new TooLargeException("a method would be too long");
+        }
+        if (!stackMap.isEmpty()) {
+            attributes.add(new Attribute(StackMap.ATTRIBUTE, stackMap.toAttribute()));
+        }
+        maxStack += addedStack;
+    }
+
+    private void relocate(Relocation relocation, StackMap stackMap) {
+        instructions = relocation.instructions();
+        relocateHandlers(relocation);
+        relocateAttributes(relocation, stackMap);
     }
 
     private void relocateHandlers(Relocation relocation) {

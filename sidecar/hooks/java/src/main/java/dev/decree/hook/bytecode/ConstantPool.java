@@ -3,8 +3,10 @@ package dev.decree.hook.bytecode;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 
 /**
  * The constant pool of a class. Existing entries keep their indexes, and new ones are appended.
@@ -93,7 +95,11 @@ final class ConstantPool {
     }
 
     boolean textEquals(int index, String text) {
-        if (firstField(index) != text.length()) {
+        return firstField(index) == text.length() && textStartsWith(index, text);
+    }
+
+    private boolean textStartsWith(int index, String text) {
+        if (firstField(index) < text.length()) {
             return false;
         }
         int start = offsets[index] + 2;
@@ -114,11 +120,26 @@ final class ConstantPool {
         List<Integer> found = new ArrayList<>();
         for (int i = 0; i < referenceCount; i++) {
             int index = references[i];
-            int nameAndType = secondField(index);
-            if (textEquals(firstField(nameAndType), member.name())
-                    && textEquals(secondField(nameAndType), member.descriptor())
-                    && textEquals(firstField(firstField(index)), member.owner())) {
+            if (textEquals(nameOf(index), member.name())
+                    && textEquals(descriptorOf(index), member.descriptor())
+                    && textEquals(ownerOf(index), member.owner())) {
                 found.add(index);
+            }
+        }
+        return found;
+    }
+
+    /** Returns the indexes of the references whose owner, name and descriptor begin with those of any pattern. */
+    Set<Integer> findReferencesByPrefix(Member[] patterns) {
+        Set<Integer> found = new HashSet<>();
+        for (int i = 0; i < referenceCount; i++) {
+            int index = references[i];
+            for (Member pattern : patterns) {
+                if (textStartsWith(nameOf(index), pattern.name())
+                        && textStartsWith(descriptorOf(index), pattern.descriptor())
+                        && textStartsWith(ownerOf(index), pattern.owner())) {
+                    found.add(index);
+                }
             }
         }
         return found;
@@ -182,6 +203,18 @@ final class ConstantPool {
             throw new TooLargeException("the constant pool is full");
         }
         return count++;
+    }
+
+    private int ownerOf(int reference) {
+        return firstField(firstField(reference));
+    }
+
+    private int nameOf(int reference) {
+        return firstField(secondField(reference));
+    }
+
+    private int descriptorOf(int reference) {
+        return secondField(secondField(reference));
     }
 
     private int firstField(int index) {

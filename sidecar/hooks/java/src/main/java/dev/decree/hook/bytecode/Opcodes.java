@@ -53,6 +53,11 @@ final class Opcodes {
         return opcode >= IRETURN && opcode <= RETURN;
     }
 
+    /** Returns whether the instruction calls a method that the constant pool names. */
+    static boolean isCall(int opcode) {
+        return opcode >= INVOKEVIRTUAL && opcode <= INVOKEINTERFACE;
+    }
+
     static boolean isShortJump(int opcode) {
         return opcode >= IFEQ && opcode <= JSR || opcode == IFNULL || opcode == IFNONNULL;
     }

@@ -6,10 +6,13 @@ public final class Operand {
     public static final Operand THIS = new Operand(Kind.THIS, 0, null);
     /** The internal name of the method's class. */
     public static final Operand CLASS_NAME = new Operand(Kind.CLASS_NAME, 0, null);
+    /** The binary name of the method's class, a dot, and the method's name, as in a stack trace. */
+    public static final Operand METHOD_NAME = new Operand(Kind.METHOD_NAME, 0, null);
 
     private enum Kind {
         THIS,
         CLASS_NAME,
+        METHOD_NAME,
         ARGUMENT,
         FIELD
     }
@@ -38,6 +41,7 @@ public final class Operand {
         switch (kind) {
             case THIS -> snippet.loadThis();
             case CLASS_NAME -> snippet.loadClassName();
+            case METHOD_NAME -> snippet.loadMethodName();
             case ARGUMENT -> snippet.loadArgument(index);
             case FIELD -> snippet.loadField(fieldName);
         }

@@ -1,56 +1,61 @@
 package dev.decree.hook.bytecode;
 
 /**
- * Inserts a prologue before a method's instructions and an epilogue before each return, and tells where everything
- * has moved.
+ * Inserts code into a method, and tells where the original instructions have moved.
  *
- * <p>Both must be a multiple of four bytes long, so that switches keep their alignment.
+ * <p>Each insertion must be a multiple of four bytes long, so that switches keep their alignment.
  */
 final class Relocation {
+    /** Code to insert around one instruction. A jump to the instruction leads to {@code before}. */
+    record Insertion(byte[] before, byte[] after) {}
+
     private final byte[] original;
     private final byte[] prologue;
-    private final byte[] epilogue;
+    private final Insertion[] insertions;
     private final int[] newOffsets;
 
-    Relocation(byte[] original, byte[] prologue, byte[] epilogue) {
+    /** Takes the code for the method's entry, and for each offset an insertion or null. No jump can have one. */
+    Relocation(byte[] original, byte[] prologue, Insertion[] insertions) {
         this.original = original;
         this.prologue = prologue;
-        this.epilogue = epilogue;
+        this.insertions = insertions;
         newOffsets = new int[original.length + 1];
         int shift = prologue.length;
         for (int offset = 0; offset < original.length; offset = Opcodes.next(original, offset)) {
             newOffsets[offset] = offset + shift;
-            if (Opcodes.isReturn(Opcodes.at(original, offset))) {
-                shift += epilogue.length;
+            Insertion insertion = insertions[offset];
+            if (insertion != null) {
+                shift += insertion.before().length + insertion.after().length;
             }
         }
         newOffsets[original.length] = original.length + shift;
     }
 
-    /** Returns the new offset of an instruction or of the code's end. For a return, it is that of its epilogue. */
+    /** Returns the new offset of an instruction, including what is inserted before it, or of the code's end. */
     int newOffset(int offset) {
         return newOffsets[offset];
     }
 
     byte[] instructions() {
-        byte[] code = new byte[newOffset(original.length)];
-        System.arraycopy(prologue, 0, code, 0, prologue.length);
-        int offset = 0;
-        while (offset < original.length) {
-            int next = Opcodes.next(original, offset);
-            int destination = newOffset(offset);
-            if (Opcodes.isReturn(Opcodes.at(original, offset))) {
-                System.arraycopy(epilogue, 0, code, destination, epilogue.length);
-                destination += epilogue.length;
+        ByteWriter output = new ByteWriter(newOffset(original.length)).bytes(prologue);
+        int copied = 0;
+        for (int offset = 0; offset < original.length; offset++) {
+            Insertion insertion = insertions[offset];
+            if (insertion != null) {
+                int next = Opcodes.next(original, offset);
+                output.bytes(original, copied, offset);
+                output.bytes(insertion.before()).bytes(original, offset, next).bytes(insertion.after());
+                copied = next;
             }
-            System.arraycopy(original, offset, code, destination, next - offset);
-            adjustJumps(code, offset, next);
-            offset = next;
+        }
+        byte[] code = output.bytes(original, copied, original.length).toArray();
+        for (int offset = 0; offset < original.length; offset = Opcodes.next(original, offset)) {
+            adjustJumps(code, offset);
         }
         return code;
     }
 
-    private void adjustJumps(byte[] code, int offset, int next) {
+    private void adjustJumps(byte[] code, int offset) {
         int opcode = Opcodes.at(original, offset);
         if (Opcodes.isShortJump(opcode)) {
             int distance = newDistance(offset, (short) ByteReader.u2(original, offset + 1));
@@ -64,7 +69,7 @@ final class Relocation {
             int defaultJump = Opcodes.switchOperands(offset);
             adjustWideJump(code, offset, defaultJump);
             int stride = opcode == Opcodes.TABLESWITCH ? 4 : 8;
-            for (int jump = defaultJump + 12; jump < next; jump += stride) {
+            for (int jump = defaultJump + 12; jump < Opcodes.next(original, offset); jump += stride) {
                 adjustWideJump(code, offset, jump);
             }
         }

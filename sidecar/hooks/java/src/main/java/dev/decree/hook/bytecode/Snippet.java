@@ -24,6 +24,12 @@ final class Snippet {
         push(Opcodes.LDC_W).u2(pool.addString(method.owner().name()));
     }
 
+    void loadMethodName() {
+        String name = String.join(
+                ".", method.owner().name().replace('/', '.'), method.member().name());
+        push(Opcodes.LDC_W).u2(pool.addString(name));
+    }
+
     void loadArgument(int index) {
         push(argumentType(index).opcode(Opcodes.ILOAD)).u1(method.slotOf(index));
     }

@@ -5,7 +5,7 @@
  * and JDK 17, 21 and 25 have no such API in common. A library on the boot class path could also hide the application's
  * own version of it.
  *
- * <p>The editor stays small because it only redirects references and adds calls at a method's entry and exits. It adds
+ * <p>The editor stays small because it only redirects references and inserts calls. It adds
  * no members, so the JVM accepts its output for a class that is already loaded. It adds no local variables, so it never
  * has to infer types or load a class.
  */

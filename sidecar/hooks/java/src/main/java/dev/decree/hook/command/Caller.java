@@ -31,9 +31,10 @@ public record Caller(String name, Role role) {
         }
     };
 
-    /** Inspects the stack, which takes a few microseconds. */
+    /** Finds the caller. Unless it is one of the {@link CallSites}, that takes several microseconds. */
     public static Caller find() {
-        return WALKER.walk(Caller::nearest);
+        String callSite = Scopes.callSite();
+        return callSite == null ? WALKER.walk(Caller::nearest) : new Caller(withoutNumbers(callSite), Role.APPLICATION);
     }
 
     /** Returns whether the caller gets the real clock and real randomness. */

@@ -33,7 +33,18 @@ public final class Scopes {
         private Frame top;
     }
 
-    private record Frame(Frame parent, Scope scope, Initialization initialization) {}
+    private static final class Frame {
+        private final Frame parent;
+        private final Scope scope;
+        private final Initialization initialization;
+        private String callSite;
+
+        Frame(Frame parent, Scope scope, Initialization initialization) {
+            this.parent = parent;
+            this.scope = scope;
+            this.initialization = initialization;
+        }
+    }
 
     private Scopes() {}
 
@@ -44,7 +55,7 @@ public final class Scopes {
 
     /** Returns the scope of the running code, or null unless it belongs to a command whose values still apply. */
     public static Scope current() {
-        Scope scope = STACKS.get().top.scope();
+        Scope scope = STACKS.get().top.scope;
         return scope != null && scope.isLive() ? scope : null;
     }
 
@@ -71,7 +82,7 @@ public final class Scopes {
     /** Leaves the current command until the next {@link #exit}. */
     public static void suspend() {
         Stack stack = STACKS.get();
-        stack.top = new Frame(stack.top, null, stack.top.initialization());
+        stack.top = new Frame(stack.top, null, stack.top.initialization);
     }
 
     /** Leaves the current command for a static initializer, which runs in whichever request first needs its class. */
@@ -84,8 +95,8 @@ public final class Scopes {
     public static void exit() {
         Stack stack = STACKS.get();
         // The JDK erases the thread-local variables of some of its own threads.
-        if (stack.top.parent() != null) {
-            stack.top = stack.top.parent();
+        if (stack.top.parent != null) {
+            stack.top = stack.top.parent;
         }
     }
 
@@ -94,9 +105,18 @@ public final class Scopes {
         NEW_THREADS.put(thread, scope);
     }
 
+    /** Returns what {@link CallSites} has noted in the current scope, or null. */
+    static String callSite() {
+        return STACKS.get().top.callSite;
+    }
+
+    static void setCallSite(String method) {
+        STACKS.get().top.callSite = method;
+    }
+
     /** Returns the fixed entropy of the running static initializer or of start-up, or null. */
     public static Entropy initialEntropy() {
-        Initialization initialization = STACKS.get().top.initialization();
+        Initialization initialization = STACKS.get().top.initialization;
         return initialization == null ? Initialization.startupEntropy() : initialization.entropy();
     }
 }

@@ -5,10 +5,13 @@ import static dev.decree.hook.bytecode.Advice.around;
 import static dev.decree.hook.bytecode.Advice.skipIf;
 import static dev.decree.hook.bytecode.Call.call;
 import static dev.decree.hook.bytecode.Operand.CLASS_NAME;
+import static dev.decree.hook.bytecode.Operand.METHOD_NAME;
 
 import dev.decree.hook.bytecode.Advice;
 import dev.decree.hook.bytecode.Call;
+import dev.decree.hook.bytecode.CallSiteEdit;
 import dev.decree.hook.bytecode.ClassFile;
+import dev.decree.hook.bytecode.Edit;
 import dev.decree.hook.bytecode.MethodInfo;
 import dev.decree.hook.bytecode.TooLargeException;
 import java.io.IOException;
@@ -34,14 +37,18 @@ import java.util.stream.Stream;
 import java.util.zip.ZipEntry;
 
 /**
- * An agent that adds advice to every method of every class, and a program that has the JVM verify the results. It also
- * runs on them, because the JDK's own classes are edited.
+ * An agent that adds advice to every method of every class and to many of its calls, and a program that has the JVM
+ * verify the results. It also runs on them, because the JDK's own classes are edited.
  */
 public final class EditEverything implements ClassFileTransformer {
     private static final Call NOTHING = call(EditEverything.class, "nothing");
     private static final Advice AROUND = around(call(EditEverything.class, "ignore", CLASS_NAME), NOTHING);
     private static final Advice AFTER = after(NOTHING);
     private static final Advice GUARD = skipIf(call(EditEverything.class, "never"));
+    private static final Edit JDK_CALLS = new CallSiteEdit(
+            List.of("java/.<init>", "java/.append", "java/.get", "java/.to"),
+            call(EditEverything.class, "ignore", METHOD_NAME),
+            NOTHING);
 
     private static final Set<String> SEEN = ConcurrentHashMap.newKeySet();
     private static final Queue<String> TOO_LARGE = new ConcurrentLinkedQueue<>();
@@ -99,6 +106,7 @@ public final class EditEverything implements ClassFileTransformer {
 
     private static byte[] edit(byte[] bytes) {
         ClassFile file = new ClassFile(bytes);
+        JDK_CALLS.applyTo(file);
         for (MethodInfo method : file.methods()) {
             if (method.isNamed("<init>")) {
                 AFTER.applyTo(method);
