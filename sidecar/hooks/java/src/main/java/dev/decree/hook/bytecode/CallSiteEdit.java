@@ -13,8 +13,8 @@ public final class CallSiteEdit implements Edit {
     /**
      * Describes the edit.
      *
-     * @param callees patterns such as {@code java/util/Random.next}, or {@code java/util/Date.<init>()} with
-     * parameters.     The class, the method and the descriptor each match as a prefix.
+     * @param callees patterns such as {@code java/util/Random.next} or {@code java/util/Date.<init>()}. The class, the
+     *     method and the descriptor each match as a prefix. The method must not be empty.
      * @param after is skipped if the callee throws
      */
     public CallSiteEdit(List<String> callees, Call before, Call after) {

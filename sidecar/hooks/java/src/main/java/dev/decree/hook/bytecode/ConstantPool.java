@@ -39,11 +39,12 @@ final class ConstantPool {
     private final byte[] bytes;
     /** For each entry, the offset of what follows its tag. */
     private final int[] offsets;
-    /** The indexes of the references to fields and methods. */
-    private final int[] references;
+    /** For each byte, the index of a reference to a field or method whose name begins with it, or 0. */
+    private final int[] firstReference = new int[256];
+    /** For each reference, the index of the next one whose name begins with the same byte, or 0. */
+    private final int[] nextReference;
 
     private final int end;
-    private int referenceCount;
     private int count;
     private final ByteWriter appended = new ByteWriter();
     private final Map<String, Integer> appendedTexts = new HashMap<>();
@@ -54,7 +55,9 @@ final class ConstantPool {
         this.bytes = bytes;
         count = ByteReader.u2(bytes, START - 2);
         offsets = new int[count];
-        references = new int[count];
+        nextReference = new int[count];
+        int[] references = new int[count];
+        int referenceCount = 0;
         int offset = START;
         int index = 1;
         while (index < count) {
@@ -67,6 +70,15 @@ final class ConstantPool {
             index += tag == LONG || tag == DOUBLE ? 2 : 1;
         }
         end = offset;
+        for (int i = 0; i < referenceCount; i++) {
+            chain(references[i]);
+        }
+    }
+
+    private void chain(int reference) {
+        int initial = bytes[offsets[nameOf(reference)] + 2] & 0xff;
+        nextReference[reference] = firstReference[initial];
+        firstReference[initial] = reference;
     }
 
     private int entrySize(int tag, int offset) {
@@ -118,8 +130,7 @@ final class ConstantPool {
     /** Returns the indexes of the references to a field or method. */
     List<Integer> findReferences(Member member) {
         List<Integer> found = new ArrayList<>();
-        for (int i = 0; i < referenceCount; i++) {
-            int index = references[i];
+        for (int index = firstReference[member.name().charAt(0)]; index != 0; index = nextReference[index]) {
             if (textEquals(nameOf(index), member.name())
                     && textEquals(descriptorOf(index), member.descriptor())
                     && textEquals(ownerOf(index), member.owner())) {
@@ -132,9 +143,8 @@ final class ConstantPool {
     /** Returns the indexes of the references whose owner, name and descriptor begin with those of any pattern. */
     Set<Integer> findReferencesByPrefix(Member[] patterns) {
         Set<Integer> found = new HashSet<>();
-        for (int i = 0; i < referenceCount; i++) {
-            int index = references[i];
-            for (Member pattern : patterns) {
+        for (Member pattern : patterns) {
+            for (int index = firstReference[pattern.name().charAt(0)]; index != 0; index = nextReference[index]) {
                 if (textStartsWith(nameOf(index), pattern.name())
                         && textStartsWith(descriptorOf(index), pattern.descriptor())
                         && textStartsWith(ownerOf(index), pattern.owner())) {
