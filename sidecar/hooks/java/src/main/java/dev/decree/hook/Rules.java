@@ -25,6 +25,7 @@ import dev.decree.hook.jdk.Waits;
 import dev.decree.hook.jdk.WallClock;
 import dev.decree.hook.libraries.DroolsTimers;
 import dev.decree.hook.libraries.EventLoops;
+import dev.decree.hook.libraries.H2;
 import dev.decree.hook.libraries.HibernateIds;
 import dev.decree.hook.servers.JdkServer;
 import dev.decree.hook.servers.Jetty;
@@ -73,6 +74,7 @@ final class Rules {
         add(NettyClients.rules());
 
         add(EventLoops.rules());
+        add(H2.rules());
         add(HibernateIds.rules());
         add(DroolsTimers.rules());
     }

@@ -45,6 +45,12 @@ public final class SecureGenerators {
         }
     }
 
+    /** Treats a generator as unseeded from now on, and returns it. */
+    public static SecureRandom forgetSeed(SecureRandom generator) {
+        IS_SEEDED.put(generator, false);
+        return generator;
+    }
+
     public static void onDraw(SecureRandom generator, byte[] bytes) {
         if (!canBeSeeded(generator) || !IS_SEEDED.getOrPut(generator, false)) {
             overwrite(bytes);

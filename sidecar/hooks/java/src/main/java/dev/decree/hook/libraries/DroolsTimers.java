@@ -38,7 +38,10 @@ public final class DroolsTimers {
                         "org/drools/core/time/impl/JDKTimerService",
                         "<init>(int) | reset()",
                         assignField("scheduler", replace)),
-                rule("org/drools/kiesession/session/StatefulKnowledgeSessionImpl", "startOperation(..)", runDueJobs));
+                rule("org/drools/kiesession/session/StatefulKnowledgeSessionImpl", "startOperation(..)", runDueJobs),
+                rule("org/drools/ruleunits/impl/sessions/RuleUnitExecutorImpl", "fireAllRules(..)", runDueJobs),
+                // Drools 7.
+                rule("org/drools/core/impl/StatefulKnowledgeSessionImpl", "startOperation(..)", runDueJobs));
     }
 
     public static Object replaceScheduler(Object timerService, Object original) {

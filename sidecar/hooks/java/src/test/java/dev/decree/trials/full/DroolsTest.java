@@ -9,6 +9,8 @@ import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import org.drools.core.impl.InternalRuleBase;
+import org.drools.ruleunits.impl.sessions.RuleUnitExecutorImpl;
 import org.junit.jupiter.api.Test;
 import org.kie.api.KieBase;
 import org.kie.api.conf.EventProcessingOption;
@@ -38,6 +40,7 @@ class DroolsTest {
     private static final class Engine {
         static final KieBase BASE =
                 new KieHelper().addContent(RULES, ResourceType.DRL).build(EventProcessingOption.STREAM);
+        static final RuleUnitExecutorImpl UNIT = new RuleUnitExecutorImpl((InternalRuleBase) BASE);
         static final Map<String, KieSession> SESSIONS = new HashMap<>();
     }
 
@@ -68,6 +71,18 @@ class DroolsTest {
         at(1, pay);
         at(1000, () -> insert("fast", System.currentTimeMillis()));
         assertEquals("[burst]", at(2, pay));
+    }
+
+    @Test
+    void aRuleUnitsWindowSlidesOnLogTime() throws Exception {
+        Scenario pay = () -> {
+            List<String> alerts = new ArrayList<>();
+            Engine.UNIT.getGlobalResolver().setGlobal("alerts", alerts);
+            Engine.UNIT.getDefaultEntryPoint().insert(System.currentTimeMillis());
+            Engine.UNIT.fireAllRules();
+            return alerts;
+        };
+        assertEquals(List.of("[]", "[]", "[]", "[burst]"), List.of(at(0, pay), at(40, pay), at(80, pay), at(90, pay)));
     }
 
     private static String at(int second, Scenario scenario) throws Exception {
