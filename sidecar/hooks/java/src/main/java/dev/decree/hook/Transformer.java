@@ -3,7 +3,6 @@ package dev.decree.hook;
 import dev.decree.hook.bytecode.ClassFile;
 import dev.decree.hook.bytecode.Edit;
 import dev.decree.hook.bytecode.Rule;
-import dev.decree.hook.command.Role;
 import dev.decree.hook.support.Status;
 import java.lang.instrument.ClassFileTransformer;
 import java.security.ProtectionDomain;
@@ -25,7 +24,8 @@ final class Transformer implements ClassFileTransformer {
     }
 
     @Override
-    public byte[] transform(ClassLoader loader, String name, Class<?> redefined, ProtectionDomain domain, byte[] bytes) {
+    public byte[] transform(
+            ClassLoader loader, String name, Class<?> redefined, ProtectionDomain domain, byte[] bytes) {
         if (name != null && name.startsWith(HOOK_PACKAGE)) {
             return null;
         }
@@ -46,12 +46,7 @@ final class Transformer implements ClassFileTransformer {
                 throw new IllegalArgumentException("it has no " + rule.edit());
             }
         }
-        if (!isInJdk && Role.of(name) != Role.INFRASTRUCTURE) {
-            for (Edit edit : rules.inApplication) {
-                edit.applyTo(file);
-            }
-        }
-        for (Edit edit : rules.everywhere) {
+        for (Edit edit : rules.generalEdits(name, isInJdk)) {
             edit.applyTo(file);
         }
     }
@@ -59,10 +54,20 @@ final class Transformer implements ClassFileTransformer {
     private void reportUnchanged(String name, Throwable error) {
         String className = name.replace('/', '.');
         String cause = error.getMessage() == null ? error.toString() : error.getMessage();
-        if (rules.forClass(name).isEmpty()) {
-            Status.warn("the hook left the class " + className + " unchanged, so it reads the real clock: " + cause);
-        } else {
+        if (isNeeded(name)) {
             Status.fail("The Java hook does not support this version of " + className + ": " + cause + ".");
+        } else {
+            Status.warn("the hook left the class " + className + " unchanged: " + cause);
         }
+    }
+
+    /** A shaded copy is often some driver's private one. If it is the application's server, the probe still fails. */
+    private boolean isNeeded(String name) {
+        for (Rule rule : rules.forClass(name)) {
+            if (rule.className().equals(name)) {
+                return true;
+            }
+        }
+        return false;
     }
 }

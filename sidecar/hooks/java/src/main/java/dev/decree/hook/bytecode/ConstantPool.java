@@ -3,8 +3,10 @@ package dev.decree.hook.bytecode;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 
 /**
  * The constant pool of a class. Existing entries keep their indexes, and new ones are appended.
@@ -37,11 +39,12 @@ final class ConstantPool {
     private final byte[] bytes;
     /** For each entry, the offset of what follows its tag. */
     private final int[] offsets;
-    /** The indexes of the references to fields and methods. */
-    private final int[] references;
+    /** For each byte, the index of a reference to a field or method whose name begins with it, or 0. */
+    private final int[] firstReference = new int[256];
+    /** For each reference, the index of the next one whose name begins with the same byte, or 0. */
+    private final int[] nextReference;
 
     private final int end;
-    private int referenceCount;
     private int count;
     private final ByteWriter appended = new ByteWriter();
     private final Map<String, Integer> appendedTexts = new HashMap<>();
@@ -52,7 +55,9 @@ final class ConstantPool {
         this.bytes = bytes;
         count = ByteReader.u2(bytes, START - 2);
         offsets = new int[count];
-        references = new int[count];
+        nextReference = new int[count];
+        int[] references = new int[count];
+        int referenceCount = 0;
         int offset = START;
         int index = 1;
         while (index < count) {
@@ -65,6 +70,15 @@ final class ConstantPool {
             index += tag == LONG || tag == DOUBLE ? 2 : 1;
         }
         end = offset;
+        for (int i = 0; i < referenceCount; i++) {
+            chain(references[i]);
+        }
+    }
+
+    private void chain(int reference) {
+        int initial = bytes[offsets[nameOf(reference)] + 2] & 0xff;
+        nextReference[reference] = firstReference[initial];
+        firstReference[initial] = reference;
     }
 
     private int entrySize(int tag, int offset) {
@@ -93,7 +107,11 @@ final class ConstantPool {
     }
 
     boolean textEquals(int index, String text) {
-        if (firstField(index) != text.length()) {
+        return firstField(index) == text.length() && textStartsWith(index, text);
+    }
+
+    private boolean textStartsWith(int index, String text) {
+        if (firstField(index) < text.length()) {
             return false;
         }
         int start = offsets[index] + 2;
@@ -112,13 +130,26 @@ final class ConstantPool {
     /** Returns the indexes of the references to a field or method. */
     List<Integer> findReferences(Member member) {
         List<Integer> found = new ArrayList<>();
-        for (int i = 0; i < referenceCount; i++) {
-            int index = references[i];
-            int nameAndType = secondField(index);
-            if (textEquals(firstField(nameAndType), member.name())
-                    && textEquals(secondField(nameAndType), member.descriptor())
-                    && textEquals(firstField(firstField(index)), member.owner())) {
+        for (int index = firstReference[member.name().charAt(0)]; index != 0; index = nextReference[index]) {
+            if (textEquals(nameOf(index), member.name())
+                    && textEquals(descriptorOf(index), member.descriptor())
+                    && textEquals(ownerOf(index), member.owner())) {
                 found.add(index);
+            }
+        }
+        return found;
+    }
+
+    /** Returns the indexes of the references whose owner, name and descriptor begin with those of any pattern. */
+    Set<Integer> findReferencesByPrefix(Member[] patterns) {
+        Set<Integer> found = new HashSet<>();
+        for (Member pattern : patterns) {
+            for (int index = firstReference[pattern.name().charAt(0)]; index != 0; index = nextReference[index]) {
+                if (textStartsWith(nameOf(index), pattern.name())
+                        && textStartsWith(descriptorOf(index), pattern.descriptor())
+                        && textStartsWith(ownerOf(index), pattern.owner())) {
+                    found.add(index);
+                }
             }
         }
         return found;
@@ -182,6 +213,18 @@ final class ConstantPool {
             throw new TooLargeException("the constant pool is full");
         }
         return count++;
+    }
+
+    private int ownerOf(int reference) {
+        return firstField(firstField(reference));
+    }
+
+    private int nameOf(int reference) {
+        return firstField(secondField(reference));
+    }
+
+    private int descriptorOf(int reference) {
+        return secondField(secondField(reference));
     }
 
     private int firstField(int index) {

@@ -25,13 +25,16 @@ public record Caller(String name, Role role) {
     private static final ClassValue<Caller> CLASSES = new ClassValue<>() {
         @Override
         protected Caller computeValue(Class<?> type) {
-            return new Caller(withoutNumbers(type.getName()).concat("."), Role.of(type.getName().replace('.', '/')));
+            return new Caller(
+                    withoutNumbers(type.getName()).concat("."),
+                    Role.of(type.getName().replace('.', '/')));
         }
     };
 
-    /** Inspects the stack, which takes a few microseconds. */
+    /** Finds the caller. Unless it is one of the {@link CallSites}, that takes several microseconds. */
     public static Caller find() {
-        return WALKER.walk(Caller::nearest);
+        String callSite = Scopes.callSite();
+        return callSite == null ? WALKER.walk(Caller::nearest) : new Caller(withoutNumbers(callSite), Role.APPLICATION);
     }
 
     /** Returns whether the caller gets the real clock and real randomness. */
@@ -57,7 +60,8 @@ public record Caller(String name, Role role) {
     /** What lies below a task on the stack depends on which thread has taken it. */
     private static boolean beginsTask(StackFrame frame) {
         Class<?> type = frame.getDeclaringClass();
-        return type == Scoped.class || type == ForkJoinTask.class && frame.getMethodName().equals("doExec");
+        return type == Scoped.class
+                || type == ForkJoinTask.class && frame.getMethodName().equals("doExec");
     }
 
     /** Removes the digits after each dollar sign. */
