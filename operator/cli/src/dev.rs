@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Each class has its own front and comparison. The sidecars of all classes form one Raft group. `replay` uses the same
-//! parts for `decree replay`. `handover` replaces the agents with a new revision.
+//! parts for `decree replay`. `handover` replaces the agents with a new revision, and `resync` repairs them.
 
 use std::future::pending;
 use std::time::Duration;
@@ -46,6 +46,7 @@ mod program;
 mod progress;
 mod relay;
 pub(crate) mod replay;
+pub(crate) mod resync;
 mod router;
 mod runtime;
 mod settings;
@@ -95,14 +96,20 @@ pub(crate) async fn run(options: Options) -> Result<()> {
         .prefix("decree-")
         .tempdir()
         .context("cannot create a temporary directory")?;
-    let mut agents = Agent::create_all(&state, sockets.path(), &mut ports)?;
+    let agents = Agent::create_all(&state, sockets.path(), &mut ports)?;
     let upstreams =
         options.run_upstream.iter().map(|flag| LocalUpstream::new(&flag.name, &flag.value, &mut ports));
     let upstreams = upstreams.collect::<Result<Vec<_>>>()?;
-    let configuration = Configuration::render(&spec, &state.saved, &agents, &upstreams)?;
+    let mut configuration = Configuration::render(&spec, &state.saved, &agents, &upstreams)?;
+    if state.is_new && export.is_none() {
+        configuration.await_first_copies(&spec.engine.spec);
+    }
+    if options.check_replay {
+        configuration.retain_history();
+    }
     if !options.no_reorder {
         let launches = configuration.launches.iter();
-        spec.notices.extend(launches.filter_map(|launch| enable_reordering(launch, &mut agents)));
+        spec.notices.extend(launches.filter_map(|launch| enable_reordering(launch, &agents)));
     }
     configuration.install(&agents)?;
     let hands_over = configuration.launches.iter().any(|launch| launch.rollout.is_some());
@@ -169,11 +176,12 @@ pub(crate) async fn run(options: Options) -> Result<()> {
             () = reload => {}
             _ = join_all(fronts) => {}
             _ = join_all(reports) => {}
+            () = resync::run(&options.state_dir, &classes, &spec.engine.spec, &configuration) => {}
         }
         monitor::wait_for_history(&agents).await;
         subscriptions::drain(&classes, &spec.engine).await;
         let checked = if options.check_replay {
-            check_replay(&classes, start_timeout, signaled_with(!hands_over)?).await
+            check_replay(&classes, &configuration, start_timeout, signaled_with(!hands_over)?).await
         } else {
             Ok(())
         };
@@ -202,10 +210,10 @@ pub(crate) async fn run(options: Options) -> Result<()> {
 }
 
 /// Makes the last copy of a class with keys reorder them, and returns a notice about that.
-fn enable_reordering(launch: &Launch, agents: &mut [Agent]) -> Option<String> {
-    let last = agents.iter_mut().rfind(|agent| agent.class == launch.class)?;
-    last.reorders = launch.has_keys() && launch.copies > 1;
-    last.reorders.then(|| {
+fn enable_reordering(launch: &Launch, agents: &[Agent]) -> Option<String> {
+    let last = agents.iter().rfind(|agent| agent.class == launch.class)?;
+    last.reorders.set(launch.has_keys() && launch.copies > 1);
+    last.reorders.get().then(|| {
         format!("{} delays and reorders commands to check their keys; --no-reorder turns that off", last.name)
     })
 }
@@ -213,12 +221,13 @@ fn enable_reordering(launch: &Launch, agents: &mut [Agent]) -> Option<String> {
 /// Checks one class at a time, so that the group keeps its quorum.
 async fn check_replay(
     classes: &[Class<'_>],
+    configuration: &Configuration,
     start_timeout: Duration,
     canceled: impl Future<Output = ()>,
 ) -> Result<()> {
     let check = async {
         for class in classes {
-            compare::replayed::check(class, start_timeout).await?;
+            compare::replayed::check(class, configuration, start_timeout).await?;
         }
         anyhow::Ok(())
     };
@@ -234,9 +243,16 @@ async fn serve(class: &Class<'_>, listener: TcpListener, options: &Options, hand
     let (reads, queue) = compare::reads::queue();
     let replicates = launch.apply_path.is_none();
     let reads = (options.compare_reads && replicates && launch.copies > 1).then_some(reads);
+    let takes_snapshots = options.check_replay && launch.has_snapshot_source;
+    let take_snapshots = async {
+        if takes_snapshots {
+            compare::replayed::snapshots::take_during_run(class).await;
+        }
+    };
     tokio::join!(
+        Box::pin(take_snapshots),
         Box::pin(compare::run(agents, launch, queue, statuses.subscribe())),
-        front::serve(listener, class, reads, hands_over),
+        front::serve(listener, class, reads, hands_over || takes_snapshots),
     );
 }
 
