@@ -102,7 +102,7 @@ pub(super) fn advise(source: Source, differences: &[Difference], hook: Hook, evi
              code serves its port, it {use_headers} {record_calls}"
         ),
         (None, Hook::On | Hook::Unavailable) => format!(
-            "{fact} Decree has hooks only in Python and Node, so this program {use_headers} {record_calls}"
+            "{fact} Decree has hooks only in Python, Node and Java, so this program {use_headers} {record_calls}"
         ),
     }
 }
