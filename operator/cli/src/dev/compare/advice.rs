@@ -118,10 +118,8 @@ pub(super) fn suspect_key(differences: &[Difference], reordering: Option<usize>,
     };
     let fits_reordering = plain.iter().all(|found| is_only_outlier(found));
     match Pattern::of(&others) {
-        // A race or a timeout has the same effect, but in any copy.
-        Pattern::Reordered | Pattern::ServerError if others.iter().all(|found| is_only_outlier(found)) => {
-            Suspicion::Possible
-        }
+        // A race has the same effect, but in any copy.
+        Pattern::Reordered if others.iter().all(|found| is_only_outlier(found)) => Suspicion::Possible,
         Pattern::Reordered | Pattern::ServerError => Suspicion::None,
         _ if plain.is_empty() => Suspicion::None,
         // With the hook, a command's generated values do not depend on its place in the order.
@@ -236,7 +234,7 @@ mod tests {
     #[test]
     fn a_server_error_in_one_copy_is_not_blamed_on_the_key() {
         let failed =
-            [Difference { place: Place::Status, values: ["500", "200", "200"].map(Into::into).into() }];
+            [Difference { place: Place::Status, values: ["200", "200", "500"].map(Into::into).into() }];
         assert_eq!(suspect_key(&failed, Some(2), Hook::On), Suspicion::None);
         assert!(advise(Source::Command, &failed, Hook::On).contains("Only some copies failed"));
     }

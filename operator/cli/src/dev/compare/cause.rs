@@ -6,7 +6,6 @@ use super::pattern::Pattern;
 const STABLE_GENERATOR: u32 = 4;
 
 const RACE: &str = "a race: parallel work within one command finishes in any order";
-const KEEP_ORDER: &str = "Collect its results in the order in which the work was started.";
 const UNCOVERED: &str = "The hook does not cover native code, background jobs or values from start-up.";
 
 /// What the last copy did before the comparison. Each trial follows only if the earlier ones found no difference.
@@ -41,14 +40,10 @@ impl Evidence {
         let has_hook = self.generator.is_some();
         Some(match (self.trial, pattern) {
             (Trial::Restored(position), _) => self.after_restore(position, pattern),
-            (_, Pattern::ServerError) => {
-                "Only some copies failed. See their output above for the cause, such as a \
-                timeout, a locked database or a call that differs from its record."
-                    .into()
-            }
+            (_, Pattern::ServerError) => self.about_server_errors(),
             (_, Pattern::Reordered) => format!(
                 "The copies have the same values in another order. That suggests {RACE}. {}",
-                self.remedy("orders the results of thread pools and calls", KEEP_ORDER)
+                self.about_order()
             ),
             (_, Pattern::Times) if has_hook => format!(
                 "Only times differ, although the hook is on. Waits advance a command's clock, so code that polls or \
@@ -61,7 +56,7 @@ impl Evidence {
             (Trial::Paused, _) => format!(
                 "A replay at full speed was equal, so the result depends on timing. Look for a timeout, for code that \
                  measures time, or for {RACE}. {}",
-                self.remedy("orders the results of thread pools and calls", KEEP_ORDER)
+                self.about_order()
             ),
             _ if !has_hook => return None,
             (_, Pattern::Generated) => self.about_generated_values(),
@@ -79,7 +74,7 @@ impl Evidence {
                 format!("If the values come from upstream {name}, record its calls with --record {name}.")
             }
             None if self.records_calls => {
-                "Calls through the upstreams are recorded, so only a call that bypasses them can differ."
+                "The upstreams' calls are recorded, but copies that send different requests get different answers."
                     .into()
             }
             None => {
@@ -96,9 +91,11 @@ impl Evidence {
         );
         let missing = "Save and load everything that commands depend on, including counters and seeded generators. \
                        Then run again with --reset, because the stored snapshots lack it.";
-        if self.generator.is_some() && pattern == Pattern::Generated {
+        // A shifted value that goes into a recorded call shows only as that call's failure.
+        let may_be_shifted = matches!(pattern, Pattern::Generated | Pattern::ServerError | Pattern::Unknown);
+        if self.generator.is_some() && may_be_shifted {
             format!(
-                "{fact} A new process repeats one-time work, such as filling a cache, and that shifts a command's \
+                "{fact} A new process repeats one-time work, such as filling a cache, and that can shift a command's \
                  random values. {} Otherwise the snapshot lacks some state. {missing}",
                 self.about_one_time_work()
             )
@@ -107,21 +104,46 @@ impl Evidence {
         }
     }
 
-    fn about_generated_values(&self) -> String {
-        // Without keys, all copies that start together do their one-time work in the same command.
-        let one_time_work = if self.has_keys {
+    fn about_server_errors(&self) -> String {
+        let cause = "Only some copies failed. Their output above may show why, such as a timeout or a locked database.";
+        if self.records_calls {
             format!(
-                " With keys, each copy may do one-time work, such as filling a cache, in another command. That shifts \
-                 the command's random values, even if the key is right. {}",
-                self.about_one_time_work()
+                "{cause} A recorded call fails if its request differs between copies. {}",
+                self.about_shifts()
+            )
+        } else if self.has_keys {
+            format!("{cause} State that commands with different keys share can also cause that.")
+        } else {
+            cause.into()
+        }
+    }
+
+    fn about_generated_values(&self) -> String {
+        format!(
+            "Generated values differ, although the hook is on. {} {UNCOVERED} {}",
+            self.about_shifts(),
+            self.about_calls()
+        )
+    }
+
+    /// Lists what moves or reorders a command's values between copies that have applied the same commands.
+    fn about_shifts(&self) -> String {
+        // Without keys, all such copies do their one-time work in the same command.
+        if self.has_keys {
+            let remedy = self.remedy("removes most of both", "Do such work at start-up.");
+            format!(
+                "Look for {RACE}. Also look for one-time work, such as filling a cache, which each copy may do in \
+                 another command even if the key is right. {remedy}"
             )
         } else {
-            String::new()
-        };
-        format!(
-            "Generated values differ, although the hook is on.{one_time_work} They also differ after {RACE}. \
-             {UNCOVERED} {}",
-            self.about_calls()
+            format!("Look for {RACE}. {}", self.about_order())
+        }
+    }
+
+    fn about_order(&self) -> String {
+        self.remedy(
+            "orders the results of thread pools and calls",
+            "Collect its results in the order in which the work was started.",
         )
     }
 
@@ -146,8 +168,14 @@ impl Evidence {
 mod tests {
     use super::*;
 
-    const PATTERNS: [Pattern; 5] =
-        [Pattern::ServerError, Pattern::Reordered, Pattern::Times, Pattern::Generated, Pattern::Other];
+    const PATTERNS: [Pattern; 6] = [
+        Pattern::Unknown,
+        Pattern::ServerError,
+        Pattern::Reordered,
+        Pattern::Times,
+        Pattern::Generated,
+        Pattern::Other,
+    ];
     const TRIALS: [Trial; 4] = [Trial::Live, Trial::Replay, Trial::Paused, Trial::Restored(7)];
 
     fn hooked(trial: Trial, generator: u32) -> Evidence {
@@ -167,7 +195,9 @@ mod tests {
             (Trial::Live, Pattern::Generated, "one-time work"),
             (Trial::Replay, Pattern::Times, "Waits advance"),
             (Trial::Paused, Pattern::Other, "depends on timing"),
+            (Trial::Live, Pattern::ServerError, "request differs"),
             (Trial::Restored(7), Pattern::Generated, "one-time work"),
+            (Trial::Restored(7), Pattern::Unknown, "one-time work"),
         ] {
             for generator in [2, 3, 4] {
                 let advice = hooked(trial, generator).explain(pattern).unwrap();

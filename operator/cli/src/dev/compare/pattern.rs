@@ -26,8 +26,10 @@ pub(super) enum Pattern {
     Times,
     /// IDs, tokens or random numbers differ.
     Generated,
-    /// Anything else, such as a counter. Also used if the values are unknown.
+    /// Anything else, such as a counter.
     Other,
+    /// The values could not be compared, for example because a copy has halted.
+    Unknown,
 }
 
 impl Pattern {

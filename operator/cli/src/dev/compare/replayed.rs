@@ -12,6 +12,7 @@ use decree_wire::heartbeat::{Trouble, reason};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::cause::Trial;
+use super::pattern::Pattern;
 use super::report::Reports;
 use super::{commands, sample, state};
 use crate::client::sidecar::status::Status;
@@ -136,7 +137,7 @@ impl Check<'_> {
             for (agent, status) in class.agents.iter().zip(&current) {
                 let Some(halted) = status.as_ref().and_then(Status::halted) else { continue };
                 if halted.trouble.as_ref().is_some_and(|trouble| trouble.reason == reason::HISTORY_MISMATCH) {
-                    reports.explain_failure();
+                    reports.explain_failure(Pattern::Unknown);
                 }
                 bail!("{} has halted. See its message above.", agent.name);
             }
@@ -145,7 +146,8 @@ impl Check<'_> {
                 && let Some(trouble) = snapshot_troubles(&current).find(|trouble| !known.contains(trouble))
             {
                 if trouble.reason == reason::SNAPSHOT_REJECTED {
-                    reports.explain_failure();
+                    // The state differs before any command has drawn a value.
+                    reports.explain_failure(Pattern::Other);
                 }
                 bail!(
                     "{} cannot restore the snapshot at position {position}: {}",
@@ -193,7 +195,7 @@ impl Check<'_> {
             && !reports.has_divergence()
             && fresh.troubles.iter().all(|trouble| trouble.reason != reason::NOT_DETERMINISTIC);
         if !is_equal {
-            reports.explain_failure();
+            reports.explain_failure(Pattern::Unknown);
             bail!(describe_failure(trial, &self.fresh.name));
         }
         if let Trial::Restored(position) = trial {

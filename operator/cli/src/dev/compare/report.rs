@@ -91,9 +91,9 @@ impl Reports {
     }
 
     /// Names the likely cause of a failure, unless a report has done so from the differing values.
-    pub(super) fn explain_failure(&self) {
+    pub(super) fn explain_failure(&self, pattern: Pattern) {
         if !self.has_divergence()
-            && let Some(cause) = self.evidence.explain(Pattern::Other)
+            && let Some(cause) = self.evidence.explain(pattern)
         {
             announce(&cause);
         }
