@@ -3,7 +3,7 @@
 use super::pattern::Pattern;
 
 /// The first generator with a stream for each function, ordered results and short waits that leave the clock alone.
-const STABLE_GENERATOR: u32 = 4;
+pub(super) const STABLE_GENERATOR: u32 = 4;
 
 const RACE: &str = "a race: parallel work within one command finishes in any order";
 const UNCOVERED: &str = "The hook does not cover native code, background jobs or values from start-up.";

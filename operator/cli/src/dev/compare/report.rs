@@ -4,8 +4,10 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use decree_wire::hook::Runtime;
+
 use super::advice::{Hook, Source, Suspicion, advise, suspect_key};
-use super::cause::{Evidence, Trial};
+use super::cause::{Evidence, STABLE_GENERATOR, Trial};
 use super::pattern::Pattern;
 use super::swap::{Swap, WRONG_KEY};
 use crate::dev::agent::Agent;
@@ -78,9 +80,14 @@ impl Reports {
             None => runtime::detect(agents).await.map_or(Hook::Unavailable, Hook::Off),
         };
         let unrecorded = launch.upstreams.iter().filter(|(_, is_recorded)| !**is_recorded);
+        let generator = match launch.hook {
+            // This hook follows the same rules, whichever generator the class names.
+            Some(Runtime::Java) => Some(STABLE_GENERATOR),
+            _ => launch.settings.extensions.deterministic.as_ref().map(|hook| hook.generator),
+        };
         let evidence = Evidence {
             trial,
-            generator: launch.settings.extensions.deterministic.as_ref().map(|hook| hook.generator),
+            generator,
             has_keys: launch.has_keys(),
             records_calls: launch.upstreams.values().any(|is_recorded| *is_recorded),
             unrecorded: unrecorded.map(|(name, _)| name.clone()).collect(),
