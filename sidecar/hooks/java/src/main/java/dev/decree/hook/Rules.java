@@ -27,6 +27,7 @@ import dev.decree.hook.libraries.DroolsTimers;
 import dev.decree.hook.libraries.EventLoops;
 import dev.decree.hook.libraries.H2;
 import dev.decree.hook.libraries.HibernateIds;
+import dev.decree.hook.libraries.WebFlux;
 import dev.decree.hook.servers.JdkServer;
 import dev.decree.hook.servers.Jetty;
 import dev.decree.hook.servers.Netty;
@@ -74,6 +75,7 @@ final class Rules {
         add(NettyClients.rules());
 
         add(EventLoops.rules());
+        add(WebFlux.rules());
         add(H2.rules());
         add(HibernateIds.rules());
         add(DroolsTimers.rules());
