@@ -1,6 +1,6 @@
 """Reports the CPU time that the hook adds to a Spring Boot service, at start-up and for each request.
 
-Usage: bench.py HOOK_JAR [STARTS [ROUNDS]]
+Usage: bench.py HOOK_JAR [STARTS [ROUNDS]], where STARTS is 0 or at least 2
 
 One service runs with the hook and one without. They start at the same time and receive short batches in turn, so that
 load on the machine affects them alike. Start-up lasts until the first response, and counts every thread. Requests are
@@ -52,6 +52,8 @@ class Service:
 
     def close(self) -> None:
         self.connection.close()
+        if self.process.poll() is not None:
+            print(f"a service ended early, with status {self.process.returncode}", file=sys.stderr)
         self.process.kill()
         self.process.wait()
 
@@ -158,7 +160,8 @@ def main() -> None:
         Path(directory, "status").mkdir()
         Path(directory, "token").write_text(TOKEN)
         print(f"{'':26}{'no hook':>12}{'hook adds':>12}{'median':>9}   quartiles")
-        compare_starts(hook, starts)
+        if starts:
+            compare_starts(hook, starts)
         compare_requests(hook, rounds)
 
 
