@@ -10,8 +10,8 @@ import java.security.ProtectionDomain;
 /**
  * Applies the rules to each class that loads. The JVM ignores a transformer's exceptions, so this reports them itself.
  *
- * <p>It runs while the JDK's own classes load. Neither it nor the editor may therefore use lambdas or {@code +} on
- * strings, except to report an error: linking those loads many classes, which the JVM would not transform.
+ * <p>It runs while the JDK's own classes load. Linking a lambda or a {@code +} on strings loads many more, which the
+ * JVM would not transform. This class and the editor therefore use those only to report an error.
  */
 final class Transformer implements ClassFileTransformer {
     private static final String HOOK_PACKAGE = "dev/decree/hook/";

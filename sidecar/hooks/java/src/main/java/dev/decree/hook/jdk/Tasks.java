@@ -168,9 +168,7 @@ public final class Tasks {
                 || name.equals("java.util.concurrent.ForkJoinTask$RunnableExecuteAction");
     }
 
-    /**
-     * A thread that joins one task may run any other meanwhile, so a task without a scope also leaves the current one.
-     */
+    /** A thread that joins one task may run any other meanwhile, so a read's task must leave the command. */
     public static void enterForkJoinTask(ForkJoinTask<?> task) {
         Scopes.resume(FORK_JOIN_SCOPES.remove(task));
     }

@@ -12,7 +12,6 @@ import static dev.decree.hook.bytecode.Rule.rule;
 import static dev.decree.hook.command.Scopes.scoped;
 
 import dev.decree.hook.bytecode.Advice;
-import dev.decree.hook.bytecode.Call;
 import dev.decree.hook.bytecode.Operand;
 import dev.decree.hook.bytecode.Rule;
 import dev.decree.hook.command.HookHeader;
@@ -48,38 +47,30 @@ public final class Jetty {
     /** Jetty 12 has classes of the same names as the optional ones here. */
     private static List<Rule> rulesUpTo11() {
         Operand connection = field("_httpConnection");
+        Advice takeHeader = skipIf(call(Jetty.class, "takeHeader", connection, argument(0)));
+        Advice inChannel = scoped(call(Jetty.class, "enterChannel", THIS));
+        Advice respond = skipIf(call(Jetty.class, "respondOnChannel", argument(0)));
         return List.of(
-                rule(
-                        SERVER + "HttpChannelOverHttp",
-                        "parsedHeader(HttpField)",
-                        skipIf(call(Jetty.class, "takeHeader", connection, argument(0)))),
+                rule(SERVER + "HttpChannelOverHttp", "parsedHeader(HttpField)", takeHeader),
                 rule(SERVER + "HttpChannelOverHttp", "recycle()", before(call(Requests.class, "end", connection))),
-                rule(SERVER + "HttpChannel", "handle()", scoped(call(Jetty.class, "enterChannel", THIS)))
-                        .optional(),
-                rule(
-                                SERVER + "Server",
-                                "handle(HttpChannel)",
-                                skipIf(call(Jetty.class, "respondOnChannel", argument(0))))
-                        .optional());
+                rule(SERVER + "HttpChannel", "handle()", inChannel).optional(),
+                rule(SERVER + "Server", "handle(HttpChannel)", respond).optional());
     }
 
     private static List<Rule> rulesFrom12() {
         String stream = SERVER + "internal/HttpConnection$HttpStreamOverHTTP1";
+        String state = SERVER + "internal/HttpChannelState";
         Advice inChannel = scoped(call(Jetty.class, "enterChannel", THIS));
-        Call hasReply = call(Jetty.class, "hasReply", argument(0));
-        Call respond = call(Jetty.class, "respond", argument(0), argument(1), argument(2));
+        Advice bindDemand = replaceArgument(0, call(Jetty.class, "bindDemand", argument(0)));
+        Advice respond = returnIf(
+                call(Jetty.class, "hasReply", argument(0)),
+                call(Jetty.class, "respond", argument(0), argument(1), argument(2)));
         return List.of(
                 rule(stream, "parsedHeader(HttpField)", skipIf(call(Jetty.class, "takeHeader", OUTER, argument(0)))),
                 rule(stream, "succeeded() | failed(Throwable)", before(call(Requests.class, "end", OUTER))),
-                rule(
-                        SERVER + "internal/HttpChannelState$HandlerInvoker",
-                        "run()",
-                        scoped(call(Jetty.class, "enterHandler", OUTER))),
-                rule(
-                        SERVER + "internal/HttpChannelState$ChannelRequest",
-                        "demand(Runnable)",
-                        replaceArgument(0, call(Jetty.class, "bindDemand", argument(0)))),
-                rule(SERVER + "Server", "handle(Request, Response, Callback)", returnIf(hasReply, respond))
+                rule(state + "$HandlerInvoker", "run()", scoped(call(Jetty.class, "enterHandler", OUTER))),
+                rule(state + "$ChannelRequest", "demand(Runnable)", bindDemand),
+                rule(SERVER + "Server", "handle(Request, Response, Callback)", respond)
                         .optional(),
                 // An asynchronous servlet is dispatched again through these.
                 rule("org/eclipse/jetty/ee8/nested/HttpChannel", "handle()", inChannel),
