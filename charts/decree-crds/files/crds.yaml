@@ -894,6 +894,13 @@ spec:
                       description: 'How a new revision of the application takes over. Default: it replays earlier commands.'
                       nullable: true
                       properties:
+                        initialState:
+                          description: Where the state of a new engine's pods comes from.
+                          enum:
+                          - EachPod
+                          - FirstPod
+                          nullable: true
+                          type: string
                         revision:
                           description: |-
                             With Handover, the revision that should be active: the value of its pods' annotation `decree.dev/revision`.
@@ -912,7 +919,9 @@ spec:
                           - Handover
                           type: string
                         timeout:
-                          description: 'How long commands may wait for a handover before it is aborted. Range: 1s to 24h. Default: 2m.'
+                          description: |-
+                            How long commands may wait for a handover, a resync or the first pod's start before that attempt is aborted.
+                            Range: 1s to 24h. Default: 2m.
                           maxLength: 16
                           nullable: true
                           type: string
@@ -985,6 +994,8 @@ spec:
                     rule: '!has(self.snapshot) || !has(self.replicate) || self.replicate.rules.all(r, !has(r.compact) || !r.compact)'
                   - message: rollout.strategy Handover requires spec.snapshots and snapshot.http or snapshot.volume, because a new revision must load the state instead of replaying commands. Set them, or use Replay.
                     rule: has(self.snapshot) || !has(self.rollout) || !has(self.rollout.strategy) || self.rollout.strategy != 'Handover'
+                  - message: rollout.initialState FirstPod requires spec.snapshots and snapshot.http or snapshot.volume, because the other pods must load the first pod's state. Set them, or use EachPod.
+                    rule: has(self.snapshot) || !has(self.rollout) || !has(self.rollout.initialState) || self.rollout.initialState != 'FirstPod'
                 maxItems: 16
                 minItems: 1
                 type: array
@@ -2896,7 +2907,7 @@ spec:
                   properties:
                     activation:
                       default: 0
-                      description: Number of completed handovers.
+                      description: Number of completed handovers and resyncs.
                       format: int64
                       type: integer
                     active:
@@ -2931,8 +2942,12 @@ spec:
                       format: int64
                       nullable: true
                       type: integer
+                    resync:
+                      description: Value of the last annotation `decree.dev/resync` that took effect.
+                      nullable: true
+                      type: string
                     step:
-                      description: 'Step of the handover in progress: Stopping, Saving, Loading or Replaying.'
+                      description: 'Step of the handover in progress: Stopping, Saving, Loading, Replaying or Starting.'
                       nullable: true
                       type: string
                     wanted:

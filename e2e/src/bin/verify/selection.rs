@@ -32,6 +32,8 @@ const DEFAULT_TIER: &[&str] = &[
     "guarantees::snapshots::total_loss::scaling_to_zero",
     // A new revision takes over under traffic, and is rolled back
     "guarantees::handover::a_deployment_is_released",
+    // Pods that all differ are repaired
+    "guarantees::handover::resync::a_resync_repairs",
     // Counters and sets. Circuit breakers, tracing and quotas have local tests with real processes.
     "guarantees::conflict_free::policies_decide_on_totals_with_raft",
     // Divergence is located, cleared and repaired
