@@ -4,8 +4,9 @@
 //! one activation must all have the same. A divergence gives every application but one other rules. The model follows
 //! that one, so the administrator chooses it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use decree_wire::heartbeat::Heartbeat;
 use decree_wire::position::Position;
 use decree_wire::resync::Resync;
 use decree_wire::rollout::StateSharing;
@@ -30,6 +31,8 @@ pub(crate) struct SharedStates {
     pub(crate) origin: Option<(Position, Position)>,
     /// The `Begin` entry of each completed resync.
     resyncs: Vec<Position>,
+    /// The pods that have ever diverged. A sidecar keeps its pending events until it notices a restart.
+    pub(crate) diverged: BTreeSet<String>,
     /// The position of the last entry.
     pub(crate) last: Position,
     /// How many crashes may still follow a step after the other faults have ended.
@@ -184,17 +187,26 @@ pub(crate) fn diverge(cluster: &Cluster) {
         instance.drift = Some(Drift { bits: world.rng.u64(1..), since: world.shared.last });
         instance.is_excused = true;
         world.damaged_pods.insert(pod.name().into());
+        world.shared.diverged.insert(pod.name().into());
     }
     world.damage[ROLLING].has_lost_state = true;
     world.count("divergences without a majority");
 }
 
+/// A pod cannot be chosen if it is blocked, or if its sidecar has restarted and lacks the pending events.
+fn prevents_resync(heartbeat: &Heartbeat) -> bool {
+    let failure = heartbeat.rollout.as_ref().and_then(|report| report.resync_failure.as_ref());
+    let waits_for_events =
+        |why: &str| why.contains("not emitted yet") || why.contains("still in step Saving");
+    heartbeat.poisoned.is_some() || failure.is_some_and(|last| last.count > 2 && waits_for_events(&last.why))
+}
+
 /// Makes a request, unless the last one can still take effect.
 fn repair(cluster: &mut Cluster, is_releasing: bool) {
-    let is_blocked =
-        |pod: &Pod| pod.heartbeat.as_ref().is_some_and(|(heartbeat, _)| heartbeat.poisoned.is_some());
-    if members(cluster).any(is_blocked) && !cluster.world.lock().has_faults {
-        // A blocked pod cannot be chosen.
+    let mut heartbeats =
+        members(cluster).filter_map(|pod| pod.heartbeat.as_ref()).map(|(heartbeat, _)| heartbeat);
+    if heartbeats.any(prevents_resync) && !cluster.world.lock().has_faults {
+        // The model cannot follow the choice of another pod.
         return cluster.replace_pods(has_drifted);
     }
     if let Some(last) = last_request(cluster)

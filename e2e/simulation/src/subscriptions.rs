@@ -47,8 +47,8 @@ pub(crate) fn observe(world: &mut World, at: Position, record: &Command) {
         && expected.iter().zip(&events).all(|((cause, body), event)| {
             *cause == event.cause && (*body == event.data || class.aborts_at(*cause) && event.data.is_empty())
         });
-    if !is_correct && world.damaged_pods.contains(&agent) {
-        // It has heard from no other agent for so long that it counts as the whole class.
+    if !is_correct && world.shared.diverged.contains(&agent) {
+        // Agents that are silent or catching up do not count, so it was its class's majority.
         world.count("events of a diverged agent that was alone");
     } else if !is_correct {
         world.fail(&format!(
