@@ -30,7 +30,8 @@ pub(crate) mod catalog;
 pub(crate) mod checked_json;
 pub(crate) mod command;
 mod compaction;
-pub(crate) mod confirmed;
+mod confirmed;
+pub(crate) mod copies;
 pub(crate) mod error;
 pub(crate) mod fuzz;
 pub(crate) mod local;
@@ -56,7 +57,7 @@ pub(crate) mod without_s3;
 
 use capture::Capture;
 use catalog::Catalog;
-use confirmed::Copies;
+use copies::Copies;
 use error::Error;
 use local::LocalStore;
 use manifest::{Lineage, Manifest};

@@ -6,10 +6,11 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::position::Position;
-use crate::rollout::is_revision;
 
 /// The last part of a request that waits for a release.
 const RELEASE: &str = "release";
+/// The maximum length of a pod's name or UID.
+const MAX_NAME: usize = 253;
 
 /// A request for a resync. Its text is `POD/UID/INSTANCE/ACTIVATION`, optionally followed by `/release`.
 ///
@@ -55,8 +56,10 @@ impl FromStr for Resync {
         else {
             return Err(InvalidResync);
         };
-        // Names and UIDs have the same limits as revisions.
-        if !is_revision(pod) || !is_revision(uid) {
+        let is_name = |name: &str| {
+            (1..=MAX_NAME).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_graphic())
+        };
+        if !is_name(pod) || !is_name(uid) {
             return Err(InvalidResync);
         }
         Ok(Self {

@@ -17,9 +17,9 @@ use crate::model::{self, Revision, State};
 use crate::overlap::{self, InFlight};
 use crate::process::Process;
 use crate::scenario::{CLASSES, Class, ClassId, ROLLING, SAVE_PATH};
-use crate::sharing::{self, Drift};
+use crate::shared_states::Drift;
 use crate::world::{HandoverStep, TakenStep, World};
-use crate::{handovers, upstream};
+use crate::{handovers, sharing, upstream};
 
 /// The payload of a command that kills the applications of the classes named after it.
 pub(crate) const KILL: &str = "kill";

@@ -9,7 +9,7 @@ use decree_sidecar::simulation::{Bucket, StoredSnapshot};
 
 use crate::process::Process;
 use crate::scenario::CLASSES;
-use crate::sharing_crashes::SharingStep;
+use crate::shared_states::SharingStep;
 use crate::world::World;
 
 /// One sidecar's connection to the bucket.

@@ -15,8 +15,11 @@ pub(crate) fn check_replica(pod: &Pod) {
     let mut world = pod.application.process.world.lock();
     let container = pod.application.container.lock();
     let Some(instance) = container.running.as_ref().filter(|instance| !instance.is_excused) else { return };
-    if world.scenario.shares_state && pod.class() == ROLLING {
-        sharing::check_secret(&mut world, pod, instance);
+    if world.scenario.shares_state
+        && pod.class() == ROLLING
+        && let Some(activation) = pod.sidecar.as_ref().and_then(|sidecar| sidecar.activation())
+    {
+        sharing::check_secret(&mut world, pod.name(), activation, instance.secret);
     }
     let model = &world.models[pod.class()];
     let state = &instance.state;

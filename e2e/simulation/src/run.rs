@@ -19,7 +19,7 @@ use crate::scenario::ROLLING;
 use crate::scheduler::Step;
 use crate::workload::Workload;
 use crate::world::{Report, World};
-use crate::{event_requests, handover_crashes, invariants, sharing, sharing_crashes, subscriptions};
+use crate::{divergence, event_requests, handover_crashes, invariants, sharing_crashes, subscriptions};
 
 const FAULT_PERIOD: Duration = Duration::from_secs(30);
 /// How long the agents may take to converge without faults, from the last new remedy.
@@ -49,7 +49,7 @@ pub(crate) async fn run(seed: u64) -> Result<Report, String> {
         if world.scenario.has_events { vec![Topic::default(), Topic::default()] } else { Vec::new() };
     let mut cluster = Cluster::new(Arc::new(Mutex::new(world)));
     if cluster.world.lock().scenario.shares_first_start {
-        sharing::configure(&mut cluster);
+        divergence::configure(&mut cluster);
     }
     let workload = Workload::new(&mut cluster);
     let factor = if cluster.world.lock().scenario.has_revisions(ROLLING) { ROLLOUT_TIME_FACTOR } else { 1 };
@@ -123,7 +123,7 @@ impl Run {
         }
         let is_releasing =
             self.workload.as_ref().is_some_and(|workload| workload.is_releasing(&self.cluster));
-        sharing::tick(&mut self.cluster, is_releasing);
+        divergence::tick(&mut self.cluster, is_releasing);
         self.cluster.tick();
         self.operator.tick(&mut self.cluster).await;
         event_requests::tick(&self.cluster);
@@ -164,7 +164,7 @@ impl Run {
 
     /// Amid the other faults, a restart ends most divergences before their resync does, and few meet a release.
     async fn diverge_once_more(&mut self, clients: &mut Clients) -> Result<(), String> {
-        sharing::diverge(&self.cluster);
+        divergence::diverge(&self.cluster);
         self.cluster.world.lock().shared.late_crashes = 2;
         let is_claimed = self.cluster.world.lock().releases.is_claimed;
         if let Some(workload) = &mut self.workload
@@ -228,7 +228,7 @@ impl Run {
                 heartbeats.map(|(heartbeat, _)| (&heartbeat.pod, &heartbeat.troubles)).collect();
             return Some(format!("the rollout of {workload:?} is not finished: {troubles:?}"));
         }
-        if let Some(pod) = sharing::diverged(&self.cluster)
+        if let Some(pod) = divergence::diverged(&self.cluster)
             && !world.damage[ROLLING].prevents_recovery()
         {
             let reports =

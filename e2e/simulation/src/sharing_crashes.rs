@@ -7,19 +7,6 @@ use crate::world::World;
 /// The probability that a party crashes at a step.
 const CRASH_RATE: f64 = 0.12;
 
-/// The steps that [`crate::handover_crashes`] does not know. Each is a note in the log, or a snapshot's manifest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SharingStep {
-    ResyncBegin,
-    ResyncStopped,
-    ResyncSnapshot,
-    ResyncActivate,
-    ResyncAbort,
-    FirstBegin,
-    OriginSnapshot,
-    OriginActivate,
-}
-
 macro_rules! names {
     ($($step:literal),*) => {
         [$([

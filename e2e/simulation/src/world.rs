@@ -18,7 +18,7 @@ use crate::scenario::{
     COMBINED_SEEDS, ClassId, KEYED_SEEDS, ONLY_COMBINED_FROM, SHARING_PERIOD, SHARING_SEEDS,
     SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario,
 };
-use crate::sharing::SharedStates;
+use crate::shared_states::SharedStates;
 
 pub(crate) type Shared = Arc<Mutex<World>>;
 

@@ -56,8 +56,8 @@ mod tests {
             flipped[at] ^= 1;
             assert_eq!(decode::<Vec<String>>("m", &flipped), Err(Error::Damaged("m".into())));
         }
-        let json = r#"{"format":3,"content":[]}"#;
+        let json = r#"{"format":4,"content":[]}"#;
         let newer = decode::<Vec<String>>("m", format!("{json}\n{:x}\n", Sha256::digest(json)).as_bytes());
-        assert_eq!(newer, Err(Error::Failed("m has snapshot format 3; upgrade this sidecar".into())));
+        assert_eq!(newer, Err(Error::Failed("m has snapshot format 4; upgrade this sidecar".into())));
     }
 }

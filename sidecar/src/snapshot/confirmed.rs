@@ -7,6 +7,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Snapshots;
 use super::capture::Capture;
+use super::copies::Copies;
 use super::error::Error;
 use super::publish::Published;
 use super::save::wait_for_events;
@@ -15,15 +16,6 @@ use crate::protocol::snapshot_key::SnapshotKey;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval between checks whether the other members have copied a snapshot. A class may be paused meanwhile.
 const COPY_POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// Which of this class's snapshots the other Raft members have, if there is no bucket.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Copies {
-    /// The newest one that every reachable member has.
-    pub(crate) on_all: Option<SnapshotKey>,
-    /// Those that a majority of the voters has.
-    pub(crate) on_majority: Vec<SnapshotKey>,
-}
 
 /// These methods may be called from any runtime. Their callers apply the timeouts.
 impl Snapshots {

@@ -23,7 +23,7 @@ use crate::log::Log;
 use crate::protocol::snapshot_key::SnapshotKey;
 use crate::snapshot::Snapshots;
 use crate::snapshot::catalog::{Catalog, trim_bound};
-use crate::snapshot::confirmed::Copies;
+use crate::snapshot::copies::Copies;
 use crate::snapshot::error::Error;
 use crate::snapshot::manifest::Manifest;
 use crate::snapshot::settings::Settings;
