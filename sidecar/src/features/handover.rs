@@ -32,9 +32,8 @@ mod resync;
 mod view;
 pub(crate) mod wiring;
 
-pub(crate) use resync::ResyncRole;
 use view::Shutdown;
-pub(crate) use view::{Holding, Participant, View};
+pub(crate) use view::{Holding, Participant, ResyncRole, View};
 
 /// How long a roll call waits for further answers after the first.
 const ROLL_CALL_TIME: Duration = Duration::from_millis(1500);

@@ -4,20 +4,11 @@ use decree_wire::resync::{Resync, ResyncFailure};
 use decree_wire::rollout::Role;
 use tokio::time::sleep;
 
-use super::view::has_backed_off;
+use super::view::{ResyncRole, has_backed_off};
 use super::{Handover, RETRY_DELAY, ReplicaFacts, View};
 use crate::protocol::note::Request;
 use crate::replica::Handle;
 use crate::util::ambient::now_ms;
-
-/// What the resync in progress means for an agent's outcomes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ResyncRole {
-    /// They count, whatever the other agents say.
-    Chosen,
-    /// They are about to be discarded.
-    Replaced,
-}
 
 impl Handover {
     /// `None` unless a resync is in progress.

@@ -46,6 +46,15 @@ pub(crate) enum Holding {
     StateOf(Option<Position>),
 }
 
+/// What the resync in progress means for an agent's outcomes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ResyncRole {
+    /// They count, whatever the other agents say.
+    Chosen,
+    /// They are about to be discarded.
+    Replaced,
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Shutdown {
     #[default]
