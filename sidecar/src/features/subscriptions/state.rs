@@ -9,7 +9,6 @@ use decree_wire::entry::{Body, Entry};
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::subscription::{Subscription, SubscriptionReport};
 
-use super::AgentFacts;
 use super::pending::Pending;
 use super::quorum::Quorum;
 use super::selection::CommandEvents;
@@ -154,10 +153,10 @@ impl State {
     /// The position before which this agent may append its events. `None` until it has found the other agents.
     ///
     /// A reset of the digests confirms every earlier event once the replicas reach it. They cannot if those events fill
-    /// their queues first, so a long queue needs no majority up to a reset.
-    pub(super) fn confirmed(&self, facts: AgentFacts) -> Option<Position> {
+    /// their queues first, so a long queue needs no majority up to a reset. Nor does an agent that a resync has chosen.
+    pub(super) fn confirmed(&self, is_chosen: bool) -> Option<Position> {
         let agreed = self.quorum.confirmed(self.pending.next)?;
-        if facts.is_chosen {
+        if is_chosen {
             Some(self.pending.next)
         } else if self.pending.has_backlog() {
             Some(agreed.max(self.digests_reset_at.min(self.pending.next)))
