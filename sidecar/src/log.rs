@@ -6,6 +6,7 @@ use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use decree_wire::ancestor::Ancestor;
 use decree_wire::command::Command;
 use decree_wire::control::Control;
@@ -13,7 +14,8 @@ use decree_wire::entry::Entry;
 use decree_wire::heartbeat::reason;
 use decree_wire::position::{Incarnation, Position};
 use decree_wire::record::{self, Record};
-use sha2::{Digest, Sha256};
+
+use crate::util::sha256::Sha256;
 
 pub mod conformance;
 pub mod failures;
@@ -134,19 +136,28 @@ impl EntryFingerprint {
     /// Computes the fingerprint of a record.
     #[must_use]
     pub fn of(record: &Record, log_time: i64, leader_epoch: Option<i32>) -> Self {
+        Self::of_parts(record.value.as_deref(), &record.headers, log_time, leader_epoch)
+    }
+
+    pub(crate) fn of_parts(
+        value: Option<&[u8]>,
+        headers: &[(impl AsRef<str>, Option<Bytes>)],
+        log_time: i64,
+        leader_epoch: Option<i32>,
+    ) -> Self {
         let mut hash = Sha256::new();
         let mut field = |bytes: Option<&[u8]>| {
             // The length prefix keeps field boundaries unambiguous, and distinguishes absent from empty.
-            hash.update(bytes.map_or(u64::MAX, |b| b.len() as u64).to_be_bytes());
+            hash.update(&bytes.map_or(u64::MAX, |b| b.len() as u64).to_be_bytes());
             hash.update(bytes.unwrap_or_default());
         };
         field(Some(&log_time.to_be_bytes()));
-        field(record.value.as_deref());
-        for (header, value) in &record.headers {
-            field(Some(header.as_bytes()));
+        field(value);
+        for (header, value) in headers {
+            field(Some(header.as_ref().as_bytes()));
             field(value.as_deref());
         }
-        Self { hash: hash.finalize().into(), leader_epoch }
+        Self { hash: hash.finish(), leader_epoch }
     }
 }
 

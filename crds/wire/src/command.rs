@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
+use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use crate::attributes::{TYPE_IMPORT, TYPE_SCHEDULE, TYPE_SUBSCRIPTION, TYPE_TOTALS, name};
 use crate::position::{EngineName, Incarnation, Position};
@@ -203,19 +203,19 @@ impl Command {
             self.content_type.as_deref().map(str::as_bytes),
             Some(&self.payload),
         ];
-        let mut hash = Sha256::new();
+        let mut hash = Context::new(&SHA256);
         for part in parts {
             // The length prefix keeps field boundaries unambiguous. The tag distinguishes absent from empty.
             match part {
                 Some(bytes) => {
-                    hash.update([1]);
-                    hash.update((bytes.len() as u64).to_be_bytes());
+                    hash.update(&[1]);
+                    hash.update(&(bytes.len() as u64).to_be_bytes());
                     hash.update(bytes);
                 }
-                None => hash.update([0]),
+                None => hash.update(&[0]),
             }
         }
-        Fingerprint(hash.finalize().into())
+        Fingerprint(hash.finish().as_ref().try_into().expect("a SHA-256 has 32 bytes"))
     }
 }
 

@@ -1,7 +1,9 @@
 //! Builds the HTTP headers with which a command is delivered. They are identical in every agent.
 
 use std::borrow::Cow;
+use std::fmt::{self, Display, Write};
 
+use bytes::BytesMut;
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
@@ -42,41 +44,33 @@ pub struct Place<'a> {
 /// All CloudEvents attributes are included. A record without an ID or source gets its derived identity.
 #[must_use]
 pub fn apply_headers(command: &Command, identity: &Identity, place: Place<'_>) -> HeaderMap {
-    let mut out = preallocate(command);
+    let mut out = Builder::with_request_headers(command);
     let default_type = if command.request.is_some() { TYPE_HTTP } else { TYPE_COMMAND };
-    for (header, value) in command.request.iter().flat_map(|r| &r.headers) {
-        append(&mut out, header, value);
-    }
-    out.insert(&CE_SPECVERSION, HeaderValue::from_static(SPEC_VERSION));
-    insert_encoded(&mut out, &CE_ID, &identity.id);
-    insert_encoded(&mut out, &CE_SOURCE, &identity.source);
-    insert_encoded(&mut out, &CE_TYPE, command.kind.as_deref().unwrap_or(default_type));
+    out.headers.insert(&CE_SPECVERSION, HeaderValue::from_static(SPEC_VERSION));
+    out.insert_encoded(&CE_ID, &identity.id);
+    out.insert_encoded(&CE_SOURCE, &identity.source);
+    out.insert_encoded(&CE_TYPE, command.kind.as_deref().unwrap_or(default_type));
     for (attribute, value) in command.extensions.iter().filter(|(attribute, _)| *attribute != name::ENTROPY) {
-        extension(&mut out, attribute, value);
+        out.insert_extension(attribute, value);
     }
     if let Some(time) = &command.time {
-        extension(&mut out, name::TIME, time);
+        out.insert_extension(name::TIME, time);
     }
     if let Some(request) = &command.request {
-        extension(&mut out, name::METHOD, &request.method);
-        extension(&mut out, name::TARGET, &request.target);
+        out.insert_extension(name::METHOD, &request.method);
+        out.insert_extension(name::TARGET, &request.target);
     }
-    place_headers(&mut out, command, place);
-    out
+    out.finish(command, place)
 }
 
 /// Builds the headers for a replicated request: the original headers plus the command's identity and log
 /// metadata.
 #[must_use]
 pub fn replicate_headers(command: &Command, identity: &Identity, place: Place<'_>) -> HeaderMap {
-    let mut out = preallocate(command);
-    for (header, value) in command.request.iter().flat_map(|r| &r.headers) {
-        append(&mut out, header, value);
-    }
-    insert_encoded(&mut out, &CE_ID, &identity.id);
-    insert_encoded(&mut out, &CE_SOURCE, &identity.source);
-    place_headers(&mut out, command, place);
-    out
+    let mut out = Builder::with_request_headers(command);
+    out.insert_encoded(&CE_ID, &identity.id);
+    out.insert_encoded(&CE_SOURCE, &identity.source);
+    out.finish(command, place)
 }
 
 /// Encodes the value of a CloudEvents attribute for an HTTP header.
@@ -88,10 +82,12 @@ pub fn encode_attribute(value: &str) -> Cow<'_, str> {
 /// Formats log time as RFC 3339 in UTC, with milliseconds.
 #[must_use]
 pub fn format_time(milliseconds: i64) -> String {
-    match jiff::Timestamp::from_millisecond(milliseconds) {
-        Ok(time) => format!("{time:.3}"),
-        Err(_) => String::from("1970-01-01T00:00:00.000Z"), // no usable timestamp
-    }
+    display_time(milliseconds).to_string()
+}
+
+fn display_time(milliseconds: i64) -> impl Display {
+    let time = jiff::Timestamp::from_millisecond(milliseconds).unwrap_or(jiff::Timestamp::UNIX_EPOCH);
+    fmt::from_fn(move |f| write!(f, "{time:.3}"))
 }
 
 /// Parses the output of [`format_time`] into milliseconds since the Unix epoch.
@@ -100,55 +96,66 @@ pub fn parse_time(text: &str) -> Option<i64> {
     text.parse::<jiff::Timestamp>().ok().map(jiff::Timestamp::as_millisecond)
 }
 
-fn place_headers(out: &mut HeaderMap, command: &Command, place: Place<'_>) {
-    for (header, value) in [
-        (CONTENT_TYPE, &command.content_type),
-        (HeaderName::from_static(TRACEPARENT), &command.traceparent),
-        (HeaderName::from_static(TRACESTATE), &command.tracestate),
-    ] {
-        if let Some(value) = value {
-            insert_plain(out, &header, value);
+/// Collects the headers of one delivery.
+struct Builder {
+    headers: HeaderMap,
+    /// The values share this allocation, if they fit.
+    values: BytesMut,
+}
+
+impl Builder {
+    /// Starts with the headers of a replicated request. A Kafka producer or an older sidecar may have stored any name.
+    fn with_request_headers(command: &Command) -> Self {
+        const USUAL_HEADERS: usize = 10;
+        let stored = command.request.as_ref().map_or(&[][..], |request| &request.headers);
+        let mut headers = HeaderMap::with_capacity(USUAL_HEADERS + command.extensions.len() + stored.len());
+        for (name, value) in stored {
+            if !header::is_set_at_delivery(name)
+                && let Ok(name) = HeaderName::from_bytes(name.as_bytes())
+                && let Ok(value) = HeaderValue::from_maybe_shared(value.clone())
+            {
+                headers.append(name, value);
+            }
+        }
+        Self { headers, values: BytesMut::with_capacity(256) }
+    }
+
+    /// Inserts an optional CloudEvents attribute, whose header name is built at run time.
+    fn insert_extension(&mut self, attribute: &str, value: &str) {
+        if let Ok(header) = HeaderName::from_bytes(format!("{HTTP_PREFIX}{attribute}").as_bytes()) {
+            self.insert_encoded(&header, value);
         }
     }
-    out.insert(&POSITION, place.position.0.into());
-    insert_plain(out, &TIME, &format_time(place.log_time));
-    insert_plain(out, &SEED, &format!("{:016x}", seed(place.incarnation, place.position)));
-    out.insert(&VERSION, command.version.unwrap_or(1).into());
-}
 
-/// Allocates a map large enough for all headers of a delivery, to avoid rehashing.
-fn preallocate(command: &Command) -> HeaderMap {
-    const FIXED_HEADERS: usize = 16;
-    let request = command.request.as_ref().map_or(0, |request| request.headers.len());
-    HeaderMap::with_capacity(FIXED_HEADERS + command.extensions.len() + request)
-}
-
-/// Inserts an optional CloudEvents attribute, whose header name is built at run time.
-fn extension(out: &mut HeaderMap, attribute: &str, value: &str) {
-    if let Ok(header) = HeaderName::from_bytes(format!("{HTTP_PREFIX}{attribute}").as_bytes()) {
-        insert_encoded(out, &header, value);
+    fn insert_encoded(&mut self, header: &HeaderName, value: &str) {
+        self.insert(header, utf8_percent_encode(value, PERCENT_ENCODED));
     }
-}
 
-fn insert_encoded(out: &mut HeaderMap, header: &HeaderName, value: &str) {
-    insert_plain(out, header, &encode_attribute(value));
-}
-
-fn insert_plain(out: &mut HeaderMap, header: &HeaderName, value: &str) {
-    if let Ok(value) = HeaderValue::from_str(value) {
-        out.insert(header, value);
+    /// Leaves out a value that HTTP does not allow.
+    fn insert(&mut self, header: &HeaderName, value: impl Display) {
+        // Writing to memory cannot fail.
+        let _ = write!(self.values, "{value}");
+        if let Ok(value) = HeaderValue::from_maybe_shared(self.values.split().freeze()) {
+            self.headers.insert(header, value);
+        }
     }
-}
 
-/// Appends a header of a replicated request. A Kafka producer or an older sidecar may have stored any name.
-fn append(out: &mut HeaderMap, header: &str, value: &[u8]) {
-    if header::is_set_at_delivery(header) {
-        return;
-    }
-    if let Ok(header) = HeaderName::from_bytes(header.as_bytes())
-        && let Ok(value) = HeaderValue::from_bytes(value)
-    {
-        out.append(header, value);
+    /// Adds the headers that end every delivery.
+    fn finish(mut self, command: &Command, place: Place<'_>) -> HeaderMap {
+        for (header, value) in [
+            (CONTENT_TYPE, &command.content_type),
+            (const { HeaderName::from_static(TRACEPARENT) }, &command.traceparent),
+            (const { HeaderName::from_static(TRACESTATE) }, &command.tracestate),
+        ] {
+            if let Some(value) = value {
+                self.insert(&header, value);
+            }
+        }
+        self.insert(&POSITION, place.position.0);
+        self.insert(&TIME, display_time(place.log_time));
+        self.insert(&SEED, format_args!("{:016x}", seed(place.incarnation, place.position)));
+        self.insert(&VERSION, command.version.unwrap_or(1));
+        self.headers
     }
 }
 

@@ -1,6 +1,6 @@
 //! Converts between entries and Kafka records, using the binary mode of the CloudEvents 1.0 Kafka binding.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use http::{HeaderName, HeaderValue, Method};
 
 use crate::attributes::{
@@ -55,31 +55,49 @@ pub struct Record {
 /// Encodes a command as a record.
 #[must_use]
 pub fn encode_command(command: &Command) -> Record {
-    let mut out = Writer(Vec::with_capacity(12));
+    let mut headers = Vec::with_capacity(12);
+    // The values share one allocation, if they fit.
+    let mut values = BytesMut::with_capacity(256);
+    for_each_header(command, |prefix, name, value| {
+        values.extend_from_slice(value);
+        headers.push(([prefix, name].concat(), Some(values.split().freeze())));
+    });
+    Record { value: Some(command.payload.clone()), headers }
+}
+
+/// Visits the headers that [`encode_command`] produces, in order. `visit` gets a prefix and the rest of each name, and
+/// the value.
+pub fn for_each_header(command: &Command, mut visit: impl FnMut(&str, &str, &[u8])) {
+    let mut optional = |prefix, name, value: Option<&str>| {
+        if let Some(value) = value {
+            visit(prefix, name, value.as_bytes());
+        }
+    };
+    let mut attribute = |name, value: Option<&str>| optional(RECORD_PREFIX, name, value);
     let default_type = if command.request.is_some() { TYPE_HTTP } else { TYPE_COMMAND };
-    out.attribute(name::SPECVERSION, Some(SPEC_VERSION));
-    out.attribute(name::ID, command.id.as_deref().map(copied));
-    out.attribute(name::SOURCE, command.source.as_deref().map(copied));
-    out.attribute(name::TYPE, Some(command.kind.as_deref().map_or_else(|| default_type.into(), copied)));
-    out.attribute(name::TIME, command.time.as_deref().map(copied));
-    out.attribute(name::VERSION, command.version.map(|v| v.to_string()));
-    out.attribute(name::HEAD, command.head.map(|p| p.0.to_string()));
+    attribute(name::SPECVERSION, Some(SPEC_VERSION));
+    attribute(name::ID, command.id.as_deref());
+    attribute(name::SOURCE, command.source.as_deref());
+    attribute(name::TYPE, Some(command.kind.as_deref().unwrap_or(default_type)));
+    attribute(name::TIME, command.time.as_deref());
+    attribute(name::VERSION, command.version.map(|version| version.to_string()).as_deref());
+    attribute(name::HEAD, command.head.map(|head| head.0.to_string()).as_deref());
     if let Some(request) = &command.request {
-        out.attribute(name::METHOD, Some(copied(&request.method)));
-        out.attribute(name::TARGET, Some(copied(&request.target)));
+        attribute(name::METHOD, Some(&request.method));
+        attribute(name::TARGET, Some(&request.target));
     }
-    for (extension, value) in command.extensions.iter().filter(|(extension, _)| *extension != name::PROPOSER)
-    {
-        out.attribute(extension, Some(copied(value)));
+    for (extension, value) in &command.extensions {
+        if extension != name::PROPOSER {
+            attribute(extension, Some(value));
+        }
     }
-    out.plain(header::PROPOSER, command.proposing_class().map(copied));
-    out.plain(CONTENT_TYPE, command.content_type.as_deref().map(copied));
-    out.plain(TRACEPARENT, command.traceparent.as_deref().map(copied));
-    out.plain(TRACESTATE, command.tracestate.as_deref().map(copied));
-    for (header, value) in command.request.iter().flat_map(|r| &r.headers) {
-        out.0.push((format!("{REQUEST_HEADER_PREFIX}{header}"), Some(value.clone())));
+    optional("", header::PROPOSER, command.proposing_class());
+    optional("", CONTENT_TYPE, command.content_type.as_deref());
+    optional("", TRACEPARENT, command.traceparent.as_deref());
+    optional("", TRACESTATE, command.tracestate.as_deref());
+    for (header, value) in command.request.iter().flat_map(|request| &request.headers) {
+        visit(REQUEST_HEADER_PREFIX, header, value);
     }
-    Record { value: Some(command.payload.clone()), headers: out.0 }
 }
 
 /// Encodes a control entry as a record.
@@ -147,10 +165,13 @@ impl Writer {
 /// This decodes at [`crate::PROTOCOL_LEVEL`]. A replica must pass the result to [`restrict_to_level`].
 #[must_use]
 pub fn decode(record: &Record) -> Body {
-    match read(record) {
-        Ok(body) => body,
-        Err(reason) => Body::Void(reason),
-    }
+    decode_parts(record.value.as_ref(), &record.headers)
+}
+
+/// Like [`decode`], for a caller that borrows the headers' names.
+#[must_use]
+pub fn decode_parts(value: Option<&Bytes>, headers: &[(impl AsRef<str>, Option<Bytes>)]) -> Body {
+    read(value, headers).unwrap_or_else(Body::Void)
 }
 
 /// Changes a decoded record to what it means at the log's protocol `level`.
@@ -174,20 +195,32 @@ fn reserved_type(kind: &str) -> String {
 /// # Errors
 /// Returns a message that names the exceeded limit.
 pub fn check_limits(record: &Record) -> Result<(), String> {
-    let size = record.value.as_ref().map_or(0, Bytes::len);
+    check_parts(record.value.as_ref(), &record.headers)
+}
+
+/// Like [`check_limits`], for a caller that borrows the headers' names.
+///
+/// # Errors
+/// Returns a message that names the exceeded limit.
+pub fn check_parts(
+    value: Option<&Bytes>,
+    headers: &[(impl AsRef<str>, Option<Bytes>)],
+) -> Result<(), String> {
+    let size = value.map_or(0, Bytes::len);
     if size > MAX_VALUE {
         return Err(format!("the record's value is {size} bytes, over the limit of {MAX_VALUE}"));
     }
-    if record.headers.len() > MAX_HEADERS {
+    if headers.len() > MAX_HEADERS {
         return Err(format!("the record has more than {MAX_HEADERS} headers"));
     }
-    let command_headers = || record.headers.iter().filter(|(header, _)| is_command_header(header));
+    let command_headers = || headers.iter().filter(|(header, _)| is_command_header(header.as_ref()));
     let count = command_headers().count();
     if count > MAX_OWN_HEADERS {
         return Err(format!("the command has {count} headers, over the limit of {MAX_OWN_HEADERS}"));
     }
-    let bytes: usize =
-        command_headers().map(|(name, value)| name.len() + value.as_ref().map_or(0, Bytes::len)).sum();
+    let bytes: usize = command_headers()
+        .map(|(name, value)| name.as_ref().len() + value.as_ref().map_or(0, Bytes::len))
+        .sum();
     if bytes > MAX_OWN_HEADER_BYTES {
         return Err(format!(
             "the command's headers total {bytes} bytes, over the limit of {MAX_OWN_HEADER_BYTES}"
@@ -203,16 +236,16 @@ fn is_command_header(header: &str) -> bool {
         || [CONTENT_TYPE, TRACEPARENT, TRACESTATE].contains(&header)
 }
 
-fn read(record: &Record) -> Result<Body, String> {
-    check_limits(record)?;
-    let payload = record.value.clone().unwrap_or_default();
+fn read(value: Option<&Bytes>, record_headers: &[(impl AsRef<str>, Option<Bytes>)]) -> Result<Body, String> {
+    check_parts(value, record_headers)?;
+    let payload = value.cloned().unwrap_or_default();
     let mut command = Command { payload, ..Command::default() };
     let mut kind = None;
     let mut method = None;
     let mut target = None;
     let mut headers = Vec::new();
-    for (header_name, value) in &record.headers {
-        let header = header_name.as_str();
+    for (header_name, value) in record_headers {
+        let header = header_name.as_ref();
         let bytes = value.as_deref().unwrap_or_default();
         if let Some(attribute) = header.strip_prefix(RECORD_PREFIX) {
             let text = text(header, bytes)?;
@@ -315,7 +348,8 @@ fn extension(command: &mut Command, attribute: &str, value: String) -> Result<()
 }
 
 fn request_header(name: &str, value: Bytes) -> Result<(String, Bytes), String> {
-    let valid = HeaderName::from_bytes(name.as_bytes()).is_ok() && HeaderValue::from_bytes(&value).is_ok();
+    let valid = HeaderName::from_bytes(name.as_bytes()).is_ok()
+        && HeaderValue::from_maybe_shared(value.clone()).is_ok();
     if valid {
         Ok((name.to_ascii_lowercase(), value))
     } else {

@@ -406,7 +406,10 @@ impl RaftLog {
 #[async_trait]
 impl Log for RaftLog {
     async fn append(&self, entry: &NewEntry) -> Result<Position, Error> {
-        let record = codec::encode_record(&entry.record()?);
+        let record = match entry {
+            NewEntry::Command(command) => codec::encode_command(command).map_err(Error::TooLarge)?,
+            NewEntry::Control(_) => codec::encode_record(&entry.record()?),
+        };
         let index = self.appends.append(record).await?;
         if self.node.is_published() {
             self.wait_until_published(index).await?;

@@ -1,12 +1,13 @@
 //! Tracks commands that this agent has committed but not yet applied, so that a retry needs no second log
 //! entry.
 
-use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
+use std::collections::{BTreeMap, VecDeque};
 
 use decree_wire::command::{Fingerprint, Identity};
 use decree_wire::position::Position;
 use parking_lot::Mutex;
+
+use crate::replica::IdentityKey;
 
 /// Maximum number of tracked commands.
 const MAX_TRACKED: usize = 4096;
@@ -18,15 +19,15 @@ pub(super) struct PendingCommands(Mutex<PendingIndex>);
 #[derive(Debug, Default)]
 struct PendingIndex {
     /// In insertion order.
-    order: VecDeque<(Arc<Identity>, Position)>,
+    order: VecDeque<(IdentityKey, Position)>,
     /// An identity has several positions only if the commands differ in content.
-    positions: HashMap<Arc<Identity>, Vec<(Position, Fingerprint)>>,
+    positions: BTreeMap<(IdentityKey, Position), Fingerprint>,
 }
 
 impl PendingCommands {
     /// The first position recorded for an identity, regardless of content.
     pub(super) fn position(&self, identity: &Identity) -> Option<Position> {
-        self.0.lock().positions.get(identity)?.first().map(|(position, _)| *position)
+        self.0.lock().entries(identity, Position(0)).next().map(|(position, _)| position)
     }
 
     /// The position of an identical command at or after `next`. A command with the same identity but
@@ -38,8 +39,10 @@ impl PendingCommands {
         fingerprint: Fingerprint,
         next: Position,
     ) -> Option<Position> {
-        let is_identical = |entry: &&(Position, Fingerprint)| entry.0 >= next && entry.1 == fingerprint;
-        self.0.lock().positions.get(identity)?.iter().find(is_identical).map(|(position, _)| *position)
+        self.0
+            .lock()
+            .entries(identity, next)
+            .find_map(|(position, other)| (other == fingerprint).then_some(position))
     }
 
     /// Records a command. Drops those before `next`, which are applied, and the oldest if the limit is
@@ -55,20 +58,23 @@ impl PendingCommands {
         while index.order.front().is_some_and(|(_, old)| *old < next) || index.order.len() >= MAX_TRACKED {
             index.evict_oldest();
         }
-        let identity = Arc::new(identity.clone());
-        index.order.push_back((Arc::clone(&identity), position));
-        index.positions.entry(identity).or_default().push((position, fingerprint));
+        let key = (IdentityKey::of(identity), position);
+        index.order.push_back(key);
+        index.positions.insert(key, fingerprint);
     }
 }
 
 impl PendingIndex {
+    /// The commands with this identity at or after `from`, in log order.
+    fn entries(&self, identity: &Identity, from: Position) -> impl Iterator<Item = (Position, Fingerprint)> {
+        let key = IdentityKey::of(identity);
+        let entries = self.positions.range((key, from)..=(key, Position(u64::MAX)));
+        entries.map(|(&(_, position), &fingerprint)| (position, fingerprint))
+    }
+
     fn evict_oldest(&mut self) {
-        let Some((identity, position)) = self.order.pop_front() else { return };
-        if let Some(positions) = self.positions.get_mut(&identity) {
-            positions.retain(|(at, _)| *at != position);
-            if positions.is_empty() {
-                self.positions.remove(&identity);
-            }
+        if let Some(key) = self.order.pop_front() {
+            self.positions.remove(&key);
         }
     }
 }

@@ -13,7 +13,8 @@
 //! Integers are big-endian, and `u32` unless marked otherwise.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use decree_wire::record::Record;
+use decree_wire::command::Command;
+use decree_wire::record::{self, Record};
 use xxhash_rust::xxh3::xxh3_64;
 
 #[doc(hidden)]
@@ -62,6 +63,20 @@ pub enum Kind {
     Sealed(bool),
 }
 
+/// A record that borrows its headers' names from an encoded payload.
+#[derive(Debug, Default)]
+pub(super) struct BorrowedRecord<'a> {
+    pub(super) value: Option<Bytes>,
+    pub(super) headers: Vec<(&'a str, Option<Bytes>)>,
+}
+
+impl BorrowedRecord<'_> {
+    fn into_owned(self) -> Record {
+        let headers = self.headers.into_iter().map(|(name, value)| (name.to_owned(), value));
+        Record { value: self.value, headers: headers.collect() }
+    }
+}
+
 /// The payload is malformed or uses a format that this version does not support.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("decode a record: {0}")]
@@ -74,6 +89,29 @@ pub fn encode_record(record: &Record) -> Bytes {
     out.put_u8(RECORD);
     put_record(&mut out, record);
     out.freeze()
+}
+
+/// Encodes a command's record without building it. Fails with the limit that the record exceeds.
+pub(super) fn encode_command(command: &Command) -> Result<Bytes, String> {
+    let mut headers = BytesMut::with_capacity(512);
+    let mut count = 0;
+    record::for_each_header(command, |prefix, name, value| {
+        count += 1;
+        headers.put_u32(length(prefix.len() + name.len()));
+        headers.put_slice(prefix.as_bytes());
+        headers.put_slice(name.as_bytes());
+        put_value(&mut headers, Some(value));
+    });
+    // The log's cache counts lengths, so there must be no spare capacity.
+    let mut out = BytesMut::with_capacity(9 + command.payload.len() + headers.len());
+    out.put_u8(RECORD);
+    put_value(&mut out, Some(&command.payload));
+    out.put_u32(count);
+    out.put_slice(&headers);
+    let encoded = out.freeze();
+    let (_, parts) = decode_borrowed(&encoded).map_err(|error| error.to_string())?;
+    record::check_parts(parts.value.as_ref(), &parts.headers)?;
+    Ok(encoded)
 }
 
 /// Encodes a record ingested from the proposals topic.
@@ -123,14 +161,25 @@ pub fn checksum(record: &Record) -> u64 {
 ///
 /// # Errors
 /// Fails if the payload is malformed or its format is unsupported.
-pub fn decode(mut bytes: Bytes) -> Result<DecodedPayload, Error> {
-    let payload = match take_kind(&mut bytes)? {
-        Kind::Record => DecodedPayload::Record(take_record(&mut bytes)?),
-        Kind::Ingested(origin, _) => DecodedPayload::Ingested(origin, take_record(&mut bytes)?),
+pub fn decode(bytes: Bytes) -> Result<DecodedPayload, Error> {
+    let (kind, record) = decode_borrowed(&bytes)?;
+    Ok(match kind {
+        Kind::Record => DecodedPayload::Record(record.into_owned()),
+        Kind::Ingested(origin, _) => DecodedPayload::Ingested(origin, record.into_owned()),
         Kind::Published(index) => DecodedPayload::Published(index),
-        Kind::Sealed(payload) => DecodedPayload::Sealed(payload),
+        Kind::Sealed(is_sealed) => DecodedPayload::Sealed(is_sealed),
+    })
+}
+
+/// Like [`decode`], without copying the names. The record is empty for the kinds that have none.
+pub(super) fn decode_borrowed(bytes: &Bytes) -> Result<(Kind, BorrowedRecord<'_>), Error> {
+    let mut rest = &bytes[..];
+    let kind = take_kind(&mut rest)?;
+    let record = match kind {
+        Kind::Record | Kind::Ingested(..) => take_record(bytes, &mut rest)?,
+        Kind::Published(_) | Kind::Sealed(_) => BorrowedRecord::default(),
     };
-    if bytes.is_empty() { Ok(payload) } else { Err(Error("unexpected trailing bytes".into())) }
+    if rest.is_empty() { Ok((kind, record)) } else { Err(Error("unexpected trailing bytes".into())) }
 }
 
 /// Decodes only the payload's type and metadata.
@@ -138,10 +187,10 @@ pub fn decode(mut bytes: Bytes) -> Result<DecodedPayload, Error> {
 /// # Errors
 /// Fails if the metadata is malformed or the format is unsupported.
 pub fn kind(bytes: &Bytes) -> Result<Kind, Error> {
-    take_kind(&mut bytes.clone())
+    take_kind(&mut &bytes[..])
 }
 
-fn take_kind(bytes: &mut Bytes) -> Result<Kind, Error> {
+fn take_kind(bytes: &mut &[u8]) -> Result<Kind, Error> {
     match bytes.try_get_u8().map_err(|_| Error("the payload is empty".into()))? {
         RECORD => Ok(Kind::Record),
         PUBLISHED => Ok(Kind::Published(take_u64(bytes)?)),
@@ -150,7 +199,7 @@ fn take_kind(bytes: &mut Bytes) -> Result<Kind, Error> {
         INGESTED => {
             let number = take_u64(bytes)?;
             let offset = take_u64(bytes)?;
-            let origin = Ingested { number, topic: take_text(bytes)?, offset };
+            let origin = Ingested { number, topic: take_text(bytes)?.to_owned(), offset };
             Ok(Kind::Ingested(origin, xxh3_64(bytes)))
         }
         other => Err(Error(format!("format {other} is not supported by this version"))),
@@ -164,22 +213,23 @@ fn size(record: &Record) -> usize {
 }
 
 fn put_record(out: &mut BytesMut, record: &Record) {
-    put_value(out, record.value.as_ref());
+    put_value(out, record.value.as_deref());
     out.put_u32(length(record.headers.len()));
     for (name, value) in &record.headers {
         put_text(out, name);
-        put_value(out, value.as_ref());
+        put_value(out, value.as_deref());
     }
 }
 
-fn take_record(bytes: &mut Bytes) -> Result<Record, Error> {
-    let value = take_value(bytes)?;
+/// `bytes` is the unread part of `payload`, with which the values share memory.
+fn take_record<'a>(payload: &Bytes, bytes: &mut &'a [u8]) -> Result<BorrowedRecord<'a>, Error> {
+    let value = take_value(payload, bytes)?;
     let count = number(bytes)?;
     let mut headers = Vec::with_capacity(count.min(64));
     for _ in 0..count {
-        headers.push((take_text(bytes)?, take_value(bytes)?));
+        headers.push((take_text(bytes)?, take_value(payload, bytes)?));
     }
-    Ok(Record { value, headers })
+    Ok(BorrowedRecord { value, headers })
 }
 
 fn put_text(out: &mut BytesMut, text: &str) {
@@ -187,13 +237,12 @@ fn put_text(out: &mut BytesMut, text: &str) {
     out.put_slice(text.as_bytes());
 }
 
-fn take_text(bytes: &mut Bytes) -> Result<String, Error> {
+fn take_text<'a>(bytes: &mut &'a [u8]) -> Result<&'a str, Error> {
     let length = number(bytes)?;
-    let text = take(bytes, length)?;
-    Ok(std::str::from_utf8(&text).map_err(|_| Error("a name is not valid UTF-8".into()))?.to_owned())
+    std::str::from_utf8(take(bytes, length)?).map_err(|_| Error("a name is not valid UTF-8".into()))
 }
 
-fn take_u64(bytes: &mut Bytes) -> Result<u64, Error> {
+fn take_u64(bytes: &mut &[u8]) -> Result<u64, Error> {
     bytes.try_get_u64().map_err(|_| Error("the payload is truncated".into()))
 }
 
@@ -201,7 +250,7 @@ fn length(len: usize) -> u32 {
     u32::try_from(len).expect("invariant: a record is far below 4 GiB")
 }
 
-fn put_value(out: &mut BytesMut, value: Option<&Bytes>) {
+fn put_value(out: &mut BytesMut, value: Option<&[u8]>) {
     match value {
         None => out.put_u32(0),
         Some(value) => {
@@ -211,23 +260,19 @@ fn put_value(out: &mut BytesMut, value: Option<&Bytes>) {
     }
 }
 
-fn number(bytes: &mut Bytes) -> Result<usize, Error> {
+fn number(bytes: &mut &[u8]) -> Result<usize, Error> {
     let number = bytes.try_get_u32().map_err(|_| Error("the payload is truncated".into()))?;
     usize::try_from(number).map_err(|error| Error(error.to_string()))
 }
 
-fn take(bytes: &mut Bytes, length: usize) -> Result<Bytes, Error> {
-    if bytes.len() < length {
-        Err(Error("the payload is truncated".into()))
-    } else {
-        Ok(bytes.split_to(length))
-    }
+fn take<'a>(bytes: &mut &'a [u8], length: usize) -> Result<&'a [u8], Error> {
+    bytes.split_off(..length).ok_or_else(|| Error("the payload is truncated".into()))
 }
 
-fn take_value(bytes: &mut Bytes) -> Result<Option<Bytes>, Error> {
+fn take_value(payload: &Bytes, bytes: &mut &[u8]) -> Result<Option<Bytes>, Error> {
     match number(bytes)? {
         0 => Ok(None),
-        length => take(bytes, length - 1).map(Some),
+        length => Ok(Some(payload.slice_ref(take(bytes, length - 1)?))),
     }
 }
 
@@ -284,5 +329,25 @@ mod tests {
             assert!(decode([&encoded[..], b"x"].concat().into()).is_err());
             assert!(decode([b"\x09", &encoded[1..]].concat().into()).is_err());
         }
+    }
+
+    #[test]
+    fn a_command_is_encoded_and_limited_like_its_record() {
+        let headers = vec![("host".into(), "shop".into()), ("x-empty".into(), Bytes::new())];
+        let request = decree_wire::command::Request { method: "PUT".into(), target: "/a?b".into(), headers };
+        let mut command = Command {
+            id: Some("7".into()),
+            request: Some(request),
+            payload: "{}".into(),
+            ..Command::default()
+        };
+        command.set_proposing_class("rules".into());
+        for command in [&command, &Command::default()] {
+            assert_eq!(encode_command(command), Ok(encode_record(&record::encode_command(command))));
+        }
+
+        command.extensions.insert("long".into(), "x".repeat(record::MAX_OWN_HEADER_BYTES));
+        let exceeded = record::check_limits(&record::encode_command(&command)).unwrap_err();
+        assert_eq!(encode_command(&command), Err(exceeded));
     }
 }

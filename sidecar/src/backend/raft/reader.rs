@@ -1,6 +1,7 @@
 //! Reads committed entries from the local disk. openraft's internal entries appear as gaps.
 
 use std::ops::Range;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,9 +13,9 @@ use decree_wire::record;
 use openraft::EntryPayload;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, Sleep, sleep};
 
-use super::codec::{self, DecodedPayload, Ingested, Kind};
+use super::codec::{self, BorrowedRecord, Ingested, Kind};
 use super::node::RaftNode;
 use super::read_index;
 use super::storage::genesis::Genesis;
@@ -27,6 +28,8 @@ const BATCH: u64 = 500;
 const BATCH_BYTES: usize = 1 << 20;
 /// The read size for finding the first entry that is not internal to openraft.
 const PEEK_BYTES: usize = 4 << 10;
+/// Keeps a deadline from overflowing.
+const MAX_WAIT: Duration = Duration::from_hours(24);
 
 /// A [`Reader`] over the local member's log.
 #[derive(Debug)]
@@ -35,6 +38,8 @@ pub struct GroupReader {
     head: read_index::Handle,
     readable: watch::Receiver<u64>,
     next: u64,
+    /// Shared by all waits. A new timer often costs two system calls, because tokio wakes its own thread for it.
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl GroupReader {
@@ -42,7 +47,7 @@ impl GroupReader {
     #[must_use]
     pub fn new(node: Arc<RaftNode>, head: read_index::Handle, next: u64) -> Self {
         let readable = node.store.readable();
-        Self { node, head, readable, next }
+        Self { node, head, readable, next, timer: None }
     }
 
     async fn batch(&mut self) -> Result<Batch, Error> {
@@ -56,16 +61,27 @@ impl GroupReader {
             // A concurrent trim may have shortened or emptied the result.
             check(&self.node, self.next)?;
             let next = range.start + read.len() as u64;
-            let visible = read.into_iter().filter_map(|entry| {
+            batch.entries.reserve_exact(read.len());
+            for entry in read {
                 let is_dropped = self.node.store.is_dropped(entry.log_id.index());
-                stored(&self.node.genesis, entry, is_dropped)
-            });
-            batch.entries = visible.collect::<Result<_, _>>()?;
+                batch.entries.extend(stored(&self.node.genesis, entry, is_dropped).transpose()?);
+            }
             batch.next = self.node.position(next);
             self.next = next;
         }
         batch.end = self.end();
         Ok(batch)
+    }
+
+    async fn wait_for_entries(&mut self, limit: Duration) {
+        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(limit)));
+        timer.as_mut().reset(Instant::now() + limit.min(MAX_WAIT));
+        tokio::select! {
+            biased;
+            // The sender cannot be dropped, because this reader keeps the store alive.
+            _ = self.readable.changed() => {}
+            () = timer => {}
+        }
     }
 
     /// Returns the end of the log as last reported by the leader.
@@ -104,9 +120,8 @@ impl Reader for GroupReader {
         if self.next > before {
             return Ok(batch);
         }
-        // A timeout yields an empty batch. The sender cannot be dropped, because this reader keeps the store
-        // alive.
-        let _ = timeout(wait, self.readable.changed()).await;
+        // A timeout yields an empty batch.
+        self.wait_for_entries(wait).await;
         self.batch().await
     }
 
@@ -169,21 +184,17 @@ pub(super) fn stored(
     }
     let EntryPayload::Normal(Proposal { log_time, record }) = entry.payload else { return None };
     let position = genesis.position(entry.log_id.index());
-    let (record, body) = match codec::decode(record) {
-        Ok(DecodedPayload::Record(record)) => {
-            let body = record::decode(&record);
-            (record, body)
-        }
-        Ok(DecodedPayload::Ingested(from, record)) => {
-            let body = proposed(&from, record::decode(&record));
-            (record, body)
-        }
-        Ok(DecodedPayload::Published(_) | DecodedPayload::Sealed(_)) => return None,
+    let (kind, BorrowedRecord { value, headers }) = match codec::decode_borrowed(&record) {
+        Ok(decoded) => decoded,
         Err(error) => return Some(Err(Error::Invalid(format!("at position {position}: {error}")))),
     };
+    let mut body = record::decode_parts(value.as_ref(), &headers);
+    if let Kind::Ingested(from, _) = kind {
+        body = proposed(&from, body);
+    }
     let term = i32::try_from(entry.log_id.committed_leader_id().term).ok();
     Some(Ok(StoredEntry {
-        mark: EntryFingerprint::of(&record, log_time, term),
+        mark: EntryFingerprint::of_parts(value.as_deref(), &headers, log_time, term),
         entry: entry::Entry { position, log_time, body },
     }))
 }

@@ -9,10 +9,10 @@ use decree_wire::comparison::ResponseFingerprint;
 use decree_wire::position::Position;
 use decree_wire::settings::DigestOf;
 use decree_wire::{digest_ignore, heartbeat, json_order};
-use sha2::{Digest, Sha256};
 
 use crate::app::Outcome;
 use crate::replica::schema::Chain;
+use crate::util::sha256::Sha256;
 
 /// Digests are reported at the first entry past each multiple of this.
 const STRIDE: u64 = 256;
@@ -23,11 +23,7 @@ impl Chain {
     /// Adds an idempotent command by position only, because a redelivery may produce a different response.
     pub(super) fn skip_response(&mut self, position: Position, coverage: DigestOf) {
         if coverage != DigestOf::None {
-            self.hash = Sha256::new()
-                .chain_update(self.hash)
-                .chain_update(position.0.to_be_bytes())
-                .finalize()
-                .into();
+            self.hash = Sha256::of(&[&self.hash, &position.0.to_be_bytes()]);
         }
     }
 
@@ -53,15 +49,12 @@ impl Chain {
             (DigestOf::Outcome, None) => {
                 let body = digest_ignore::remove(&outcome.body, ignored_fields);
                 let sorted = ignores_field_order.then(|| json_order::sorted(&body)).flatten();
-                Some(Sha256::digest(sorted.as_deref().unwrap_or(&body)).into())
+                Some(Sha256::of(&[sorted.as_deref().unwrap_or(&body)]))
             }
         };
-        let mut hash = Sha256::new();
-        hash.update(self.hash);
-        hash.update(position.0.to_be_bytes());
-        hash.update(outcome.status.to_be_bytes());
-        body.inspect(|body| hash.update(body));
-        self.hash = hash.finalize().into();
+        let body_hash = body.as_ref().map_or(&[][..], |hash| hash);
+        self.hash =
+            Sha256::of(&[&self.hash, &position.0.to_be_bytes(), &outcome.status.to_be_bytes(), body_hash]);
         Some(ResponseFingerprint::new(outcome.status, body.map_or([0; 2], |body| [body[0], body[1]])))
     }
 
@@ -69,7 +62,7 @@ impl Chain {
     /// its outcome.
     pub(crate) fn mark_stride(&mut self, before: Option<Position>, position: Position) {
         if before.is_none_or(|before| before.0 / STRIDE != position.0 / STRIDE) {
-            self.compared = Some(self.at(position));
+            self.compared = Some(self.at(position).into());
         }
     }
 
@@ -80,16 +73,15 @@ impl Chain {
 
     /// The current digest in its reported form.
     pub(crate) fn at(&self, position: Position) -> heartbeat::Digest {
-        let digits = self.hash.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-        let mut hash = String::with_capacity(64);
-        hash.extend(digits.filter_map(|digit| char::from_digit(digit.into(), 16)));
-        heartbeat::Digest { position, hash }
+        heartbeat::Digest { position, hash: hex::encode(self.hash) }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+
+    use sha2::{Digest, Sha256};
 
     use super::*;
     use crate::app::Omitted;

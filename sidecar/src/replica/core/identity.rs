@@ -2,20 +2,18 @@
 
 use decree_wire::command::Identity;
 use decree_wire::position::Position;
-use sha2::{Digest, Sha256};
+
+use crate::util::sha256::Sha256;
 
 /// The SHA-256 of an identity.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct IdentityKey(pub(crate) [u8; 32]);
 
 impl IdentityKey {
     pub(crate) fn of(identity: &Identity) -> Self {
-        let mut hash = Sha256::new();
         // The length prefix keeps the boundary between source and id unambiguous.
-        hash.update((identity.source.len() as u64).to_be_bytes());
-        hash.update(&identity.source);
-        hash.update(&identity.id);
-        Self(hash.finalize().into())
+        let length = (identity.source.len() as u64).to_be_bytes();
+        Self(Sha256::of(&[&length, identity.source.as_bytes(), identity.id.as_bytes()]))
     }
 
     /// The key of a subscription's event, which its cursor deduplicates. No client's command can have it either.
