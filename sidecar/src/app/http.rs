@@ -161,7 +161,7 @@ impl HttpApp {
                 // Rule out a crash caused by the command: a crashed server stops listening, and a crashed
                 // worker takes longer to drop the connection.
                 let closed_immediately = !is_new && sent.elapsed() < IMMEDIATE_CLOSE_WINDOW;
-                if closed_immediately && Connection::open(settings.port).await.is_ok() {
+                if closed_immediately && Box::pin(Connection::open(settings.port)).await.is_ok() {
                     self.shared.closes_after_response.store(true, Ordering::Relaxed);
                 }
                 return Err(DeliveryError::Lost(detail));
@@ -306,7 +306,8 @@ impl App for HttpApp {
         let mut usable = false;
         if let Some(connection) = slot.as_mut() {
             usable = connection.usable().await;
-            if usable && !connection.is_expired() {
+            let expires = || connection.is_expired() && self.shared.siblings.take_turn_to_expire();
+            if usable && !expires() {
                 return Ok(Connected::Kept);
             }
         }
@@ -314,8 +315,8 @@ impl App for HttpApp {
         let (connection, connected) = tokio::select! {
             biased;
             // During a run of deliveries, the application is evidently responding.
-            opened = self.open(usable) => opened?,
-            never = self.shared.siblings.unblock() => never,
+            opened = Box::pin(self.open(usable)) => opened?,
+            never = Box::pin(self.shared.siblings.unblock()) => never,
         };
         *slot = Some(connection);
         Ok(connected)

@@ -66,13 +66,6 @@ impl Handle {
         read(&self.state.status.progress())
     }
 
-    /// Whether the replica has entries waiting, and is delivering them to an instance whose state is known.
-    pub(crate) fn is_working_off_backlog(&self) -> bool {
-        self.with_progress(|progress| progress.lag > Some(0))
-            && self.is_delivering()
-            && self.recorded_instance().is_some()
-    }
-
     /// The replica's position, if it is fit to provide a snapshot.
     pub(crate) fn snapshot_position(&self) -> Option<Position> {
         let supported = self.log().supports_snapshots();

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use decree_wire::document::skips::Skips;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::history::SharedHistory;
@@ -27,6 +29,8 @@ pub(super) struct ReplicaState {
     /// Limits journal reads from outside the apply loop.
     pub(super) reads: Arc<Semaphore>,
     pub(super) detector: Arc<dyn InstanceDetector>,
+    /// When a request last found the right instance listening, unless a later one has not.
+    pub(super) confirmed_at: Mutex<Option<Instant>>,
     /// Skipped and held commands.
     pub(super) skips: watch::Receiver<Skips>,
     pub(super) status: Arc<Publisher>,
@@ -51,6 +55,7 @@ impl ReplicaState {
                 journal,
                 reads,
                 detector,
+                confirmed_at: Mutex::default(),
                 skips,
                 status,
                 history,

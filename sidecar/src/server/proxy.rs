@@ -270,7 +270,7 @@ impl Proxy {
             self.agent.features().traffic.unreplicated_write(&method, uri.path(), rules);
         }
         // The connection was not verified, or the instance's state has come into doubt since.
-        if to.instance.is_none() || engine.replica.recorded_instance() != to.instance {
+        if !to.instance.as_ref().is_some_and(|instance| engine.replica.is_recorded_instance(instance)) {
             engine.replica.responder_known().map_err(|trouble| Problem::from_trouble(&trouble))?;
         }
         if rebuilds(&engine) != before {
@@ -292,10 +292,7 @@ impl Proxy {
     fn serving(&self) -> Result<Arc<Engine>, Problem> {
         let engine = self.agent.require_engine()?;
         require_serving(&engine)?;
-        // A replica that is delivering notices a restart by itself.
-        if !engine.replica.is_working_off_backlog() {
-            require_known_instance(&engine)?;
-        }
+        engine.replica.application_recently_known().map_err(|trouble| Problem::from_trouble(&trouble))?;
         Ok(engine)
     }
 }

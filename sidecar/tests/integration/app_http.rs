@@ -511,3 +511,21 @@ async fn each_sibling_tries_both_credentials_whatever_the_others_swap() {
         assert!(swapping.iter().all(|n| siblings[*n].swap_credentials()));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn siblings_take_turns_to_replace_their_expired_connections() {
+    let _clock = hold_clock();
+    let server = Server::start(OK, false).await;
+    let first = server.apply();
+    let second = first.sibling().unwrap();
+    first.connect().await.unwrap();
+    second.connect().await.unwrap();
+
+    tokio::time::advance(Duration::from_millis(500)).await;
+    assert_eq!(first.connect().await, Ok(Connected::Fresh));
+    assert_eq!(second.connect().await, Ok(Connected::Kept));
+
+    tokio::time::advance(Duration::from_millis(50)).await;
+    assert_eq!(first.connect().await, Ok(Connected::Kept));
+    assert_eq!(second.connect().await, Ok(Connected::Fresh));
+}

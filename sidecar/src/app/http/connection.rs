@@ -51,7 +51,8 @@ pub(super) struct Connection {
     responded: bool,
 }
 
-type Driver = http1::Connection<TokioIo<Observed<TcpStream, Written>>, Full<Bytes>>;
+/// Boxed, because a connection moves into and out of the future of each delivery.
+type Driver = Box<http1::Connection<TokioIo<Observed<TcpStream, Written>>, Full<Bytes>>>;
 
 /// Set when the first byte is written. Distinguishes "not connected" from "in doubt".
 #[derive(Debug)]
@@ -89,7 +90,7 @@ impl Connection {
         let now = Instant::now();
         Ok(Self {
             sender,
-            driver: Some(driver),
+            driver: Some(Box::new(driver)),
             probe,
             written,
             opened: now,

@@ -11,6 +11,8 @@ use crate::app::{Connected, HealthError};
 
 /// A connection that is unused for this long counts as idle.
 pub(super) const IDLE_THRESHOLD: Duration = Duration::from_millis(20);
+/// Minimum time between two connections that are closed for their age.
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a failed health check is reused.
 const FAILURE_TTL: Duration = Duration::from_millis(100);
 
@@ -24,6 +26,8 @@ pub(super) struct Siblings {
     slots: parking_lot::Mutex<Vec<Weak<Slot>>>,
     /// Held by the one caller of [`Self::unblock`] that does the work.
     unblocking: Mutex<()>,
+    /// When a connection was last closed for its age.
+    last_expiry: parking_lot::Mutex<Option<Instant>>,
     /// The latest shared health check, and when it expires.
     health: Mutex<Option<(Health, Instant)>>,
 }
@@ -44,6 +48,17 @@ impl Siblings {
                 slot.take_if(|connection| connection.idle_time() >= idle_for);
             }
         }
+    }
+
+    /// Whether the caller should close its expired connection now. Closing any one lets another client in, so the
+    /// siblings take turns, and the cost of reconnecting does not grow with their number.
+    pub(super) fn take_turn_to_expire(&self) -> bool {
+        let mut last = self.last_expiry.lock();
+        let is_due = last.is_none_or(|last| last.elapsed() >= EXPIRY_INTERVAL);
+        if is_due {
+            *last = Some(Instant::now());
+        }
+        is_due
     }
 
     /// Keeps closing idle connections, and never completes. Run it while waiting for a new connection's first response: a

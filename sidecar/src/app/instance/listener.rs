@@ -7,15 +7,15 @@ use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NetlinkHeader, NetlinkMessa
 use netlink_packet_sock_diag::SockDiagMessage;
 use netlink_packet_sock_diag::constants::{AF_INET, AF_INET6, IPPROTO_TCP};
 use netlink_packet_sock_diag::inet::{ExtensionFlags, InetRequest, SocketId, StateFlags};
+use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
-use netlink_sys::{Socket, SocketAddr};
 use procfs::net::{self, TcpNetEntry, TcpState};
 use procfs::{ProcError, ProcResult};
 
 use super::Error;
 
-/// The maximum size of one netlink response.
-const BUFFER: usize = 32 * 1024;
+/// The kernel fits its responses to a reader's buffer of at least this size.
+const BUFFER: usize = 8 << 10;
 
 /// The inodes of the TCP sockets that listen on `port` in this network namespace, on any address of both families.
 ///
@@ -41,20 +41,24 @@ fn from_procfs(port: u16) -> ProcResult<BTreeSet<u32>> {
 fn from_netlink(port: u16) -> Result<BTreeSet<u32>, Error> {
     let error = |detail: String| Error::Listeners { port, detail };
     let mut inodes = BTreeSet::new();
-    let mut buffer = vec![0; BUFFER];
+    let mut buffer = [0; BUFFER];
+    let socket = open().map_err(|e| error(e.to_string()))?;
     for family in [AF_INET, AF_INET6] {
-        let socket = send_request(family, port).map_err(|e| error(e.to_string()))?;
+        send_request(&socket, family, port).map_err(|e| error(e.to_string()))?;
         // The kernel queues each response before the preceding call returns, so this never has to wait.
         while collect(&socket, &mut buffer, port, &mut inodes).map_err(error)? {}
     }
     Ok(inodes)
 }
 
-fn send_request(family: u8, port: u16) -> io::Result<Socket> {
-    let mut socket = Socket::new(NETLINK_SOCK_DIAG)?;
-    socket.bind_auto()?;
-    socket.connect(&SocketAddr::new(0, 0))?;
+/// The socket needs no `bind` or `connect`: its first request binds it, and goes to the kernel.
+fn open() -> io::Result<Socket> {
+    let socket = Socket::new(NETLINK_SOCK_DIAG)?;
     socket.set_non_blocking(true)?;
+    Ok(socket)
+}
+
+fn send_request(socket: &Socket, family: u8, port: u16) -> io::Result<()> {
     let socket_id = if family == AF_INET { SocketId::new_v4() } else { SocketId::new_v6() };
     let request = InetRequest {
         family,
@@ -70,7 +74,7 @@ fn send_request(family: u8, port: u16) -> io::Result<Socket> {
     let mut bytes = vec![0; message.buffer_len()];
     message.serialize(&mut bytes);
     socket.send(&bytes, 0)?;
-    Ok(socket)
+    Ok(())
 }
 
 /// Reads one response. Returns `false` after the last one.

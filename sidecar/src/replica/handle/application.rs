@@ -1,14 +1,19 @@
 //! Tells the proxy whether the application's state is known, so that it may serve a read.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use decree_wire::heartbeat::Trouble;
+use tokio::time::Instant;
 
 use super::Handle;
 use crate::app::instance::verdict::{Observation, RecordedState, Verdict, verdict};
 use crate::app::instance::{InstanceDetector, InstanceId};
 use crate::replica::diagnosis;
 use crate::replica::state::traffic::PassThroughGuard;
+
+/// How long writes share one check of the listening sockets.
+const CONFIRMATION_TTL: Duration = Duration::from_millis(50);
 
 impl Handle {
     /// Tracks a pass-through request until the guard is dropped, so that a busy application is not reported
@@ -27,11 +32,24 @@ impl Handle {
     /// The instance that holds exactly the applied commands, without checking that it is still listening. `None` if
     /// nothing has been applied, its state is in doubt, or it was never identified.
     pub(crate) fn recorded_instance(&self) -> Option<InstanceId> {
-        let RecordedState { life: instance, begun: None, haunted: false, lost: None } = self.state.recorded()
-        else {
-            return None;
+        self.with_recorded_instance(InstanceId::clone)
+    }
+
+    /// Whether `instance` is the [recorded one](Self::recorded_instance).
+    pub(crate) fn is_recorded_instance(&self, instance: &InstanceId) -> bool {
+        self.with_recorded_instance(|recorded| recorded == instance) == Some(true)
+    }
+
+    fn with_recorded_instance<T>(&self, read: impl FnOnce(&InstanceId) -> T) -> Option<T> {
+        let value = match &self.state.status.read().delivery.recorded {
+            RecordedState { life: Some(instance), begun: None, haunted: false, lost: None }
+                if !instance.is_unidentified() =>
+            {
+                read(instance)
+            }
+            _ => return None,
         };
-        instance.filter(|instance| !instance.is_unidentified() && self.unknown_state().is_none())
+        self.unknown_state().is_none().then_some(value)
     }
 
     /// Whether no command has been applied and none is in doubt, so that every instance has the right state.
@@ -54,10 +72,22 @@ impl Handle {
     /// # Errors
     /// The problem to return to the client with status 503.
     pub fn application_known(&self) -> Result<(), Trouble> {
-        match self.observe_known()? {
+        let known = self.observe_known().and_then(|observation| match observation {
             Observation::Nobody => Err(diagnosis::nothing_listens()),
             Observation::Life(_) | Observation::Hidden => Ok(()),
+        });
+        *self.state.confirmed_at.lock() = known.is_ok().then(Instant::now);
+        known
+    }
+
+    /// Like [`Self::application_known`], but reuses a recent success. That is enough to accept a write, because its
+    /// delivery verifies the instance. If the application has just restarted, the write waits for the rebuild.
+    pub(crate) fn application_recently_known(&self) -> Result<(), Trouble> {
+        let is_recent = self.state.confirmed_at.lock().is_some_and(|at| at.elapsed() < CONFIRMATION_TTL);
+        if is_recent && self.with_recorded_instance(|_| ()).is_some() {
+            return Ok(());
         }
+        self.application_known()
     }
 
     /// Repeats the check after the application has responded. A closed port is accepted here, because many
