@@ -311,7 +311,9 @@ impl Checkpointer {
         let next = next.unwrap_or(checkpoint.next());
         self.state.status.waiters.advance(Watermarks { next, kept: kept.from, floor: *floor }, resolved);
         let mut status = self.status.lock();
-        status.incarnation = Some(incarnation.clone());
+        if status.incarnation.as_ref() != Some(incarnation) {
+            status.incarnation = Some(incarnation.clone());
+        }
         status.position = position;
         status.next = next;
         let digest_at = if with_digest && settings.class.has_digest() { position } else { None };

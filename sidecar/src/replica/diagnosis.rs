@@ -173,9 +173,10 @@ pub(super) const CALL_TRIMMED: &str = "the log was trimmed past the responses to
 
 /// Describes a command by its method and path, or else by its type. The query is left out, as it may hold secrets.
 pub(super) fn describe(command: &Command) -> String {
-    let request = command.request.as_ref().map(|request| {
-        format!("{} {}", request.method, request.target.split('?').next().unwrap_or_default())
-    });
+    let request = command
+        .request
+        .as_ref()
+        .map(|request| [&request.method, " ", request.target.split('?').next().unwrap_or_default()].concat());
     truncate(request.as_deref().or(command.kind.as_deref()).unwrap_or("no type"))
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use decree_wire::heartbeat;
@@ -73,7 +74,7 @@ pub(crate) struct EarlyResult {
 pub(crate) struct Chain {
     pub(crate) hash: [u8; 32],
     /// The digest at the first entry past the last multiple of 256.
-    pub(crate) compared: Option<heartbeat::Digest>,
+    pub(crate) compared: Option<Arc<heartbeat::Digest>>,
 }
 
 /// The retained results: all from position `from` onward, with their count and size.
@@ -460,7 +461,7 @@ mod tests {
             log_time: 3,
             chain: Chain {
                 hash: [b'h'; 32],
-                compared: Some(heartbeat::Digest { position: Position(8), hash: "d".into() }),
+                compared: Some(heartbeat::Digest { position: Position(8), hash: "d".into() }.into()),
             },
             floor: Position(5),
             swept: Position(4),

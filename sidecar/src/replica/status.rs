@@ -1,6 +1,7 @@
 //! The replica's status, in one part for each owner, and the [`Progress`] that follows from them.
 
-use decree_wire::heartbeat::{SkipFacts, State, Trouble, Withheld};
+use decree_wire::heartbeat::{Digest, SkipFacts, State, Trouble, Withheld};
+use decree_wire::position::Incarnation;
 use tokio::time::Instant;
 
 use super::diagnosis;
@@ -15,6 +16,7 @@ pub(crate) mod progress;
 pub(crate) mod publisher;
 pub(crate) mod replay_rate;
 pub(crate) mod resolution;
+mod spare;
 pub(crate) mod waiters;
 
 pub(crate) use catch_up::{CatchUp, Digests, LogEnd, StartHead};
@@ -23,6 +25,7 @@ pub(crate) use findings::Findings;
 pub(crate) use halts::{Halted, Halts};
 pub(crate) use log_facts::LogFacts;
 use progress::{ApplicationHealth, Counts, Progress};
+use spare::SpareStrings;
 
 #[derive(Debug, Default)]
 pub(crate) struct Status {
@@ -33,6 +36,7 @@ pub(crate) struct Status {
     pub(crate) checks: Checks,
     pub(crate) end: LogEnd,
     pub(crate) findings: Findings,
+    spare: SpareStrings,
 }
 
 /// The latest results of the monitor's checks.
@@ -74,7 +78,8 @@ impl Status {
 
     pub(crate) fn progress(&mut self, now: Instant) -> Progress {
         let remaining_ms = self.catch_up.estimate(now);
-        let Self { catch_up, delivery, halts, log, checks, end, findings } = &*self;
+        let mut spare = std::mem::take(&mut self.spare);
+        let Self { catch_up, delivery, halts, log, checks, end, findings, .. } = &*self;
         let is_active = halts.inactive.is_none();
         let next = catch_up.next;
         let start_head = catch_up.start_head();
@@ -90,6 +95,8 @@ impl Status {
         let digest_generation = log.settings.as_ref().map_or(0, |settings| settings.class.digest_generation);
         let digests =
             catch_up.digests.as_ref().filter(|digests| is_active && digests.generation == digest_generation);
+        let incarnation = catch_up.incarnation.as_ref().map(|name| Incarnation(spare.copy(&name.0)));
+        let mut copy = |digest: &Digest| Digest { position: digest.position, hash: spare.copy(&digest.hash) };
         let age = || catch_up.log_time.map(|time| now_ms().saturating_sub(time).max(0).unsigned_abs());
         Progress {
             state: match start_head {
@@ -100,7 +107,7 @@ impl Status {
                 Some(_) if reached => State::Running,
                 Some(_) => State::CatchingUp,
             },
-            incarnation: catch_up.incarnation.clone(),
+            incarnation,
             position: catch_up.position,
             next,
             version: log.settings.as_ref().and_then(|settings| settings.log.version),
@@ -111,8 +118,8 @@ impl Status {
             remaining_ms,
             lag: log_end.map(|end| end.0.saturating_sub(next.0)),
             lag_ms: log_end.and_then(|end| if next >= end { Some(0) } else { age() }),
-            digest: digests.map(|digests| digests.current.clone()),
-            compared: digests.and_then(|digests| digests.compared.clone()),
+            digest: digests.map(|digests| copy(&digests.current)),
+            compared: digests.and_then(|digests| digests.compared.as_deref()).map(copy),
             digest_generation,
             state_hash: if is_active { findings.state_hash.clone() } else { None },
             has_rules: log.settings.as_ref().is_some_and(|settings| !settings.class.rules.is_empty()),

@@ -27,7 +27,9 @@ impl Reporter {
     /// Records that `instance` holds every applied command and nothing is in doubt, or with `None` that the application
     /// is empty.
     pub(crate) fn set_instance(&self, instance: Option<&InstanceId>) {
-        self.status.lock().recorded = RecordedState { life: instance.cloned(), ..RecordedState::default() };
+        let recorded = &mut self.status.lock().recorded;
+        let life = if recorded.life.as_ref() == instance { recorded.life.take() } else { instance.cloned() };
+        *recorded = RecordedState { life, ..RecordedState::default() };
     }
 
     /// Records that the application's state no longer matches the log. The returned halt starts a rebuild.

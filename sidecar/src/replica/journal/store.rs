@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufReader, Read, Seek};
 use std::ops::RangeInclusive;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -220,9 +220,14 @@ impl Rows {
         let mut copy = Self::empty(file);
         let mut batch = Batch::default();
         let mut value = Vec::new();
+        // Results lie in the file in about the order of their keys, so most reads hit the buffer.
+        let mut reader = BufReader::with_capacity(64 << 10, &*self.file);
+        let mut offset = reader.stream_position()?;
         for (key, location) in &self.index {
             value.resize(location.length as usize, 0);
-            self.file.read_exact_at(&mut value, location.offset)?;
+            reader.seek_relative(location.offset.cast_signed() - offset.cast_signed())?;
+            reader.read_exact(&mut value)?;
+            offset = location.offset + u64::from(location.length);
             batch.insert(*key, &value);
             batch.take_if_full().map_or(Ok(()), |full| copy.append(full))?;
         }

@@ -1,5 +1,7 @@
 //! How far the replica has come, and how far it has to go.
 
+use std::sync::Arc;
+
 use decree_wire::heartbeat::Digest;
 use decree_wire::position::{Incarnation, Position};
 use tokio::time::Instant;
@@ -30,7 +32,7 @@ pub(crate) struct CatchUp {
 pub(crate) struct Digests {
     pub(crate) generation: u64,
     pub(crate) current: Digest,
-    pub(crate) compared: Option<Digest>,
+    pub(crate) compared: Option<Arc<Digest>>,
 }
 
 /// The head that the replica must reach after it starts or is rebuilt.

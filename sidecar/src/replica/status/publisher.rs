@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::progress::Progress;
+use super::spare::SpareStrings;
 use super::waiters::Waiters;
 use super::{CatchUp, Checks, DeliveryStatus, Findings, Halted, Halts, LogEnd, LogFacts, Status};
 
@@ -66,7 +67,8 @@ impl Publisher {
     /// Publishes the progress at this moment, and wakes the subscribers even if it is unchanged.
     pub(crate) fn notify(&self) {
         let mut status = self.status.lock();
-        self.progress.send_replace(status.progress(Instant::now()));
+        let old = self.progress.send_replace(status.progress(Instant::now()));
+        status.spare = SpareStrings::of(old);
     }
 
     /// Publishes the progress at this moment, if it has changed.
@@ -96,7 +98,11 @@ impl Publisher {
 
     fn publish(&self, status: &mut Status) {
         let new = status.progress(Instant::now());
-        self.progress.send_if_modified(|progress| std::mem::replace(progress, new) != *progress);
+        self.progress.send_if_modified(|progress| {
+            let is_changed = *progress != new;
+            status.spare = SpareStrings::of(std::mem::replace(progress, new));
+            is_changed
+        });
     }
 }
 
