@@ -144,19 +144,15 @@ impl AppendBatch {
         let mut why = String::from("the group has no leader");
         loop {
             let now = Instant::now();
-            let (expired, waiting) = std::mem::take(&mut self.waiting)
-                .into_iter()
-                .filter(|waiting| !waiting.respond.is_closed())
-                .partition(|waiting| waiting.deadline <= now);
-            self.waiting = waiting;
-            fail_expired(expired, &why);
+            self.waiting.retain(|waiting| !waiting.respond.is_closed());
+            fail_expired(self.waiting.extract_if(.., |waiting| waiting.deadline <= now), &why);
             if self.waiting.is_empty() {
                 return;
             }
             let records = self.waiting.iter().map(|waiting| waiting.record.clone()).collect();
             let outcome = match self.node.leader() {
                 Leader::Me => Outcome::Results(self.sequencer.append(records).await),
-                Leader::Other(id, member) => self.propose(id, &member, records).await,
+                Leader::Other(id, member) => Box::pin(self.propose(id, &member, records)).await,
                 Leader::Unknown => Outcome::NotOrdered("the group has no leader".into()),
             };
             match outcome {
@@ -220,7 +216,7 @@ impl AppendBatch {
     }
 }
 
-fn fail_expired(expired: Vec<PendingAppend>, why: &str) {
+fn fail_expired(expired: impl Iterator<Item = PendingAppend>, why: &str) {
     for waiting in expired {
         let _ =
             waiting.respond.send(Err(Error::Unreachable(format!("{why} (retried for {RETRY_TIMEOUT:?})"))));

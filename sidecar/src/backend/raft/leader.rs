@@ -1,6 +1,7 @@
 //! The interface for tasks that run only on the leader: appending entries and reading committed ones.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use decree_wire::control::Control;
@@ -10,6 +11,7 @@ use decree_wire::snapshot::{SnapshotEntry, Step};
 use openraft::EntryPayload;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::codec::{self, DecodedPayload};
 use super::mirror::cursors::TopicProgress;
@@ -20,6 +22,10 @@ use super::sequencer::Sequencer;
 use super::transport::rpc::ProposeResult;
 use super::types::Entry;
 use crate::log::Error;
+
+/// Waiters watch the server metrics, because the full ones change with every entry. They also check at this interval,
+/// because the full metrics decide, and follow a moment later.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// This member's leadership for one term.
 #[derive(Clone, Debug)]
@@ -47,7 +53,7 @@ pub struct CommittedEntry {
 impl Leadership {
     /// Waits until this member is the leader and has committed and applied all entries from earlier terms.
     pub async fn acquire(node: &Arc<RaftNode>, sequencer: &Arc<Sequencer>) -> Self {
-        let mut metrics = node.raft.metrics();
+        let mut metrics = node.raft.server_metrics();
         loop {
             let term = node.metrics().current_term;
             let leadership = Self { node: node.clone(), sequencer: sequencer.clone(), term };
@@ -56,7 +62,7 @@ impl Leadership {
             }
             if leadership.is_current() {
                 node.poll_delay().await;
-            } else if metrics.changed().await.is_err() {
+            } else if let Ok(Err(_)) = timeout(RECHECK_INTERVAL, metrics.changed()).await {
                 // openraft has shut down, so this member never becomes leader again.
                 return std::future::pending().await;
             }
@@ -65,8 +71,12 @@ impl Leadership {
 
     /// Waits until this member learns that it is no longer the leader of this term.
     pub async fn lost(&self) {
-        let mut metrics = self.node.raft.metrics();
-        while self.is_current() && metrics.changed().await.is_ok() {}
+        let mut metrics = self.node.raft.server_metrics();
+        while self.is_current() {
+            if let Ok(Err(_)) = timeout(RECHECK_INTERVAL, metrics.changed()).await {
+                return;
+            }
+        }
     }
 
     /// Whether this member still considers itself the leader of this term.

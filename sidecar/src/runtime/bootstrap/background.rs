@@ -1,5 +1,8 @@
 //! The tasks that run beside the replica.
 
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+
 use crate::agent::shutdown::Phase;
 use crate::agent::{Agent, Engine};
 use crate::features::schedules::Scheduler;
@@ -32,13 +35,15 @@ pub(super) async fn run(agent: &Agent, engine: &Engine, class: &str) {
             features.subscription_host(replica).run(log, &agent.pod().name).await;
         }
     };
-    tokio::join!(
-        Box::pin(importing),
-        Box::pin(features.snapshots.run(snapshot_position, is_behind)),
-        Box::pin(writer.run(|| agent.phase() != Phase::Running, || features.snapshots.is_outvoted())),
-        Box::pin(lag_check.run()),
-        Box::pin(scheduler.run()),
-        Box::pin(features.handover.run(replica, agent.shutdown().wait_for(Phase::Draining))),
-        Box::pin(sending),
-    );
+    // Unlike `join!`, this polls only the task that was woken.
+    let mut tasks = FuturesUnordered::from_iter([
+        importing.boxed(),
+        features.snapshots.run(snapshot_position, is_behind).boxed(),
+        writer.run(|| agent.phase() != Phase::Running, || features.snapshots.is_outvoted()).boxed(),
+        lag_check.run().boxed(),
+        scheduler.run().boxed(),
+        features.handover.run(replica, agent.shutdown().wait_for(Phase::Draining)).boxed(),
+        sending.boxed(),
+    ]);
+    while tasks.next().await.is_some() {}
 }

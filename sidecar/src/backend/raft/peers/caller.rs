@@ -55,17 +55,18 @@ pub fn routes(peers: Router, operator: Router, refusals: &Refusals) -> Router {
 
 async fn admit(
     State((refusals, operator)): State<(Refusals, bool)>,
-    Extension(caller): Extension<Caller>,
+
     Extension(Remote(remote)): Extension<Remote>,
     request: Request,
     next: Next,
 ) -> Response {
-    if matches!(caller, Caller::Operator(_)) == operator {
+    let caller = request.extensions().get::<Caller>();
+    if caller.is_some_and(|caller| matches!(caller, Caller::Operator(_)) == operator) {
         return next.run(request).await;
     }
     let allowed = if operator { "the operator" } else { "agents" };
     let message = format!("only {allowed} may call {}", request.uri().path());
-    let claimed = Some(caller.to_string());
+    let claimed = caller.map(Caller::to_string);
     refusals.record(remote, &Refusal { reason: Reason::Forbidden, claimed, message: message.clone() });
     (StatusCode::FORBIDDEN, message).into_response()
 }

@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use h2::RecvStream;
 use http::header::CONTENT_LENGTH;
-use http::{Request, Response};
+use http::uri::{Authority, Scheme};
+use http::{Request, Response, Uri};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
@@ -55,9 +56,13 @@ impl PeerClient {
     ) -> Result<Bytes, Error> {
         let deadline = Instant::now() + limit;
         let not_sent = |why: String| Error::NotSent { target: target.clone(), why };
-        let request = Request::post(format!("https://peer{path}"))
-            .header(CONTENT_LENGTH, body.len())
-            .body(())
+        let uri = Uri::builder()
+            .scheme(Scheme::HTTPS)
+            .authority(Authority::from_static("peer"))
+            .path_and_query(path);
+        let request = uri
+            .build()
+            .and_then(|uri| Request::post(uri).header(CONTENT_LENGTH, body.len()).body(()))
             .map_err(|error| not_sent(error.to_string()))?;
         let link = self.link(target);
         let Ok(Ok(_permit)) = timeout_at(deadline, link.calls.acquire()).await else {

@@ -4,13 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use axum::extract::{DefaultBodyLimit, State};
+use axum::Router;
+use axum::body::to_bytes;
+use axum::extract::{Request, State};
 use axum::response::IntoResponse;
 use axum::routing::post;
-use axum::{Extension, Router};
-use bytes::Bytes;
 use decree_wire::identity::Peer;
 use http::StatusCode;
+use postcard::ser_flavors::Size;
+use serde::Serialize;
 
 use super::rpc::{Error, RaftTransport, RpcEnvelope, RpcResponse};
 use crate::backend::raft::peers::client::PeerClient;
@@ -35,13 +37,19 @@ impl PeerTransport {
 #[async_trait]
 impl RaftTransport for PeerTransport {
     async fn ask(&self, to: &Member, envelope: RpcEnvelope, limit: Duration) -> Result<RpcResponse, Error> {
-        let path = format!("{VERSION}/{}", envelope.question.kind());
-        let body = postcard::to_stdvec(&envelope).map_err(|error| Error::NotSent(error.to_string()))?;
+        let path = [VERSION, "/", envelope.question.kind()].concat();
+        let body = encode(&envelope).map_err(|error| Error::NotSent(error.to_string()))?;
         let target = Target { pod: to.agent.clone(), address: to.address.clone() };
         let response = self.0.call(&target, &path, body.into(), limit).await.map_err(error)?;
         postcard::from_bytes(&response)
             .map_err(|error| Error::NoAnswer(format!("decode the response: {error}")))
     }
+}
+
+/// Measures the message first, because a growing buffer would copy its entries several times.
+fn encode(message: &impl Serialize) -> postcard::Result<Vec<u8>> {
+    let size = postcard::serialize_with_flavor(message, Size::default())?;
+    postcard::to_extend(message, Vec::with_capacity(size))
 }
 
 fn error(error: peers::Error) -> Error {
@@ -64,23 +72,21 @@ pub trait RpcService: Send + Sync {
 
 /// Returns the routes for Raft RPCs.
 pub fn router(service: Arc<dyn RpcService>) -> Router {
-    Router::new()
-        .route(&format!("{VERSION}/{{kind}}"), post(handle))
-        // The peer transport enforces its own body limit.
-        .layer(DefaultBodyLimit::disable())
-        .with_state(service)
+    Router::new().route(&format!("{VERSION}/{{kind}}"), post(handle)).with_state(service)
 }
 
 async fn handle(
     State(service): State<Arc<dyn RpcService>>,
-    Extension(peer): Extension<Peer>,
-    body: Bytes,
+    request: Request,
 ) -> Result<Vec<u8>, impl IntoResponse> {
     let refused = |text: String| (StatusCode::BAD_REQUEST, text);
+    let (head, body) = request.into_parts();
+    let peer = head.extensions.get::<Peer>().ok_or_else(|| refused("the caller is not an agent".into()))?;
+    let body = to_bytes(body, peers::MAX_BODY_BYTES).await.map_err(|error| refused(error.to_string()))?;
     let envelope =
         postcard::from_bytes(&body).map_err(|error| refused(format!("decode the request: {error}")))?;
     match service.answer(&peer.pod, envelope).await {
-        Ok(response) => postcard::to_stdvec(&response)
+        Ok(response) => encode(&response)
             .map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, format!("encode the response: {error}"))),
         Err(Error::Refused(why)) => Err((StatusCode::CONFLICT, why)),
         Err(error @ (Error::NotSent(_) | Error::NoAnswer(_))) => {

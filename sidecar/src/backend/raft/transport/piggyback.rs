@@ -5,7 +5,7 @@
 //! more than its contents do, so the empty one is delayed briefly and dropped if entries follow.
 //!
 //! A client may instead wait for a follower to apply the entry before it sends more. The delay then only adds
-//! latency, so it is used only if entries followed quickly the previous time.
+//! latency, so it is used only while the [`Predictor`] expects entries.
 //!
 //! Entries may be sent while an empty request is in flight. They are never sent while other entries are in
 //! flight, because the requests could be reordered.
@@ -20,8 +20,12 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use crate::backend::raft::types::{AppendRequest, AppendResponse, AppendResult, LogId};
 
+mod predictor;
+
+use predictor::Predictor;
+
 /// How long a commit index update waits for entries to piggyback on. The follower applies that much later.
-const PIGGYBACK_DELAY: Duration = Duration::from_millis(1);
+const PIGGYBACK_DELAY: Duration = Duration::from_millis(2);
 
 /// A response, with the log range of its request.
 struct Exchange<E> {
@@ -57,8 +61,9 @@ struct Piggyback<'s, S, A, E> {
     /// An empty request that is waiting for an earlier empty request to complete, or for entries to supersede
     /// it.
     delayed: Option<AppendRequest>,
-    /// Whether entries quickly followed the previous empty request.
-    entries_followed: bool,
+    /// When the last empty request arrived, unless entries have followed it.
+    updated_at: Option<Instant>,
+    predictor: Predictor,
     /// Fires when the delayed request must be sent without entries.
     delay: Pin<Box<Sleep>>,
     /// Whether the in-flight empty request was followed by another that ends at the same entry.
@@ -83,7 +88,8 @@ where
         in_flight: FuturesOrdered::new(),
         sent_entries: false,
         delayed: None,
-        entries_followed: false,
+        updated_at: None,
+        predictor: Predictor::default(),
         delay: Box::pin(sleep(PIGGYBACK_DELAY)),
         superseded: false,
     };
@@ -104,7 +110,7 @@ where
     async fn next(&mut self) -> Option<Exchange<E>> {
         loop {
             let is_idle = self.in_flight.is_empty();
-            if is_idle && (self.ended || !self.entries_followed) {
+            if is_idle && (self.ended || !self.predictor.expects_entries()) {
                 match self.delayed.take() {
                     Some(delayed) => {
                         self.send(delayed);
@@ -128,23 +134,30 @@ where
                 }
                 request = self.requests.next(), if free && !self.ended => match request {
                     Some(request) if request.entries.is_empty() => self.delay_request(request),
-                    Some(request) => {
-                        self.entries_followed |= !is_idle;
-                        self.delayed = None;
-                        self.send(request);
-                    }
+                    Some(request) => self.send_entries(request),
                     None => self.ended = true,
                 },
-                () = &mut self.delay, if is_idle && self.delayed.is_some() => self.entries_followed = false,
+                () = &mut self.delay, if is_idle && self.delayed.is_some() => self.predictor.delay_expired(),
             }
         }
     }
 
     fn delay_request(&mut self, request: AppendRequest) {
         self.superseded = !self.in_flight.is_empty();
-        if self.delayed.replace(request).is_none() {
+        self.updated_at = Some(Instant::now());
+        if self.delayed.replace(request).is_none() && self.predictor.expects_entries() {
             self.delay.as_mut().reset(Instant::now() + PIGGYBACK_DELAY);
         }
+    }
+
+    /// The request supersedes a delayed one, because it carries the same commit index or a later one.
+    fn send_entries(&mut self, request: AppendRequest) {
+        let is_soon = self.updated_at.take().is_some_and(|at| at.elapsed() <= PIGGYBACK_DELAY);
+        let is_update_pending = self.delayed.take().is_some() || !self.in_flight.is_empty();
+        if is_soon || is_update_pending {
+            self.predictor.entries_followed();
+        }
+        self.send(request);
     }
 
     fn send(&mut self, request: AppendRequest) {
@@ -319,5 +332,22 @@ mod tests {
         assert_eq!(responses.next().await, Some(Ok(Ok(id(5)))));
         assert_eq!(responses.next().await, Some(Ok(Ok(id(6)))));
         assert_eq!(poll!(responses.next()), Poll::Ready(None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn entries_shortly_after_a_finished_update_delay_the_next_one() {
+        for (pause, is_delayed) in [(PIGGYBACK_DELAY / 2, true), (PIGGYBACK_DELAY * 2, false)] {
+            let (follower, sender, mut responses) = start(&[]);
+            for entries in [0, 1] {
+                sender.unbounded_send(request(5, entries)).unwrap();
+                assert!(poll!(responses.next()).is_pending());
+                follower.respond(Ok(AppendResponse::Success));
+                assert_eq!(responses.next().await, Some(Ok(Ok(id(5 + entries)))));
+                tokio::time::advance(pause).await;
+            }
+            sender.unbounded_send(request(6, 0)).unwrap();
+            assert!(poll!(responses.next()).is_pending());
+            assert_eq!(follower.pending() == 0, is_delayed);
+        }
     }
 }
