@@ -1,7 +1,7 @@
 //! The local API for the application (port 7070 and a Unix socket): commands, decisions, barriers, counters,
 //! sets, upstreams, subscriptions, snapshots, exports and status.
 
-use axum::middleware::from_fn_with_state;
+use axum::middleware::from_extractor_with_state;
 use axum::routing::{any, get, post, put};
 use axum::{Json, Router};
 use http::StatusCode;
@@ -38,7 +38,7 @@ pub const CONNECTIONS: usize = 256;
 /// Only the socket has the drain endpoint that the `preStop` hook calls. Over TCP, a browser or a
 /// misconfigured proxy in the pod could reach it. It never needs a token, because it affects only this pod.
 pub fn routers(agent: Agent, budget: BodyBudget) -> (Router, Router) {
-    let guarded = routes().route_layer(from_fn_with_state(agent.clone(), guard::check));
+    let guarded = routes().route_layer(from_extractor_with_state::<guard::Allowed, _>(agent.clone()));
     let state = ApiState::new(agent, budget);
     let socket = guarded.clone().route(drain::PATH, post(drain::drain)).with_state(state.clone());
     (guarded.with_state(state), socket)

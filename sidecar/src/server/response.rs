@@ -78,7 +78,7 @@ fn outcome_response(outcome: Outcome) -> Response {
     *response.status_mut() = status.unwrap_or(StatusCode::BAD_GATEWAY);
     for (name, value) in outcome.headers.into_iter().filter(|(name, _)| !request_summary::is_summary(name)) {
         if let (Ok(name), Ok(value)) =
-            (HeaderName::from_bytes(name.as_bytes()), HeaderValue::from_bytes(&value))
+            (HeaderName::from_bytes(name.as_bytes()), HeaderValue::from_maybe_shared(value))
         {
             response.headers_mut().append(name, value);
         }

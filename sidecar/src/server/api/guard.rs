@@ -1,8 +1,8 @@
-//! Middleware that enforces `spec.restrictLocalApi`.
+//! Enforces `spec.restrictLocalApi`.
 
-use axum::extract::{Request, State};
-use axum::middleware::Next;
+use axum::extract::FromRequestParts;
 use axum::response::{IntoResponse, Response};
+use http::request::Parts;
 use http::{StatusCode, header};
 
 use crate::agent::Agent;
@@ -13,21 +13,25 @@ const NO_TOKEN: &str = "spec.restrictLocalApi is set. Use a current decree comma
 const WRONG_TOKEN: &str =
     "this is not the engine's API token. A new one takes a few minutes to reach the sidecars.";
 
-pub(super) async fn check(
-    State(agent): State<Agent>,
-    request: Request,
-    next: Next,
-) -> Result<Response, Problem> {
-    let path = request.uri().path();
-    // The first configuration could arrive with a restriction while the handler still reads the request.
-    if path != "/v1/status" && agent.document().is_none() {
-        agent.require_engine()?;
+/// Proof that a request may use its route.
+pub(super) struct Allowed;
+
+impl FromRequestParts<Agent> for Allowed {
+    type Rejection = Response;
+
+    async fn from_request_parts(request: &mut Parts, agent: &Agent) -> Result<Self, Response> {
+        let path = request.uri.path();
+        // The first configuration could arrive with a restriction while the handler still reads the request.
+        if path != "/v1/status" && agent.document().is_none() {
+            agent.require_engine().map_err(Problem::into_response)?;
+        }
+        let authorization = request.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+        if agent.features().api_access().is_none_or(|access| access.allows(path, authorization)) {
+            return Ok(Self);
+        }
+        let detail = if authorization.is_some() { WRONG_TOKEN } else { NO_TOKEN };
+        let problem =
+            Problem::new(StatusCode::UNAUTHORIZED, "restricted", "this route needs a token", detail);
+        Err(([(header::WWW_AUTHENTICATE, "Bearer")], problem).into_response())
     }
-    let authorization = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    if agent.features().api_access().is_none_or(|access| access.allows(path, authorization)) {
-        return Ok(next.run(request).await);
-    }
-    let detail = if authorization.is_some() { WRONG_TOKEN } else { NO_TOKEN };
-    let problem = Problem::new(StatusCode::UNAUTHORIZED, "restricted", "this route needs a token", detail);
-    Ok(([(header::WWW_AUTHENTICATE, "Bearer")], problem).into_response())
 }

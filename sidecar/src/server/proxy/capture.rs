@@ -45,7 +45,11 @@ pub(super) fn capture(parts: &Parts, body: Bytes, delivered: &HeaderMap) -> Resu
 
 /// Parses the id, source and content type by the same rules as the local API.
 fn parse_identity(headers: &HeaderMap) -> Result<Command, proposal::Error> {
-    proposal::from_http(&identity_headers(headers), Bytes::new())
+    // Other attributes belong to the application, and must not be validated.
+    if headers.keys().any(|header| header.as_str().starts_with(HTTP_PREFIX)) {
+        return proposal::from_http(&identity_headers(headers), Bytes::new());
+    }
+    proposal::from_http(headers, Bytes::new())
 }
 
 fn identity_headers(headers: &HeaderMap) -> HeaderMap {
@@ -67,15 +71,15 @@ fn target(parts: &Parts) -> String {
 
 /// Selects the headers to store. Those in `delivered` are left out, because each delivery replaces them.
 fn stored_headers(parts: &Parts, delivered: &HeaderMap) -> Vec<(String, Bytes)> {
-    let reserved = format!("{HTTP_PREFIX}{}", name::RESERVED);
+    let is_own_attribute =
+        |attribute: &str| attribute.starts_with(name::RESERVED) || attribute == name::ENRICHED;
     let is_stored = |header: &str| {
         !is_hop_by_hop(&parts.headers, header)
             && !EXCLUDED_HEADERS.contains(&header)
             && !FIELD_HEADERS.contains(&header)
             && !delivered.contains_key(header)
             && !header::is_reserved(header)
-            && !header.starts_with(&reserved)
-            && header.strip_prefix(HTTP_PREFIX) != Some(name::ENRICHED)
+            && !header.strip_prefix(HTTP_PREFIX).is_some_and(is_own_attribute)
     };
     let stored = parts
         .headers

@@ -1,19 +1,25 @@
 //! Sets `X-Forwarded-For`, since the application otherwise sees only the sidecar's address.
 
-use http::HeaderValue;
+use std::fmt::Write;
+
 use http::request::Parts;
+use http::{HeaderName, HeaderValue};
 
 use crate::server::listener::Client;
 
-const FORWARDED_FOR: &str = "x-forwarded-for";
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
 /// Appends the client's address to `X-Forwarded-For`. An application that trusts only its nearest proxy can
 /// rely on the last address.
 pub(super) fn append_forwarded_for(parts: &mut Parts) {
     let Some(Client(address)) = parts.extensions.get::<Client>().copied() else { return };
-    let existing = parts.headers.get_all(FORWARDED_FOR).iter().filter_map(|value| value.to_str().ok());
-    let all: Vec<String> = existing.map(str::to_owned).chain([address.to_string()]).collect();
-    if let Ok(value) = HeaderValue::from_str(&all.join(", ")) {
+    let mut all = String::with_capacity(64);
+    for earlier in parts.headers.get_all(FORWARDED_FOR).iter().filter_map(|value| value.to_str().ok()) {
+        all.extend([earlier, ", "]);
+    }
+    // Writing to memory cannot fail.
+    let _ = write!(all, "{address}");
+    if let Ok(value) = HeaderValue::from_str(&all) {
         parts.headers.insert(FORWARDED_FOR, value);
     }
 }

@@ -63,7 +63,8 @@ fn matches_path<'a>(rules: impl IntoIterator<Item = &'a Rule>, uri: &Uri) -> boo
         let variants = normalizations(uri.path());
         prefixes.any(|prefix| {
             // Normalized paths contain no spaces.
-            let prefix = prefix.to_ascii_lowercase().replace(' ', "");
+            let mut prefix = prefix.to_ascii_lowercase();
+            prefix.retain(|c| c != ' ');
             match &variants {
                 Some(variants) => variants.iter().any(|variant| may_match(&prefix, variant)),
                 None => true,
