@@ -1,5 +1,6 @@
 //! The replicating proxy of a sidecar process, in front of a real HTTP server.
 
+mod allocations;
 mod credentials;
 mod exceptions;
 mod fixture;

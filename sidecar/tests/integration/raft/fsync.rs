@@ -3,7 +3,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use decree_sidecar::backend::raft::metrics::MemberMetrics;
@@ -16,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::group::{append, member, open_member};
 use super::network::Network;
-use crate::support::process::child_test;
+use crate::support::process::{child_test, compile_library};
 use crate::wait::{WAIT_TIMEOUT, eventually};
 
 const FOLDER: &str = "DECREE_TEST_RAFT_SYNCED";
@@ -65,11 +64,7 @@ async fn child_on_a_stalled_disk() {
 #[test]
 fn votes_and_appends_are_acknowledged_only_after_fsync() {
     let folder = tempfile::tempdir().unwrap();
-    let [source, library] = ["hold.c", "hold.so"].map(|name| folder.path().join(name));
-    fs::write(&source, include_str!("hold.c")).unwrap();
-    let compiled = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).output();
-    let compiled = compiled.unwrap();
-    assert!(compiled.status.success(), "{}", String::from_utf8_lossy(&compiled.stderr));
+    let library = compile_library(folder.path(), include_str!("hold.c"));
     let output = child_test("raft::fsync::child_on_a_stalled_disk")
         .arg("--nocapture")
         .current_dir(folder.path())

@@ -1,5 +1,6 @@
 //! Starts, signals and measures child processes.
 
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, prlimit};
@@ -17,6 +18,17 @@ pub(crate) fn child_test(name: &str) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", name, "--ignored"]);
     command
+}
+
+/// Compiles C code in `folder`, and returns the library for `LD_PRELOAD`. The compiler's warnings are errors.
+pub(crate) fn compile_library(folder: &Path, code: &str) -> PathBuf {
+    let source = folder.join("preload.c");
+    let library = folder.join("preload.so");
+    std::fs::write(&source, code).unwrap();
+    let flags = ["-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-o"];
+    let compiled = Command::new("cc").args(flags).args([&library, &source]).output().unwrap();
+    assert!(compiled.status.success(), "{}", String::from_utf8_lossy(&compiled.stderr));
+    library
 }
 
 pub(crate) fn send_sigterm(child: &Child) {
