@@ -42,6 +42,8 @@ struct Inner {
     delivery_limit: Duration,
     /// Replaced after a fatal error, such as a sequence number mismatch, or when delivery stalls.
     client: Mutex<Option<Arc<Client>>>,
+    /// What an error says about the last record's topic. Most records go to the same one.
+    last_attempt: Mutex<Option<Arc<Attempt>>>,
 }
 
 impl fmt::Debug for Producer {
@@ -63,6 +65,7 @@ impl Producer {
                 brokers: connection.brokers(),
                 delivery_limit: settings.delivery_limit,
                 client: Mutex::new(Some(client)),
+                last_attempt: Mutex::default(),
             }),
         })
     }
@@ -105,7 +108,7 @@ impl Producer {
 
     /// Enqueues a record after all earlier ones from this producer. Requires a Tokio runtime.
     pub fn enqueue(&self, topic: &str, record: &NewRecord) -> Result<Delivery> {
-        let attempt = self.inner.attempt(topic);
+        let attempt = self.inner.shared_attempt(topic);
         let client = self.inner.client(&attempt)?;
         enqueue(&client, attempt, self.inner.delivery_limit, record)
     }
@@ -134,7 +137,7 @@ impl Producer {
 /// Enqueues a record for the topic in `attempt`.
 pub(crate) fn enqueue(
     client: &Client,
-    attempt: Attempt,
+    attempt: Arc<Attempt>,
     delivery_limit: Duration,
     record: &NewRecord,
 ) -> Result<Delivery> {
@@ -187,6 +190,14 @@ impl Inner {
             topic: topic.to_owned(),
             timeout: self.delivery_limit,
             needs: format!("WRITE on topic {topic}"),
+        }
+    }
+
+    fn shared_attempt(&self, topic: &str) -> Arc<Attempt> {
+        let mut last = self.last_attempt.lock();
+        match &*last {
+            Some(attempt) if attempt.topic == topic => Arc::clone(attempt),
+            _ => Arc::clone(last.insert(Arc::new(self.attempt(topic)))),
         }
     }
 
@@ -273,7 +284,7 @@ fn native_headers(record: &NewRecord, attempt: &Attempt) -> Result<Option<OwnedH
 pub struct Delivery {
     receiver: oneshot::Receiver<Result<Sent, DeliveryFailure>>,
     overdue: Pin<Box<tokio::time::Sleep>>,
-    attempt: Attempt,
+    attempt: Arc<Attempt>,
     bytes: usize,
 }
 
@@ -479,6 +490,19 @@ mod tests {
         assert!(!first.ptr_eq(&client()), "the client was never replaced");
         cluster.clear_request_errors(RDKafkaApiKey::Produce);
         producer.send("t", &record).await.expect("append");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn records_for_alternating_topics_reach_their_own() {
+        let cluster = MockCluster::new(1).expect("a mock cluster");
+        for topic in ["a", "b"] {
+            cluster.create_topic(topic, 1, 1).expect("a topic");
+        }
+        let connection = Connection::plain(cluster.bootstrap_servers().split(','), "test");
+        let producer = Producer::open(&connection, &ProducerSettings::default()).expect("open");
+        for (topic, offset) in [("a", 0), ("a", 1), ("b", 0), ("a", 2)] {
+            assert_eq!(producer.send(topic, &NewRecord::default()).await.expect("append").offset, offset);
+        }
     }
 
     fn reason(code: Code, persisted: bool) -> &'static str {

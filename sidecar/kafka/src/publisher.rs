@@ -85,8 +85,8 @@ impl Mirror {
             self.call("begin a transaction", |client| client.begin_transaction()).await?;
         }
         let client = self.client();
-        let attempt =
-            Attempt { needs: format!("WRITE on topic {}", self.attempt.topic), ..self.attempt.clone() };
+        let needs = format!("WRITE on topic {}", self.attempt.topic);
+        let attempt = Arc::new(Attempt { needs, ..self.attempt.clone() });
         let timeout = attempt.timeout;
         let queued = records.iter().map(|record| producer::enqueue(client, attempt.clone(), timeout, record));
         let queued = queued.collect::<Result<Vec<_>>>()?;
@@ -99,7 +99,7 @@ impl Mirror {
         let action = format!("publish to topic {topic}");
         let needs = format!("WRITE on topic {topic}");
         let attempt = Attempt { action, needs, topic: topic.to_owned(), ..self.attempt.clone() };
-        producer::enqueue(self.client(), attempt, self.attempt.timeout, record)?.await
+        producer::enqueue(self.client(), Arc::new(attempt), self.attempt.timeout, record)?.await
     }
 
     /// Commits the transaction, which makes its records visible. After an error the outcome is unknown.
