@@ -107,7 +107,7 @@ pub(crate) async fn run(
 fn kafka_record(class: &str, CloudEvent { headers, data }: CloudEvent) -> NewRecord {
     NewRecord {
         key: Some(class.to_owned().into()),
-        headers: headers.into_iter().map(|header| Header::new(header.name, header.value)).collect(),
+        headers: headers.iter().map(|header| Header::new(header.name, header.value.to_vec())).collect(),
         // CloudEvents SDKs read a null value as "no data", but try to parse an empty one.
         value: (!data.is_empty()).then_some(data),
         ..NewRecord::default()

@@ -20,7 +20,7 @@ use sha2::{Digest, Sha256};
 
 use super::outbox::AppliedCommand;
 use crate::app::Omitted;
-use crate::protocol::cloud_event::{CloudEvent, ENCODING, Header};
+use crate::protocol::cloud_event::{CloudEvent, ENCODING, Headers};
 use crate::util::is_json;
 
 const BATCH_MEDIA_TYPE: &str = "application/cloudevents-batch+json";
@@ -34,6 +34,8 @@ const MAX_RECORD_BYTES: usize = 1_000_000;
 const MAX_EVENTS: usize = 1000;
 const MAX_ATTRIBUTE_BYTES: usize = 24 << 10;
 const MAX_BATCH_BYTES: usize = 16 << 20;
+/// The number of headers that most events stay within.
+const TYPICAL_HEADERS: usize = 12;
 
 /// The class that emits.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,6 +47,14 @@ pub(crate) struct Origin {
 impl Origin {
     pub(super) fn source(&self) -> String {
         format!("{}/{}", engine_source(&self.engine), self.class)
+    }
+
+    /// An ID is unique only within its source, so the command's source is part of the event's.
+    fn outcome_source(&self, command_source: &str) -> String {
+        if command_source == engine_source(&self.engine) {
+            return [command_source, &self.class].join("/");
+        }
+        format!("{}?source={}", self.source(), utf8_percent_encode(command_source, NON_ALPHANUMERIC))
     }
 
     /// The application's own events, or else one event for the outcome.
@@ -64,22 +74,18 @@ impl Origin {
 
     pub(crate) fn outcome(&self, applied: &AppliedCommand, batch_error: Option<String>) -> CloudEvent {
         let AppliedCommand { identity, subject, outcome, log_time, .. } = applied;
-        // An ID is unique only within its source, so the command's source is part of the event's.
-        let mut source = self.source();
-        if identity.source != engine_source(&self.engine) {
-            source += &format!("?source={}", utf8_percent_encode(&identity.source, NON_ALPHANUMERIC));
+        let mut headers = Headers::with_capacity(TYPICAL_HEADERS);
+        headers.push_attribute(name::SPECVERSION, SPEC_VERSION);
+        headers.push_attribute(name::ID, &identity.id);
+        headers.push_attribute(name::SOURCE, self.outcome_source(&identity.source));
+        headers.push_attribute(name::TYPE, TYPE_OUTCOME);
+        headers.push_attribute(name::TIME, format_time(*log_time));
+        if let Some(subject) = subject {
+            headers.push_attribute("subject", subject);
         }
-        let mut headers = vec![
-            Header::attribute(name::SPECVERSION, SPEC_VERSION),
-            Header::attribute(name::ID, identity.id.clone()),
-            Header::attribute(name::SOURCE, source),
-            Header::attribute(name::TYPE, TYPE_OUTCOME),
-            Header::attribute(name::TIME, format_time(*log_time)),
-        ];
-        headers.extend(subject.clone().map(|subject| Header::attribute("subject", subject)));
         if outcome.is_aborted() {
             // The part of the body that arrived differs between agents.
-            headers.push(Header::attribute(ERROR, "the application aborted its response"));
+            headers.push_attribute(ERROR, "the application aborted its response");
             return self.record(applied, headers, Ok(Bytes::new()));
         }
         let short = |name: &str| response_header(applied, name).filter(|value| value.len() <= 1024).cloned();
@@ -91,9 +97,15 @@ impl Origin {
             }
             Some(_) => Some(Bytes::from_static(b"application/octet-stream")),
         };
-        headers.extend(batch_error.map(|why| Header::attribute(ERROR, why)));
-        headers.extend(content_type.map(|value| Header::new(CONTENT_TYPE, value)));
-        headers.extend(short("content-encoding").map(|value| Header::attribute(ENCODING, value)));
+        if let Some(why) = batch_error {
+            headers.push_attribute(ERROR, why);
+        }
+        if let Some(content_type) = content_type {
+            headers.push(CONTENT_TYPE, content_type);
+        }
+        if let Some(encoding) = short("content-encoding") {
+            headers.push_attribute(ENCODING, encoding);
+        }
         self.record(applied, headers, outcome.omitted.map_or(Ok(outcome.body.clone()), Err))
     }
 
@@ -111,7 +123,7 @@ impl Origin {
         for (index, event) in events.into_iter().enumerate() {
             let (mut headers, data) = to_binary_mode(event, applied.level >= ATTRIBUTES_LEVEL)
                 .map_err(|why| format!("event {index}: {why}"))?;
-            headers.push(Header::attribute("decreecommandid", applied.identity.id.clone()));
+            headers.push_attribute("decreecommandid", &applied.identity.id);
             let record = self.record(applied, headers, Ok(data));
             bytes += self.class.len() + record.size();
             if bytes > MAX_BATCH_BYTES {
@@ -126,17 +138,19 @@ impl Origin {
     fn record(
         &self,
         applied: &AppliedCommand,
-        mut headers: Vec<Header>,
+        mut headers: Headers,
         data: Result<Bytes, Omitted>,
     ) -> CloudEvent {
-        headers.push(Header::attribute("decreeposition", applied.position.to_string()));
-        headers.push(Header::attribute("decreeclass", self.class.clone()));
-        headers.push(Header::attribute("decreestatus", applied.outcome.status.to_string()));
+        headers.push_attribute("decreeposition", applied.position.to_string());
+        headers.push_attribute("decreeclass", &self.class);
+        headers.push_attribute("decreestatus", applied.outcome.status.to_string());
         if applied.is_redelivery {
-            headers.push(Header::attribute("decreeredelivered", "true"));
+            headers.push_attribute("decreeredelivered", "true");
         }
         for (name, value) in [(TRACEPARENT, &applied.traceparent), (TRACESTATE, &applied.tracestate)] {
-            headers.extend(value.clone().map(|value| Header::new(name, value)));
+            if let Some(value) = value {
+                headers.push(name, value);
+            }
         }
         let mut record = CloudEvent { headers, data: Bytes::new() };
         let omitted = match data {
@@ -147,12 +161,9 @@ impl Origin {
             Ok(data) => Omitted { bytes: data.len() as u64, sha256: Sha256::digest(&data).into() },
             Err(omitted) => omitted,
         };
-        let hash: String = omitted.sha256.iter().map(|byte| format!("{byte:02x}")).collect();
         record.headers.retain(|header| header.name != CONTENT_TYPE);
-        record.headers.extend([
-            Header::attribute("decreesize", omitted.bytes.to_string()),
-            Header::attribute("decreesha256", hash),
-        ]);
+        record.headers.push_attribute("decreesize", omitted.bytes.to_string());
+        record.headers.push_attribute("decreesha256", hex::encode(omitted.sha256));
         record
     }
 }
@@ -160,7 +171,7 @@ impl Origin {
 /// Whether `record` has an attribute that is left out from [`ATTRIBUTES_LEVEL`] on.
 pub(super) fn has_invalid_attribute(record: &CloudEvent) -> bool {
     record.headers.iter().any(|header| {
-        let value = String::from_utf8_lossy(&header.value);
+        let value = String::from_utf8_lossy(header.value);
         header.name.strip_prefix(RECORD_PREFIX).is_some_and(|name| !validity::is_valid(name, &value))
     })
 }
@@ -181,7 +192,7 @@ fn response_header<'a>(applied: &'a AppliedCommand, name: &str) -> Option<&'a By
 fn to_binary_mode(
     mut event: BTreeMap<String, &RawValue>,
     omits_invalid: bool,
-) -> Result<(Vec<Header>, Bytes), String> {
+) -> Result<(Headers, Bytes), String> {
     event.retain(|_, value| value.get() != "null");
     let data = event.remove("data");
     let encoded = event.remove("data_base64");
@@ -227,8 +238,14 @@ fn to_binary_mode(
             .ok_or("data_base64 is not Base64")?,
         (None, None) => Vec::new(),
     };
-    let headers = attributes.into_iter().map(|(name, value)| Header::attribute(&name, value));
-    Ok((headers.chain(content_type.map(|value| Header::new(CONTENT_TYPE, value))).collect(), data.into()))
+    let mut headers = Headers::with_capacity(TYPICAL_HEADERS);
+    for (name, value) in attributes {
+        headers.push_attribute(&name, value);
+    }
+    if let Some(content_type) = content_type {
+        headers.push(CONTENT_TYPE, content_type);
+    }
+    Ok((headers, data.into()))
 }
 
 #[cfg(test)]
@@ -241,10 +258,11 @@ mod tests {
     /// Each record's headers, and its value under the name `value`.
     fn records(applied: &AppliedCommand) -> Vec<BTreeMap<String, String>> {
         let engine = EngineName { namespace: "shop".into(), name: "policy".into() };
-        let text = |bytes: Bytes| String::from_utf8(bytes.into()).unwrap();
+        let text = |bytes: &[u8]| String::from_utf8(bytes.into()).unwrap();
         let fields = |record: CloudEvent| {
-            let headers = record.headers.into_iter().map(|header| (header.name, text(header.value)));
-            let value = if record.data.is_empty() { None } else { Some(("value".into(), text(record.data))) };
+            let headers = record.headers.iter().map(|header| (header.name.to_owned(), text(header.value)));
+            let value =
+                if record.data.is_empty() { None } else { Some(("value".into(), text(&record.data))) };
             headers.chain(value).collect()
         };
         Origin { engine, class: "opa".into() }.records(applied).into_iter().map(fields).collect()

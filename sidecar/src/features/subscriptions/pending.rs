@@ -16,6 +16,8 @@ const MAX_DIGESTS: usize = 1 << 16;
 /// The most that is appended at once, unless it is a single event.
 const MAX_EVENTS: usize = 256;
 const MAX_BYTES: u64 = 512 << 10;
+/// Events of this size are confirmed without waiting for more, well before they would make proposals fail.
+const MAX_LINGERING_BYTES: u64 = BACKLOG_BYTES / 8;
 
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
@@ -28,6 +30,8 @@ pub(crate) struct Pending {
     /// The last command before a snapshot, which waits for the cursors.
     pub(super) awaited: Option<Position>,
     pub(super) is_rebuild_requested: bool,
+    /// The number of events since this agent's last ballot.
+    pub(super) new_events: u32,
     queues: BTreeMap<String, Queue>,
     bytes: u64,
     /// Each change of the digest.
@@ -44,7 +48,7 @@ struct Queue {
 }
 
 fn size(event: &Event) -> u64 {
-    (event.content.size() + event.content.headers.len() * HEADER_OVERHEAD_BYTES) as u64
+    (event.content.size() + event.content.headers.count() * HEADER_OVERHEAD_BYTES) as u64
 }
 
 impl Pending {
@@ -61,6 +65,7 @@ impl Pending {
     pub(super) fn push(&mut self, name: &str, event: Event) {
         if let Some(queue) = self.queues.get_mut(name).filter(|queue| event.at >= queue.discarded) {
             self.bytes += size(&event);
+            self.new_events = self.new_events.saturating_add(1);
             queue.events.push_back(event);
         }
     }
@@ -117,6 +122,11 @@ impl Pending {
     /// The last command whose confirmation something waits for.
     pub(super) fn last_urgent(&self) -> Option<Position> {
         self.queues.values().filter_map(|queue| Some(queue.events.back()?.at.cause)).max().max(self.awaited)
+    }
+
+    /// Whether the ballot on the commands from `voted` on may wait for more events.
+    pub(super) fn may_linger(&self, voted: Position) -> bool {
+        self.awaited < Some(voted) && self.bytes < MAX_LINGERING_BYTES
     }
 
     /// Whether events right after `cursor` may be missing here.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use decree_wire::position::{Incarnation, Position};
 use futures::future::{join, join_all};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::appender::Appender;
 use super::quorum::Quorum;
@@ -26,6 +26,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The shortest interval between ballots, for each agent of the class.
 const BALLOT_SPACING: Duration = Duration::from_millis(15);
+/// Each event that a ballot covers delays the next ballot by this much, up to a limit. Above 200 events a second, the
+/// interval therefore grows to that limit. Below, it shrinks to the shortest one.
+const LINGER_PER_EVENT: Duration = Duration::from_millis(5);
+const MAX_LINGER: Duration = Duration::from_millis(200);
 /// The interval between ballots while there is work.
 const BALLOT_INTERVAL: Duration = Duration::from_secs(1);
 /// The same once that work has stood still for a number of rounds, so that an outage does not fill the log.
@@ -136,7 +140,7 @@ impl Session<'_> {
             let _ = timeout(POLL_INTERVAL, self.subscriptions.wait(BALLOT_SPACING, is_urgent)).await;
             let work = self.work();
             let mut note = None;
-            let mut spacing = BALLOT_SPACING;
+            let mut events = 0;
             self.subscriptions.0.send_if_modified(|state| {
                 let has_work = work.is_some();
                 if work != progress.0 || !state.quorum.has_sender() {
@@ -151,7 +155,7 @@ impl Session<'_> {
                     let vote = if can_vote { state.pending.vote_at(state.pending.next) } else { None };
                     voted = vote.unwrap_or_default().next;
                     cast = Instant::now();
-                    spacing = BALLOT_SPACING * state.quorum.size();
+                    events = std::mem::take(&mut state.pending.new_events);
                     due = cast + if is_stalled { STALLED_INTERVAL } else { BALLOT_INTERVAL };
                     let content = Content::Ballot(state.ballot(vote, asks));
                     note = Some(Note { agent: self.agent.into(), class: state.class.clone(), content });
@@ -161,8 +165,19 @@ impl Session<'_> {
             if let Some(note) = note {
                 // Another ballot follows for as long as there is work.
                 let _ = self.log.append(&note.entry()).await;
-                sleep(spacing.min(BALLOT_INTERVAL)).await;
+                self.pause_after_ballot(voted, events).await;
             }
+        }
+    }
+
+    /// A ballot and the record that it confirms each cost a round of replication, so a busy class lets more events share
+    /// them. The last ballot covered the commands before `voted`, with this many new `events`.
+    async fn pause_after_ballot(&self, voted: Position, events: u32) {
+        let spacing = BALLOT_INTERVAL.min(BALLOT_SPACING * self.subscriptions.state().quorum.size());
+        let end = Instant::now() + MAX_LINGER.min(LINGER_PER_EVENT * events);
+        sleep(spacing).await;
+        while Instant::now() < end && self.subscriptions.state().pending.may_linger(voted) {
+            sleep_until(end.min(Instant::now() + spacing)).await;
         }
     }
 

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use axum::body::Body;
-use bytes::Bytes;
 use decree_wire::attributes::{CONTENT_TYPE, TRACEPARENT, TRACESTATE};
 use decree_wire::subscription::{self, Webhook};
 use http::{HeaderMap, Method, Request, header};
@@ -15,7 +14,7 @@ use parking_lot::RwLock;
 use super::Response;
 use crate::config::signing_key::SigningKeys;
 use crate::config::watcher::LoadedExtensions;
-use crate::protocol::cloud_event::{CloudEvent, structured};
+use crate::protocol::cloud_event::structured;
 use crate::protocol::subscriptions::record::Event;
 use crate::upstream::{Error, Upstreams};
 use crate::util::ambient::now_ms;
@@ -93,15 +92,21 @@ impl Webhooks {
 impl Endpoint {
     fn request(&self, subscription: &str, event: &Event) -> Result<Request<Body>, String> {
         let id = event.idempotency_key(subscription);
-        let (headers, body) = self.encode(&event.content);
+        let is_structured = self.settings.structured;
+        let body = if is_structured { event.content.to_json().into() } else { event.content.data.clone() };
         let mut request = Request::builder()
             .method(Method::POST)
             .header(header::USER_AGENT, concat!("decree/", env!("CARGO_PKG_VERSION")))
             // The client would omit it for an empty body, to which some servers respond with 411.
             .header(header::CONTENT_LENGTH, body.len())
             .header("idempotency-key", &id);
-        for (name, value) in headers {
-            request = request.header(name, value);
+        if is_structured {
+            request = request.header(CONTENT_TYPE, structured::MEDIA_TYPE);
+        }
+        for (name, value) in event.content.with_short_headers().http_headers() {
+            if !is_structured || [TRACEPARENT, TRACESTATE].contains(&name.as_str()) {
+                request = request.header(name, &*value);
+            }
         }
         if self.settings.signing_secret.is_some() {
             let key = self
@@ -115,18 +120,5 @@ impl Endpoint {
                 .header("webhook-signature", key.sign(&id, timestamp, &body));
         }
         request.body(Body::from(body)).map_err(|error| format!("an event is not valid in HTTP: {error}"))
-    }
-
-    /// The event's headers and body in the endpoint's content mode.
-    fn encode(&self, event: &CloudEvent) -> (Vec<(String, String)>, Bytes) {
-        let short = event.with_short_headers();
-        if !self.settings.structured {
-            return (short.http_headers().collect(), short.data.clone());
-        }
-        let mut headers = vec![(CONTENT_TYPE.to_owned(), structured::MEDIA_TYPE.to_owned())];
-        headers.extend(
-            short.http_headers().filter(|(name, _)| [TRACEPARENT, TRACESTATE].contains(&name.as_str())),
-        );
-        (headers, event.to_json().into())
     }
 }

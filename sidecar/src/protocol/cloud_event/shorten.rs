@@ -3,12 +3,14 @@
 //! A client chooses the subject, the ID and the source of an outcome's event, and percent-encoding can triple them.
 //! Replicas shorten the events for a class with this module, so changing it needs a new protocol level.
 
-use decree_wire::attributes::{RECORD_PREFIX, TRACESTATE, name};
+use std::borrow::Cow;
+
+use decree_wire::attributes::{TRACESTATE, name};
 use decree_wire::delivery::encode_attribute;
 use decree_wire::record::MAX_ID;
 use sha2::{Digest, Sha256};
 
-use super::{CloudEvent, Header};
+use super::{CloudEvent, Header, Headers};
 
 /// Half of what Tomcat and Jetty accept for all headers, which leaves room for credentials and for proxies.
 const MAX_TOTAL_BYTES: usize = 4096;
@@ -24,12 +26,13 @@ impl CloudEvent {
     /// The event with its longest attributes cut, if its headers would be too large.
     ///
     /// A cut value ends in a hash of the whole, so different IDs stay different.
-    pub(crate) fn with_short_headers(&self) -> Self {
-        let mut event = self.clone();
+    pub(crate) fn with_short_headers(&self) -> Cow<'_, Self> {
+        let mut event = Cow::Borrowed(self);
         for limit in VALUE_LIMITS {
             event = self.with_values_within(limit);
-            let lines =
-                event.http_headers().map(|(name, value)| name.len() + value.len() + LINE_OVERHEAD_BYTES);
+            let lines = event
+                .http_header_parts()
+                .map(|(prefix, name, value)| prefix.len() + name.len() + value.len() + LINE_OVERHEAD_BYTES);
             if lines.sum::<usize>() <= MAX_TOTAL_BYTES {
                 break;
             }
@@ -37,29 +40,34 @@ impl CloudEvent {
         event
     }
 
-    fn with_values_within(&self, limit: usize) -> Self {
-        let mut headers: Vec<_> = self.headers.iter().filter_map(|header| within(header, limit)).collect();
-        if headers != self.headers {
-            headers.push(Header::attribute(SHORTENED, "true"));
+    /// Cuts the attributes that are too long. A trace state cannot be cut, so it is left out.
+    fn with_values_within(&self, limit: usize) -> Cow<'_, Self> {
+        if self.headers.iter().all(|header| is_within(header, limit)) {
+            return Cow::Borrowed(self);
         }
-        Self { headers, data: self.data.clone() }
+        let mut headers = Headers::with_capacity(self.headers.count() + 1);
+        for header in self.headers.iter() {
+            if is_within(header, limit) {
+                headers.push(header.name, header.value);
+            } else if let Some((attribute, value)) = header.attribute() {
+                headers.push_attribute(attribute, cut(value, attribute_limit(attribute, limit)));
+            }
+        }
+        headers.push_attribute(SHORTENED, "true");
+        Cow::Owned(Self { headers, data: self.data.clone() })
     }
 }
 
-/// Returns `None` for a header that is too long and cannot be cut.
-fn within(header: &Header, limit: usize) -> Option<Header> {
-    let attribute = header.name.strip_prefix(RECORD_PREFIX);
-    let text = str::from_utf8(&header.value).ok();
-    let Some((attribute, value)) = attribute.zip(text) else {
-        let is_dropped = header.name == TRACESTATE && header.value.len() > limit;
-        return (!is_dropped).then(|| header.clone());
-    };
-    // An event for a class becomes a command, whose ID and source have a limit of their own.
-    let limit = if [name::ID, name::SOURCE].contains(&attribute) { limit.min(MAX_ID) } else { limit };
-    if encode_attribute(value).len() <= limit {
-        return Some(header.clone());
+fn is_within(header: Header<'_>, limit: usize) -> bool {
+    match header.attribute() {
+        Some((attribute, value)) => encode_attribute(value).len() <= attribute_limit(attribute, limit),
+        None => header.name != TRACESTATE || header.value.len() <= limit,
     }
-    Some(Header::attribute(attribute, cut(value, limit)))
+}
+
+/// An event for a class becomes a command, whose ID and source have a limit of their own.
+fn attribute_limit(attribute: &str, limit: usize) -> usize {
+    if [name::ID, name::SOURCE].contains(&attribute) { limit.min(MAX_ID) } else { limit }
 }
 
 /// The start of `value` and its hash, within `limit` bytes once it is encoded.
@@ -83,22 +91,24 @@ mod tests {
     use super::*;
 
     fn event(id: &str, subject: &str) -> CloudEvent {
-        let attributes = [("id", id), ("source", "/shop"), ("type", "paid"), ("subject", subject)];
-        let mut headers = attributes.map(|(name, value)| Header::attribute(name, value.to_owned())).to_vec();
-        headers.push(Header::new(TRACESTATE, "a=b"));
+        let attributes =
+            [("ce_id", id), ("ce_source", "/shop"), ("ce_type", "paid"), ("ce_subject", subject)];
+        let mut headers = Headers::from_iter(attributes);
+        headers.push(TRACESTATE, "a=b");
         CloudEvent { headers, data: "data".into() }
     }
 
     #[test]
     fn an_event_that_fits_is_unchanged() {
         let event = event(&"i".repeat(1024), &"s".repeat(2900));
-        assert_eq!(event.with_short_headers(), event);
+        assert!(matches!(event.with_short_headers(), Cow::Borrowed(same) if *same == event));
     }
 
     #[test]
     fn long_values_are_cut_to_fit_and_stay_distinct() {
         let target = format!("POST /?note={}", "%D0%B6".repeat(1300));
-        let events = ["1", "2"].map(|end| event(&("ж".repeat(500) + end), &target).with_short_headers());
+        let events =
+            ["1", "2"].map(|end| event(&("ж".repeat(500) + end), &target).with_short_headers().into_owned());
         for event in &events {
             let bytes: usize = event.http_headers().map(|(name, value)| name.len() + value.len()).sum();
             assert!(bytes <= MAX_TOTAL_BYTES, "{bytes}");
@@ -112,7 +122,8 @@ mod tests {
     #[test]
     fn a_long_trace_state_is_left_out() {
         let mut event = event("1", "POST /");
-        event.headers.last_mut().unwrap().value = "a=b,".repeat(2000).into();
+        event.headers.retain(|header| header.name != TRACESTATE);
+        event.headers.push(TRACESTATE, "a=b,".repeat(2000));
         assert_eq!(event.with_short_headers().plain_header(TRACESTATE), None);
     }
 }

@@ -62,7 +62,6 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::protocol::cloud_event::Header;
 
     #[test]
     fn any_data_gives_a_json_object_with_the_attributes() {
@@ -74,8 +73,8 @@ mod tests {
             (None, b"ok", json!({"data_base64": "b2s="})),
             (None, b"", json!({})),
         ] {
-            let mut headers = vec![Header::attribute("id", "ж"), Header::new(TRACEPARENT, "00-a-b-01")];
-            headers.extend(content_type.map(|value| Header::new(CONTENT_TYPE, value)));
+            let common = [("ce_id", "ж"), (TRACEPARENT, "00-a-b-01")];
+            let headers = common.into_iter().chain(content_type.map(|value| (CONTENT_TYPE, value))).collect();
             let json = CloudEvent { headers, data: data.into() }.to_json();
             let mut expected = expected;
             expected["id"] = "ж".into();

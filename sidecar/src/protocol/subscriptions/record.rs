@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::log::NewEntry;
-use crate::protocol::cloud_event::{CloudEvent, Header};
+use crate::protocol::cloud_event::CloudEvent;
 use crate::util::ambient::random_id;
 
 const FORMAT: u8 = 1;
@@ -48,7 +48,7 @@ pub(crate) struct Event {
 impl Event {
     /// Makes the event a report that the subscription may have missed others. It is listed, and not sent.
     pub(crate) fn withhold(&mut self, why: &str) {
-        self.content.headers.push(Header::attribute(WITHHELD, why.to_owned()));
+        self.content.headers.push_attribute(WITHHELD, why);
     }
 
     pub(crate) fn release(&mut self) {
@@ -64,7 +64,7 @@ impl Event {
         let identity = [name::SOURCE, name::ID].map(|name| self.content.attribute(name));
         let hash =
             Sha256::digest(postcard::to_stdvec(&(subscription, self.at, identity)).unwrap_or_default());
-        hash[..16].iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(&hash[..16])
     }
 }
 

@@ -7,7 +7,7 @@ use decree_wire::subscription::Action;
 use serde_json::{Value, json};
 
 use super::engine::{NAME, class_settings, settings};
-use crate::protocol::cloud_event::{CloudEvent, Header};
+use crate::protocol::cloud_event::{CloudEvent, Headers};
 use crate::protocol::subscriptions::ledger::{Change, Ledger};
 use crate::protocol::subscriptions::record::{
     Append, ControlStep, Cursor, Details, Event, Reason, Record, Refused, Sent, Step,
@@ -34,7 +34,7 @@ fn observe_for(ledger: &mut Ledger, name: &str, at: u64, step: Step) -> Option<C
 fn append(from: u64, to: u64, sequence: u64, types: &[&'static str]) -> Step {
     let events = (from..).zip(types).map(|(cause, kind)| {
         let headers = [("ce_id", "1"), ("ce_source", "/rules"), ("ce_type", *kind), ("traceparent", "trace")];
-        let headers = headers.map(|(name, value)| Header::new(name, value)).into();
+        let headers = Headers::from_iter(headers);
         Event {
             at: Cursor::at(Position(cause)),
             hops: 1,
@@ -126,9 +126,25 @@ fn a_class_gets_short_headers_from_their_level_on() {
     for (level, is_short) in [(15, false), (16, true)] {
         let mut ledger = at_level(level, json!({NAME: {"class": "b", "path": "/"}}));
         let Step::Append(mut long) = append(0, 5, 0, &["a"]) else { unreachable!() };
-        long.events[0].content.headers.push(Header::new("ce_subject", "%D0".repeat(2000)));
+        long.events[0].content.headers.push("ce_subject", "%D0".repeat(2000));
         let (_, command) = observe(&mut ledger, 10, Step::Append(long)).unwrap().delivery.unwrap();
         assert_eq!(command.request.unwrap().headers.iter().all(|(_, value)| value.len() < 4096), is_short);
+    }
+}
+
+#[test]
+fn an_event_becomes_a_command_only_within_the_limits_of_a_record() {
+    // The command has six other headers.
+    for (count, length, is_delivered) in
+        [(250, 1, true), (251, 1, false), (1, 23 << 10, true), (1, 24 << 10, false)]
+    {
+        let mut ledger = at_level(15, json!({NAME: {"class": "b"}}));
+        let Step::Append(mut large) = append(0, 5, 0, &["a"]) else { unreachable!() };
+        for index in 0..count {
+            large.events[0].content.headers.push_attribute(&format!("a{index}"), "x".repeat(length));
+        }
+        let change = observe(&mut ledger, 10, Step::Append(large)).unwrap();
+        assert_eq!(change.delivery.is_some(), is_delivered, "{count} attributes of {length} bytes");
     }
 }
 

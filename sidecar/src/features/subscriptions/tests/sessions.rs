@@ -6,9 +6,11 @@ use decree_wire::position::Position;
 use decree_wire::settings::EVENT_CONTROLS_LEVEL;
 use decree_wire::subscription::{Action, LOOP_STATUS, MAX_HOPS};
 use serde_json::json;
+use tokio::time::sleep;
 
 use super::engine::{Application, CLASS, Engine, NAME, class_settings, settings, wait};
 use crate::features::subscriptions::quorum::Quorum;
+use crate::features::subscriptions::state::State;
 use crate::log::{Log, NewEntry};
 use crate::protocol::subscriptions::ledger::Ledger;
 
@@ -26,6 +28,42 @@ async fn events_leave_once_despite_repeated_appends_and_replays_and_then_the_log
     wait(20).await;
     engine.assert_idle().await;
     assert_eq!(engine.posted(), causes);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_class_appends_few_entries_beside_its_commands() {
+    let engine = Engine::with_endpoint(&[1, 1, 1]).await;
+    let mut causes = Vec::new();
+    for _ in 0..200 {
+        causes.extend(engine.propose_many(10).await);
+        sleep(Duration::from_millis(10)).await;
+    }
+    let others = engine.head().await.0 - causes[0].0 - causes.len() as u64;
+    assert!(others <= 80, "{others} ballots and records");
+    wait(1).await;
+    assert_eq!(engine.posted(), causes);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_ballot_lingers_only_after_many_events_and_not_for_a_flush_or_large_events() {
+    for (earlier, padding, flushes, lingers) in
+        [(50, 0, false, true), (1, 0, false, false), (50, 0, true, false), (50, 50_000, false, false)]
+    {
+        let application = Application { padding, ..Application::default() };
+        let engine = Engine::with_settings(settings(json!({})), &[application; 3]).await;
+        engine.propose_many(earlier).await;
+        sleep(Duration::from_millis(30)).await;
+        let cause = engine.propose_many(50).await[0];
+        sleep(Duration::from_millis(1)).await;
+        if flushes {
+            for agent in &engine.agents {
+                agent.subscriptions.change(State::flush);
+            }
+        }
+        sleep(Duration::from_millis(100)).await;
+        let is_appended = engine.agents[0].subscriptions.state().has_appended(cause);
+        assert_eq!(is_appended, !lingers, "{earlier} events of {padding} bytes, flush: {flushes}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
