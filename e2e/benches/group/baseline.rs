@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use decree_bench::rounds::{MEMBERS, PAYLOAD, Round, repeat_for, run_clients};
+use decree_bench::clients::{Load, Sample, repeat_for, run_clients};
+use decree_bench::rounds::{MEMBERS, PAYLOAD};
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -62,11 +63,11 @@ impl Baseline {
         Ok(Self { leader, http, _directory: directory })
     }
 
-    pub(crate) async fn round(&self, clients: usize, round: Duration) -> Result<Round> {
+    pub(crate) async fn replicate(&self, load: Load) -> Result<Sample> {
         let mut running = Vec::new();
-        for _ in 0..clients {
+        for _ in 0..load.clients {
             let stream = Arc::new(Mutex::new(connect(self.leader).await?));
-            running.push(repeat_for(round, move || {
+            running.push(repeat_for(load.duration, move || {
                 let stream = stream.clone();
                 async move {
                     let mut stream = stream.lock().await;
@@ -77,7 +78,7 @@ impl Baseline {
                 }
             }));
         }
-        run_clients(&[], round, running).await
+        run_clients(&[], running).await
     }
 }
 

@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{BufMut, Bytes, BytesMut};
+use decree_bench::clients::{Load, Sample, repeat_for, run_clients};
 use decree_bench::ports::free_address;
-use decree_bench::rounds::{MEMBERS, PAYLOAD, Round, repeat_for, run_clients};
+use decree_bench::rates::Rates;
+use decree_bench::rounds::{MEMBERS, PAYLOAD};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -81,18 +83,29 @@ impl Cluster {
         }
     }
 
-    pub(crate) async fn round(&self, clients: usize, round: Duration) -> Result<Round> {
+    /// Calls [`Rates::compare`] with this cluster as the baseline.
+    pub(crate) async fn compare<S>(
+        &self,
+        rates: &Rates,
+        work: &str,
+        builds: &[(&str, S)],
+        run: impl AsyncFn(&S, Load) -> Result<Sample>,
+    ) -> Result<()> {
+        rates.compare(work, builds, run, "etcd", async |load| self.write(load).await).await
+    }
+
+    async fn write(&self, load: Load) -> Result<Sample> {
         static KEYS: AtomicU64 = AtomicU64::new(0);
         let mut running = Vec::new();
-        for n in 0..clients {
-            let connection = connect(self.clients[n % MEMBERS]).await?;
-            running.push(repeat_for(round, move || {
+        for member in load.servers(&self.clients) {
+            let connection = connect(member).await?;
+            running.push(repeat_for(load.duration, move || {
                 let key = format!("key-{}", KEYS.fetch_add(1, Ordering::Relaxed));
                 put(connection.clone(), key)
             }));
         }
         let pids: Vec<_> = self.children.iter().map(Child::id).collect();
-        run_clients(&pids, round, running).await
+        run_clients(&pids, running).await
     }
 }
 

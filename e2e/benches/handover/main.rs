@@ -14,7 +14,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
-use decree_bench::dev_arguments::DevArguments;
+use decree_bench::builds::Build;
+use decree_bench::dev_arguments::DevBuildArguments;
+use decree_bench::numbers::{median, time};
+use decree_bench::report::{Report, Row, Series};
+use decree_bench::results::Quantity;
+use decree_bench::rounds::{Turn, turns};
 use decree_e2e::client::{self, Client, Request};
 use decree_wire::rollout::RolloutReport;
 use rustix::process::{Pid, Signal, kill_process};
@@ -34,50 +39,85 @@ struct Arguments {
     /// The sizes of the state, in MiB
     #[arg(long, value_delimiter = ',', default_value = "1,100")]
     state_mib: Vec<u64>,
-    /// The number of handovers for each size
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
-    times: u32,
     #[command(flatten)]
-    dev: DevArguments,
+    builds: DevBuildArguments,
+    #[command(flatten)]
+    report: Report,
 }
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
-    if let Some(port) = arguments.dev.serve {
+    if let Some(port) = arguments.builds.dev.serve {
         return application::serve(&application::listen(port)?);
     }
-    let decree = arguments.dev.prepare()?;
-    println!("Each cell has the median and the maximum of {} rounds.\n", arguments.times);
-    println!("| State | Save and load alone | Pause in the log | Write at the handover | Slowest write |");
-    println!("| --- | --- | --- | --- | --- |");
-    arguments.state_mib.iter().try_for_each(|mebibytes| measure(&decree, *mebibytes, arguments.times))
+    let builds = arguments.builds.resolve()?;
+    arguments.state_mib.iter().try_for_each(|mebibytes| measure(&builds, *mebibytes, &arguments.report))
 }
 
-fn measure(decree: &Path, mebibytes: u64, times: u32) -> Result<()> {
-    let files = tempfile::tempdir()?;
-    let session = start(decree, files.path())?;
-    let mut writer = Writer::new(&session.url);
-    writer.append(mebibytes << 20)?;
-    let mut columns: [Vec<Duration>; 4] = Default::default();
-    for activation in 1..=times {
-        session.settled().with_context(|| session.output())?;
-        let baseline = save_and_load(mebibytes << 20, &files.path().join("baseline"))?;
-        let pauses = hand_over(&session, &mut writer, activation).with_context(|| session.output())?;
-        for (column, time) in
-            columns.iter_mut().zip([baseline, pauses.in_log, pauses.at_handover, pauses.slowest])
-        {
-            column.push(time);
+fn measure(builds: &[Build], mebibytes: u64, report: &Report) -> Result<()> {
+    let bytes = mebibytes << 20;
+    let mut engines =
+        builds.iter().map(|build| Engine::start(&build.program, bytes)).collect::<Result<Vec<_>>>()?;
+    let mut baseline = Series::default();
+    for turn in turns(report.rounds, builds.len()) {
+        // Otherwise this turn would wait for the previous one's dirty pages.
+        rustix::fs::sync();
+        match turn {
+            Turn::Baseline => {
+                let file = tempfile::NamedTempFile::new()?;
+                baseline.values.push(save_and_load(bytes, file.path())?.as_secs_f64());
+            }
+            Turn::Build(n) => engines[n].add_handover()?,
         }
     }
-    let cells = columns.map(|mut all| {
-        all.sort_unstable();
-        format!("{} ms, {} ms", all[all.len() / 2].as_millis(), all[all.len() - 1].as_millis())
-    });
-    println!("| {mebibytes} MiB | {} |", cells.join(" | "));
-    Ok(())
+    let rows: Vec<_> = builds
+        .iter()
+        .zip(&engines)
+        .map(|(build, engine)| Row {
+            build: &build.name,
+            measured: engine.series(),
+            baseline: baseline.clone(),
+        })
+        .collect();
+    report.add(&format!("Handover of {mebibytes} MiB"), "Save and load", Quantity::Time, &rows)
 }
 
-fn start(decree: &Path, directory: &Path) -> Result<Session> {
+/// One build's engine, and its handovers so far.
+struct Engine {
+    session: Session,
+    writer: Writer,
+    handovers: Vec<Pauses>,
+    _files: tempfile::TempDir,
+}
+
+impl Engine {
+    fn start(decree: &Path, bytes: u64) -> Result<Self> {
+        let files = tempfile::tempdir()?;
+        let session = start_session(decree, files.path())?;
+        let mut writer = Writer::new(&session.url);
+        writer.append(bytes)?;
+        session.settled().with_context(|| session.output())?;
+        Ok(Self { session, writer, handovers: Vec::new(), _files: files })
+    }
+
+    fn add_handover(&mut self) -> Result<()> {
+        let activation = u32::try_from(self.handovers.len() + 1)?;
+        let pauses = hand_over(&self.session, &mut self.writer, activation);
+        self.handovers.push(pauses.with_context(|| self.session.output())?);
+        Ok(())
+    }
+
+    fn series(&self) -> Series {
+        let in_log = median(self.handovers.iter().map(|pauses| pauses.in_log.as_secs_f64()));
+        let slowest = median(self.handovers.iter().map(|pauses| pauses.slowest.as_secs_f64()));
+        Series {
+            values: self.handovers.iter().map(|pauses| pauses.at_handover.as_secs_f64()).collect(),
+            details: vec![format!("in the log {}", time(in_log)), format!("slowest {}", time(slowest))],
+        }
+    }
+}
+
+fn start_session(decree: &Path, directory: &Path) -> Result<Session> {
     let class = json!({
         "class": "bench",
         "app": {"port": 8080},

@@ -8,9 +8,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use decree_bench::clients::{Load, Sample, run_clients};
 use decree_bench::http::HttpConnection;
-use decree_bench::numbers::{median, ms, percentile};
-use decree_bench::rounds::{MEMBERS, ROUNDS, run_clients};
+use decree_bench::numbers::{ms, percentile};
+use decree_bench::rates::Rates;
+use decree_bench::rounds::MEMBERS;
 use decree_bench::server;
 use decree_bench::sidecars::Group;
 use decree_wire::settings::CONCURRENCY_LEVEL;
@@ -37,41 +39,27 @@ const QUICK: &[u8] = b"quick";
 /// Where an application sends its model calls.
 type Upstream = Arc<OnceLock<SocketAddr>>;
 
-pub(crate) async fn run(sidecar: &Path, seconds: Duration) -> Result<()> {
+pub(crate) async fn run(rates: Rates, sidecar: &Path) -> Result<()> {
     let model = Model::start(MODEL_TIME).await?;
     let alone = serve(Arc::new(OnceLock::from(model.address))).await?;
     let (_group, apis) = start(sidecar, &model).await?;
-    let mut direct = Vec::new();
-    let mut keyed = Vec::new();
-    for _ in 0..ROUNDS {
-        direct.push(conversation_rate(&[alone], seconds / ROUNDS).await?);
-        keyed.push(conversation_rate(&apis, seconds / ROUNDS).await?);
-    }
-    let [direct, keyed] = [direct, keyed].map(median);
-    println!("\n| Work | With keys | Baseline |\n| --- | --- | --- |");
-    println!(
-        "| {CONVERSATIONS} conversations, a call of {MODEL_TIME:?} each | {keyed:.1}/s, {:.2} of the baseline \
-         | Without Decree: {direct:.1}/s |",
-        keyed / direct
-    );
+    let rates = Rates { clients: vec![CONVERSATIONS], ..rates };
+    let keyed = async |apis: &Vec<_>, load| converse(apis, load).await?.settle(apis).await;
+    let direct = async |load| converse(&[alone], load).await;
+    rates.compare("Conversations", &[("Decree", apis.clone())], keyed, "Without Decree", direct).await?;
 
-    let idle = quick_latency(apis[0], seconds).await?;
+    let idle = quick_latency(apis[0], rates.duration).await?;
     let slow = command("slow").header("prefer", "respond-async").body(Full::from(SLOW))?;
     let status = HttpConnection::connect(apis[0]).await?.send(slow).await?;
     ensure!(status == 202, "the slow command returned status {status}");
     let beside = quick_latency(apis[0], SLOW_TIME - Duration::from_secs(1)).await?;
-    println!("| A quick command beside one of {SLOW_TIME:?} | {beside} | Without the slow one: {idle} |");
+    println!("| A quick command beside one of {SLOW_TIME:?} | {beside} | Without the slow one: {idle} | |");
     Ok(())
 }
 
-async fn conversation_rate(servers: &[SocketAddr], round: Duration) -> Result<f64> {
-    let clients = (0..CONVERSATIONS)
-        .map(|user| repeat(servers[user % servers.len()], format!("user{user}"), CHAT, round))
-        .collect();
-    // The last commands end well after the round.
-    let started = Instant::now();
-    let commands = run_clients(&[], round, clients).await?.latencies.len();
-    Ok(commands as f64 / started.elapsed().as_secs_f64())
+async fn converse(servers: &[SocketAddr], load: Load) -> Result<Sample> {
+    let client = |(user, server)| repeat(server, format!("user{user}"), CHAT, load.duration);
+    run_clients(&[], load.servers(servers).enumerate().map(client)).await
 }
 
 async fn quick_latency(api: SocketAddr, round: Duration) -> Result<String> {

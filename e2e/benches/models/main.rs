@@ -15,6 +15,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Parser;
+use decree_bench::rates::Rates;
+use decree_bench::report::Report;
 use decree_bench::rounds;
 use decree_e2e::parts::progress::Progress;
 use decree_e2e::{TestCluster, install};
@@ -25,7 +27,7 @@ const CLUSTER_NAME: &str = "bench";
 /// Benchmarks commands that consult a model.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Duration of each measurement, in seconds
+    /// Seconds for each contestant in each row, divided among the rounds
     #[arg(long, default_value_t = 9)]
     seconds: u64,
     /// Numbers of concurrent clients, one measurement each
@@ -40,6 +42,8 @@ struct Arguments {
     /// Use this sidecar binary instead of building one
     #[arg(long)]
     sidecar: Option<PathBuf>,
+    #[command(flatten)]
+    report: Report,
     /// Passed by Cargo to every benchmark
     #[arg(long, hide = true)]
     bench: bool,
@@ -56,13 +60,18 @@ fn main() -> Result<()> {
         }
     };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let seconds = Duration::from_secs(arguments.seconds);
+    let rates = Rates {
+        report: arguments.report,
+        duration: Duration::from_secs(arguments.seconds),
+        clients: arguments.clients,
+        is_spread: true,
+    };
     if arguments.keys {
-        return runtime.block_on(keys::run(&sidecar, seconds));
+        return runtime.block_on(keys::run(rates, &sidecar));
     }
     runtime.block_on(async {
         let model = model::Model::start(Duration::from_millis(arguments.model_ms)).await?;
-        enrich::run(&sidecar, &model, seconds, &arguments.clients).await?;
-        recorded::run(&sidecar, &model, seconds).await
+        enrich::run(&rates, &sidecar, &model).await?;
+        recorded::run(&rates, &sidecar, &model).await
     })
 }

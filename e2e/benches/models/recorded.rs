@@ -10,7 +10,8 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use decree_bench::http::HttpConnection;
 use decree_bench::numbers::{ms, percentile};
-use decree_bench::rounds::{MEMBERS, PAYLOAD, ROUNDS};
+use decree_bench::rates::Rates;
+use decree_bench::rounds::{MEMBERS, PAYLOAD, alternate};
 use decree_bench::server;
 use decree_bench::sidecars::Group;
 use decree_wire::settings::RECORDING_LEVEL;
@@ -33,16 +34,14 @@ struct Application {
 
 type Shared = Arc<Mutex<Application>>;
 
-pub(crate) async fn run(sidecar: &Path, model: &Model, seconds: Duration) -> Result<()> {
+pub(crate) async fn run(rates: &Rates, sidecar: &Path, model: &Model) -> Result<()> {
     let groups = [start(sidecar, model, false).await?, start(sidecar, model, true).await?];
     let body = Bytes::from(vec![b'x'; PAYLOAD]);
     println!("\neach command makes one call; the wait is measured in all {MEMBERS} applications");
     println!("clients | calls      | wait p50  wait p99  per second");
     for clients in CLIENTS {
-        for _ in 0..ROUNDS {
-            for (group, _) in &groups {
-                group.round_posting("/v1/commands", &body, clients, seconds / ROUNDS).await?;
-            }
+        for (group, _) in alternate(rates.report.rounds, groups.iter().collect()) {
+            group.post("/v1/commands", &body, rates.load(clients)).await?;
         }
         let mut medians = Vec::new();
         for (name, (_, applications)) in ["unrecorded", "recorded"].into_iter().zip(&groups) {

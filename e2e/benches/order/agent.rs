@@ -9,11 +9,10 @@ use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use decree_bench::clients::{Load, Sample};
 use decree_bench::http::HttpConnection;
 use decree_bench::ports::free_address;
-use decree_e2e::client::Client;
 use decree_e2e::cluster::pulsar::{ADMIN_URL, SERVICE_URL};
-use decree_e2e::util::wait;
 use decree_kafka::{Admin, Connection, Header, NewRecord, NewTopic, Producer, ProducerSettings};
 use decree_pulsar::{LogTopic, Retention};
 use decree_wire::control::Control;
@@ -22,7 +21,6 @@ use decree_wire::settings::EVENTS_LEVEL;
 use serde_json::{Value, json};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Name of the log file in the sidecar's directory.
 const LOG: &str = "log";
 
@@ -32,6 +30,8 @@ pub(crate) struct Engine {
     pub(crate) topic: String,
     /// The backend's part of the sidecar configuration.
     backend: Value,
+    /// Whether its agents deliver commands in batches.
+    pub(crate) has_batches: bool,
 }
 
 impl Engine {
@@ -73,7 +73,7 @@ impl Engine {
             },
             "events": events.then(|| json!({"topic": format!("{topic}.events")})),
         });
-        Ok(Self { topic, backend })
+        Ok(Self { topic, backend, has_batches: false })
     }
 
     /// An engine on the test cluster's Pulsar.
@@ -89,7 +89,7 @@ impl Engine {
         let heartbeats = format!("{topic}.heartbeats");
         let pulsar =
             json!({"serviceUrl": SERVICE_URL, "topic": topic, "topicId": id, "heartbeats": heartbeats});
-        Ok(Self { topic, backend: json!({"pulsar": pulsar}) })
+        Ok(Self { topic, backend: json!({"pulsar": pulsar}), has_batches: false })
     }
 
     fn config(&self, application: SocketAddr) -> Value {
@@ -104,6 +104,9 @@ impl Engine {
             "overdueAfterMs": 30_000,
             "mode": {"apply": {"path": "/"}},
         }]);
+        if self.has_batches {
+            config["classes"][0]["batch"] = json!({});
+        }
         config
     }
 }
@@ -171,12 +174,10 @@ impl Agent {
         self.child.id()
     }
 
-    /// Waits until the replica has applied its backlog, which would take CPU from the next round.
-    pub(crate) fn settle(&self) -> Result<()> {
-        let client = Client::new(format!("http://{}", self.health));
-        wait::until("the replica to catch up", SETTLE_TIMEOUT, || {
-            Ok((client.get_json("/status")?["replica"]["lag"] == 0).then_some(()))
-        })
+    /// Orders commands while the replica applies as many as it can.
+    pub(crate) async fn order(&self, load: Load) -> Result<Sample> {
+        let sample = load.propose(&[self.api], &[self.pid()], 202).await?;
+        sample.settle(&[self.api]).await
     }
 
     async fn until_ready(&mut self) -> Result<()> {

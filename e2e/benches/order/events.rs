@@ -1,70 +1,48 @@
 //! Measures the cost of events: the rate at which three agents apply commands, with and without them.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use bytes::Bytes;
-use decree_bench::http::HttpConnection;
+use decree_bench::clients::{Load, Sample};
+use decree_bench::rates::Rates;
 use decree_bench::receiver::{self, Busy};
+use decree_bench::rounds::PAYLOAD;
 use decree_e2e::client::Client;
 use http_body_util::Full;
 
 use crate::agent::{Agent, Engine};
-use crate::propose::{PAYLOAD, ROUNDS, Round, Samples, run_clients};
 
 const AGENTS: usize = 3;
-const CLIENTS: usize = 64;
-/// Time for the brokers' JIT compiler and the first emitter's takeover, for each of the two engines.
-const WARMUP: Duration = Duration::from_secs(60);
 
-pub(crate) async fn run(brokers: &str, sidecar: &Path, seconds: Duration) -> Result<()> {
-    let mut engines = Vec::new();
-    for events in [false, true] {
-        let engine = Engine::on_kafka(brokers, "events", events).await?;
+/// The warm-up also has to cover the first emitter's takeover.
+pub(crate) async fn run(rates: &Rates, brokers: &str, sidecar: &Path, warm_up: Load) -> Result<()> {
+    let start = async |has_events| {
+        let engine = Engine::on_kafka(brokers, "events", has_events).await?;
         let mut agents = Vec::new();
         for n in 0..AGENTS {
             let (application, _) = receiver::start(Busy::default()).await?;
             agents.push(Agent::start(&engine, sidecar, &format!("bench-{n}"), application).await?);
         }
-        apply(&agents, WARMUP).await?;
-        engines.push((agents, Samples::default()));
-    }
-    for _ in 0..ROUNDS {
-        for (agents, samples) in &mut engines {
-            samples.add(apply(agents, seconds).await?);
-        }
-    }
-    println!(
-        "\n{AGENTS} agents on Kafka, {CLIENTS} clients that wait for the outcome; medians of {ROUNDS} rounds"
-    );
-    println!("events  applied/s       p50 | emitted in total");
-    for ((agents, samples), label) in engines.into_iter().zip(["off", "on"]) {
-        let [p50, _, rate] = samples.medians();
-        println!("{label:>6} {rate:>10.0} {:>7.2}ms | {}", p50 * 1000.0, emitted(&agents)?);
-    }
+        apply(&agents, warm_up).await?;
+        anyhow::Ok(agents)
+    };
+    let emitting = [("Decree", start(true).await?)];
+    let plain = start(false).await?;
+    let run = async |agents: &Vec<Agent>, load| apply(agents, load).await;
+    let baseline = async |load| apply(&plain, load).await;
+    rates.compare("Applied with events", &emitting, run, "Without events", baseline).await?;
+    println!("\n{} events were emitted.", emitted(&emitting[0].1)?);
     Ok(())
 }
 
-async fn apply(agents: &[Agent], round: Duration) -> Result<Round> {
-    run_clients(CLIENTS, round, |n| {
-        let api = agents[n % agents.len()].api;
-        async move {
-            let mut client = HttpConnection::connect(api).await?;
-            let payload = Bytes::from(vec![7_u8; PAYLOAD]);
-            let mut latencies = Vec::new();
-            let started = Instant::now();
-            while started.elapsed() < round {
-                let sent = Instant::now();
-                let request = hyper::Request::post("/v1/commands").header(hyper::header::HOST, "bench");
-                let status = client.send(request.body(Full::new(payload.clone()))?).await?;
-                ensure!(status == 200, "a proposal returned status {status}");
-                latencies.push(sent.elapsed());
-            }
-            Ok(latencies)
-        }
-    })
-    .await
+async fn apply(agents: &[Agent], load: Load) -> Result<Sample> {
+    let apis: Vec<_> = agents.iter().map(|agent| agent.api).collect();
+    let request = || {
+        let request = hyper::Request::post("/v1/commands").header(hyper::header::HOST, "bench");
+        Ok(request.body(Full::new(Bytes::from_static(&[7; PAYLOAD])))?)
+    };
+    load.send(&apis, &[], 200, request).await?.settle(&apis).await
 }
 
 fn emitted(agents: &[Agent]) -> Result<u64> {

@@ -2,12 +2,12 @@
 //! rates.
 //!
 //! `cargo bench -p decree-e2e --bench order` starts three brokers, builds a release sidecar, and prints two
-//! tables. The first compares proposal latency with librdkafka, both directly and behind a minimal HTTP
+//! tables. The first compares the rate of ordering with that of librdkafka behind a minimal HTTP
 //! server. The second compares open-loop latency until three agents have applied a command with plain
 //! consumers, and shows sidecar memory and CPU. Pass `-- --seconds 3` for shorter measurements, or `--
 //! --sidecar PATH` for another binary.
 //!
-//! `-- --events` measures the cost of events instead, and `-- --pulsar` the proposal latency on Pulsar.
+//! `-- --events` measures the cost of events instead, and `-- --pulsar` ordering on Pulsar.
 //! `-- --beside 768797b,b4f0fd5` prints only the first table, with a row for each build.
 
 mod agent;
@@ -24,6 +24,9 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Parser;
 use decree_bench::builds::{Build, BuildArguments};
+use decree_bench::clients::Load;
+use decree_bench::rates::Rates;
+use decree_bench::report::Report;
 use decree_e2e::TestCluster;
 use decree_e2e::cluster::BROKERS;
 use decree_e2e::cluster::pulsar::Tuning;
@@ -31,19 +34,31 @@ use decree_e2e::parts::progress::Progress;
 
 /// Test cluster for benchmarks. It runs only brokers, so that Kubernetes does not compete for CPU.
 const CLUSTER_NAME: &str = "bench";
+const WARM_UP_CLIENTS: usize = 4;
 
 /// Measures ordering and applying on Kafka.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Duration of each measurement, in seconds
+    /// Seconds for each contestant in each row, divided among the rounds. With --events, for each turn
     #[arg(long, default_value_t = 8)]
     seconds: u64,
+    /// Seconds of load before the first round, for the brokers' JIT compilers
+    #[arg(long, default_value_t = 60)]
+    warm_up: u64,
+    /// Numbers of concurrent clients, one row each. With --events, the default is 64
+    #[arg(long, value_delimiter = ',', default_value = "1,64,256", default_value_if("events", "true", "64"))]
+    clients: Vec<usize>,
+    /// Also measure librdkafka without HTTP
+    #[arg(long, conflicts_with_all = ["events", "pulsar"])]
+    bounds: bool,
+    #[command(flatten)]
+    report: Report,
     #[command(flatten)]
     builds: BuildArguments,
     /// Measure only the cost of events
     #[arg(long, conflicts_with_all = ["pulsar", "beside"])]
     events: bool,
-    /// Measure only the proposal latency on Pulsar
+    /// Measure only ordering on Pulsar
     #[arg(long, conflicts_with = "beside")]
     pulsar: bool,
     /// Turn off the Pulsar broker's dispatch delay
@@ -70,7 +85,7 @@ fn measure(
     arguments: &Arguments,
     progress: &Progress,
 ) -> Result<()> {
-    let sidecar = builds[0].sidecar.as_path();
+    let sidecar = builds[0].program.as_path();
     let seconds = Duration::from_secs(arguments.seconds);
     if arguments.pulsar {
         // The Kafka brokers would compete for CPU.
@@ -86,14 +101,22 @@ fn measure(
         .build()
         .context("runtime")?;
     let brokers = cluster.kafka_bootstrap();
+    let rates = Rates {
+        report: arguments.report.clone(),
+        // The emitter's last transaction ends after the turn, which matters less if turns are long.
+        duration: if arguments.events { seconds * arguments.report.rounds } else { seconds },
+        clients: arguments.clients.clone(),
+        is_spread: true,
+    };
+    let warm_up = Load { duration: Duration::from_secs(arguments.warm_up), ..rates.load(WARM_UP_CLIENTS) };
     runtime.block_on(async {
         if arguments.pulsar {
-            return pulsar::run(sidecar, seconds).await;
+            return pulsar::run(&rates, sidecar, warm_up).await;
         }
         if arguments.events {
-            return events::run(&brokers, sidecar, seconds).await;
+            return events::run(&rates, &brokers, sidecar, warm_up).await;
         }
-        propose::run(&brokers, builds, seconds).await?;
+        propose::run(&rates, &brokers, builds, warm_up, arguments.bounds).await?;
         if builds.len() > 1 {
             return Ok(());
         }

@@ -1,6 +1,6 @@
 //! Subscription benchmark: what a subscription costs the applied rate, and the delay from an outcome to its POST.
 //!
-//! `cargo bench -p decree-e2e --bench subscriptions` runs four engines with `decree dev` on loopback, and loads them in
+//! `cargo bench -p decree-e2e --bench subscriptions` runs pairs of engines with `decree dev` on loopback, and loads them in
 //! turn. Pass `-- --decree PATH` for another binary, which is the sidecar too.
 
 mod engine;
@@ -14,11 +14,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Parser;
-use decree_bench::dev_arguments::DevArguments;
+use decree_bench::builds::Build;
+use decree_bench::dev_arguments::DevBuildArguments;
 use decree_bench::http::HttpConnection;
-use decree_bench::numbers::{median, ms, percentile};
+use decree_bench::numbers::{median, percentile, rate, time};
+use decree_bench::rates::with_clients;
 use decree_bench::receiver::{self, Arrivals, Busy};
-use decree_bench::rounds::{PAYLOAD, ROUNDS};
+use decree_bench::report::{Report, Row, Series};
+use decree_bench::results::Quantity;
+use decree_bench::rounds::{PAYLOAD, alternate};
 use http_body_util::Full;
 use hyper::Request;
 use tokio::runtime::Runtime;
@@ -28,14 +32,26 @@ use engine::{Engine, Setup};
 
 /// The delay before the next command at light load, and after a 429.
 const PACE: Duration = Duration::from_millis(10);
-const WARM_UP: Duration = Duration::from_millis(200);
-/// Each subscription follows its baseline.
-const SETUPS: [(Setup, &str); 4] = [
-    (Setup::OneClass, "One class"),
-    (Setup::ToEndpoint, "With a subscription to an endpoint"),
-    (Setup::TwoClasses, "A second class receives the commands"),
-    (Setup::ToClass, "It receives a subscription instead"),
+const WARM_UP: Duration = Duration::from_millis(500);
+const CASES: [Case; 2] = [
+    Case {
+        work: "Subscription to an endpoint",
+        baseline: "No subscription",
+        setups: [Setup::ToEndpoint, Setup::OneClass],
+    },
+    Case {
+        work: "Subscription to a class",
+        baseline: "Two classes",
+        setups: [Setup::ToClass, Setup::TwoClasses],
+    },
 ];
+
+struct Case {
+    work: &'static str,
+    baseline: &'static str,
+    /// With the subscription, and without it.
+    setups: [Setup; 2],
+}
 
 /// Each command's ID, and when its client had the outcome.
 type Outcomes = Vec<(usize, Instant)>;
@@ -43,17 +59,19 @@ type Outcomes = Vec<(usize, Instant)>;
 /// Benchmarks engines with a subscription against the same engines without.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Duration of each round, in seconds
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
+    /// Duration of each turn, in seconds
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
     /// The number of concurrent clients
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..))]
     clients: u16,
     #[command(flatten)]
-    dev: DevArguments,
+    builds: DevBuildArguments,
+    #[command(flatten)]
+    report: Report,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Measurements {
     /// Commands per second in each round: until the last response, and until every receiver has everything.
     applied: Vec<f64>,
@@ -64,39 +82,50 @@ struct Measurements {
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-    if let Some(port) = arguments.dev.serve {
+    if let Some(port) = arguments.builds.dev.serve {
         runtime.block_on(receiver::start_on(port, Busy::default()))?;
         return runtime.block_on(std::future::pending());
     }
-    let decree = arguments.dev.prepare()?;
+    let builds = arguments.builds.resolve()?;
     // With its own thread, the endpoint does not queue behind the clients.
     let endpoint_runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let (endpoint, arrivals) = endpoint_runtime.block_on(receiver::start(Busy::default()))?;
-    let mut engines = Vec::new();
-    for (setup, _) in SETUPS {
-        let mut engine = Engine::start(&decree, setup, endpoint)?;
-        Measurements::default().add_round(&runtime, &mut engine, 1, WARM_UP, Some(PACE))?;
-        engines.push(engine);
-    }
-    let round = Duration::from_secs(arguments.seconds);
-    let mut results = SETUPS.map(|_| Measurements::default());
-    for _ in 0..ROUNDS {
-        for (engine, result) in engines.iter_mut().zip(&mut results) {
-            result.add_round(&runtime, engine, arguments.clients, round, None)?;
+    let turn = Duration::from_secs(arguments.seconds);
+    let mut paced = Measurements::default();
+    let mut loaded = Measurements::default();
+    for case in CASES {
+        // Each build is its own baseline, so it has two adjacent engines.
+        let mut engines = Vec::new();
+        for build in &builds {
+            for setup in case.setups {
+                let mut engine = Engine::start(&build.program, setup, endpoint)?;
+                Measurements::default().add_round(&runtime, &mut engine, arguments.clients, WARM_UP, None)?;
+                engines.push(engine);
+            }
+        }
+        let mut results = vec![Measurements::default(); engines.len()];
+        for n in alternate(arguments.report.rounds, (0..engines.len()).collect()) {
+            results[n].add_round(&runtime, &mut engines[n], arguments.clients, turn, None)?;
+        }
+        let work = with_clients(case.work, arguments.clients.into());
+        arguments.report.add(&work, case.baseline, Quantity::Rate, &rows(&builds, &results))?;
+        if case.setups[0] == Setup::ToEndpoint {
+            paced.add_round(&runtime, &mut engines[0], 1, turn * 2, Some(PACE))?;
+            loaded = results.swap_remove(0);
         }
     }
-    print_rates(&results);
-
-    let index = Setup::ToEndpoint as usize;
-    let mut light = Measurements::default();
-    light.add_round(&runtime, &mut engines[index], 1, round * 2, Some(PACE))?;
-    println!("\n| From an outcome to its POST | p50 | p99 |\n| --- | --- | --- |");
-    print_delays("One paced client", &light.outcomes, &arrivals)?;
-    print_delays(&format!("{} clients", arguments.clients), &results[index].outcomes, &arrivals)
+    println!("\n| Delay until the POST | p50 | p99 |\n| --- | --- | --- |");
+    print_delays("One paced client", &paced.outcomes, &arrivals)?;
+    print_delays(&format!("{} clients", arguments.clients), &loaded.outcomes, &arrivals)
 }
 
 impl Measurements {
+    fn series(&self) -> Series {
+        let delivered = rate(median(self.delivered.iter().copied()));
+        Series { values: self.applied.clone(), details: vec![delivered] }
+    }
+
     fn add_round(
         &mut self,
         runtime: &Runtime,
@@ -141,19 +170,15 @@ async fn run_client(api: SocketAddr, end: Instant, pace: Option<Duration>) -> Re
     Ok(outcomes)
 }
 
-fn print_rates(results: &[Measurements]) {
-    println!("| Engine | Applied per second | Ratio | Delivered per second | Ratio |");
-    println!("| --- | --- | --- | --- | --- |");
-    let rates = |result: &Measurements| (median(result.applied.clone()), median(result.delivered.clone()));
-    for (index, (_, title)) in SETUPS.iter().enumerate() {
-        let (applied, delivered) = rates(&results[index]);
-        let baseline = rates(&results[index - index % 2]);
-        println!(
-            "| {title} | {applied:.0} | {:.2} | {delivered:.0} | {:.2} |",
-            applied / baseline.0,
-            delivered / baseline.1
-        );
-    }
+fn rows<'a>(builds: &'a [Build], results: &[Measurements]) -> Vec<Row<'a>> {
+    let pairs = builds.iter().zip(results.chunks(2));
+    pairs
+        .map(|(build, pair)| Row {
+            build: &build.name,
+            measured: pair[0].series(),
+            baseline: pair[1].series(),
+        })
+        .collect()
 }
 
 fn print_delays(title: &str, outcomes: &[(usize, Instant)], arrivals: &Arrivals) -> Result<()> {
@@ -164,7 +189,7 @@ fn print_delays(title: &str, outcomes: &[(usize, Instant)], arrivals: &Arrivals)
             arrivals.get(*id).copied().flatten().with_context(|| format!("event {id} is missing"))?;
         delays.push(arrived.saturating_duration_since(*responded));
     }
-    let [p50, p99] = [0.5, 0.99].map(|share| ms(percentile(&mut delays, share)));
-    println!("| {title} | {p50} ms | {p99} ms |");
+    let [p50, p99] = [0.5, 0.99].map(|share| time(percentile(&mut delays, share).as_secs_f64()));
+    println!("| {title} | {p50} | {p99} |");
     Ok(())
 }

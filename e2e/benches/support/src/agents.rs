@@ -33,7 +33,7 @@ impl Programs {
     pub fn of_each(builds: Vec<Build>, opa: &Path) -> Vec<Self> {
         builds
             .into_iter()
-            .map(|Build { name, sidecar }| Self { name, sidecar, opa: opa.to_owned() })
+            .map(|Build { name, program, .. }| Self { name, sidecar: program, opa: opa.to_owned() })
             .collect()
     }
 }
@@ -193,6 +193,10 @@ impl<'a> Agents<'a> {
 
     pub fn count(&self) -> usize {
         self.all.len()
+    }
+
+    pub fn api_address(&self, n: usize) -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], self.all[n].ports[0]))
     }
 
     pub fn proxy_address(&self, n: usize) -> SocketAddr {

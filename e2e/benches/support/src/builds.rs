@@ -16,11 +16,13 @@ pub struct BuildArguments {
     beside: Vec<String>,
 }
 
-/// A sidecar binary, and its name in the results.
-#[derive(Debug)]
+/// A sidecar or `decree` binary, and its name in the results.
+#[derive(Clone, Debug)]
 pub struct Build {
     pub name: String,
-    pub sidecar: PathBuf,
+    pub program: PathBuf,
+    /// Whether it is one of the releases that `--beside` builds.
+    pub is_release: bool,
 }
 
 impl BuildArguments {
@@ -30,14 +32,15 @@ impl BuildArguments {
             Some(sidecar) => sidecar.clone(),
             None => install::build_release(cluster, &["decree-sidecar"], progress)?.join("decree-sidecar"),
         };
-        let mut builds = vec![Build { name: "Decree".into(), sidecar }];
+        let mut builds = vec![Build { name: "Decree".into(), program: sidecar, is_release: false }];
         for name in &self.beside {
-            let sidecar = if name.contains('/') {
-                PathBuf::from(name)
-            } else {
+            let is_release = !name.contains('/');
+            let program = if is_release {
                 cluster.parts().ensure_released_sidecar(name, progress)?
+            } else {
+                PathBuf::from(name)
             };
-            builds.push(Build { name: name.clone(), sidecar });
+            builds.push(Build { name: name.clone(), program, is_release });
         }
         Ok(builds)
     }

@@ -6,6 +6,8 @@ use anyhow::Result;
 use decree_e2e::parts::progress::Progress;
 use decree_e2e::{TestCluster, install};
 
+use crate::builds::Build;
+
 #[derive(Debug, clap::Args)]
 pub struct DevArguments {
     /// Use this decree binary instead of building one
@@ -28,5 +30,27 @@ impl DevArguments {
         }
         Ok(install::build_release(&TestCluster::named("bench")?, &["decree-cli"], &Progress::new())?
             .join("decree"))
+    }
+}
+
+/// The flags of those that can also compare builds.
+#[derive(Debug, clap::Args)]
+pub struct DevBuildArguments {
+    #[command(flatten)]
+    pub dev: DevArguments,
+    /// Also measure these decree binaries, in alternation. Give absolute paths
+    #[arg(long, value_delimiter = ',')]
+    beside: Vec<PathBuf>,
+}
+
+impl DevBuildArguments {
+    /// Returns the build under test, followed by those of `--beside`.
+    pub fn resolve(self) -> Result<Vec<Build>> {
+        let mut builds =
+            vec![Build { name: "Decree".into(), program: self.dev.prepare()?, is_release: false }];
+        for program in self.beside {
+            builds.push(Build { name: program.display().to_string(), program, is_release: false });
+        }
+        Ok(builds)
     }
 }

@@ -1,17 +1,20 @@
 //! A keep-alive HTTP/1.1 connection to a sidecar, with one request at a time.
 
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::HOST;
+use hyper::http::request::Builder;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(300);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A persistent connection.
 #[derive(Debug)]
@@ -34,13 +37,22 @@ impl HttpConnection {
 
     /// Proposes a command and waits until it is ordered and durable.
     pub async fn propose(&mut self, id: &str, payload: Bytes) -> Result<u16> {
-        let request = hyper::Request::post("/v1/commands")
-            .header(HOST, "bench")
-            .header("ce-id", id)
-            .header("prefer", "respond-async")
-            .header("content-type", "application/octet-stream")
-            .body(Full::new(payload))?;
-        self.send(request).await
+        self.send(proposal(id, payload)?).await
+    }
+
+    /// Waits until the sidecar has applied every committed command. The lag in its status could be out of date.
+    pub(crate) async fn barrier(&mut self) -> Result<()> {
+        let deadline = Instant::now() + BARRIER_TIMEOUT;
+        loop {
+            let request =
+                hyper::Request::post("/v1/barrier").header(HOST, "bench").header("prefer", "wait=10");
+            let status = self.send(request.body(Full::default())?).await?;
+            if status == 204 {
+                return Ok(());
+            }
+            ensure!(status >= 500 && Instant::now() < deadline, "a barrier returned status {status}");
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
     }
 
     pub async fn send(&mut self, request: hyper::Request<Full<Bytes>>) -> Result<u16> {
@@ -53,4 +65,23 @@ impl HttpConnection {
         };
         tokio::time::timeout(REQUEST_TIMEOUT, exchange).await.context("request timed out")?
     }
+}
+
+pub(crate) fn proposal(id: &str, payload: Bytes) -> Result<hyper::Request<Full<Bytes>>> {
+    let request = hyper::Request::post("/v1/commands")
+        .header(HOST, "bench")
+        .header("ce-id", id)
+        .header("prefer", "respond-async")
+        .header("content-type", "application/octet-stream")
+        .body(Full::new(payload))?;
+    Ok(request)
+}
+
+pub fn with_json(request: Builder, body: Bytes) -> Result<hyper::Request<Full<Bytes>>> {
+    Ok(request.header(HOST, "bench").header("content-type", "application/json").body(body.into())?)
+}
+
+/// A JSON string of this size.
+pub fn json_payload(bytes: usize) -> Bytes {
+    format!("\"{}\"", "x".repeat(bytes - 2)).into()
 }

@@ -1,15 +1,41 @@
-//! Timed rounds of concurrent clients, which the benchmarks of a group share.
+//! The order in which contestants take turns.
+//!
+//! A machine's speed drifts, so figures from different minutes cannot be compared. In a round, each build and the
+//! baseline get one short turn. The ratio within a round is then nearly independent of the machine's speed.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use decree_e2e::util::usage::Usage;
 
 pub const MEMBERS: usize = 3;
-/// The systems alternate for this many rounds, to even out variations in machine load.
-pub const ROUNDS: u32 = 3;
+/// The default number of rounds.
+pub const ROUNDS: u32 = 5;
 pub const PAYLOAD: usize = 200;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Turn {
+    Baseline,
+    /// The index of a build. The one under test is first.
+    Build(usize),
+}
+
+/// Yields every contestant once in each round. Every second round is reversed, so that a drift favours none.
+///
+/// A turn must finish all its work, including any backlog, before the next one starts.
+pub fn alternate<T: Clone>(rounds: u32, mut contestants: Vec<T>) -> impl Iterator<Item = T> {
+    (0..rounds).flat_map(move |_| {
+        let round = contestants.clone();
+        contestants.reverse();
+        round
+    })
+}
+
+/// Alternates builds that share a baseline. The baseline runs between the first two.
+pub fn turns(rounds: u32, builds: usize) -> impl Iterator<Item = Turn> {
+    let mut contestants = vec![Turn::Build(0), Turn::Baseline];
+    contestants.extend((1..builds).map(Turn::Build));
+    alternate(rounds, contestants)
+}
 
 /// Rejects a tmpfs data directory, where fdatasync is free and the results would be meaningless.
 pub fn ensure_on_disk(directory: &Path) -> Result<()> {
@@ -23,44 +49,19 @@ pub fn ensure_on_disk(directory: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Result of one round for one system.
-#[derive(Debug)]
-pub struct Round {
-    pub latencies: Vec<Duration>,
-    pub seconds: f64,
-    /// Memory of the largest process in MB, and total CPU in cores.
-    pub usage: (f64, f64),
-    /// Extra time until all replicas had applied everything.
-    pub settled: Duration,
-}
+#[cfg(test)]
+mod tests {
+    use super::Turn::{Baseline, Build};
+    use super::*;
 
-/// Runs all clients concurrently and measures the members' resource usage.
-pub async fn run_clients<F>(pids: &[u32], round: Duration, clients: Vec<F>) -> Result<Round>
-where
-    F: Future<Output = Result<Vec<Duration>>> + Send + 'static,
-{
-    let monitors = pids.iter().map(|pid| Usage::of(*pid)).collect::<Result<Vec<_>>>()?;
-    let running: Vec<_> = clients.into_iter().map(tokio::spawn).collect();
-    let mut latencies = Vec::new();
-    for each in running {
-        latencies.extend(each.await.context("a client panicked")??);
+    #[test]
+    fn every_second_round_is_reversed() {
+        assert_eq!(String::from_iter(alternate(3, vec!['a', 'b', 'c'])), "abccbaabc");
     }
-    let read = monitors.iter().map(Usage::read).collect::<Result<Vec<_>>>()?;
-    let usage = read.into_iter().fold((0.0, 0.0), |sum, each| (f64::max(sum.0, each.0), sum.1 + each.1));
-    Ok(Round { latencies, seconds: round.as_secs_f64(), usage, settled: Duration::ZERO })
-}
 
-/// Repeats a request until the round ends, and returns the latencies.
-pub async fn repeat_for<F>(round: Duration, mut request: impl FnMut() -> F) -> Result<Vec<Duration>>
-where
-    F: Future<Output = Result<()>>,
-{
-    let mut latencies = Vec::new();
-    let started = Instant::now();
-    while started.elapsed() < round {
-        let sent = Instant::now();
-        request().await?;
-        latencies.push(sent.elapsed());
+    #[test]
+    fn the_baseline_runs_next_to_both_builds() {
+        assert_eq!(Vec::from_iter(turns(2, 1)), [Build(0), Baseline, Baseline, Build(0)]);
+        assert_eq!(Vec::from_iter(turns(2, 2)), [Build(0), Baseline, Build(1), Build(1), Baseline, Build(0)]);
     }
-    Ok(latencies)
 }

@@ -3,25 +3,22 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use decree_e2e::util::usage;
 use serde_json::{Value, json};
-use tokio::sync::Mutex;
 
 use crate::ca::CertificateAuthority;
+use crate::clients::{Load, Sample};
 use crate::config::{config, install, peer, pod};
-use crate::http::HttpConnection;
+use crate::http::{HttpConnection, with_json};
 use crate::ports::free_address;
 use crate::receiver::{self, Busy};
-use crate::rounds::{MEMBERS, PAYLOAD, Round, repeat_for, run_clients};
+use crate::rounds::MEMBERS;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The sidecar processes, killed on drop.
 #[derive(Debug)]
@@ -146,55 +143,31 @@ impl Group {
         Ok(())
     }
 
-    /// Runs a round with the applications blocked on their first command, so that delivery uses no CPU.
-    pub async fn round_unapplied(&self, clients: usize, round: Duration) -> Result<Round> {
+    /// Orders commands with the applications blocked on their first one, so that delivery uses no CPU.
+    pub async fn order_only(&self, load: Load) -> Result<Sample> {
         let busy = self.busy.write().await;
-        let round = self.ordered(clients, round).await?;
+        let sample = load.propose(&self.apis(), &self.pids(), 202).await?;
         drop(busy);
-        Ok(Round { settled: self.settle().await?, ..round })
+        sample.settle(&self.apis()).await
     }
 
-    pub async fn round(&self, clients: usize, round: Duration) -> Result<Round> {
-        let round = self.ordered(clients, round).await?;
-        Ok(Round { settled: self.settle().await?, ..round })
+    /// Orders commands while the replicas apply as many as they can.
+    pub async fn order(&self, load: Load) -> Result<Sample> {
+        let sample = load.propose(&self.apis(), &self.pids(), 202).await?;
+        sample.settle(&self.apis()).await
     }
 
     /// Posts `body` to `path` and waits for status 200.
-    pub async fn round_posting(
-        &self,
-        path: &'static str,
-        body: &Bytes,
-        clients: usize,
-        round: Duration,
-    ) -> Result<Round> {
-        let mut running = Vec::new();
-        for member_endpoints in self.endpoints.iter().cycle().take(clients) {
-            let client = Arc::new(Mutex::new(HttpConnection::connect(member_endpoints.api).await?));
-            let body = body.clone();
-            running.push(repeat_for(round, move || {
-                let client = client.clone();
-                let body = body.clone();
-                async move {
-                    let request = hyper::Request::post(path).header("host", "bench");
-                    let request = request.header("content-type", "application/json").body(body.into())?;
-                    let status = client.lock().await.send(request).await?;
-                    ensure!(status == 200, "{path} returned status {status}");
-                    Ok(())
-                }
-            }));
-        }
-        let round = run_clients(&[], round, running).await?;
-        Ok(Round { settled: self.settle().await?, ..round })
+    pub async fn post(&self, path: &'static str, body: &Bytes, load: Load) -> Result<Sample> {
+        let body = body.clone();
+        let request = move || with_json(hyper::Request::post(path), body.clone());
+        let sample = load.send(&self.apis(), &self.pids(), 200, request).await?;
+        sample.settle(&self.apis()).await
     }
 
     /// The address of the local API of the member that was configured as `number`.
     pub fn api(&self, number: usize) -> Option<SocketAddr> {
         self.endpoints.iter().find(|endpoints| endpoints.number == number).map(|endpoints| endpoints.api)
-    }
-
-    /// The process IDs of the leader and of a follower.
-    pub fn leader_and_follower(&self) -> [u32; 2] {
-        [0, 1].map(|n| self.children[n].id())
     }
 
     /// The resident memory of the largest sidecar.
@@ -206,57 +179,13 @@ impl Group {
         largest.map(usage::mb)
     }
 
-    async fn ordered(&self, clients: usize, round: Duration) -> Result<Round> {
-        let endpoints: Vec<_> = self.endpoints.iter().map(|member_endpoints| member_endpoints.api).collect();
-        let pids: Vec<_> = self.children.iter().map(Child::id).collect();
-        proposed(&endpoints, &pids, 202, clients, round).await
+    fn apis(&self) -> Vec<SocketAddr> {
+        self.endpoints.iter().map(|endpoints| endpoints.api).collect()
     }
 
-    /// Waits until all replicas have caught up, so that the backlog does not affect the next round.
-    async fn settle(&self) -> Result<Duration> {
-        let started = Instant::now();
-        for member_endpoints in &self.endpoints {
-            loop {
-                let url = format!("http://{}/status", member_endpoints.health);
-                let status = tokio::task::spawn_blocking(move || status(&url)).await??;
-                if status["replica"]["lag"] == 0 {
-                    break;
-                }
-                ensure!(started.elapsed() < SETTLE_TIMEOUT, "replicas still lag after {SETTLE_TIMEOUT:?}");
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        }
-        Ok(started.elapsed())
+    fn pids(&self) -> Vec<u32> {
+        self.children.iter().map(Child::id).collect()
     }
-}
-
-/// Sends proposals to these endpoints and expects the status `expected`.
-pub async fn proposed(
-    endpoints: &[SocketAddr],
-    pids: &[u32],
-    expected: u16,
-    clients: usize,
-    round: Duration,
-) -> Result<Round> {
-    static IDS: AtomicU64 = AtomicU64::new(0);
-    let payload = Bytes::from(vec![7_u8; PAYLOAD]);
-    let mut running = Vec::new();
-    for endpoint in endpoints.iter().cycle().take(clients) {
-        let client = Arc::new(Mutex::new(HttpConnection::connect(*endpoint).await?));
-        let payload = payload.clone();
-        running.push(repeat_for(round, move || {
-            let client = client.clone();
-            let payload = payload.clone();
-            async move {
-                let id = format!("p-{}", IDS.fetch_add(1, Ordering::Relaxed));
-                // The lock is uncontended: one client sends one request at a time.
-                let status = client.lock().await.propose(&id, payload).await?;
-                ensure!(status == expected, "a proposal returned status {status}");
-                Ok(())
-            }
-        }));
-    }
-    run_clients(pids, round, running).await
 }
 
 fn status(url: &str) -> Result<Value> {

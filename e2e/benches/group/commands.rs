@@ -1,0 +1,65 @@
+//! Commands through the local API against puts in etcd. The applications respond immediately.
+
+use anyhow::Result;
+use decree_bench::builds::Build;
+use decree_bench::clients::Load;
+use decree_bench::http::json_payload;
+use decree_bench::rates::Rates;
+use decree_bench::receiver::{self, Busy};
+use decree_bench::rounds::{MEMBERS, PAYLOAD};
+use decree_bench::sidecars::Group;
+use serde_json::json;
+
+use crate::baseline::Baseline;
+use crate::etcd;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Delivery {
+    OneByOne,
+    Batches,
+}
+
+async fn start_groups(builds: &[Build], delivery: Delivery) -> Result<Vec<(&str, Group)>> {
+    let mut groups = Vec::new();
+    for build in builds {
+        let group = Group::start_with(&build.program, MEMBERS, |mut config| {
+            if delivery == Delivery::Batches {
+                config["classes"][0]["batch"] = json!({});
+            }
+            config
+        });
+        groups.push((build.name.as_str(), group.await?));
+    }
+    Ok(groups)
+}
+
+pub(crate) async fn ordered(rates: &Rates, builds: &[Build], etcd: &etcd::Cluster) -> Result<()> {
+    // Batches only shorten the wait for the backlog after each turn.
+    let groups = start_groups(builds, Delivery::Batches).await?;
+    etcd.compare(rates, "Ordered", &groups, Group::order_only).await?;
+    drop(groups);
+    let groups = start_groups(builds, Delivery::OneByOne).await?;
+    etcd.compare(rates, "Ordered while applying", &groups, Group::order).await
+}
+
+pub(crate) async fn applied(rates: &Rates, builds: &[Build], etcd: &etcd::Cluster) -> Result<()> {
+    let payload = json_payload(PAYLOAD);
+    let apply = async |group: &Group, load| group.post("/v1/commands", &payload, load).await;
+    for (work, delivery) in
+        [("Applied in batches", Delivery::Batches), ("Applied one by one", Delivery::OneByOne)]
+    {
+        etcd.compare(rates, work, &start_groups(builds, delivery).await?, apply).await?;
+    }
+    Ok(())
+}
+
+/// Measures the parts of ordering without Decree. No group on this machine can be faster than these.
+pub(crate) async fn bounds(rates: &Rates, etcd: &etcd::Cluster) -> Result<()> {
+    let (server, _) = receiver::start(Busy::default()).await?;
+    let http_only = async |server: &_, load: Load| load.propose(&[*server], &[], 200).await;
+    etcd.compare(rates, "Bound: HTTP only", &[("Server", server)], http_only).await?;
+    let minimal = [("Minimal replication", Baseline::start().await?)];
+    etcd.compare(rates, "Bound: TCP and disk", &minimal, Baseline::replicate).await?;
+    let behind_http = async |minimal: &Baseline, load: Load| load.propose(&[minimal.http], &[], 202).await;
+    etcd.compare(rates, "Bound: HTTP, TCP and disk", &minimal, behind_http).await
+}
