@@ -32,8 +32,11 @@ pub(crate) mod command;
 mod compaction;
 mod confirmed;
 pub(crate) mod copies;
+pub(crate) mod download;
 pub(crate) mod error;
 pub(crate) mod fuzz;
+pub(crate) mod hashed_file;
+pub(crate) mod hasher;
 pub(crate) mod local;
 pub(crate) mod manifest;
 pub(crate) mod observe;
@@ -91,7 +94,7 @@ struct Inner {
     saved: watch::Sender<Option<SnapshotKey>>,
     /// Whether the local store has the group's newest snapshot of this class, as far as the peers can tell.
     synced: AtomicBool,
-    copies: Mutex<Copies>,
+    copies: watch::Sender<Copies>,
     rounds: Mutex<Rounds>,
     /// The round and vote to append next.
     vote: watch::Sender<Option<(Position, Vote)>>,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::Snapshots;
 use super::capture::Capture;
@@ -14,8 +14,6 @@ use super::save::wait_for_events;
 use crate::protocol::snapshot_key::SnapshotKey;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Interval between checks whether the other members have copied a snapshot. A class may be paused meanwhile.
-const COPY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// These methods may be called from any runtime. Their callers apply the timeouts.
 impl Snapshots {
@@ -59,7 +57,12 @@ impl Snapshots {
     }
 
     pub(crate) fn set_copies(&self, copies: Copies) {
-        *self.0.copies.lock() = copies;
+        self.0.copies.send_replace(copies);
+    }
+
+    /// Whether a handover is waiting for [`Self::set_copies`].
+    pub(crate) fn awaits_copies(&self) -> bool {
+        self.0.copies.receiver_count() > 0
     }
 
     /// Waits until a snapshot can outlive this member's volume, even if all members of its class go away.
@@ -74,9 +77,10 @@ impl Snapshots {
 
     async fn wait_for_copies(&self, key: SnapshotKey, are_enough: impl Fn(&Copies) -> bool) {
         let is_local = self.settings().is_some_and(|settings| settings.stores_log && !settings.has_bucket());
-        while is_local && !are_enough(&self.0.copies.lock()) {
+        let mut copies = self.0.copies.subscribe();
+        while is_local && !are_enough(&copies.borrow_and_update()) {
             self.announce(key);
-            sleep(COPY_POLL_INTERVAL).await;
+            let _ = timeout(POLL_INTERVAL, copies.changed()).await;
         }
     }
 }

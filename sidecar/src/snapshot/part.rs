@@ -6,10 +6,11 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::path::Path;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use super::error::Error;
+use super::hashed_file::{self, CHUNK_BYTES, HashedFile};
 use super::staging::Staging;
 
 /// The fastest regular level, because the replica waits while its state is compressed.
@@ -32,9 +33,7 @@ pub(crate) struct Part {
 impl Part {
     /// Checks the file at `path` against the checksum.
     pub(super) fn verify(&self, path: &Path) -> Result<(), Error> {
-        let mut hash = Sha256::new();
-        io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, File::open(path)?), &mut hash)?;
-        match format!("{:x}", hash.finalize()) == self.sha256 {
+        match hashed_file::sha256(path)? == self.sha256 {
             true => Ok(()),
             false => Err(Error::Damaged(self.name.clone())),
         }
@@ -43,36 +42,44 @@ impl Part {
 
 /// Joins staged parts into one, because a zstd stream may have several frames. Deletes each once it is copied.
 pub(crate) fn concatenate(staging: &Staging, parts: &[Part], name: String) -> io::Result<Part> {
-    let file = File::create(staging.path(&name))?;
-    let mut out = HashedFile { file, hash: Sha256::new(), bytes: 0, staging: staging.clone() };
+    let mut out = PartFile::create(staging, name)?;
     for part in parts {
         io::copy(&mut File::open(staging.path(&part.name))?, &mut out)?;
         std::fs::remove_file(staging.path(&part.name))?;
     }
-    Ok(Part { name, bytes: out.bytes, sha256: format!("{:x}", out.hash.finalize()) })
+    out.into_inner()?.finish()
 }
 
 /// Writes a part into a staging directory.
 pub(crate) struct PartWriter {
-    name: String,
-    stream: BufWriter<zstd::Encoder<'static, HashedFile>>,
+    stream: BufWriter<zstd::Encoder<'static, BufWriter<PartFile>>>,
 }
 
-struct HashedFile {
-    file: File,
-    hash: Sha256,
-    bytes: u64,
+/// Takes a part's compressed bytes, for as long as they fit on the volume.
+struct PartFile {
+    name: String,
+    file: HashedFile,
     staging: Staging,
 }
 
-impl Write for HashedFile {
+impl PartFile {
+    fn create(staging: &Staging, name: String) -> io::Result<BufWriter<Self>> {
+        let file = HashedFile::create(&staging.path(&name))?;
+        Ok(BufWriter::with_capacity(CHUNK_BYTES, Self { name, file, staging: staging.clone() }))
+    }
+
+    fn finish(self) -> io::Result<Part> {
+        Ok(Part { name: self.name, bytes: self.file.bytes(), sha256: self.file.finish()? })
+    }
+}
+
+impl Write for PartFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.bytes / SPACE_CHECK_BYTES != (self.bytes + bytes.len() as u64) / SPACE_CHECK_BYTES {
+        let written = self.file.bytes();
+        if written / SPACE_CHECK_BYTES != (written + bytes.len() as u64) / SPACE_CHECK_BYTES {
             self.staging.check_space(SPACE_CHECK_BYTES)?;
         }
-        self.file.write_all(bytes)?;
-        self.hash.update(bytes);
-        self.bytes += bytes.len() as u64;
+        self.file.append(Bytes::copy_from_slice(bytes))?;
         Ok(bytes.len())
     }
 
@@ -84,10 +91,8 @@ impl Write for HashedFile {
 impl PartWriter {
     pub(crate) fn create(staging: &Staging, name: String) -> io::Result<Self> {
         staging.check_space(0)?;
-        let file = File::create(staging.path(&name))?;
-        let file = HashedFile { file, hash: Sha256::new(), bytes: 0, staging: staging.clone() };
-        let encoder = zstd::Encoder::new(file, COMPRESSION_LEVEL)?;
-        Ok(Self { name, stream: BufWriter::with_capacity(BUFFER_BYTES, encoder) })
+        let encoder = zstd::Encoder::new(PartFile::create(staging, name)?, COMPRESSION_LEVEL)?;
+        Ok(Self { stream: BufWriter::with_capacity(BUFFER_BYTES, encoder) })
     }
 
     /// Writes the concatenation of `pieces` as one record.
@@ -99,8 +104,7 @@ impl PartWriter {
 
     pub(crate) fn finish(self) -> io::Result<Part> {
         let encoder = self.stream.into_inner().map_err(io::IntoInnerError::into_error)?;
-        let HashedFile { hash, bytes, .. } = encoder.finish()?;
-        Ok(Part { name: self.name, bytes, sha256: format!("{:x}", hash.finalize()) })
+        encoder.finish()?.into_inner()?.finish()
     }
 }
 

@@ -10,9 +10,10 @@ use super::build::{self, Base};
 use super::capture::Capture;
 use super::catalog::Catalog;
 use super::error::Error;
-use super::manifest::{Manifest, SnapshotId};
+use super::manifest::{AppState, Manifest, SnapshotId};
 use super::settings::Settings;
-use crate::util::ambient::now_ms;
+use crate::protocol::snapshot_key::SnapshotKey;
+use crate::util::ambient::{now_ms, spawn_blocking};
 
 #[cfg(test)]
 mod tests;
@@ -40,20 +41,22 @@ impl Snapshots {
         // The rules may be why a snapshot failed its check, and this one is going to replace the log.
         let may_compact = before.of(&class).all(|manifest| !before.is_rejected(manifest));
         let base = Base::of(&capture, &before, configured.keep, may_compact || self.has_whole_log().await?);
-        let manifest = match build::build(capture.clone(), base, may_compact, &*store, agent, now_ms()).await
-        {
-            Ok(manifest) => manifest,
-            Err(error @ (Error::Damaged(_) | Error::Unavailable(_))) => return Err(error),
-            Err(error) => {
-                let is_lost =
-                    self.is_overtaken(&capture.id, &before).await || self.is_trimmed_since(log_start).await;
-                return if is_lost { Ok(Published::Lost) } else { Err(error) };
-            }
-        };
+        let mut manifest =
+            match build::build(capture.clone(), base, may_compact, &*store, agent, now_ms()).await {
+                Ok(manifest) => manifest,
+                Err(error @ (Error::Damaged(_) | Error::Unavailable(_))) => return Err(error),
+                Err(error) => {
+                    let is_lost = self.is_overtaken(&capture.id, &before).await
+                        || self.is_trimmed_since(log_start).await;
+                    return if is_lost { Ok(Published::Lost) } else { Err(error) };
+                }
+            };
+        share_unchanged_state(&mut manifest, &before);
         for part in manifest.parts().filter(|part| !before.has(&part.name)) {
             store.upload(&part.name, &capture.staging.path(&part.name)).await?;
         }
-        drop(capture);
+        // This deletes the staged files that were not needed, which may be large.
+        spawn_blocking(move || drop(capture)).await.map_err(Error::failed)?;
         store.write(&manifest.name(), manifest.encode()?).await?;
         let after = self.refresh().await?;
         if !after.snapshots.contains(&manifest) && has_overtaken(&manifest.id, &before, &after) {
@@ -77,6 +80,21 @@ impl Snapshots {
         let Some(start) = start else { return false };
         let Ok(log) = self.log() else { return false };
         log.earliest().await.is_ok_and(|now| now > start)
+    }
+}
+
+/// Makes an origin reference the state of the snapshot that it was made from, if the new revision saved the same bytes.
+/// The paused class then waits for no second copy. Neither snapshot is a fallback for the other.
+fn share_unchanged_state(manifest: &mut Manifest, catalog: &Catalog) {
+    let Manifest { id, state, .. } = manifest;
+    if id.origin_of.is_some()
+        && let AppState::Http { part, .. } | AppState::Volume { part } = state
+        && let Some(source) =
+            catalog.of(&id.class).find(|source| source.key() == SnapshotKey::at(id.position))
+        && let AppState::Http { part: stored, .. } | AppState::Volume { part: stored } = &source.state
+        && stored.sha256 == part.sha256
+    {
+        part.clone_from(stored);
     }
 }
 

@@ -15,10 +15,11 @@ use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::path::Path as Key;
 use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, RetryConfig};
 use tokio::fs::File;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
+use super::download::Download;
 use super::error::Error;
 use super::part::Part;
 use super::settings::Bucket;
@@ -189,13 +190,13 @@ impl Files for S3Store {
             return Err(Error::Damaged(name.clone()));
         }
         let mut chunks = found.into_stream();
-        let mut file = File::create(to).await?;
+        let mut file = Download::create(to).await?;
         while let Some(chunk) =
             self.call(name, REQUEST_TIMEOUT, async { chunks.next().await.transpose() }).await?
         {
-            file.write_all(&chunk).await?;
+            file = file.append(chunk).await?;
         }
-        Ok(file.flush().await?)
+        Ok(file.finish().await?)
     }
 }
 

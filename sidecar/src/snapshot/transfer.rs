@@ -24,6 +24,9 @@ impl Snapshots {
     /// Copies a snapshot into the store, replacing any damaged files that it shares.
     pub(crate) async fn import(&self, manifest: &Manifest, from: &dyn Files) -> Result<(), Error> {
         let store = self.store()?;
+        if manifest.id.origin_of.is_some() && !store.is_remote() {
+            self.mark_damaged_parts(manifest, &*store).await?;
+        }
         let catalog = self.refresh().await?;
         let staging = self.staging()?.create()?;
         let repaired = async |name: &str| match catalog.is_damaged(name) {
@@ -38,6 +41,18 @@ impl Snapshots {
         store.write(&manifest.name(), manifest.encode()?).await?;
         repaired(&manifest.name()).await?;
         self.prune(&*self.refresh().await?, &manifest.id.class).await
+    }
+
+    /// Verifies the parts of an origin that are already stored, because its handover is about to rely on this copy.
+    async fn mark_damaged_parts(&self, origin: &Manifest, store: &dyn Store) -> Result<(), Error> {
+        let staging = self.staging()?.create()?;
+        for part in origin.parts() {
+            match store::fetch_or_mark(store, part, &staging).await {
+                Ok(()) | Err(Error::Missing(_) | Error::Damaged(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 
     /// Deletes the files of a class that its kept snapshots do not need.

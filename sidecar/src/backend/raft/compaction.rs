@@ -36,6 +36,8 @@ use peers::{Inventory, Peer};
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 /// First interval between rounds while waiting for a peer or the replica. It doubles up to the idle interval.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval between rounds while a handover waits for the other members to copy its snapshot.
+const HANDOVER_INTERVAL: Duration = Duration::from_millis(25);
 const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
     .with_min_delay(RETRY_INTERVAL)
     .with_max_delay(IDLE_INTERVAL)
@@ -76,7 +78,7 @@ impl Compaction {
             self.snapshots.enabled().await;
             let settled = Box::pin(self.round(consumers())).await;
             full_since = self.renew_snapshots_if_full(full_since, consumers());
-            sleep(RETRY_INTERVAL).await;
+            sleep(if self.snapshots.awaits_copies() { HANDOVER_INTERVAL } else { RETRY_INTERVAL }).await;
             let retry_delay = backoff.next().unwrap_or(IDLE_INTERVAL);
             let delay = if settled { IDLE_INTERVAL } else { retry_delay };
             tokio::select! {

@@ -1,5 +1,6 @@
 //! Tests of storing snapshots of commands while older ones are retained, pruned or trimmed.
 
+use std::io::Write;
 use std::path::PathBuf;
 
 use decree_wire::ancestor::Ancestor;
@@ -104,6 +105,26 @@ impl Agent {
         self.snapshots.publish(Arc::new(capture), Some(Position(log_start))).await
     }
 
+    /// Stores a copied state at position 10, and returns its manifest.
+    async fn publish_state(&self, content: &str, origin_of: Option<Position>) -> Manifest {
+        let log = self.log.incarnation().await.unwrap();
+        let id = SnapshotId { origin_of, ..SnapshotId::new("a".into(), log, Position(10)) };
+        let staging = self.snapshots.staging().unwrap().create().unwrap();
+        let mut out = PartWriter::create(&staging, id.part_name("state")).unwrap();
+        out.write_all(content.as_bytes()).unwrap();
+        let capture = Capture {
+            revisions: None,
+            id: id.clone(),
+            vote: Vote(String::new()),
+            skips: Default::default(),
+            staging,
+            state: CapturedState::Copied(AppState::Volume { part: out.finish().unwrap() }),
+            export: Box::new(Replica::default()),
+        };
+        assert_eq!(self.snapshots.publish(Arc::new(capture), None).await, Ok(Published::Stored));
+        self.snapshots.catalog().unwrap().of("a").find(|manifest| manifest.id == id).unwrap().clone()
+    }
+
     fn stored(&self) -> Vec<u64> {
         self.snapshots.catalog().unwrap().of("a").map(|manifest| manifest.id.position.0).collect()
     }
@@ -111,6 +132,33 @@ impl Agent {
 
 fn failing(last: u64) -> Replica {
     Replica { last, fails: true, ..Replica::default() }
+}
+
+#[tokio::test]
+async fn an_origin_shares_the_state_of_its_source_only_if_that_is_unchanged() {
+    let agent = Agent::with_snapshots(&[]).await;
+    let source = agent.publish_state("old", None).await;
+    assert!(!agent.publish_state("migrated", Some(Position(11))).await.shares_a_part_with(&source));
+    assert_eq!(agent.publish_state("old", Some(Position(12))).await.state, source.state);
+}
+
+#[tokio::test]
+async fn a_member_that_copies_an_origin_replaces_a_damaged_shared_state() {
+    let agent = Agent::with_snapshots(&[]).await;
+    let source = agent.publish_state("old", None).await;
+    let origin = agent.publish_state("old", Some(Position(11))).await;
+    let peer = agent.snapshots.store().unwrap();
+    let folder = TempDir::new().unwrap();
+    let engine = agent.snapshots.settings().unwrap().engine;
+    let member = Snapshots::temporary(engine, folder.path(), agent.snapshots.staging().unwrap());
+    member.attach(Arc::new(agent.log.clone()));
+    member.import(&source, &*peer).await.unwrap();
+    let state = origin.parts().last().unwrap();
+    member.store().unwrap().write(&state.name, "damaged".into()).await.unwrap();
+
+    member.import(&origin, &*peer).await.unwrap();
+    assert_eq!(state.verify(&folder.path().join("snapshots").join(&state.name)), Ok(()));
+    assert_eq!(member.catalog().unwrap().snapshots, [source, origin]);
 }
 
 #[tokio::test]

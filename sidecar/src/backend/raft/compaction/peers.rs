@@ -12,14 +12,13 @@ use bytes::Bytes;
 use decree_wire::position::Position;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
-use tokio::fs::File;
-use tokio::io::AsyncWriteExt;
 
 use crate::backend::raft::member::LocalMember;
 use crate::backend::raft::peers::client::PeerClient;
 use crate::backend::raft::peers::{self, Target};
 use crate::protocol::snapshot_key::SnapshotKey;
 use crate::snapshot::Snapshots;
+use crate::snapshot::download::Download;
 use crate::snapshot::error::Error;
 use crate::snapshot::manifest::Manifest;
 use crate::snapshot::part::Part;
@@ -136,7 +135,7 @@ impl Peer {
 #[async_trait]
 impl Files for Peer {
     async fn download(&self, part: &Part, to: &Path) -> Result<(), Error> {
-        let mut file = File::create(to).await?;
+        let mut file = Download::create(to).await?;
         let mut offset = 0;
         while offset < part.bytes {
             let request = serde_json::to_vec(&ChunkRequest { name: part.name.clone(), offset })
@@ -146,9 +145,9 @@ impl Files for Peer {
             if chunk.is_empty() {
                 return Err(Error::Damaged(part.name.clone()));
             }
-            file.write_all(&chunk).await?;
             offset += chunk.len() as u64;
+            file = file.append(chunk).await?;
         }
-        Ok(file.flush().await?)
+        Ok(file.finish().await?)
     }
 }
