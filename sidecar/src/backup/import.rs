@@ -23,6 +23,7 @@ pub(crate) use crate::config::import::Settings;
 
 mod adapt;
 mod content;
+mod frame_runs;
 mod imported_log;
 mod scan;
 mod snapshots;
@@ -31,6 +32,7 @@ mod state;
 mod tests;
 mod unpack;
 mod upload;
+mod verified;
 
 use imported_log::ImportedLog;
 pub(crate) use state::Target;

@@ -5,11 +5,15 @@ use std::io::{self, Read, Write};
 use bytes::{Buf, Bytes};
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::util::task;
 
 /// The number of writes that may wait for a slow reader.
 const CAPACITY: usize = 4;
+/// The number of chunks that are received ahead of their reader. Those of a request add up to one frame.
+const READ_AHEAD: usize = 16;
 
 /// Runs `write` on a blocking thread, and streams what it writes. Writes fail once the stream is dropped.
 pub(crate) fn stream_of(write: impl FnOnce(&mut dyn Write) + Send + 'static) -> BoxStream<'static, Bytes> {
@@ -33,20 +37,30 @@ impl Write for ChannelWriter {
 
 /// Reads a stream from a blocking thread. The stream must enforce its own timeout.
 pub(super) struct StreamReader {
-    stream: futures::stream::Fuse<BoxStream<'static, io::Result<Bytes>>>,
+    chunks: mpsc::Receiver<io::Result<Bytes>>,
     chunk: Bytes,
+    _receiving: AbortOnDropHandle<()>,
 }
 
 impl StreamReader {
-    pub(super) fn new(stream: BoxStream<'static, io::Result<Bytes>>) -> Self {
-        Self { stream: stream.fuse(), chunk: Bytes::new() }
+    pub(super) fn new(mut stream: BoxStream<'static, io::Result<Bytes>>) -> Self {
+        let (sender, chunks) = mpsc::channel(READ_AHEAD);
+        let receiving = task::spawn(async move {
+            while let Some(chunk) = stream.next().await {
+                let has_failed = chunk.is_err();
+                if sender.send(chunk).await.is_err() || has_failed {
+                    break;
+                }
+            }
+        });
+        Self { chunks, chunk: Bytes::new(), _receiving: AbortOnDropHandle::new(receiving) }
     }
 }
 
 impl Read for StreamReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.chunk.is_empty() {
-            let Some(chunk) = Handle::current().block_on(self.stream.next()) else { return Ok(0) };
+            let Some(chunk) = self.chunks.blocking_recv() else { return Ok(0) };
             self.chunk = chunk?;
         }
         let length = buffer.len().min(self.chunk.len());

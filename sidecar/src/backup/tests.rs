@@ -100,6 +100,17 @@ fn content_that_expands_beyond_its_limit_is_refused() {
 }
 
 #[test]
+fn a_part_with_another_checksum_is_refused_whatever_its_size() {
+    for size in [16, 4 << 20] {
+        let file = with_state(&command(1, size).payload, |mut part| {
+            part.sha256 = "0".repeat(64);
+            AppState::Http { part, content_type: None, length: size as u64 }
+        });
+        assert!(refusal(&file).contains("does not match its checksum"));
+    }
+}
+
+#[test]
 fn a_path_that_leaves_the_volume_is_refused() {
     let archive = |entries: &[(&str, EntryType)]| {
         let mut builder = Builder::new(Vec::new());

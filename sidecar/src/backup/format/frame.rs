@@ -3,8 +3,8 @@
 use std::io::{ErrorKind, Read};
 
 use bytes::Bytes;
+use ring::digest::{Context, SHA256};
 use serde::de::DeserializeOwned;
-use sha2::{Digest, Sha256};
 
 use super::packaging::Packaging;
 use crate::backup::error::Error;
@@ -31,6 +31,9 @@ pub(crate) struct Frame {
     pub(crate) kind: Kind,
     /// The whole frame.
     pub(crate) bytes: Bytes,
+    /// The chain that the frame continues.
+    pub(crate) before: Chain,
+    pub(crate) after: Chain,
 }
 
 impl Frame {
@@ -50,11 +53,18 @@ pub(crate) struct Chain([u8; CHECKSUM_BYTES]);
 
 impl Chain {
     pub(crate) fn new() -> Self {
-        Self(Sha256::new().chain_update(MAGIC).chain_update(FORMAT.to_be_bytes()).finalize().into())
+        Self::hash(MAGIC, &FORMAT.to_be_bytes())
     }
 
     fn after(self, content: &[u8]) -> Self {
-        Self(Sha256::new().chain_update(self.0).chain_update(content).finalize().into())
+        Self::hash(&self.0, content)
+    }
+
+    fn hash(prefix: &[u8], content: &[u8]) -> Self {
+        let mut context = Context::new(&SHA256);
+        context.update(prefix);
+        context.update(content);
+        Self(context.finish().as_ref().try_into().expect("a SHA-256 has 32 bytes"))
     }
 
     /// Encodes the next frame.
@@ -78,8 +88,8 @@ impl Chain {
         if next.0 != *checksum {
             return None;
         }
-        *self = next;
-        Some(Frame { kind, bytes: bytes.clone() })
+        let before = std::mem::replace(self, next);
+        Some(Frame { kind, bytes: bytes.clone(), before, after: next })
     }
 }
 

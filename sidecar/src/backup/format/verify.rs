@@ -6,7 +6,6 @@ use bytes::{Buf, Bytes};
 use decree_wire::control::Control;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::position::Position;
-use sha2::{Digest, Sha256};
 
 use super::classes::Classes;
 use super::entry;
@@ -16,6 +15,7 @@ use super::revisions::RevisionTracker;
 use super::summary::Summary;
 use crate::backup::error::Error;
 use crate::replica::Values;
+use crate::snapshot::hasher::Hasher;
 use crate::snapshot::manifest::WINDOW_SEGMENT_RECORDS;
 use crate::snapshot::part::Part;
 use crate::snapshot::volume;
@@ -67,7 +67,7 @@ pub(crate) fn verify_rest(
     mut visit: impl FnMut(Entry),
 ) -> Result<(Summary, Frame), Error> {
     let mut sections =
-        Sections { frames, forward, data: Bytes::new(), boundary: None, failure: None, hash: Sha256::new() };
+        Sections { frames, forward, data: Bytes::new(), boundary: None, failure: None, hasher: None };
     let mut entries = EntryCheck {
         header,
         next: header.backlog_start(),
@@ -114,14 +114,13 @@ struct Sections<R, F> {
     /// The frame after the current section, once it has been read.
     boundary: Option<Frame>,
     failure: Option<Error>,
-    /// The hash of the current section's data.
-    hash: Sha256,
+    /// Hashes the current section's data, if that is a part.
+    hasher: Option<Hasher>,
 }
 
 impl<R: Read, F: FnMut(&Frame) -> Result<(), Error>> Sections<R, F> {
     /// The frame after the current section, which must have been read to its end.
     fn next(&mut self) -> Result<Frame, Error> {
-        self.hash.reset();
         self.boundary.take().map_or_else(|| self.read_frame(), Ok)
     }
 
@@ -141,7 +140,9 @@ impl<R: Read, F: FnMut(&Frame) -> Result<(), Error>> Read for Sections<R, F> {
                 self.read_frame().map_err(|error| io::Error::other(self.failure.insert(error).clone()))?;
             if frame.kind == Kind::Data {
                 self.data = frame.payload();
-                self.hash.update(&self.data);
+                if let Some(hasher) = &mut self.hasher {
+                    hasher.update(self.data.clone())?;
+                }
             } else {
                 self.boundary = Some(frame);
             }
@@ -184,6 +185,7 @@ fn check_part<R: Read, F: FnMut(&Frame) -> Result<(), Error>>(
     kind: PartKind,
     sections: &mut Sections<R, F>,
 ) -> io::Result<()> {
+    sections.hasher = Some(Hasher::new());
     let mut content = decompress(&mut *sections)?;
     match kind {
         PartKind::Values => {
@@ -220,7 +222,8 @@ fn check_part<R: Read, F: FnMut(&Frame) -> Result<(), Error>>(
         return Err(io::Error::other("the state expands beyond its stated length"));
     }
     drop(content);
-    match format!("{:x}", sections.hash.finalize_reset()) == part.sha256 {
+    let sha256 = sections.hasher.take().map(Hasher::finish).transpose()?;
+    match sha256.as_ref() == Some(&part.sha256) {
         true => Ok(()),
         false => Err(io::Error::other(format!("{} does not match its checksum", part.name))),
     }

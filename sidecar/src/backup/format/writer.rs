@@ -1,7 +1,7 @@
 //! Writes an export.
 
 use std::fs::File;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufReader, BufWriter, Write};
 
 use decree_wire::position::Position;
 use serde::Serialize;
@@ -11,6 +11,7 @@ use super::frame::{Chain, FORMAT, Kind, MAGIC, MAX_PAYLOAD};
 use super::header::{Header, Section, Trailer};
 use crate::backup::error::Error;
 use crate::log::StoredEntry;
+use crate::snapshot::hashed_file::CHUNK_BYTES;
 use crate::snapshot::staging::Staging;
 
 /// A section of entries ends after this many uncompressed bytes. A reader can start only at a section.
@@ -66,7 +67,8 @@ impl<W: Write> Writer<W> {
     pub(crate) fn parts(&mut self, header: &Header, staging: &Staging) -> Result<(), Error> {
         for (part, _) in header.parts() {
             self.section(&Section::Part(part.name.clone()))?;
-            io::copy(&mut File::open(staging.path(&part.name))?, self)?;
+            let file = File::open(staging.path(&part.name))?;
+            io::copy(&mut BufReader::with_capacity(CHUNK_BYTES, file), self)?;
         }
         Ok(())
     }

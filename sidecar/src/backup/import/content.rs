@@ -5,6 +5,7 @@ use std::sync::Arc;
 use decree_wire::position::Position;
 
 use super::adapt::Adapter;
+use super::frame_runs::FrameRuns;
 use super::unpack::open_section;
 use crate::backup::error::Error;
 use crate::backup::format::entry;
@@ -27,6 +28,7 @@ pub(super) struct ImportedContent {
     pub(super) staging: Staging,
     /// The first position of each staged section.
     pub(super) sections: Vec<Position>,
+    pub(super) frames: FrameRuns,
     /// The position of the export's last frame in the new log.
     pub(super) end: Position,
 }

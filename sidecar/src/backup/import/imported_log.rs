@@ -11,6 +11,7 @@ use decree_wire::position::{Incarnation, Position};
 use tokio::task::JoinHandle;
 
 use super::content::Cursor;
+use super::frame_runs::FrameRuns;
 use super::state::{Shared, State};
 use crate::backup::error;
 use crate::log::{Batch, Error, Log, NewEntry, Reader, StoredEntry};
@@ -38,8 +39,9 @@ impl Log for ImportedLog {
             }
             State::Complete(content) => {
                 let end = content.end;
+                let frames = content.frames.clone();
                 let stage = Stage::Imported(read_ahead(Cursor::new(content, from)));
-                Ok(Box::new(ImportedReader { log: Arc::clone(log), first, end, stage }))
+                Ok(Box::new(ImportedReader { log: Arc::clone(log), first, end, frames, stage }))
             }
         }
     }
@@ -114,8 +116,8 @@ fn read_ahead(mut cursor: Cursor) -> ReadAhead {
 
 enum Stage {
     Imported(ReadAhead),
-    /// The imported entries have been read, and the engine's own log is not open yet.
-    Between,
+    /// The imported entries have been read, and the engine's own log is to be opened at this position.
+    Opening(Position),
     Own(OwnReader),
     Failed(String),
 }
@@ -125,6 +127,7 @@ struct ImportedReader {
     first: Position,
     /// The engine's own log reaches at least this far.
     end: Position,
+    frames: FrameRuns,
     stage: Stage,
 }
 
@@ -139,11 +142,17 @@ impl Reader for ImportedReader {
     async fn next(&mut self, wait: Duration) -> Result<Batch, Error> {
         loop {
             self.stage = match &mut self.stage {
-                Stage::Own(reader) => return reader.next(wait).await,
+                Stage::Own(reader) => {
+                    let batch = reader.next(wait).await?;
+                    if let Some(position) = self.frames.skip_from(batch.next) {
+                        self.stage = Stage::Opening(position);
+                    }
+                    return Ok(batch);
+                }
                 Stage::Failed(why) => {
                     return Err(Error::Invalid(format!("cannot read the imported entries: {why}")));
                 }
-                Stage::Between => Stage::Own(OwnReader(self.log.read(self.first).await?)),
+                Stage::Opening(from) => Stage::Own(OwnReader(self.log.read(*from).await?)),
                 Stage::Imported(reading) => match (&mut *reading).await {
                     Ok((cursor, Ok(entries))) => {
                         match entries.last().map(|last| last.entry.position.next()) {
@@ -151,7 +160,7 @@ impl Reader for ImportedReader {
                                 *reading = read_ahead(cursor);
                                 return Ok(Batch { entries, next, end: Some(self.end) });
                             }
-                            None => Stage::Between,
+                            None => Stage::Opening(self.first),
                         }
                     }
                     Ok((_, Err(error))) => Stage::Failed(error.to_string()),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use decree_wire::control::Control;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::settings::Settings;
@@ -10,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::adapt::{Adapter, needs_final_classes};
 use super::content::ImportedContent;
+use super::frame_runs::FrameRuns;
 use super::snapshots;
 use super::state::{Progress, Shared, State, Target};
 use super::unpack::Unpacked;
@@ -52,7 +54,8 @@ pub(super) async fn run(shared: &Shared) {
 
 /// Returns `None` if the log's start was trimmed.
 async fn unpack(shared: &Shared) -> Result<Option<ImportedContent>, Error> {
-    let mut scan = Scan { shared, follower: None, settings: None, unpacked: None };
+    let mut scan =
+        Scan { shared, follower: None, settings: None, unpacked: None, frames: FrameRuns::default() };
     let (settings, unpacked, Trailer { last, .. }, end) = loop {
         match scan.read().await? {
             Err(log::Error::Trimmed { .. }) => return Ok(None),
@@ -83,7 +86,7 @@ async fn unpack(shared: &Shared) -> Result<Option<ImportedContent>, Error> {
             .map(|(_, cursor)| *cursor)
     });
     events.outbox().advance(cursor.unwrap_or_default().min(last.next()));
-    Ok(Some(ImportedContent { id, header, adapter, staging, sections, end }))
+    Ok(Some(ImportedContent { id, header, adapter, staging, sections, frames: scan.frames, end }))
 }
 
 struct Scan<'a> {
@@ -93,6 +96,7 @@ struct Scan<'a> {
     /// The log's first settings.
     settings: Option<Settings>,
     unpacked: Option<Unpacked>,
+    frames: FrameRuns,
 }
 
 impl Scan<'_> {
@@ -151,21 +155,12 @@ impl Scan<'_> {
             }
             _ => return Ok(()),
         };
-        let next = self
-            .unpacked
-            .as_mut()
-            .and_then(|unpacked| Some((unpacked.chain.accept(&record.payload)?, unpacked)));
-        let mut id = Chain::new();
-        if let Some((frame, unpacked)) = next {
-            unpacked.add(&frame, position).await?;
-        } else if let Some(frame) = id.accept(&record.payload).filter(|frame| frame.kind == Kind::Header)
-            && self.unpacked.as_ref().is_none_or(|unpacked| unpacked.id != id)
+        self.frames.push(position);
+        if let Some(unpacked) = &mut self.unpacked
+            && let Some(frame) = self.shared.verified.check(unpacked.chain, record.payload.clone()).await?
         {
-            let header: Header = frame.json()?;
-            header.validate()?;
-            self.unpacked =
-                Some(Unpacked::new(id, header, self.shared.target.snapshots.staging()?.create()?));
-        } else {
+            unpacked.add(&frame, position).await?;
+        } else if !self.start_export(&record.payload)? {
             return Ok(());
         }
         self.update(|progress| {
@@ -175,6 +170,21 @@ impl Scan<'_> {
             true
         });
         Ok(())
+    }
+
+    /// Starts over if `record` is the header of another export, and returns whether it is.
+    fn start_export(&mut self, record: &Bytes) -> Result<bool, Error> {
+        let mut id = Chain::new();
+        let Some(frame) = id.accept(record).filter(|frame| frame.kind == Kind::Header) else {
+            return Ok(false);
+        };
+        if self.unpacked.as_ref().is_some_and(|unpacked| unpacked.id == id) {
+            return Ok(false);
+        }
+        let header: Header = frame.json()?;
+        header.validate()?;
+        self.unpacked = Some(Unpacked::new(id, header, self.shared.target.snapshots.staging()?.create()?));
+        Ok(true)
     }
 
     fn update(&self, change: impl FnOnce(&mut Progress) -> bool) {

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::content::ImportedContent;
+use super::verified::VerifiedFrames;
 use crate::backup::format::frame::Chain;
 use crate::config::import::Settings;
 use crate::features::events::Events;
@@ -71,6 +72,7 @@ impl State {
 pub(super) struct Shared {
     pub(super) target: Target,
     pub(super) state: watch::Sender<State>,
+    pub(super) verified: VerifiedFrames,
     /// The engine's own log and its first position, once that is configured.
     own: OnceLock<(Arc<dyn Log>, Position)>,
     settings: Mutex<Settings>,
@@ -82,6 +84,7 @@ impl Shared {
         Self {
             target,
             state: watch::Sender::default(),
+            verified: VerifiedFrames::default(),
             own: OnceLock::new(),
             settings: Mutex::default(),
             failure: Mutex::default(),

@@ -1,14 +1,13 @@
 //! Writes the frames of one export to files, as they are read from the log.
 
 use decree_wire::position::Position;
-use tokio::fs::File;
-use tokio::io::AsyncWriteExt;
 
 use crate::backup::error::{Error, blocking};
 use crate::backup::format::classes::Classes;
 use crate::backup::format::entry;
 use crate::backup::format::frame::{Chain, Frame, Kind, MAX_PAYLOAD};
 use crate::backup::format::header::{Header, Section, Trailer};
+use crate::snapshot::download::Download;
 use crate::snapshot::part::{Part, PartReader};
 use crate::snapshot::staging::Staging;
 
@@ -28,7 +27,7 @@ pub(super) struct Unpacked {
     pub(super) sections: Vec<Position>,
     /// Set by the last frame, with that frame's position in the new log.
     pub(super) end: Option<(Trailer, Position)>,
-    file: Option<File>,
+    file: Option<Download>,
 }
 
 /// The staged name of the section of entries that starts at `first`. No part has such a name.
@@ -69,12 +68,13 @@ impl Unpacked {
             let staging = self.staging.clone();
             blocking(move || Ok(staging.check_space(SPACE_CHECK_FRAMES * MAX_PAYLOAD as u64)?)).await?;
         }
+        self.chain = frame.after;
         self.frames += 1;
-        match (frame.kind, &mut self.file) {
-            (Kind::Data, Some(file)) => {
-                file.write_all(&frame.payload()).await?;
-                file.flush().await?;
-            }
+        if let Some(file) = self.file.take_if(|_| frame.kind != Kind::Data) {
+            file.finish().await?;
+        }
+        match (frame.kind, self.file.take()) {
+            (Kind::Data, Some(file)) => self.file = Some(file.append(frame.payload()).await?),
             (Kind::Section, _) => {
                 let name = match frame.json()? {
                     Section::Part(name) => name,
@@ -83,12 +83,9 @@ impl Unpacked {
                         section_name(first)
                     }
                 };
-                self.file = Some(File::create(self.staging.path(&name)).await?);
+                self.file = Some(Download::create(&self.staging.path(&name)).await?);
             }
-            (Kind::End, _) => {
-                self.end = Some((frame.json()?, position));
-                self.file = None;
-            }
+            (Kind::End, _) => self.end = Some((frame.json()?, position)),
             (Kind::Header | Kind::Data | Kind::Abort, _) => {
                 return Err(Error::malformed("its frames are out of order"));
             }

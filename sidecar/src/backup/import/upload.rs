@@ -12,18 +12,21 @@ use decree_wire::control::Control;
 use decree_wire::entry::{Body, Entry};
 use futures::stream::BoxStream;
 use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::adapt::{check_fit, renames_by_initial_classes};
 use super::state::{Progress, Shared, State};
+use super::verified;
 use crate::backup::error::{Error, blocking};
 use crate::backup::format::classes::Classes;
 use crate::backup::format::frame::{Chain, Frame, FrameReader};
 use crate::backup::format::summary::Summary;
 use crate::backup::format::verify::{read_header, verify_rest};
 use crate::backup::pipe::StreamReader;
-use crate::log::NewEntry;
+use crate::log::{Log, NewEntry};
 use crate::util::ambient::random_id;
+use crate::util::task;
 
 /// How long the scan of the log may make no progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,7 +34,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const YIELD_DELAY: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How many frames may be appended before this agent has read them back.
-const MAX_AHEAD: u64 = 4;
+const MAX_AHEAD: u64 = verified::MAX_FRAMES as u64;
 
 pub(super) async fn run(
     shared: Arc<Shared>,
@@ -44,7 +47,14 @@ pub(super) async fn run(
         let mut frames = FrameReader::open(StreamReader::new(export))?;
         let (header, first) = read_header(&mut frames)?;
         let writer = format!("/decree/import/{}/{}", shared.target.agent, random_id().simple());
-        let mut upload = Upload { shared: &shared, id: frames.chain(), writer, sent: 0, is_started: false };
+        let mut upload = Upload {
+            shared: &shared,
+            id: frames.chain(),
+            writer,
+            sent: 0,
+            is_started: false,
+            appending: None,
+        };
         let progress = runtime.block_on(upload.wait(|progress| progress.classes.is_some()))?;
         let is_old =
             progress.as_ref().is_some_and(|progress| renames_by_initial_classes(&header, progress.level));
@@ -73,8 +83,12 @@ pub(super) async fn run(
                     .collect();
             }
         };
-        let (summary, last) =
-            verify_rest(frames, &header, |frame| runtime.block_on(upload.append(frame)), find_added)?;
+        let verified =
+            verify_rest(frames, &header, |frame| runtime.block_on(upload.append(frame)), find_added);
+        // Even after an error, so that no frame arrives in the middle of the next upload.
+        let flushed = runtime.block_on(upload.flush());
+        let (summary, last) = verified?;
+        flushed?;
         let exported = summary.final_classes();
         check(&exported, &added)?;
         if let Some(classes) = &engine_classes {
@@ -87,6 +101,7 @@ pub(super) async fn run(
             return Err(Error::Refused(why.into()));
         }
         runtime.block_on(upload.append(&last))?;
+        runtime.block_on(upload.flush())?;
         runtime.block_on(upload.wait(|_| false))?;
         Ok(summary)
     })
@@ -112,6 +127,8 @@ struct Upload<'a> {
     sent: u64,
     /// Whether the log has shown this export's header.
     is_started: bool,
+    /// Appends the last frame while the next one is verified. A second task could reorder them.
+    appending: Option<JoinHandle<Result<(), Error>>>,
 }
 
 impl Upload<'_> {
@@ -162,7 +179,15 @@ impl Upload<'_> {
         }
     }
 
+    /// Waits for the append that is in flight, if any.
+    async fn flush(&mut self) -> Result<(), Error> {
+        let Some(appending) = self.appending.take() else { return Ok(()) };
+        appending.await.map_err(|error| Error::Unavailable(error.to_string()))?
+    }
+
+    /// Starts appending a frame, once the one before it is in the log.
     async fn append(&mut self, frame: &Frame) -> Result<(), Error> {
+        self.flush().await?;
         let id = self.id;
         let index = self.sent;
         let own_writer = self.writer.clone();
@@ -190,17 +215,23 @@ impl Upload<'_> {
             ..Command::default()
         });
         let (log, _) = self.shared.own_log()?;
-        let started = Instant::now();
-        loop {
-            // A duplicate is harmless.
-            match log.append(&record).await {
-                Ok(_) => return Ok(()),
-                Err(error) if error.retryable() && started.elapsed() < STALL_TIMEOUT => {
-                    sleep(POLL_INTERVAL).await
-                }
-                Err(error) => {
-                    return Err(Error::Unavailable(format!("cannot append the export to the log: {error}")));
-                }
+        self.shared.verified.push(frame.clone());
+        self.appending = Some(task::spawn(append_with_retries(Arc::clone(log), record)));
+        Ok(())
+    }
+}
+
+async fn append_with_retries(log: Arc<dyn Log>, record: NewEntry) -> Result<(), Error> {
+    let started = Instant::now();
+    loop {
+        // A duplicate is harmless.
+        match log.append(&record).await {
+            Ok(_) => return Ok(()),
+            Err(error) if error.retryable() && started.elapsed() < STALL_TIMEOUT => {
+                sleep(POLL_INTERVAL).await
+            }
+            Err(error) => {
+                return Err(Error::Unavailable(format!("cannot append the export to the log: {error}")));
             }
         }
     }
