@@ -1,4 +1,4 @@
-//! The production guide takes a plain Deployment to an engine in which every party has the least privilege.
+//! `decree init` takes a plain Deployment to an engine in which every party has the least privilege.
 
 use std::time::Duration;
 
@@ -8,7 +8,6 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use decree_e2e::client::Request;
 use decree_e2e::fixtures::agents::Agent;
 use decree_e2e::fixtures::cli::Cli;
-use decree_e2e::fixtures::guides;
 use decree_e2e::install::{self, NAMESPACE, RELEASE};
 use decree_e2e::{Namespace, TestCluster};
 use rcgen::{KeyPair, SigningKey};
@@ -16,10 +15,16 @@ use serde_json::{Value, json};
 
 use super::INSTALLATION;
 
-const GUIDE: &str = include_str!("../../../../docs/how-to/production.md");
 const ENGINE: &str = "opa";
 const WRITER: &str = "opa-writer";
 const TIMEOUT: Duration = Duration::from_secs(180);
+const DEPLOY: &str = "\
+decree init -n shop -f opa.yaml --replicate 'PUT,PATCH,DELETE /v1/' --state-check /v1/data --restricted
+decree validate --production -f decree
+kubectl apply -k decree";
+const CHECK: &str = "\
+kubectl kustomize decree | decree validate --production -f -
+decree check --production -n shop";
 const MANIFESTS: &str = "\
 apiVersion: apps/v1
 kind: Deployment
@@ -58,18 +63,19 @@ fn a_plain_deployment_becomes_a_production_engine() -> Result<()> {
         install::with_limited_operator(&cluster, &[namespace.name()], || {
             let cli = Cli::new(namespace)?;
             std::fs::write(cli.file("opa.yaml"), MANIFESTS.replace("IMAGE", &cluster.image("opa")))?;
-            cli.script(guides::commands(GUIDE, "Write the manifests")?)?;
+            cli.script(DEPLOY)?;
             namespace.make_volumes_writable(3)?;
             let agents = namespace.wait_agents(ENGINE, 3, TIMEOUT)?;
-            let check = guides::commands(GUIDE, "Run the checks")?;
-            namespace.wait("the production checks to pass", TIMEOUT, || cli.script(check).map(Some))?;
+            namespace.wait("the production checks to pass", TIMEOUT, || cli.script(CHECK).map(Some))?;
             namespace.get_json("networkpolicy", "decree-opa.app")?;
+            let run = cli.try_script("decree check -n shop")?;
+            ensure!(run.stdout.contains("serves the keys of ServiceAccount tokens"), "{run:?}");
 
             only_the_writer_writes(namespace, &other, &agents)?;
             install_calling_policy(namespace, &agents[0])?;
             the_application_cannot_export(&agents[0])?;
             data_and_restrictions_survive_the_deletion_of_all_pods(namespace, &cli)?;
-            namespace.wait("the production checks to pass again", TIMEOUT, || cli.script(check).map(Some))?;
+            namespace.wait("the production checks to pass again", TIMEOUT, || cli.script(CHECK).map(Some))?;
             cli.script("decree export opa -n shop -o opa.decree && decree inspect opa.decree")?;
             the_operator_reads_only_its_own_secrets(namespace, &other)?;
 
@@ -81,7 +87,7 @@ fn a_plain_deployment_becomes_a_production_engine() -> Result<()> {
                 "--port=80",
                 "--target-port=8181",
             ])?;
-            let run = cli.try_script(check)?;
+            let run = cli.try_script(CHECK)?;
             ensure!(run.code == Some(1) && run.stdout.contains("FAIL  Bypassed"), "{run:?}");
             Ok(())
         })

@@ -102,7 +102,7 @@ fn print_next_steps(decree: &Path) {
     println!(
         "\nTo try your own application, name the requests that change its state and give it {{port}} or $PORT:\n\n  \
          \"{decree}\" dev --replicate 'POST,PUT,DELETE /' -- ./your-app --port '{{port}}'\n\n\
-         Then send requests to http://127.0.0.1:8080. See docs/how-to/run-locally.md.\n\
+         Then send requests to http://127.0.0.1:8080. See docs/getting-started.md.\n\
          For manifests, exports and clusters, install the full command:\n\n  \
          cargo install --locked --path operator/cli"
     );

@@ -1,4 +1,4 @@
-//! The release guide's engine under steady writes, and the checks that follow every scenario.
+//! The rollout guide's engine under steady writes, and the checks that follow every scenario.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use serde_json::{Value, json};
 use super::clients::{Clients, Retries, Target};
 use super::timeline::Timeline;
 
-const GUIDE: &str = include_str!("../../../../../docs/how-to/release.md");
-pub(super) const ENGINE: &str = "payments";
+const GUIDE: &str = include_str!("../../../../../docs/how-to/rollouts.md");
+pub(crate) const ENGINE: &str = "payments";
 pub(super) const TIMEOUT: Duration = Duration::from_secs(240);
-pub(super) const OLD_LIMIT: u64 = 100;
-pub(super) const NEW_LIMIT: u64 = 50;
+pub(crate) const OLD_LIMIT: u64 = 100;
+pub(crate) const NEW_LIMIT: u64 = 50;
 const PODS: usize = 3;
 /// Low enough that ordinary snapshots are taken between the handovers.
 const SNAPSHOT_EVERY: u64 = 400;
@@ -28,7 +28,7 @@ const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 const UNDO_WAIT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Workload {
+pub(crate) enum Workload {
     /// Has rolling updates, and the snapshot source `http`.
     Deployment,
     /// The same with the strategy `Recreate`.
@@ -41,11 +41,11 @@ pub(super) enum Workload {
     InitWithApply,
 }
 
-pub(super) struct Release<'a> {
-    pub(super) namespace: &'a Namespace,
+pub(crate) struct Release<'a> {
+    pub(crate) namespace: &'a Namespace,
     pub(super) workload: Workload,
     backend: Backend,
-    pub(super) clients: &'a Clients,
+    pub(crate) clients: &'a Clients,
     timeline: &'a Timeline,
     /// The first position and the limit of each activation.
     handovers: Vec<(u64, u64)>,
@@ -63,7 +63,7 @@ pub(super) fn run(
 }
 
 /// Like [`run`], with an engine that `change` has edited.
-pub(super) fn run_changed(
+pub(crate) fn run_changed(
     workload: Workload,
     backend: Backend,
     retries: Retries,
@@ -181,7 +181,7 @@ impl Release<'_> {
         Ok(target)
     }
 
-    pub(super) fn deploy(&self, limit: u64, flags: &[&str]) -> Result<()> {
+    pub(crate) fn deploy(&self, limit: u64, flags: &[&str]) -> Result<()> {
         let manifest = self.workload.manifest(limit, flags);
         if !self.workload.is_from_init() {
             return self.apply(&manifest);
@@ -209,14 +209,14 @@ impl Release<'_> {
     }
 
     /// Waits for more decisions than can have been in flight.
-    pub(super) fn wait_decisions(&self) -> Result<()> {
+    pub(crate) fn wait_decisions(&self) -> Result<()> {
         let goal = self.clients.acknowledged() + 10;
         self.namespace
             .wait("more decisions", TIMEOUT, || Ok((self.clients.acknowledged() >= goal).then_some(())))
     }
 
     /// Waits for the next handover, and for some decisions after it. They are expected to use `limit`.
-    pub(super) fn wait_activation(&mut self, limit: u64) -> Result<()> {
+    pub(crate) fn wait_activation(&mut self, limit: u64) -> Result<()> {
         let number = self.handovers.len() + 1;
         let status = self
             .namespace
@@ -266,7 +266,7 @@ impl Release<'_> {
         })
     }
 
-    pub(super) fn wait_rolled_out(&self) -> Result<Vec<Agent>> {
+    pub(crate) fn wait_rolled_out(&self) -> Result<Vec<Agent>> {
         self.namespace
             .wait("the rollout's end", TIMEOUT, || self.ensure_rolled_out(self.handovers.len()).map(Some))
     }

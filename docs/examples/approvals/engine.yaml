@@ -1,0 +1,16 @@
+apiVersion: decree.dev/v1alpha1
+kind: DecisionEngine
+metadata: {name: approvals}
+spec:
+  consensusGroup: {name: approvals}
+  snapshots: {retain: 168h}                             # keep a week of history
+  agents:
+  - class: app
+    app:
+      port: 8000
+      deterministic: {runtime: Python, generator: 4}    # as --deterministic
+      stateCheck: {path: /state}                        # compare the copies' state
+    replicate:
+      rules: [{methods: [POST], pathPrefix: /payments}] # as --replicate
+    snapshot: {http: {save: /state, load: /restore}}    # start new copies from that state
+    rollout: {strategy: Handover}                       # and new versions too
