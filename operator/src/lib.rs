@@ -23,7 +23,8 @@
 //! | [`controller`] | The engine and group reconcilers |
 //! | [`runtime`] | Watches, task wiring, shutdown and uninstallation |
 //!
-//! Without the default feature `controller`, the crate has only [`model`] and does not need librdkafka.
+//! Without the default feature `controller`, the crate has only [`model`] and [`admission::inject`], and does not need
+//! librdkafka.
 
 // See `decree_crds::without_kube`.
 #[cfg(decree_quickstart)]
@@ -31,7 +32,7 @@ extern crate decree_crds as k8s_openapi;
 #[cfg(decree_quickstart)]
 extern crate decree_crds as kube;
 
-#[cfg(feature = "controller")]
+#[cfg(not(decree_quickstart))]
 pub mod admission;
 #[cfg(feature = "controller")]
 pub mod backend;

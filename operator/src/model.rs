@@ -4,7 +4,8 @@
 pub(crate) mod batch;
 pub mod conditions;
 pub mod credentials;
-#[cfg(feature = "controller")]
+#[cfg(not(decree_quickstart))]
+#[cfg_attr(not(feature = "controller"), allow(dead_code))]
 pub(crate) mod env_defaults;
 pub mod extensions;
 pub mod feature_files;

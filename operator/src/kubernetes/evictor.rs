@@ -12,13 +12,12 @@ use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client, Config};
 use serde_json::{Value, json};
 
+use crate::model::conditions::UNKNOWN_ENGINE;
+
 /// Timeout for one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The nonexistent engine that the dry-run pod refers to. The chart's Role names it too.
 const DRY_RUN_ENGINE: &str = "decree-injection-check";
-/// The phrase by which the dry run recognizes the webhook's rejection. Do not reword it: during an upgrade, an
-/// operator of another version may serve the request.
-pub(crate) const UNKNOWN_ENGINE: &str = "no DecisionEngine named";
 
 /// Evicts pods. Client retries are disabled, because 429 is how a PodDisruptionBudget refuses an eviction.
 #[derive(Clone)]

@@ -1,5 +1,10 @@
 //! Problems, which keep an engine or group from being ready, and warnings, which do not.
 
+/// The phrase by which the evictor's dry run recognizes the webhook's rejection. Do not reword it: during an upgrade,
+/// an operator of another version may serve the request.
+#[cfg(not(decree_quickstart))]
+pub(crate) const UNKNOWN_ENGINE: &str = "no DecisionEngine named";
+
 /// A failure that keeps an engine from being provisioned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {

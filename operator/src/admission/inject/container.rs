@@ -18,6 +18,7 @@ use super::snapshot_volume::SnapshotVolume;
 use super::volumes;
 use crate::model::mesh;
 
+#[cfg(feature = "controller")]
 #[doc(hidden)]
 pub use crate::compat::support_names::in_admission_inject_container::*;
 

@@ -8,6 +8,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::persistence::SurvivingVolumes;
 
+#[cfg(feature = "controller")]
 #[doc(hidden)]
 pub use crate::compat::support_names::in_admission_inject_liveness::*;
 

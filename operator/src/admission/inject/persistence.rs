@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{Container, PodSpec, Volume};
 
 use super::volumes::NAMES;
 
+#[cfg(feature = "controller")]
 #[doc(hidden)]
 pub use crate::compat::support_names::in_admission_inject_persistence::*;
 

@@ -4,6 +4,7 @@
 use k8s_openapi::api::core::v1::{Container, ContainerPort, HTTPGetAction, TCPSocketAction};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+#[cfg(feature = "controller")]
 #[doc(hidden)]
 pub use crate::compat::support_names::in_admission_inject_ports::*;
 

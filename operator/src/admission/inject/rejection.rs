@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use decree_crds::labels;
 use decree_wire::pod;
 
-use crate::kubernetes::evictor::UNKNOWN_ENGINE;
+use crate::model::conditions::UNKNOWN_ENGINE;
 
 /// The reason a pod cannot be injected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
