@@ -1,8 +1,8 @@
 //! Reads manifests as `kubectl apply -f` does, and validates Decree's objects as the cluster would.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use decree_crds::{ConsensusGroup, DecisionEngine, DecisionEngineSpec};
 use decree_operator::model::validate::{schedule_warnings, subscription_warning, validate};
 use kube::core::{CustomResourceExt, ObjectMeta};
@@ -12,6 +12,8 @@ use serde_json::Value;
 use crate::util::method;
 
 #[cfg(not(decree_quickstart))]
+pub(crate) mod built_in;
+#[cfg(not(decree_quickstart))]
 mod cel;
 pub(crate) mod dialect;
 mod pasted;
@@ -19,11 +21,14 @@ pub(crate) mod portable;
 #[cfg(not(decree_quickstart))]
 pub(crate) mod production;
 mod read;
+#[cfg(not(decree_quickstart))]
+pub(crate) mod references;
 mod schema;
 #[cfg(any(test, decree_quickstart))]
 mod without_cel;
 #[cfg(not(decree_quickstart))]
 pub(crate) mod workload;
+mod yaml;
 
 #[cfg(decree_quickstart)]
 use without_cel as cel;
@@ -32,9 +37,13 @@ pub(crate) const API_VERSION: &str = "decree.dev/v1alpha1";
 pub(crate) const ENGINE: &str = "DecisionEngine";
 pub(crate) const GROUP: &str = "ConsensusGroup";
 pub(crate) const SECRET: &str = "Secret";
+pub(crate) const KUSTOMIZATION: &str = "Kustomization";
+/// The names under which Kustomize finds its file.
+pub(crate) const KUSTOMIZATION_FILES: [&str; 3] =
+    ["kustomization.yaml", "kustomization.yml", "Kustomization"];
 
 /// A Kubernetes object.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Object {
     /// Where it comes from, for messages.
     pub(crate) source: String,
@@ -44,35 +53,48 @@ pub(crate) struct Object {
 /// Reads files, directories and `-` for standard input. Unrelated documents are left out.
 pub(crate) fn load(paths: &[PathBuf]) -> Result<Vec<Object>> {
     #[cfg(decree_quickstart)]
-    anyhow::ensure!(paths.is_empty(), decree_sidecar::left_out("manifests (-f)"));
-    load_kinds(paths, |api_version, kind| {
-        is_decree(api_version, kind) || (api_version, kind) == ("v1", SECRET)
+    ensure!(paths.is_empty(), decree_sidecar::left_out("manifests (-f)"));
+    load_if(paths, |object| {
+        object.is_decree() || (object.value["apiVersion"] == "v1" && object.kind() == SECRET)
     })
 }
 
-/// Like [`load`], but keeps every Kubernetes object.
+/// Like [`load`], but keeps every Kubernetes object. Fails if one of the kinds that Decree looks into is invalid.
+#[cfg(not(decree_quickstart))]
 pub(crate) fn load_all(paths: &[PathBuf]) -> Result<Vec<Object>> {
-    let mut objects =
-        load_kinds(paths, |api_version, kind| is_decree(api_version, kind) || !kind.is_empty())?;
-    for spec in objects.iter_mut().filter_map(|object| object.value.get_mut("spec")) {
-        dialect::normalize(spec);
+    let objects = load_if(paths, |object| {
+        let has_metadata = object.value["apiVersion"].is_string() && object.value["metadata"].is_object();
+        object.is_decree() || !object.kind().is_empty() || has_metadata
+    })?;
+    for object in objects.iter().filter(|object| !object.is_decree()) {
+        let errors = built_in::errors(&object.value);
+        ensure!(errors.is_empty(), "{} is invalid:\n  {}", object.title(), errors.join("\n  "));
     }
     Ok(objects)
 }
 
-fn is_decree(api_version: &str, kind: &str) -> bool {
-    api_version.starts_with("decree.dev/") || [ENGINE, GROUP].contains(&kind)
-}
-
-fn load_kinds(paths: &[PathBuf], is_relevant: fn(&str, &str) -> bool) -> Result<Vec<Object>> {
+fn load_if(paths: &[PathBuf], is_relevant: fn(&Object) -> bool) -> Result<Vec<Object>> {
     let mut objects = Vec::new();
     for path in read::files(paths)? {
         let source = if path.as_os_str() == "-" { "stdin".to_owned() } else { path.display().to_string() };
-        let documents = read::text(&path).and_then(|text| read::documents(&text, is_relevant));
-        let documents = documents.with_context(|| format!("cannot read {source}"))?;
-        objects.extend(documents.into_iter().map(|value| Object { source: source.clone(), value }));
+        let documents = read::text(&path).and_then(|text| read::documents(&text));
+        for mut value in documents.with_context(|| format!("cannot read {source}"))? {
+            // Kustomize needs no kind in its own file.
+            if is_kustomization_file(&path) && value.is_object() {
+                value["kind"] = KUSTOMIZATION.into();
+            }
+            let object = Object { source: source.clone(), value };
+            if is_relevant(&object) {
+                pasted::check_keys(&object.value).with_context(|| format!("cannot read {source}"))?;
+                objects.push(object);
+            }
+        }
     }
     Ok(objects)
+}
+
+fn is_kustomization_file(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| KUSTOMIZATION_FILES.iter().any(|known| name == *known))
 }
 
 /// What is valid in `spec`, but probably a mistake.
@@ -109,20 +131,33 @@ impl Object {
 
     /// Whether this is meant as one of Decree's objects, even with a mistake in its type.
     pub(crate) fn is_decree(&self) -> bool {
-        is_decree(self.value["apiVersion"].as_str().unwrap_or_default(), self.kind())
+        let api_version = self.value["apiVersion"].as_str().unwrap_or_default();
+        api_version.starts_with("decree.dev/") || [ENGINE, GROUP].contains(&self.kind())
+    }
+
+    /// Whether this is Kustomize's file. Flux has a resource of the same kind.
+    pub(crate) fn is_kustomization(&self) -> bool {
+        self.kind() == KUSTOMIZATION && self.value["spec"].is_null()
+    }
+
+    /// The namespace that the object itself names.
+    pub(crate) fn namespace(&self) -> Option<&str> {
+        self.value["metadata"]["namespace"].as_str().filter(|namespace| !namespace.is_empty())
     }
 
     /// False only if both namespaces are known and differ.
     pub(crate) fn may_be_in(&self, namespace: Option<&str>) -> bool {
-        self.value["metadata"]["namespace"]
-            .as_str()
-            .zip(namespace)
-            .is_none_or(|(declared, other)| declared == other)
+        self.namespace().zip(namespace).is_none_or(|(declared, other)| declared == other)
+    }
+
+    /// The kind and name, as in `Service shop`.
+    pub(crate) fn label(&self) -> String {
+        format!("{} {}", self.kind(), self.name()).trim().to_owned()
     }
 
     /// The source, kind and name.
     pub(crate) fn title(&self) -> String {
-        format!("{}: {} {}", self.source, self.kind(), self.name())
+        format!("{}: {}", self.source, self.label())
     }
 
     /// What the API server or the operator would reject. Rules about changes to an existing object do not apply.

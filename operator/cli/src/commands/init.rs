@@ -1,17 +1,24 @@
 //! `decree init`: turns a workload's manifests into a Kustomize directory with a production engine.
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
+use decree_crds::DecisionEngine;
 use serde_json::json;
 
 mod application;
+mod dependents;
 mod directory;
 mod engine;
 mod input;
+mod metrics;
+mod names;
 mod options;
+mod policies;
+mod security;
 mod services;
 mod stateful_set;
 
-use crate::manifest::{self, Object, production};
+use crate::manifest::production::{self, Installation, admission};
+use crate::manifest::{self, KUSTOMIZATION, Object};
 use crate::util::output;
 use application::Application;
 use input::Input;
@@ -20,14 +27,33 @@ pub(crate) use options::Options;
 pub(crate) fn run(namespace: Option<&str>, options: &Options) -> Result<()> {
     let mut notes = Vec::new();
     let mut input = Input::read(namespace, options, &mut notes)?;
-    let application = Application::find(&input, options)?;
-    let service = services::redirect(&mut input, &application, &mut notes);
-    let (engine, related) = engine::build(&input, &application, service, options, &mut notes)?;
-    let valid = engine
+    let title = input.workload.title();
+    let unfit = || format!("cannot convert {title}");
+    let application = Application::find(&input, options).with_context(unfit)?;
+
+    let mut service = None;
+    let mut client_rules = Vec::new();
+    if input.is_proxied() {
+        metrics::redirect(&mut input, application.port, &mut notes);
+        service = services::redirect(&mut input, &application, &mut notes);
+        client_rules = policies::redirect(&mut input, application.port, &mut notes);
+    }
+    let (engine, mut related) = engine::build(&input, &application, service, options, &mut notes)?;
+    let mut valid = engine
         .engine()
-        .map_err(|errors| anyhow!("the engine would be invalid:\n  {}", errors.join("\n  ")))?;
+        .map_err(|errors| anyhow!("the engine would be invalid:\n  {}", errors.join("\n  ")))
+        .with_context(unfit)?;
+    valid.metadata.namespace = Some(input.namespace.clone());
     notes.extend(manifest::warnings(&valid.spec));
-    stateful_set::convert(&mut input, &engine.value["spec"], options, &mut notes);
+
+    dependents::convert(&mut input, &mut notes);
+    stateful_set::convert(&mut input, &engine.value["spec"], &mut notes);
+    if options.restricted {
+        security::restrict(&mut input.workload.value["spec"]["template"]["spec"]).with_context(unfit)?;
+    }
+    ensure_admitted(&valid, &input.workload).with_context(unfit)?;
+    let installation = Installation::in_namespace(&options.operator_namespace);
+    related.extend(policies::complete(&input, &valid, &installation, client_rules, &mut notes));
 
     let mut files = vec![
         ("engine.yaml", related.into_iter().chain([engine]).collect::<Vec<_>>()),
@@ -37,7 +63,7 @@ pub(crate) fn run(namespace: Option<&str>, options: &Options) -> Result<()> {
     files.retain(|(_, objects)| !objects.is_empty());
     let resources: Vec<_> = files.iter().map(|(name, _)| *name).collect();
     let value = json!({
-        "apiVersion": "kustomize.config.k8s.io/v1beta1", "kind": "Kustomization",
+        "apiVersion": "kustomize.config.k8s.io/v1beta1", "kind": KUSTOMIZATION,
         "namespace": input.namespace, "resources": resources,
     });
     files.push(("kustomization.yaml", vec![Object { source: String::new(), value }]));
@@ -52,9 +78,23 @@ pub(crate) fn run(namespace: Option<&str>, options: &Options) -> Result<()> {
     for note in notes {
         output::line(&format!("  - {note}"));
     }
-    for finding in production::check(&valid, &objects) {
+    for finding in production::check(&valid, &objects, &installation) {
         output::line(&finding.to_string());
     }
-    output::line(&format!("\nThen run:\n  decree validate --production -f {dir}\n  kubectl apply -k {dir}"));
+    let mut validate = format!("decree validate --production -f {dir}");
+    if options.operator_namespace != Installation::USUAL_NAMESPACE {
+        validate += &format!(" --operator-namespace {}", options.operator_namespace);
+    }
+    output::line(&format!("\nThen run:\n  {validate}\n  kubectl apply -k {dir}"));
     Ok(())
+}
+
+/// A volume that outlives the pod is only reported, because a field of the engine may resolve it.
+fn ensure_admitted(engine: &DecisionEngine, workload: &Object) -> Result<()> {
+    match admission::check(engine, workload) {
+        Some(finding) if finding.reason.as_deref() == Some(admission::PODS_REJECTED) => {
+            bail!("{}", finding.fix.unwrap_or(finding.message))
+        }
+        _ => Ok(()),
+    }
 }

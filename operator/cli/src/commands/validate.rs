@@ -4,13 +4,16 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
+use decree_crds::DecisionEngine;
 use decree_crds::engine::schedules::Schedule;
 use decree_wire::schedule::Timetable;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::manifest::{self, ENGINE, GROUP, Object, production};
+use crate::manifest::production::{self, Installation};
+use crate::manifest::{self, ENGINE, GROUP, Object};
 use crate::render::finding::{Finding, Level};
+use crate::util::object_name;
 use crate::util::output::Output;
 
 const SHOWN_DUE_TIMES: usize = 3;
@@ -23,6 +26,9 @@ pub(crate) struct Options {
     /// Also run the production checks. Include the workloads, Services and NetworkPolicies
     #[arg(long)]
     production: bool,
+    /// Where the operator runs, for evaluating NetworkPolicies
+    #[arg(long, value_name = "NAME", default_value = Installation::USUAL_NAMESPACE, value_parser = object_name::name)]
+    operator_namespace: String,
     #[command(flatten)]
     output: Output,
 }
@@ -63,9 +69,15 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     } else {
         manifest::load(&options.filename)?
     };
-    let related = options.production.then_some(all.as_slice());
+    let installation = Installation::in_namespace(&options.operator_namespace);
+    let check = |engine: &DecisionEngine| {
+        if !options.production {
+            return Vec::new();
+        }
+        [production::check(engine, &all, &installation), production::check_files(&all)].concat()
+    };
     let objects: Vec<_> =
-        all.iter().filter(|object| object.is_decree()).map(|object| verdict(object, related)).collect();
+        all.iter().filter(|object| object.is_decree()).map(|object| verdict(object, check)).collect();
     ensure!(!objects.is_empty(), "the manifests contain no {ENGINE} or {GROUP}");
     ensure!(
         !options.production || objects.iter().any(|object| object.kind == ENGINE),
@@ -83,10 +95,10 @@ fn passes(findings: &[Finding]) -> bool {
     findings.iter().all(|finding| finding.level != Level::Failure)
 }
 
-/// With `related`, includes the production checks.
-fn verdict<'a>(object: &'a Object, related: Option<&[Object]>) -> Verdict<'a> {
+/// `check` returns the findings about a valid engine.
+fn verdict(object: &Object, check: impl Fn(&DecisionEngine) -> Vec<Finding>) -> Verdict<'_> {
     let engine = (object.kind() == ENGINE).then(|| object.engine()).and_then(Result::ok);
-    let findings = engine.as_ref().zip(related).map(|(engine, related)| production::check(engine, related));
+    let findings = engine.as_ref().map(check);
     let spec = engine.map(|engine| engine.spec);
     Verdict {
         findings: findings.unwrap_or_default(),

@@ -1,9 +1,11 @@
-//! Names what pasting leaves in a manifest: tabs, no-break spaces and Markdown fences.
+//! Names what pasting leaves in a manifest: tabs, no-break spaces, Markdown fences and templates.
 //!
-//! All three are valid inside strings, so they are reported only after a syntax error or in a key.
+//! All are valid inside strings, so they are reported only after a syntax error or in a key.
 
 use anyhow::{Error, Result, anyhow, ensure};
 use serde_json::Value;
+
+use super::yaml;
 
 const NO_BREAK_SPACES: [char; 3] = ['\u{a0}', '\u{2007}', '\u{202f}'];
 const NO_BREAK_ADVICE: &str = "has a no-break space. Replace it with an ordinary space.";
@@ -11,10 +13,9 @@ const NO_BREAK_ADVICE: &str = "has a no-break space. Replace it with an ordinary
 const NEARBY_LINES: usize = 3;
 
 /// Adds the likely cause to a syntax error in `text`.
-pub(super) fn explain(text: &str, error: &serde_yaml::Error) -> Error {
-    let end = error.location().map_or(0, |location| location.line());
+pub(super) fn explain(text: &str, error: &yaml::Error) -> Error {
     let lines: Vec<(usize, &str)> = (1..).zip(text.lines()).collect();
-    let nearby = lines.iter().take(end).rev().take(NEARBY_LINES);
+    let nearby = lines.iter().take(error.line).rev().take(NEARBY_LINES);
     // Such indentation changes the nesting, so the error can be anywhere.
     let misindented = lines.iter().filter(|(_, line)| line.starts_with(NO_BREAK_SPACES));
     match nearby.chain(misindented).find_map(|(number, line)| Some((number, mistake(line)?))) {
@@ -27,6 +28,8 @@ fn mistake(line: &str) -> Option<&'static str> {
     let content = line.trim_start_matches([' ', '-']);
     if content.starts_with("```") || content.starts_with("~~~") {
         Some("is a Markdown fence. Keep only the text between the fences.")
+    } else if line.contains("{{") {
+        Some("looks like a template. Render it first, for example with `helm template`.")
     } else if content.starts_with('\t') {
         Some("is indented with a tab. Use spaces.")
     } else {

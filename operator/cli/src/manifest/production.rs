@@ -1,16 +1,26 @@
 //! The production checks of `decree validate`, `decree check` and `decree init`. No I/O.
 //!
-//! Each reason has a row in `docs/how-to/production.md`.
+//! Each reason has a row in `docs/reference/production-checks.md`.
 
 use decree_crds::DecisionEngine;
 use k8s_openapi::api::apps::v1::Deployment;
 use kube::ResourceExt;
 use serde_json::json;
 
+pub(crate) mod admission;
 mod budget;
 mod class;
+mod connections;
+mod dependents;
+mod files;
+mod installation;
 mod network;
 mod pods;
+pub(crate) mod policy;
+pub(crate) mod reachability;
+#[cfg(test)]
+mod reachability_tests;
+mod scope;
 mod spec;
 #[cfg(test)]
 mod tests;
@@ -18,19 +28,32 @@ mod tests;
 use crate::manifest::Object;
 use crate::manifest::workload::{items, text};
 use crate::render::finding::{Finding, Level};
-use class::Class;
+pub(crate) use files::check as check_files;
+pub(crate) use installation::Installation;
+use policy::Direction;
+use reachability::Gap;
+use scope::Scope;
 
 /// On an engine: the reasons, separated by commas, whose findings are accepted.
 const ACCEPT: &str = "decree.dev/accept-findings";
 
-/// Checks an engine, with its group, workloads, autoscalers, budgets, Services and NetworkPolicies among `objects`.
-pub(crate) fn check(engine: &DecisionEngine, objects: &[Object]) -> Vec<Finding> {
-    let objects: Vec<&Object> =
-        objects.iter().filter(|object| object.may_be_in(engine.metadata.namespace.as_deref())).collect();
-    let classes: Vec<_> = engine.spec.agents.iter().map(|agent| Class::of(engine, agent, &objects)).collect();
+/// Checks an engine, with its group, its workloads and what selects or refers to them among `objects`.
+pub(crate) fn check(
+    engine: &DecisionEngine,
+    objects: &[Object],
+    installation: &Installation,
+) -> Vec<Finding> {
+    let scope = Scope::new(engine, objects, installation);
     let mut findings = spec::check(&engine.spec);
-    findings.extend(pods::check(&engine.spec, &classes, &objects));
-    findings.extend(classes.iter().flat_map(|class| network::check(&engine.spec, class, &objects)));
+    findings.extend(pods::check(&engine.spec, &scope.classes, &scope.objects));
+    for class in &scope.classes {
+        for workload in &class.workloads {
+            findings.extend(admission::check(engine, workload));
+            findings.extend(dependents::check(&scope, workload));
+        }
+        findings.extend(network::check(&scope, class));
+    }
+    findings.extend(reachability::gaps(&scope).into_iter().map(|gap| gap.finding));
 
     let accepted = engine.annotations().get(ACCEPT).map_or("", String::as_str);
     for finding in &mut findings {
@@ -42,6 +65,11 @@ pub(crate) fn check(engine: &DecisionEngine, objects: &[Object]) -> Vec<Finding>
     }
     findings.sort_by_key(|finding| finding.level != Level::Failure);
     findings
+}
+
+/// The connections that the engine's agents need, and that the NetworkPolicies among `objects` may block.
+pub(crate) fn gaps(engine: &DecisionEngine, objects: &[Object], installation: &Installation) -> Vec<Gap> {
+    reachability::gaps(&Scope::new(engine, objects, installation))
 }
 
 /// Checks the operator's Deployment.
@@ -71,7 +99,7 @@ pub(crate) fn check_operator_namespace(deployment: &Deployment, objects: &[Objec
     let labels = deployment.spec.as_ref().and_then(|spec| spec.template.metadata.as_ref()?.labels.as_ref());
     let labels = json!(labels);
     let mut findings = Vec::new();
-    if !objects.iter().any(|object| network::restricts(object, network::INGRESS, &labels)) {
+    if !objects.iter().any(|object| policy::restricts(object, Direction::Ingress, &labels)) {
         findings.push(Finding::warning(
             "OperatorExposed",
             "No NetworkPolicy selects the operator, so any pod can reach its webhook and its metrics.",

@@ -4,10 +4,9 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use serde::Deserialize;
-use serde_yaml::Value as Yaml;
+use serde_json::Value;
 
-use super::pasted;
+use super::{pasted, yaml};
 use crate::util::input;
 
 /// Replaces each directory with the manifests directly in it.
@@ -45,32 +44,40 @@ pub(super) fn text(path: &Path) -> Result<String> {
     Ok(text.split_inclusive('\n').map(|line| line.trim_start_matches('\u{feff}')).collect())
 }
 
-/// The documents whose `apiVersion` and `kind` satisfy `is_relevant`, including those in a `List`.
-pub(super) fn documents(text: &str, is_relevant: fn(&str, &str) -> bool) -> Result<Vec<serde_json::Value>> {
-    let mut relevant = Vec::new();
+/// The documents in YAML or JSON text. A `List` is replaced with its items.
+pub(super) fn documents(text: &str) -> Result<Vec<Value>> {
+    let mut documents = Vec::new();
     for mut document in parse(text)? {
-        document.apply_merge()?;
         let is_list = document["kind"].as_str().is_some_and(|kind| kind.ends_with("List"));
-        let items = if is_list { document["items"].as_sequence() } else { None };
-        for item in items.map_or(std::slice::from_ref(&document), Vec::as_slice) {
-            let field = |name: &str| item[name].as_str().unwrap_or_default();
-            if is_relevant(field("apiVersion"), field("kind")) {
-                let object = serde_json::to_value(item)?;
-                pasted::check_keys(&object)?;
-                relevant.push(object);
-            }
+        match document.get_mut("items") {
+            Some(Value::Array(items)) if is_list => documents.append(items),
+            _ => documents.push(document),
         }
     }
-    Ok(relevant)
+    Ok(documents)
 }
 
-/// Tries JSON first, because the YAML parser rejects its surrogate pairs and concatenated objects.
-fn parse(text: &str) -> Result<Vec<Yaml>> {
-    let json: Result<Vec<Yaml>, _> = serde_json::Deserializer::from_str(text).into_iter::<Yaml>().collect();
-    if let Ok(documents) = json {
-        return Ok(documents);
+/// Tries JSON first, because concatenated objects are not YAML.
+fn parse(text: &str) -> Result<Vec<Value>> {
+    let json: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(text).into_iter().collect();
+    match json {
+        Ok(mut documents) => {
+            for document in &mut documents {
+                make_whole_floats_integers(document);
+            }
+            Ok(documents)
+        }
+        Err(_) => yaml::documents(text).map_err(|error| pasted::explain(text, &error)),
     }
-    let yaml: Result<Vec<Yaml>, _> =
-        serde_yaml::Deserializer::from_str(text).map(Yaml::deserialize).collect();
-    yaml.map_err(|error| pasted::explain(text, &error))
+}
+
+fn make_whole_floats_integers(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(make_whole_floats_integers),
+        Value::Object(fields) => fields.values_mut().for_each(make_whole_floats_integers),
+        Value::Number(number) if number.is_f64() => {
+            *value = yaml::number(number.as_f64().unwrap_or_default())
+        }
+        _ => {}
+    }
 }

@@ -1,4 +1,4 @@
-//! Checks an object against a CRD's structural schema.
+//! Checks an object against the structural schema of a CRD or of a built-in kind.
 //!
 //! A JSON Schema validator would not do: the API server also rejects unknown fields, drops nulls and requires
 //! unique keys in lists. A test ensures that the CRDs use no keyword that is ignored here.
@@ -17,39 +17,41 @@ pub(super) fn of<K: CustomResourceExt>() -> Value {
     crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"].take()
 }
 
-/// Returns the errors in `object`, and normalizes it as kubectl and the API server do.
+/// Returns the errors in `object`, and normalizes it as the API server does.
 pub(super) fn check(schema: &Value, object: &mut Value) -> Vec<String> {
-    let mut errors = Errors::default();
-    errors.check(schema, object, "");
-    errors.0
+    let mut checker = Checker::default();
+    checker.check(schema, object, "");
+    checker.errors
+}
+
+/// Like [`check`], for a built-in kind. Its numeric quantities become strings.
+pub(super) fn check_built_in(schema: &Value, object: &mut Value) -> Checker {
+    let mut checker = Checker { is_built_in: true, ..Checker::default() };
+    checker.check(schema, object, "");
+    checker
 }
 
 #[derive(Default)]
-struct Errors(Vec<String>);
+pub(super) struct Checker {
+    is_built_in: bool,
+    pub(super) errors: Vec<String>,
+    /// Paths in a built-in kind that resemble no known field. A newer Kubernetes version may have them.
+    pub(super) unknown_fields: Vec<String>,
+}
 
-impl Errors {
+impl Checker {
     fn add(&mut self, path: &str, message: &str) {
-        self.0.push(format!("{}: {message}", path.trim_start_matches('.')));
+        self.errors.push(format!("{}: {message}", path.trim_start_matches('.')));
     }
 
     fn check(&mut self, schema: &Value, value: &mut Value, path: &str) {
-        if schema["type"] == "boolean"
-            && let Some(boolean) = value.as_str().and_then(yaml_1_1_boolean)
-        {
-            *value = boolean.into();
-        }
-        if (schema["type"] == "integer" || schema["x-kubernetes-int-or-string"] == true)
-            && let Some(integer) = kubectl_integer(value)
-        {
-            *value = integer.into();
-        }
-        if schema["x-kubernetes-int-or-string"] == true && value.is_i64() {
+        // Only a built-in kind accepts a fraction, as in `cpu: 0.5`.
+        let is_amount = value.is_i64() || (self.is_built_in && value.is_number());
+        if schema["x-kubernetes-int-or-string"] == true && is_amount {
             *value = value.to_string().into();
         }
         if let Some(expected) = wrong_type(schema, value) {
-            let has_no_break_space = value.as_str().is_some_and(|text| text.contains('\u{a0}'));
-            let hint = if has_no_break_space { ", but is text with a no-break space (U+00A0)" } else { "" };
-            return self.add(path, &format!("must be {expected}{hint}"));
+            return self.add(path, &format!("must be {expected}{}", type_hint(schema, value)));
         }
         if let Some(allowed) = schema["enum"].as_array().filter(|allowed| !allowed.contains(value)) {
             let allowed: Vec<_> = allowed.iter().filter(|one| !one.is_null()).map(Value::to_string).collect();
@@ -89,10 +91,16 @@ impl Errors {
         for (name, value) in fields.iter_mut() {
             let field = format!("{path}.{name}");
             match schema["properties"].get(name).or(schema.get("additionalProperties")) {
-                _ if path.is_empty() && ROOT_FIELDS.contains(&name.as_str()) => {}
+                _ if path.is_empty() && !self.is_built_in && ROOT_FIELDS.contains(&name.as_str()) => {}
                 Some(schema) => self.check(schema, value, &field),
+                // The schema leaves this object's content open.
+                None if self.is_built_in && schema["properties"].is_null() => {}
                 None => {
                     let suggestion = closest(name, schema);
+                    if self.is_built_in && suggestion.is_none() {
+                        self.unknown_fields.push(field.trim_start_matches('.').to_owned());
+                        continue;
+                    }
                     let hint = suggestion
                         .map(|suggestion| format!(". Did you mean {suggestion}?"))
                         .unwrap_or_default();
@@ -121,25 +129,16 @@ impl Errors {
     }
 }
 
-/// kubectl reads YAML 1.1, which has more words for booleans.
-pub(super) fn yaml_1_1_boolean(word: &str) -> Option<bool> {
-    match word.to_ascii_lowercase().as_str() {
-        "yes" | "y" | "on" => Some(true),
-        "no" | "n" | "off" => Some(false),
-        _ => None,
+/// The likely cause of a wrong type.
+fn type_hint(schema: &Value, value: &Value) -> &'static str {
+    match value {
+        Value::String(text) if text.contains('\u{a0}') => ", but is text with a no-break space (U+00A0)",
+        Value::Bool(_) if schema["type"] == "string" => {
+            ". Put the value in quotes: kubectl reads yes, no, y, n, on and off as true or false."
+        }
+        Value::Number(_) if schema["type"] == "string" => ". Put the value in quotes.",
+        _ => "",
     }
-}
-
-/// The integer that kubectl sends for `2000.0`, Helm's `1e+06`, or YAML 1.1's `10_000`.
-fn kubectl_integer(value: &Value) -> Option<i64> {
-    if let Some(text) = value.as_str().filter(|text| text.contains('_') && !text.starts_with('_')) {
-        return text.replace('_', "").parse().ok();
-    }
-    if !value.is_f64() {
-        return None;
-    }
-    let number = value.as_f64()?;
-    (number.fract() == 0.0 && number.abs() < i64::MAX as f64).then_some(number as i64)
 }
 
 /// The expected type, if `value` has another.

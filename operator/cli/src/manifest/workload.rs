@@ -1,8 +1,9 @@
-//! Queries on workloads, Services and NetworkPolicies.
+//! Queries on workloads, and on the objects that select or scale them.
 //!
 //! They work on JSON, so that fields of newer Kubernetes versions and other controllers' kinds are kept.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use decree_crds::labels::{FIELD_MANAGER, MANAGED_BY};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -11,8 +12,19 @@ use serde_json::Value;
 
 use crate::manifest::Object;
 
+/// The kind of KEDA's autoscaler.
+pub(crate) const KEDA: &str = "ScaledObject";
+/// The annotation by which common Prometheus configurations find the port to scrape.
+pub(crate) const SCRAPED_PORT: &str = "prometheus.io/port";
+/// A pod's label `controller-revision-hash` has the StatefulSet's name and 11 more characters, and holds 63.
+pub(crate) const MAX_STATEFUL_SET_NAME: usize = 52;
+
 pub(crate) fn items(list: &Value) -> &[Value] {
     list.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+pub(crate) fn items_mut(list: Option<&mut Value>) -> &mut [Value] {
+    list.and_then(Value::as_array_mut).map(Vec::as_mut_slice).unwrap_or_default()
 }
 
 pub(crate) fn text(value: &Value) -> &str {
@@ -25,6 +37,10 @@ pub(crate) fn pod_spec(workload: &Object) -> &Value {
 
 pub(crate) fn pod_labels(workload: &Object) -> &Value {
     &workload.value["spec"]["template"]["metadata"]["labels"]
+}
+
+pub(crate) fn pod_annotations(workload: &Object) -> &Value {
+    &workload.value["spec"]["template"]["metadata"]["annotations"]
 }
 
 /// The item of `list` with this name.
@@ -69,11 +85,56 @@ pub(crate) fn is_managed(object: &Object) -> bool {
     object.value["metadata"]["labels"][MANAGED_BY] == FIELD_MANAGER
 }
 
+/// Whether a label selector asks for every label by which `workload` selects its own pods. It then selects no other
+/// workload's pods, not even those that the manifests lack.
+pub(crate) fn selects_only(selector: &Value, workload: &Object) -> bool {
+    let own = workload.value["spec"]["selector"]["matchLabels"].as_object().filter(|own| !own.is_empty());
+    selects(selector, pod_labels(workload))
+        && own.is_some_and(|own| own.iter().all(|(key, value)| selector["matchLabels"][key] == *value))
+}
+
+/// Whether `object` sets the number of the workload's pods, as a HorizontalPodAutoscaler or KEDA does.
 pub(crate) fn is_autoscaler_of(object: &Object, workload: &Object) -> bool {
     let target = &object.value["spec"]["scaleTargetRef"];
-    object.kind() == "HorizontalPodAutoscaler"
-        && target["kind"] == workload.kind()
+    // KEDA's default kind.
+    let kind = target["kind"].as_str().unwrap_or("Deployment");
+    [KEDA, "HorizontalPodAutoscaler"].contains(&object.kind())
+        && kind == workload.kind()
         && target["name"] == workload.name()
+}
+
+/// The fewest and the most pods that `workload` is scaled to.
+pub(crate) fn pod_counts(workload: &Object, objects: &[&Object]) -> RangeInclusive<u64> {
+    let autoscalers = objects.iter().filter(|object| is_autoscaler_of(object, workload));
+    // A cluster has both KEDA's object and the HorizontalPodAutoscaler that KEDA derives from it.
+    let widest = autoscalers
+        .map(|autoscaler| autoscaler_range(autoscaler))
+        .reduce(|one, other| *one.start().min(other.start())..=*one.end().max(other.end()));
+    let replicas = workload.value["spec"]["replicas"].as_u64().unwrap_or(1);
+    widest.unwrap_or(replicas..=replicas)
+}
+
+fn autoscaler_range(autoscaler: &Object) -> RangeInclusive<u64> {
+    let spec = &autoscaler.value["spec"];
+    if autoscaler.kind() != KEDA {
+        return spec["minReplicas"].as_u64().unwrap_or(1)..=spec["maxReplicas"].as_u64().unwrap_or(1);
+    }
+    let paused = &autoscaler.value["metadata"]["annotations"]["autoscaling.keda.sh/paused-replicas"];
+    let exceptions =
+        [spec["idleReplicaCount"].as_u64(), spec["fallback"]["replicas"].as_u64(), text(paused).parse().ok()];
+    let fewest =
+        exceptions.into_iter().flatten().fold(spec["minReplicaCount"].as_u64().unwrap_or(0), u64::min);
+    fewest..=spec["maxReplicaCount"].as_u64().unwrap_or(100)
+}
+
+/// How many of `pods` a PodDisruptionBudget's spec lets a drain evict. Kubernetes rounds percentages up.
+pub(crate) fn evictable(budget: &Value, pods: u64) -> u64 {
+    let count = |field: &str| {
+        let percent = budget[field].as_str().and_then(|text| text.strip_suffix('%')?.parse::<u64>().ok());
+        percent.map(|percent| pods.saturating_mul(percent).div_ceil(100)).or(budget[field].as_u64())
+    };
+    let beyond_minimum = count("minAvailable").map_or(0, |minimum| pods.saturating_sub(minimum));
+    count("maxUnavailable").unwrap_or(beyond_minimum).min(pods)
 }
 
 /// Whether a pod's spec asks the scheduler to keep replicas apart.

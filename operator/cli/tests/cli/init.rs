@@ -6,6 +6,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+mod charts;
+mod reading;
+
 use crate::support::{ENGINE, assert_script};
 
 const INIT: &str = "decree init -f in.yaml --replicate 'PUT /v1/'";
@@ -77,6 +80,7 @@ fn everyday_manifests_become_an_engine_that_passes_the_production_checks() {
     let class = &engine["spec"]["agents"][0];
     let app = json!({"container": "opa", "port": 8181, "health": {"path": "/health"}, "stateCheck": {"path": "/v1/data"}});
     assert_eq!(class["app"], app);
+    assert_eq!(engine["spec"]["snapshots"], json!({"retain": "168h"}));
     let replicate = json!({
         "rules": [{"methods": ["PUT"], "pathPrefix": "/v1/", "key": {"segment": 3}}], "concurrency": 64, "isolate": true,
         "authorize": {"jwt": {"audiences": ["opa.shop"], "subjects": ["system:serviceaccount:ci:deploy"]}},
@@ -145,6 +149,17 @@ fn ambiguous_or_unfit_manifests_write_nothing() {
         (DEPLOYMENT.replace("8181}", "8181}, {containerPort: 9000}"), "--port: [8181, 9000]"),
         (DEPLOYMENT.replace("{name: api, containerPort: 8181}", ""), "name no port"),
         (DEPLOYMENT.replace("8181", "7071"), "the sidecar's port 7071"),
+        (
+            DEPLOYMENT.replace("      volumes:", "      hostNetwork: yes\n      volumes:"),
+            "Remove hostNetwork",
+        ),
+        (
+            DEPLOYMENT.replace("/key", "/run/decree"),
+            "cannot convert in.yaml: Deployment opa: Container \"opa\" mounts",
+        ),
+        (DEPLOYMENT.replacen("name: opa", "name: Zoë", 1), "metadata.name: must have only lower-case"),
+        (DEPLOYMENT.replacen("app: opa", "app: other", 1), "spec.selector: does not match"),
+        (format!("{DEPLOYMENT}---\n{}", DEPLOYMENT.replace("opa:1", "opa:2")), "with other content"),
         (DEPLOYMENT.replace("port: api", "port: api, scheme: HTTPS"), "serves HTTPS"),
         (DEPLOYMENT.replace("{labels: {app: opa}}", "{labels: [a]}"), "Deployment opa is invalid"),
         (DEPLOYMENT.replace("app: opa", "decree.dev/engine: old"), "already belongs to engine old"),
@@ -152,6 +167,16 @@ fn ambiguous_or_unfit_manifests_write_nothing() {
         let directory = directory_with(&manifests);
         assert_script(directory.path(), INIT, 1, expected);
         assert!(!directory.path().join("decree").exists());
+    }
+}
+
+#[test]
+fn restricted_is_refused_for_pods_that_would_not_start_with_it() {
+    for field in ["privileged: true", "runAsUser: 0"] {
+        let directory = directory_with(&format!("{DEPLOYMENT}        securityContext: {{{field}}}\n"));
+        let (name, _) = field.split_once(':').unwrap();
+        let expected = format!("spec.template.spec.containers[0].securityContext.{name}.");
+        assert_script(directory.path(), &format!("{INIT} --restricted"), 1, &expected);
     }
 }
 

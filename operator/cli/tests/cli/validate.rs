@@ -61,6 +61,12 @@ fn each_mistake_is_one_error_that_names_the_field() {
         (engine("v1alpha1", "v1"), "apiVersion: must be decree.dev/v1alpha1"),
         (engine("DecisionEngine", "DecisonEngine"), "unknown kind \"DecisonEngine\""),
         (engine("8000", "'8000'"), "spec.agents[0].app.port: must be a 32-bit integer"),
+        (engine("8000", "'8_000'"), "spec.agents[0].app.port: must be a 32-bit integer"),
+        (
+            engine("class: credit", "class: no"),
+            "spec.agents[0].class: must be a string. Put the value in quotes",
+        ),
+        (format!("{ENGINE}      isolate: 'yes'\n"), "isolate: must be true or false"),
         (engine("8000", "8000.5"), "spec.agents[0].app.port: must be a 32-bit integer"),
         (engine("8000", "\u{a0}8000"), "is text with a no-break space"),
         (engine("credit}", "credit, annotations: {team: }}"), "metadata.annotations[team]: has no value"),
@@ -124,10 +130,7 @@ spec: {voters: 5, electionTimeout: 300ms, heartbeatInterval: 100ms, ingest: {top
 #[test]
 fn unreadable_or_irrelevant_input_is_an_error() {
     for (content, expected) in [
-        (
-            &b"kind: [DecisionEngine\n"[..],
-            "error: cannot read a.yaml: did not find expected ',' or ']' at line 2",
-        ),
+        (&b"kind: [DecisionEngine\n"[..], "error: cannot read a.yaml: line 1: unclosed bracket"),
         (b"\xff\x00", "error: cannot read a.yaml: it is not UTF-8 or UTF-16 text"),
         (b"", "error: the manifests contain no DecisionEngine or ConsensusGroup"),
     ] {
@@ -142,6 +145,7 @@ fn tabs_no_break_spaces_and_fences_are_named() {
         (ENGINE.replace("  agents", "\tagents"), "Line 6 is indented with a tab"),
         (format!("```yaml\n{ENGINE}```\n"), "Line 1 is a Markdown fence"),
         (format!("{ENGINE}```\n"), "is a Markdown fence"),
+        (ENGINE.replace("class: credit", "class: {{ .Values.name }}"), "Line 7 looks like a template"),
         (ENGINE.replace("kind: ", "kind:\u{a0}"), "Line 2 has a no-break space"),
         (ENGINE.replace("  ", "\u{a0} "), "has a no-break space"),
     ] {

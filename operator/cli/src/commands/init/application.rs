@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::input::Input;
 use super::options::Options;
 use crate::manifest::workload::{
-    is_service_of, is_tcp, items, pod_labels, pod_spec, port_number, target_port, text,
+    is_service_of, is_tcp, items, pod_annotations, pod_labels, pod_spec, port_number, target_port, text,
 };
 
 /// In order of preference. Readiness is last, because it may depend on the state that is still to be delivered.
@@ -22,13 +22,17 @@ pub(super) struct Application {
 
 impl Application {
     pub(super) fn find(input: &Input, options: &Options) -> Result<Self> {
-        ensure_injectable(pod_spec(&input.workload))?;
         let declared = &input.engine["spec"]["agents"][0]["app"];
         let container = container(input, options.container.as_deref().or(declared["container"].as_str()))?;
         let port = match options.port.map(i64::from).or(declared["port"].as_i64()) {
             Some(port) => port,
             None => port(input, container)?,
         };
+        ensure!(
+            pod::port::ALL.iter().all(|reserved| i64::from(*reserved) != port),
+            "container {} uses the sidecar's port {port}. Change it.",
+            text(&container["name"])
+        );
         let application = Self { container: container.clone(), port };
         ensure!(
             application.probes().all(|probe| probe["scheme"] != "HTTPS"),
@@ -49,28 +53,10 @@ impl Application {
     }
 }
 
-fn ensure_injectable(spec: &Value) -> Result<()> {
-    ensure!(
-        spec["hostNetwork"] != true,
-        "a pod with hostNetwork cannot have the sidecar. Remove that field."
-    );
-    for container in items(&spec["containers"]).iter().chain(items(&spec["initContainers"])) {
-        let name = text(&container["name"]);
-        ensure!(name != pod::CONTAINER, "container {name} has the sidecar's name. Rename it.");
-        for port in items(&container["ports"]).iter().map(|entry| &entry["containerPort"]) {
-            ensure!(
-                pod::port::ALL.iter().all(|reserved| port != reserved),
-                "container {name} uses the sidecar's port {port}. Change it."
-            );
-        }
-    }
-    Ok(())
-}
-
 fn container<'a>(input: &'a Input, wanted: Option<&str>) -> Result<&'a Value> {
     let all = items(&pod_spec(&input.workload)["containers"]);
-    ensure!(!all.is_empty(), "{} has no containers", input.workload.title());
-    let annotations = &input.workload.value["spec"]["template"]["metadata"]["annotations"];
+    ensure!(!all.is_empty(), "spec.template.spec.containers is empty");
+    let annotations = pod_annotations(&input.workload);
     let wanted = wanted.or(annotations["kubectl.kubernetes.io/default-container"].as_str());
     let found: Vec<_> =
         all.iter().filter(|container| wanted.is_none_or(|name| container["name"] == name)).collect();

@@ -6,14 +6,12 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::manifest::{Object, dialect};
-
-/// Kustomize refuses a directory with two kustomizations.
-const OTHER_KUSTOMIZATIONS: [&str; 2] = ["kustomization.yml", "Kustomization"];
+use crate::manifest::{KUSTOMIZATION_FILES, Object, dialect};
 
 /// Writes nothing if any of the files exists.
 pub(super) fn write(directory: &Path, files: &[(&str, Vec<Object>)]) -> Result<()> {
-    for name in files.iter().map(|(name, _)| *name).chain(OTHER_KUSTOMIZATIONS) {
+    // Kustomize refuses a directory with two kustomizations.
+    for name in files.iter().map(|(name, _)| *name).chain(KUSTOMIZATION_FILES) {
         let path = directory.join(name);
         ensure!(path.symlink_metadata().is_err(), "{} already exists. Choose another --dir.", path.display());
     }

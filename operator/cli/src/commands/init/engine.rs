@@ -5,10 +5,14 @@ use serde_json::{Value, json};
 
 use super::application::Application;
 use super::input::{Input, remove};
+use super::names;
 use super::options::Options;
 use crate::dev::deployed;
 use crate::manifest::workload::{items, text};
 use crate::manifest::{API_VERSION, ENGINE, GROUP, Object};
+
+/// Keeps the log for explaining decisions and for restoring a point in time.
+const RETENTION: &str = "168h";
 
 /// Returns the engine, and the objects that it needs and the manifests lack.
 pub(super) fn build(
@@ -36,8 +40,9 @@ pub(super) fn build(
         remove(spec, "", &["upstreams"]);
     }
     spec["restrictLocalApi"] = json!(true);
-    set_default(&mut spec["snapshots"], json!({}));
-    set_default(&mut spec["sidecar"]["volume"], json!({"name": "decree"}));
+    set_default(&mut spec["snapshots"]["retain"], json!(RETENTION));
+    notes.push(retention_note(&spec["snapshots"]));
+    set_default(&mut spec["sidecar"]["volume"], json!({"name": names::log_volume(&input.workload)}));
     let mut group = object(API_VERSION, GROUP, text(&spec["consensusGroup"]["name"]));
     group.value["spec"] = json!({"voters": 3});
 
@@ -57,6 +62,14 @@ pub(super) fn build(
     related.retain(|new| input.others.iter().all(|old| (old.kind(), old.name()) != (new.kind(), new.name())));
     drop_nulls(spec);
     Ok((engine, related))
+}
+
+fn retention_note(snapshots: &Value) -> String {
+    let period = format!("Decisions can be explained for {} (snapshots.retain)", text(&snapshots["retain"]));
+    if snapshots["s3"].is_object() {
+        return format!("{period}.");
+    }
+    format!("{period}, if the log's volume holds that much. When it is nearly full, only the newest remain.")
 }
 
 fn describe(application: &Application, app: &mut Value, notes: &mut Vec<String>) {
@@ -98,7 +111,7 @@ fn authorize(
     writers.is_empty().then(|| object("v1", "ServiceAccount", &default[0]))
 }
 
-fn object(api_version: &str, kind: &str, name: &str) -> Object {
+pub(super) fn object(api_version: &str, kind: &str, name: &str) -> Object {
     Object {
         source: String::new(),
         value: json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": name}}),

@@ -1,13 +1,15 @@
 //! Chooses the workload among the manifests, and removes what a cluster has added to them.
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use decree_crds::labels;
-use k8s_openapi::api::apps::v1::DeploymentSpec;
+use decree_operator::model::conditions::format_names;
 use serde_json::Value;
 
+use super::names;
 use super::options::Options;
-use crate::manifest::workload::{items, pod_labels};
-use crate::manifest::{self, ENGINE, Object, SECRET};
+use crate::manifest::workload::{items, pod_labels, selects};
+use crate::manifest::{self, ENGINE, Object, SECRET, production};
+use crate::util::object_name;
 
 const SERVER_METADATA: [&str; 6] =
     ["creationTimestamp", "generation", "managedFields", "resourceVersion", "selfLink", "uid"];
@@ -28,19 +30,25 @@ pub(super) struct Input {
 impl Input {
     pub(super) fn read(namespace: Option<&str>, options: &Options, notes: &mut Vec<String>) -> Result<Self> {
         let mut others = manifest::load_all(&options.filename)?;
+        for finding in production::check_files(&others) {
+            notes.push(format!("{} {}", finding.message, finding.fix.unwrap_or_default()));
+        }
+        let kustomization = others.iter().find(|object| object.is_kustomization());
+        let kustomized = kustomization.and_then(|found| found.value["namespace"].as_str()).map(str::to_owned);
         others.retain(|object| {
-            object.kind() != "Kustomization" && items(&object.value["metadata"]["ownerReferences"]).is_empty()
+            !object.is_kustomization() && items(&object.value["metadata"]["ownerReferences"]).is_empty()
         });
         for object in &mut others {
             clean(&mut object.value);
         }
+        let mut others = deduplicate(others)?;
         // kubectl would run each one at once, even one that is meant for the release's deletion.
         for hook in others.extract_if(.., |object| is_hook_for_later(object)) {
             notes.push(format!("{} was not copied, because it is a Helm hook.", hook.title()));
         }
-        let workload = take_workload(&mut others, options.workload.as_deref())?;
+        let mut workload = take_workload(&mut others, options.workload.as_deref())?;
         ensure!(workload.may_be_in(namespace), "{} is in another namespace than -n says", workload.title());
-        let namespace = namespace.or(workload.value["metadata"]["namespace"].as_str());
+        let namespace = namespace.or(kustomized.as_deref()).or(workload.namespace());
         if namespace.is_none() {
             notes.push(
                 "The manifests name no namespace, so it is default. For another, run this again with -n."
@@ -48,8 +56,14 @@ impl Input {
             );
         }
         let namespace = namespace.unwrap_or("default").to_owned();
+        // Kustomize overrides the objects' own namespaces.
+        if kustomized.is_some() {
+            for object in others.iter_mut().chain([&mut workload]) {
+                remove(&mut object.value, "/metadata", &["namespace"]);
+            }
+        }
         for object in
-            others.extract_if(.., |object| object.kind() == SECRET || !object.may_be_in(Some(&namespace)))
+            others.extract_if(.., |object| object.kind() == SECRET || is_foreign(object, &namespace))
         {
             notes.push(format!("{} was not copied. Apply it separately.", object.title()));
         }
@@ -70,8 +84,14 @@ impl Input {
                 workload.title()
             );
         }
-        let name = wanted.or(engine["metadata"]["name"].as_str()).unwrap_or(workload.name()).to_owned();
+        let name = wanted.or(engine["metadata"]["name"].as_str());
+        let name = name.map_or_else(|| names::engine(workload.name()), str::to_owned);
         Ok(Self { namespace, name, workload, engine, others })
+    }
+
+    /// Whether clients will reach the application through the sidecar.
+    pub(super) fn is_proxied(&self) -> bool {
+        !self.engine["spec"]["agents"][0]["apply"].is_object()
     }
 }
 
@@ -81,26 +101,57 @@ fn is_hook_for_later(object: &Object) -> bool {
     events.is_some_and(|events| !events.contains("-install"))
 }
 
-/// Parses text, as the Kubernetes client does. `from_value` would compile every type in a pod spec a second time.
-fn check_types(spec: &Value) -> Result<()> {
-    let Err(error) = serde_json::from_str::<DeploymentSpec>(&spec.to_string()) else { return Ok(()) };
-    // The location is not one in the user's file.
-    let location = format!(" at line {} column {}", error.line(), error.column());
-    let message = error.to_string();
-    bail!("{}", message.trim_end_matches(location.as_str()))
+/// Whether `object` belongs to another namespace, or is one. Kustomize would move or rename it.
+fn is_foreign(object: &Object, namespace: &str) -> bool {
+    !object.may_be_in(Some(namespace)) || (object.kind() == "Namespace" && object.name() != namespace)
+}
+
+/// Drops exact copies, as from overlapping `kubectl get` commands. Kustomize refuses an object that appears twice.
+fn deduplicate(objects: Vec<Object>) -> Result<Vec<Object>> {
+    let mut unique: Vec<Object> = Vec::new();
+    for object in objects {
+        let is_same = |known: &&Object| {
+            known.label() == object.label()
+                && known.value["apiVersion"] == object.value["apiVersion"]
+                && known.may_be_in(object.namespace())
+        };
+        match unique.iter().find(is_same) {
+            Some(known) => ensure!(
+                known.value == object.value,
+                "{} is also in {}, with other content. Keep one.",
+                object.title(),
+                known.source
+            ),
+            None => unique.push(object),
+        }
+    }
+    Ok(unique)
 }
 
 fn take_workload(objects: &mut Vec<Object>, wanted: Option<&str>) -> Result<Object> {
     let is_workload = |object: &Object| ["Deployment", "StatefulSet"].contains(&object.kind());
     let names =
         objects.iter().filter(|object| is_workload(object)).map(Object::name).collect::<Vec<_>>().join(", ");
-    ensure!(!names.is_empty(), "the manifests contain no Deployment or StatefulSet");
+    if names.is_empty() {
+        let kinds = format_names(objects.iter().map(Object::kind));
+        bail!("the manifests contain no Deployment or StatefulSet. The kinds in them are: [{kinds}]");
+    }
     let found: Vec<_> = objects
         .extract_if(.., |object| is_workload(object) && wanted.is_none_or(|name| name == object.name()))
         .collect();
     let Ok([workload]) = <[Object; 1]>::try_from(found) else { bail!("choose one with --workload: {names}") };
-    // A StatefulSet has the same selector and template.
-    check_types(&workload.value["spec"]).with_context(|| format!("{} is invalid", workload.title()))?;
+    ensure!(
+        workload.name().split('.').all(|part| object_name::name(part).is_ok()),
+        "{} is invalid:\n  metadata.name: must have only lower-case letters, digits, hyphens and dots",
+        workload.title()
+    );
+    let selector = &workload.value["spec"]["selector"];
+    ensure!(selector.is_object(), "{} is invalid:\n  spec: is required", workload.title());
+    ensure!(
+        selects(selector, pod_labels(&workload)),
+        "{} is invalid:\n  spec.selector: does not match spec.template.metadata.labels",
+        workload.title()
+    );
     Ok(workload)
 }
 

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 
 use crate::dev::options::{Rule, SpecFlags, parse_rule};
+use crate::manifest::production::Installation;
+use crate::util::object_name;
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -33,6 +35,9 @@ pub(crate) struct Options {
     /// Add the security context that the restricted Pod Security level needs. The images must not run as root
     #[arg(long)]
     pub(super) restricted: bool,
+    /// Where the operator runs, for the NetworkPolicy that lets it reach the agents
+    #[arg(long, value_name = "NAME", default_value = Installation::USUAL_NAMESPACE, value_parser = object_name::name)]
+    pub(super) operator_namespace: String,
     /// Requests that change state, as methods and a path prefix: 'PUT,DELETE /v1/'. Repeat it for several rules
     #[arg(long, value_name = "RULE", value_parser = parse_rule)]
     pub(super) replicate: Vec<Rule>,
@@ -41,6 +46,6 @@ pub(crate) struct Options {
 }
 
 fn parse_writer(text: &str) -> Result<String, &'static str> {
-    let is_valid = text.splitn(2, '/').all(|part| crate::util::object_name::name(part).is_ok());
+    let is_valid = text.splitn(2, '/').all(|part| object_name::name(part).is_ok());
     is_valid.then(|| text.into()).ok_or("expected a ServiceAccount's NAME or NAMESPACE/NAME")
 }

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::application::Application;
 use super::input::Input;
+use super::names;
 use crate::manifest::workload::{
     is_service_of, is_tcp, items, pod_labels, pod_spec, port_number, target_port, text,
 };
@@ -17,9 +18,6 @@ pub(super) fn redirect(
     notes: &mut Vec<String>,
 ) -> Option<String> {
     let class = &input.engine["spec"]["agents"][0];
-    if class["apply"].is_object() {
-        return None;
-    }
     let containers = items(&pod_spec(&input.workload)["containers"]);
     for other in containers.iter().filter(|other| other["name"] != application.container["name"]) {
         notes.push(format!(
@@ -61,7 +59,7 @@ pub(super) fn redirect(
         return None;
     }
     // A Service with the workload's name may exist in the cluster.
-    let name = format!("{}-decree", input.name);
+    let name = names::service(&input.name);
     notes.push(format!(
         "Send clients to port 80 of the new Service {name}. To keep an existing Service, add it with -f."
     ));

@@ -3,28 +3,26 @@
 use decree_crds::labels;
 use serde_json::{Value, json};
 
-use super::engine::set_default;
 use super::input::{Input, remove};
-use super::options::Options;
-use crate::manifest::workload::{is_autoscaler_of, is_spread, items, pod_labels, text};
+use super::names;
+use crate::manifest::workload::{is_spread, items, pod_labels, pod_spec, text};
 
-const MIN_REPLICAS: u64 = 3;
 const STORAGE: &str = "10Gi";
 
 /// `engine` is the engine's spec.
-pub(super) fn convert(input: &mut Input, engine: &Value, options: &Options, notes: &mut Vec<String>) {
+pub(super) fn convert(input: &mut Input, engine: &Value, notes: &mut Vec<String>) {
     notes.extend(migration(input));
-    scale(input);
-    retarget(input, notes);
-    let name = input.workload.name().to_owned();
-    let workload = &mut input.workload.value;
-    if workload["kind"] == "Deployment" {
-        workload["apiVersion"] = json!("apps/v1");
-        workload["kind"] = json!("StatefulSet");
-        remove(workload, "/spec", &["paused", "progressDeadlineSeconds", "strategy"]);
-        workload["spec"]["serviceName"] = json!(name);
-        workload["spec"]["selector"]["matchLabels"][labels::ENGINE] = json!(input.name);
+    let name = names::stateful_set(input.workload.name());
+    if name != input.workload.name() {
+        notes.push(format!(
+            "The StatefulSet is called {name}, because its name must be short and have no dots."
+        ));
     }
+    if input.workload.kind() == "Deployment" {
+        replace_deployment(input, &name, notes);
+    }
+    let workload = &mut input.workload.value;
+    workload["metadata"]["name"] = json!(name);
     let spec = &mut workload["spec"];
     // After a restart of all pods, the first one has no quorum without the others.
     spec["podManagementPolicy"] = json!("Parallel");
@@ -42,8 +40,47 @@ pub(super) fn convert(input: &mut Input, engine: &Value, options: &Options, note
         });
         pod["affinity"]["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"] = json!(terms);
     }
-    if options.restricted {
-        restrict(pod);
+}
+
+fn replace_deployment(input: &mut Input, name: &str, notes: &mut Vec<String>) {
+    let pod = pod_spec(&input.workload);
+    if pod["hostname"].is_string() {
+        notes.push(format!("The pods' host names become {name}-0, {name}-1 and so on."));
+    }
+    // A StatefulSet overwrites its pods' subdomain with this.
+    let service_name = pod["subdomain"].as_str().unwrap_or(name).to_owned();
+    let has_subdomain = pod["subdomain"].is_string();
+
+    let workload = &mut input.workload.value;
+    workload["kind"] = json!("StatefulSet");
+    workload["spec"]["serviceName"] = json!(service_name);
+    workload["spec"]["selector"]["matchLabels"][labels::ENGINE] = json!(input.name);
+    remove(workload, "/spec", &["paused", "progressDeadlineSeconds", "strategy"]);
+    remove(workload, "/spec/template/spec", &["hostname", "subdomain"]);
+    if !has_subdomain {
+        // It had no effect. Now the name could exceed the kernel's 64 characters, and the pod would not start.
+        remove(workload, "/spec/template/spec", &["setHostnameAsFQDN"]);
+    }
+    rename_revision_label(&mut workload["spec"]["template"]["spec"]);
+}
+
+/// Spread constraints and the downward API name the label that tells a workload's revisions apart.
+fn rename_revision_label(value: &mut Value) {
+    let field_path = |label: &str| format!("metadata.labels['{label}']");
+    match value {
+        Value::String(old) if old == labels::POD_TEMPLATE_HASH => {
+            *old = labels::CONTROLLER_REVISION_HASH.into()
+        }
+        Value::String(old) if *old == field_path(labels::POD_TEMPLATE_HASH) => {
+            *old = field_path(labels::CONTROLLER_REVISION_HASH);
+        }
+        Value::Array(list) => list.iter_mut().for_each(rename_revision_label),
+        Value::Object(fields) => {
+            for (_, field) in fields.iter_mut().filter(|(key, _)| !["name", "path"].contains(&key.as_str())) {
+                rename_revision_label(field);
+            }
+        }
+        _ => {}
     }
 }
 
@@ -75,37 +112,6 @@ fn migration(input: &Input) -> Vec<String> {
     ]
 }
 
-fn scale(input: &mut Input) {
-    let raise = |count: &mut Value| *count = json!(count.as_u64().unwrap_or(0).max(MIN_REPLICAS));
-    match input.others.iter_mut().find(|object| is_autoscaler_of(object, &input.workload)) {
-        Some(autoscaler) => {
-            let spec = &mut autoscaler.value["spec"];
-            spec["scaleTargetRef"]["kind"] = json!("StatefulSet");
-            raise(&mut spec["minReplicas"]);
-            raise(&mut spec["maxReplicas"]);
-            remove(&mut input.workload.value, "/spec", &["replicas"]);
-        }
-        None => raise(&mut input.workload.value["spec"]["replicas"]),
-    }
-}
-
-/// Points other autoscalers, such as KEDA and the vertical one, at the StatefulSet.
-fn retarget(input: &mut Input, notes: &mut Vec<String>) {
-    for object in &mut input.others {
-        for pointer in ["/spec/scaleTargetRef", "/spec/targetRef"] {
-            // KEDA's default kind is Deployment.
-            if let Some(target) = object.value.pointer_mut(pointer)
-                && target["name"] == input.workload.name()
-                && target["kind"].as_str().is_none_or(|kind| kind == "Deployment")
-            {
-                target["kind"] = json!("StatefulSet");
-                let title = object.title();
-                notes.push(format!("{title} now targets the StatefulSet. It must keep {MIN_REPLICAS} pods."));
-            }
-        }
-    }
-}
-
 fn add_claim(spec: &mut Value, name: &str, notes: &mut Vec<String>) {
     let mut claims = items(&spec["volumeClaimTemplates"]).to_vec();
     if claims.iter().any(|claim| claim["metadata"]["name"] == name) {
@@ -117,16 +123,4 @@ fn add_claim(spec: &mut Value, name: &str, notes: &mut Vec<String>) {
     }));
     spec["volumeClaimTemplates"] = claims.into();
     notes.push(format!("Each pod claims {STORAGE} of the default StorageClass for the log and the snapshots. Adjust that in workload.yaml."));
-}
-
-/// Keeps every value that the manifest sets.
-fn restrict(pod: &mut Value) {
-    set_default(&mut pod["securityContext"]["runAsNonRoot"], json!(true));
-    set_default(&mut pod["securityContext"]["seccompProfile"], json!({"type": "RuntimeDefault"}));
-    for list in ["initContainers", "containers"] {
-        for container in pod.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
-            set_default(&mut container["securityContext"]["allowPrivilegeEscalation"], json!(false));
-            set_default(&mut container["securityContext"]["capabilities"]["drop"], json!(["ALL"]));
-        }
-    }
 }

@@ -1,10 +1,8 @@
 //! Checks the user's PodDisruptionBudgets. The operator creates none for a group whose pods already have one.
 
-use serde_json::Value;
-
 use super::class::Class;
 use crate::manifest::Object;
-use crate::manifest::workload::{is_autoscaler_of, is_managed, selects};
+use crate::manifest::workload::{evictable, is_managed, pod_counts, selects};
 use crate::render::finding::Finding;
 
 /// `spare` is the number of voters that the group can lose.
@@ -19,10 +17,11 @@ pub(super) fn check(spare: u64, classes: &[Class<'_>], objects: &[&Object]) -> V
         let mut others = 0_u64;
         for class in classes {
             for workload in &class.workloads {
+                let most = *pod_counts(workload, objects).end();
                 if spec["selector"].is_object() && selects(&spec["selector"], &class.pod_labels(workload)) {
-                    selected += most_pods(workload, objects);
+                    selected += most;
                 } else {
-                    others += most_pods(workload, objects);
+                    others += most;
                 }
             }
         }
@@ -38,21 +37,4 @@ pub(super) fn check(spare: u64, classes: &[Class<'_>], objects: &[&Object]) -> V
         }
     }
     findings
-}
-
-fn most_pods(workload: &Object, objects: &[&Object]) -> u64 {
-    let autoscaler = objects.iter().find(|object| is_autoscaler_of(object, workload));
-    let count =
-        autoscaler.map_or(&workload.value["spec"]["replicas"], |found| &found.value["spec"]["maxReplicas"]);
-    count.as_u64().unwrap_or(1)
-}
-
-/// How many of `pods` a budget lets a drain evict. Kubernetes rounds percentages up.
-fn evictable(budget: &Value, pods: u64) -> u64 {
-    let count = |field: &str| {
-        let percent = budget[field].as_str().and_then(|text| text.strip_suffix('%')?.parse::<u64>().ok());
-        percent.map(|percent| pods.saturating_mul(percent).div_ceil(100)).or(budget[field].as_u64())
-    };
-    let beyond_minimum = count("minAvailable").map_or(0, |minimum| pods.saturating_sub(minimum));
-    count("maxUnavailable").unwrap_or(beyond_minimum).min(pods)
 }

@@ -1,93 +1,70 @@
-//! Checks which ports of a class other pods can reach.
+//! Checks that the application's own port is closed, and that nothing relies on it.
 
-use decree_crds::DecisionEngineSpec;
-use decree_wire::pod::port;
 use serde_json::Value;
 
 use super::class::Class;
+use super::connections;
+use super::policy::{Direction, End, Peer, Pods, Verdict};
+use super::scope::Scope;
 use crate::manifest::Object;
 use crate::manifest::workload::{
-    is_managed, is_service_of, is_tcp, items, port_number, selects, target_port, text,
+    SCRAPED_PORT, is_service_of, is_tcp, items, pod_annotations, target_port, text,
 };
 use crate::render::finding::Finding;
 
-pub(super) const INGRESS: &str = "ingress";
-const EGRESS: &str = "egress";
-
-pub(super) fn check(spec: &DecisionEngineSpec, class: &Class<'_>, objects: &[&Object]) -> Vec<Finding> {
-    let agent = class.agent;
+pub(super) fn check(scope: &Scope<'_>, class: &Class<'_>) -> Vec<Finding> {
+    let name = &class.agent.class;
+    let port = i64::from(class.agent.app.port);
     let mut findings = Vec::new();
-    let name = &agent.class;
-    let application = i64::from(agent.app.port);
     if class.workloads.is_empty() {
-        findings.extend(exposure(class, &[], &Value::Null));
+        findings.extend(exposure(class, &Pods::default(), &[]));
     }
     for workload in &class.workloads {
-        let pod_labels = class.pod_labels(workload);
-        let [ingress, egress] = [INGRESS, EGRESS].map(|direction| {
-            objects
-                .iter()
-                .copied()
-                .filter(|object| restricts(object, direction, &pod_labels))
-                .collect::<Vec<_>>()
-        });
-        findings.extend(exposure(class, &ingress, class.container(workload)));
-        if spec.consensus_group.is_some() {
-            findings.extend(blocked_peers(name, INGRESS, &ingress));
-            findings.extend(blocked_peers(name, EGRESS, &egress));
-        }
+        let pods = connections::agents(scope, class, workload);
+        let exposure = exposure(class, &pods, &scope.policies(&pods, Direction::Ingress));
+        let is_closed = exposure.is_none();
+        findings.extend(exposure);
+        let services: Vec<_> =
+            scope.objects.iter().filter(|object| is_service_of(object, &pods.labels)).collect();
         for service in
-            objects.iter().filter(|object| agent.replicate.is_some() && is_service_of(object, &pod_labels))
+            services.iter().filter(|service| class.agent.replicate.is_some() && targets(service, port))
         {
-            if items(&service.value["spec"]["ports"])
-                .iter()
-                .any(|entry| is_tcp(entry) && *target_port(entry) == application)
-            {
-                findings.push(Finding::failure(
-                    "Bypassed",
-                    format!("Service {} targets port {application} of class {name}, so its requests miss the log.", service.name()),
-                    "Set its targetPort to 7072.",
-                ));
+            findings.push(Finding::failure(
+                "Bypassed",
+                format!(
+                    "{} targets port {port} of class {name}, so its requests miss the log.",
+                    service.label()
+                ),
+                "Set its targetPort to 7072.",
+            ));
+        }
+        if is_closed {
+            findings.extend(blocked_scrape(class, workload, pod_annotations(workload)));
+            for service in services {
+                findings.extend(blocked_scrape(class, service, &service.value["metadata"]["annotations"]));
             }
         }
     }
     findings
 }
 
-fn blocked_peers(class: &str, direction: &str, policies: &[&Object]) -> Option<Finding> {
-    let first = policies.first()?.name();
-    if policies.iter().any(|policy| allows(policy, direction, port::PEERS.into(), &Value::Null)) {
-        return None;
-    }
-    let message = format!(
-        "NetworkPolicy {first} restricts the {direction} of class {class}. No policy allows Raft, so no write can commit."
-    );
-    let fix = if direction == INGRESS {
-        "Allow port 7073 from the engine's pods and the operator, and port 7072 from clients."
-    } else {
-        "Allow port 7073 to the engine's pods, and the other egress in \
-         docs/how-to/connect-an-application.md#network-policies."
-    };
-    Some(Finding::failure("PeersBlocked", message, fix))
+fn targets(service: &Object, port: i64) -> bool {
+    items(&service.value["spec"]["ports"]).iter().any(|entry| is_tcp(entry) && *target_port(entry) == port)
 }
 
 /// `isolate` counts only without `policies`, because the operator otherwise adds no policy of its own.
-fn exposure(class: &Class<'_>, policies: &[&Object], container: &Value) -> Option<Finding> {
+fn exposure(class: &Class<'_>, pods: &Pods, policies: &[&Object]) -> Option<Finding> {
     let name = &class.agent.class;
     let port = class.agent.app.port;
-    let (reason, advice, container) = match class.agent.replicate {
-        // Injection moves the port's name to the sidecar.
-        Some(_) => ("AppPortExposed", "Set replicate.isolate to true.", &Value::Null),
-        None => (
-            "ApplyEndpointExposed",
-            "Serve clients on another port, and set apply.isolate to true.",
-            container,
-        ),
+    let (reason, advice) = match class.agent.replicate {
+        Some(_) => ("AppPortExposed", "Set replicate.isolate to true."),
+        None => ("ApplyEndpointExposed", "Serve clients on another port, and set apply.isolate to true."),
     };
     let fix = if policies.is_empty() && !class.agent.isolates() {
         advice.to_owned()
     } else {
-        let open = policies.iter().find(|policy| allows(policy, INGRESS, port.into(), container))?;
+        let end = End { pods, direction: Direction::Ingress, peer: &Peer::Anyone };
+        let open = policies.iter().find(|policy| end.verdict(policy, port.into()) == Verdict::Allowed)?;
         format!("List the allowed ports in NetworkPolicy {}, without {port}.", open.name())
     };
     let message =
@@ -95,27 +72,16 @@ fn exposure(class: &Class<'_>, policies: &[&Object], container: &Value) -> Optio
     Some(Finding::failure(reason, message, fix))
 }
 
-/// Whether `object` is one of the user's policies for this direction, and selects pods with these labels.
-pub(super) fn restricts(object: &Object, direction: &str, pod: &Value) -> bool {
-    let spec = &object.value["spec"];
-    let has_direction = match items(&spec["policyTypes"]) {
-        [] => direction == INGRESS || !items(&spec[direction]).is_empty(),
-        types => types.iter().any(|listed| text(listed).eq_ignore_ascii_case(direction)),
+fn blocked_scrape(class: &Class<'_>, object: &Object, annotations: &Value) -> Option<Finding> {
+    let port = class.agent.app.port;
+    if text(&annotations[SCRAPED_PORT]) != port.to_string() {
+        return None;
+    }
+    let fix = match class.agent.replicate {
+        Some(_) => "Set it to 7072, where the sidecar passes reads to the application.",
+        None => "Serve the metrics on another port.",
     };
-    object.kind() == "NetworkPolicy"
-        && object.value["apiVersion"] == "networking.k8s.io/v1"
-        && !is_managed(object)
-        && has_direction
-        && selects(&spec["podSelector"], pod)
-}
-
-/// Whether this TCP port is open for any peer. Names are resolved in `container`.
-fn allows(policy: &Object, direction: &str, port: i64, container: &Value) -> bool {
-    let covers = |entry: &Value| {
-        let range = port_number(container, &entry["port"])
-            .map(|first| first..=entry["endPort"].as_i64().unwrap_or(first));
-        is_tcp(entry) && (entry["port"].is_null() || range.is_some_and(|range| range.contains(&port)))
-    };
-    let mut rules = items(&policy.value["spec"][direction]).iter().map(|rule| items(&rule["ports"]));
-    rules.any(|ports| ports.is_empty() || ports.iter().any(covers))
+    let message =
+        format!("{} has {SCRAPED_PORT}: {port}, but that port is closed to other pods.", object.label());
+    Some(Finding::failure("ScrapeBlocked", message, fix))
 }

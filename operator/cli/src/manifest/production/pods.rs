@@ -1,17 +1,13 @@
-//! Checks the number, placement, images and volumes of an engine's pods.
+//! Checks the number, placement, images and log volumes of an engine's pods.
 
 use decree_crds::{DecisionEngineSpec, labels};
 use serde_json::Value;
 
 use super::budget;
 use super::class::Class;
-use crate::manifest::workload::{is_autoscaler_of, is_spread, items, named, pod_spec, text};
+use crate::manifest::workload::{is_spread, items, pod_counts, pod_spec, text};
 use crate::manifest::{GROUP, Object};
 use crate::render::finding::Finding;
-
-/// The kinds of volume that are read-only, or empty in each new pod.
-const STATELESS_VOLUMES: [&str; 8] =
-    ["configMap", "downwardAPI", "emptyDir", "ephemeral", "gitRepo", "image", "projected", "secret"];
 
 pub(super) fn check(spec: &DecisionEngineSpec, classes: &[Class<'_>], objects: &[&Object]) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -33,7 +29,7 @@ pub(super) fn check(spec: &DecisionEngineSpec, classes: &[Class<'_>], objects: &
             findings.push(Finding::failure(
                 "TooFewReplicas",
                 format!("Class {name} has fewer than two pods, so it is unavailable during a restart."),
-                "Set replicas, or the autoscaler's minReplicas, to 3.",
+                "Set replicas, or the autoscaler's minimum, to 3.",
             ));
         }
         findings.extend(class.workloads.iter().flat_map(|workload| template(class, workload)));
@@ -53,13 +49,7 @@ pub(super) fn check(spec: &DecisionEngineSpec, classes: &[Class<'_>], objects: &
 
 /// The fewest pods that the class is scaled to.
 fn replicas(class: &Class<'_>, objects: &[&Object]) -> u64 {
-    let counts = class.workloads.iter().map(|workload| {
-        let autoscaler = objects.iter().find(|object| is_autoscaler_of(object, workload));
-        let count = autoscaler
-            .map_or(&workload.value["spec"]["replicas"], |found| &found.value["spec"]["minReplicas"]);
-        count.as_u64().unwrap_or(1)
-    });
-    counts.sum()
+    class.workloads.iter().map(|workload| *pod_counts(workload, objects).start()).sum()
 }
 
 fn group(
@@ -115,7 +105,7 @@ fn has_claim_template(workload: &Object, name: &str) -> bool {
 }
 
 fn template(class: &Class<'_>, workload: &Object) -> Vec<Finding> {
-    let title = format!("{} {}", workload.kind(), workload.name());
+    let title = workload.label();
     let container = class.container(workload);
     let mut findings = Vec::new();
     if !is_spread(pod_spec(workload)) {
@@ -142,27 +132,5 @@ fn template(class: &Class<'_>, workload: &Object) -> Vec<Finding> {
             "Give the image a version tag or a digest.",
         ));
     }
-    let restored = class.agent.snapshot.as_ref().and_then(|source| source.volume.as_ref());
-    for mount in items(&container["volumeMounts"]).iter().filter(|mount| mount["readOnly"] != true) {
-        let name = text(&mount["name"]);
-        let is_managed = restored.is_some_and(|volume| volume.name == name)
-            || class.agent.app.scratch.iter().any(|scratch| scratch == name);
-        if !is_managed && outlives_pod(workload, name) {
-            findings.push(Finding::failure(
-                "StateOutlivesPod",
-                format!("The application of {title} can write to the persistent volume {name}, so its pods are rejected."),
-                "Use an emptyDir, since the log rebuilds the state. If the volume holds no state, list it in app.scratch.",
-            ));
-        }
-    }
     findings
-}
-
-fn outlives_pod(workload: &Object, name: &str) -> bool {
-    let mut sources =
-        named(&pod_spec(workload)["volumes"], name).and_then(Value::as_object).into_iter().flatten();
-    has_claim_template(workload, name)
-        || sources.any(|(kind, source)| {
-            source.is_object() && !STATELESS_VOLUMES.contains(&kind.as_str()) && source["readOnly"] != true
-        })
 }

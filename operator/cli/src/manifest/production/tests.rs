@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::apps::v1::Deployment;
 use serde_json::{Value, json};
 
-use super::{check, check_operator, check_operator_namespace};
+use super::{Installation, check, check_files, check_operator, check_operator_namespace};
 use crate::manifest::Object;
 use crate::render::finding::Level;
 
-const GUIDE: &str = include_str!("../../../../../docs/how-to/production.md");
+const GUIDE: &str = include_str!("../../../../../docs/reference/production-checks.md");
 /// `class` and `container` are inserted into `engine` and `pods`. The policy and the budget select other pods.
 const SOUND: &str = "
 class:
@@ -81,10 +81,21 @@ AppPortExposed | {class: {replicate: {isolate: false}}}
 AppPortExposed | {policy: {spec: {podSelector: null, ingress: [{}]}}}
 AppPortExposed | {policy: {spec: {podSelector: null, ingress: [{ports: [{port: 1, endPort: 9000}]}]}}}
 | {class: {replicate: {isolate: false}}, policy: {spec: {podSelector: null, ingress: [{ports: [{port: http}, {port: 7073}]}]}}}
-PeersBlocked | {policy: {spec: {podSelector: null}}}
-PeersBlocked | {policy: {spec: {podSelector: null, policyTypes: [Egress]}}}
-PeersBlocked | {policy: {spec: {podSelector: null, ingress: [{ports: [{port: 7073}]}], egress: [{ports: [{port: 53}]}]}}}
-| {policy: {spec: {podSelector: null, policyTypes: [Egress], egress: [{ports: [{port: 7073}]}]}}}
+ClientsBlocked PeersBlocked | {policy: {spec: {podSelector: null}}}
+PeersBlocked EgressBlocked | {policy: {spec: {podSelector: null, policyTypes: [Egress]}}}
+PeersBlocked EgressBlocked | {policy: {spec: {podSelector: null, ingress: [{ports: [{port: 7072, endPort: 7073}]}], egress: [{ports: [{port: 53}]}]}}}
+ConnectionUnverified | {policy: {spec: {podSelector: null, policyTypes: [Egress], egress: [{to: [{ipBlock: {cidr: 10.0.0.0/8}}]}]}}}
+| {policy: {spec: {podSelector: null, policyTypes: [Egress], egress: [{}]}}}
+ScrapeBlocked | {service: {metadata: {annotations: {prometheus.io/port: '80'}}}}
+| {service: {metadata: {annotations: {prometheus.io/port: '7072'}}}}
+PodsRejected | {pods: {metadata: {name: a.b}}}
+PodsRejected | {pods: {spec: {template: {spec: {hostNetwork: true}}}}}
+ClaimUnverified | {pods: {spec: {template: {spec: {MODELS}}}}}
+ClaimShared | {pods: {spec: {template: {spec: {MODELS}}}}, claim: {CLAIM, spec: {accessModes: [ReadWriteOnce]}}}
+| {pods: {spec: {template: {spec: {MODELS}}}}, claim: {CLAIM, spec: {accessModes: [ReadOnlyMany]}}}
+StaleReference | {scaler: {kind: ScaledObject, spec: {scaleTargetRef: {name: p}}}}
+TooFewReplicas TooFewVoters | {scaler: {kind: ScaledObject, spec: {scaleTargetRef: {kind: StatefulSet, name: p}, minReplicaCount: 3, idleReplicaCount: 0}}}
+ManifestUnchecked | {kustomization: {kind: Kustomization, patches: []}}
 QuorumUnprotected | {budget: {spec: {selector: {matchLabels: null}}}}
 QuorumUnprotected | {budget: {spec: {selector: {matchLabels: null}, minAvailable: null, maxUnavailable: 50%}}}
 | {budget: {spec: {selector: {matchLabels: null}, minAvailable: 50%}}}
@@ -112,6 +123,8 @@ fn each_finding_is_provoked_and_has_its_row_in_the_guide() {
     let mut rows = BTreeSet::new();
     for (expected, patch) in CASES.lines().filter_map(|line| line.split_once('|')) {
         let patch = patch.replace("KAFKA", "bootstrapServers: [k], tls: {clientSecret: {name: s}}");
+        let patch = patch.replace("MODELS", "volumes: [{name: m, persistentVolumeClaim: {claimName: m}}]");
+        let patch = patch.replace("CLAIM", "kind: PersistentVolumeClaim, metadata: {name: m}");
         let mut all: Value = serde_yaml::from_str(SOUND).unwrap();
         merge(&mut all, &serde_yaml::from_str::<Value>(&patch).unwrap());
         all["engine"]["spec"]["agents"] = json!([all["class"]]);
@@ -119,13 +132,17 @@ fn each_finding_is_provoked_and_has_its_row_in_the_guide() {
         let values = all.as_object().unwrap().values().cloned();
         let objects: Vec<_> = values.map(|value| Object { source: String::new(), value }).collect();
 
-        let mut findings = check(&serde_json::from_value(all["engine"].clone()).unwrap(), &objects);
+        let engine = serde_json::from_value(all["engine"].clone()).unwrap();
+        let mut findings = check(&engine, &objects, &Installation::in_namespace("decree-system"));
+        findings.extend(check_files(&objects));
         let operator: Deployment = serde_json::from_value(all["operator"].clone()).unwrap();
         findings.extend(check_operator(&operator));
         findings.extend(check_operator_namespace(&operator, &objects));
         findings.retain(|finding| finding.level != Level::Ok);
         let reasons: Vec<_> = findings.iter().map(|finding| finding.reason.as_deref().unwrap()).collect();
-        assert_eq!(reasons.join(" "), expected.trim(), "{patch}");
+        let mut distinct = reasons.clone();
+        distinct.dedup();
+        assert_eq!(distinct.join(" "), expected.trim(), "{patch}");
         rows.extend(
             findings
                 .iter()

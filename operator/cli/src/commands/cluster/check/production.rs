@@ -1,5 +1,7 @@
 //! Fetches the objects that the production checks need.
 
+use std::net::SocketAddr;
+
 use anyhow::Result;
 use decree_crds::DecisionEngine;
 use k8s_openapi::api::apps::v1::Deployment;
@@ -7,15 +9,18 @@ use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
 use kube::{Api, ResourceExt};
 use serde_json::json;
 
+use super::installation;
 use crate::client::cluster::{Cluster, refusal_code};
 use crate::client::health::finding::{Finding, Level};
-use crate::manifest::{GROUP, Object, production};
+use crate::manifest::production::{self, Installation};
+use crate::manifest::workload::{KEDA, items, text};
+use crate::manifest::{GROUP, Object};
 
 /// The API group, version and kind.
 type Kind = (&'static str, &'static str, &'static str);
 
-const OPERATOR_KINDS: [Kind; 2] =
-    [("networking.k8s.io", "v1", "NetworkPolicy"), ("monitoring.coreos.com", "v1", "PrometheusRule")];
+const POLICY: Kind = ("networking.k8s.io", "v1", "NetworkPolicy");
+const OPERATOR_KINDS: [Kind; 2] = [POLICY, ("monitoring.coreos.com", "v1", "PrometheusRule")];
 const ENGINE_KINDS: [Kind; 7] = [
     ("decree.dev", "v1alpha1", GROUP),
     ("apps", "v1", "Deployment"),
@@ -23,7 +28,13 @@ const ENGINE_KINDS: [Kind; 7] = [
     ("autoscaling", "v2", "HorizontalPodAutoscaler"),
     ("policy", "v1", "PodDisruptionBudget"),
     ("", "v1", "Service"),
-    ("networking.k8s.io", "v1", "NetworkPolicy"),
+    POLICY,
+];
+/// Lacking the permission to list these is only a warning.
+const OPTIONAL_KINDS: [Kind; 3] = [
+    ("", "v1", "PersistentVolumeClaim"),
+    ("keda.sh", "v1alpha1", KEDA),
+    ("argoproj.io", "v1alpha1", "Rollout"),
 ];
 
 /// Warnings that mean that the running pods may lack settings which the spec has.
@@ -40,14 +51,57 @@ pub(super) async fn operator(cluster: &Cluster, deployment: &Deployment) -> Vec<
 
 /// Adds to the findings about an engine's health.
 pub(super) async fn extend(cluster: &Cluster, engine: &DecisionEngine, findings: &mut Vec<Finding>) {
-    let added = match objects(cluster, &engine.namespace().unwrap_or_default(), &ENGINE_KINDS).await {
-        Ok(objects) => production::check(engine, &objects),
-        // An engine must not pass for lack of a permission.
-        Err(error) => {
-            vec![Finding { level: Level::Failure, ..Finding::unchecked("the production settings", &error) }]
-        }
-    };
+    // An engine must not pass for lack of a permission.
+    let added = check(cluster, engine).await.unwrap_or_else(|error| {
+        vec![Finding { level: Level::Failure, ..Finding::unchecked("the production settings", &error) }]
+    });
     merge(findings, added);
+}
+
+async fn check(cluster: &Cluster, engine: &DecisionEngine) -> Result<Vec<Finding>> {
+    let namespace = engine.namespace().unwrap_or_default();
+    let mut all = objects(cluster, &namespace, &ENGINE_KINDS).await?;
+    let installation = find_installation(cluster).await;
+    let operator_namespace = installation.operator_namespace();
+
+    let mut optional = OPTIONAL_KINDS.map(|kind| (namespace.as_str(), kind)).to_vec();
+    if operator_namespace != namespace {
+        optional.push((operator_namespace, POLICY));
+    }
+    let mut unchecked = Vec::new();
+    for (namespace, kind) in optional {
+        match objects(cluster, namespace, &[kind]).await {
+            Ok(found) => all.extend(found),
+            Err(error) => {
+                unchecked.push(Finding::unchecked(&format!("the {} objects in {namespace}", kind.2), &error))
+            }
+        }
+    }
+    // Without a namespace's labels, a policy that needs them is reported.
+    for name in [namespace.as_str(), operator_namespace] {
+        all.extend(get(cluster, ("", "v1", "Namespace"), None, name).await);
+    }
+    Ok([production::check(engine, &all, &installation), unchecked].concat())
+}
+
+/// Assumes the chart's defaults for what cannot be read.
+async fn find_installation(cluster: &Cluster) -> Installation {
+    let operators = installation::operators(cluster).await.unwrap_or_default();
+    let mut installation = match operators.first() {
+        Some(operator) => Installation::of(operator),
+        None => Installation::in_namespace(Installation::USUAL_NAMESPACE),
+    };
+    let kind = ("discovery.k8s.io", "v1", "EndpointSlice");
+    if let Some(slice) = get(cluster, kind, Some("default"), "kubernetes").await {
+        installation.api_servers = addresses(&slice);
+    }
+    installation
+}
+
+fn addresses(slice: &Object) -> Vec<SocketAddr> {
+    let port = slice.value["ports"][0]["port"].as_u64().and_then(|port| u16::try_from(port).ok());
+    let listed = items(&slice.value["endpoints"]).iter().flat_map(|endpoint| items(&endpoint["addresses"]));
+    listed.filter_map(|address| Some(SocketAddr::new(text(address).parse().ok()?, port?))).collect()
 }
 
 fn merge(findings: &mut Vec<Finding>, added: Vec<Finding>) {
@@ -62,23 +116,40 @@ fn merge(findings: &mut Vec<Finding>, added: Vec<Finding>) {
 
 async fn objects(cluster: &Cluster, namespace: &str, kinds: &[Kind]) -> Result<Vec<Object>> {
     let mut objects = Vec::new();
-    for &(group, version, kind) in kinds {
-        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
+    for &kind in kinds {
+        let resource = resource(kind);
         let api = Api::<DynamicObject>::namespaced_with(cluster.client.clone(), namespace, &resource);
         let list = match cluster.call(api.list(&ListParams::default())).await {
             // The kind's CRD is not installed.
             Err(error) if refusal_code(&error) == Some(404) => continue,
             list => list?,
         };
-        for item in list.items {
-            let mut value = serde_json::to_value(item)?;
-            // The items of a built-in kind's list have no type.
-            value["apiVersion"] = json!(resource.api_version);
-            value["kind"] = json!(kind);
-            objects.push(Object { source: namespace.to_owned(), value });
-        }
+        objects.extend(list.items.iter().map(|item| object(item, &resource)));
     }
     Ok(objects)
+}
+
+/// `None` if the object is missing or cannot be read.
+async fn get(cluster: &Cluster, kind: Kind, namespace: Option<&str>, name: &str) -> Option<Object> {
+    let resource = resource(kind);
+    let client = cluster.client.clone();
+    let api: Api<DynamicObject> = match namespace {
+        Some(namespace) => Api::namespaced_with(client, namespace, &resource),
+        None => Api::all_with(client, &resource),
+    };
+    Some(object(&cluster.call(api.get(name)).await.ok()?, &resource))
+}
+
+fn resource((group, version, kind): Kind) -> ApiResource {
+    ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind))
+}
+
+fn object(item: &DynamicObject, resource: &ApiResource) -> Object {
+    let mut value = json!(item);
+    // The items of a built-in kind's list have no type.
+    value["apiVersion"] = json!(resource.api_version);
+    value["kind"] = json!(resource.kind);
+    Object { source: item.namespace().unwrap_or_default(), value }
 }
 
 #[cfg(test)]

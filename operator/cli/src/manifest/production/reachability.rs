@@ -1,0 +1,85 @@
+//! Finds the connections that agents need and NetworkPolicies do not allow.
+
+use serde_json::Value;
+
+use super::connections::{self, Connection};
+use super::policy::{Direction, End, Peer, Pods, Verdict};
+use super::scope::Scope;
+use crate::render::finding::Finding;
+
+/// A connection that is not known to be allowed.
+pub(crate) struct Gap {
+    /// The direction in which a policy needs [`Self::rule`].
+    pub(crate) direction: Direction,
+    pub(crate) rule: Value,
+    /// The connection, as in `class app to the API server on port 443`.
+    pub(crate) description: String,
+    /// Whether the rule belongs in a policy for the agents, and overrides no choice of addresses.
+    pub(crate) can_be_added: bool,
+    pub(super) finding: Finding,
+}
+
+pub(super) fn gaps(scope: &Scope<'_>) -> Vec<Gap> {
+    let mut gaps: Vec<Gap> = Vec::new();
+    for class in &scope.classes {
+        let needed = connections::needed_by(class.agent, scope);
+        for workload in &class.workloads {
+            let agents = connections::agents(scope, class, workload);
+            let name = format!("class {}", class.agent.class);
+            for gap in needed.iter().filter_map(|connection| gap(scope, &agents, &name, connection)) {
+                if gaps.iter().all(|known| known.finding.message != gap.finding.message) {
+                    gaps.push(gap);
+                }
+            }
+        }
+    }
+    gaps
+}
+
+/// Evaluates the agents' end, and then the peer's if it is known.
+fn gap(scope: &Scope<'_>, agents: &Pods, name: &str, connection: &Connection) -> Option<Gap> {
+    let ports: Vec<_> = connection.ports.iter().map(i64::to_string).collect();
+    let (from, to) = match connection.direction {
+        Direction::Ingress => (connection.peer_name.as_str(), name),
+        Direction::Egress => (name, connection.peer_name.as_str()),
+    };
+    let description = format!("{from} to {to} on port {}", ports.join(" or "));
+    let own_end = End { pods: agents, direction: connection.direction, peer: &connection.peer };
+    if let Some(gap) = evaluate(scope, &own_end, connection, &description) {
+        return Some(gap);
+    }
+    let Peer::Pods(pods) = &connection.peer else { return None };
+    // The other agents are evaluated in their turn.
+    if pods.selector == agents.selector {
+        return None;
+    }
+    let other_end =
+        End { pods, direction: connection.direction.opposite(), peer: &Peer::Pods(agents.clone()) };
+    evaluate(scope, &other_end, connection, &description).map(|gap| Gap { can_be_added: false, ..gap })
+}
+
+fn evaluate(scope: &Scope<'_>, end: &End<'_>, connection: &Connection, description: &str) -> Option<Gap> {
+    let policies = scope.policies(end.pods, end.direction);
+    let policy = format!("NetworkPolicy {}/{}", end.pods.namespace, policies.first()?.name());
+    let by_port = |port: &i64| policies.iter().map(|policy| end.verdict(policy, *port)).max();
+    let verdicts: Vec<Verdict> = connection.ports.iter().filter_map(by_port).collect();
+    if verdicts.iter().all(|verdict| *verdict == Verdict::Allowed) {
+        return None;
+    }
+    let direction = end.direction;
+    let rule = end.rule(&connection.ports);
+    let consequence = connection.purpose.consequence;
+    let addition = format!("this rule to the policy's {}: {rule}", direction.field());
+    let finding = if verdicts.iter().all(|verdict| *verdict == Verdict::Blocked) {
+        let message = format!("{policy} blocks connections from {description}, so {consequence}.");
+        Finding::failure(connection.purpose.reason, message, format!("Add {addition}"))
+    } else {
+        let message = format!(
+            "Cannot tell whether {policy} allows connections from {description}. If not, {consequence}."
+        );
+        let fix = format!("Check the peer's address and the port that it listens on, or add {addition}");
+        Finding::warning("ConnectionUnverified", message, fix)
+    };
+    let can_be_added = matches!(end.peer, Peer::Pods(_) | Peer::Dns) || !verdicts.contains(&Verdict::Unknown);
+    Some(Gap { direction, rule, description: description.to_owned(), can_be_added, finding })
+}

@@ -1,0 +1,169 @@
+//! Which connections count as blocked, for policies as charts write them.
+
+use serde_json::{Value, json};
+
+use super::{Installation, gaps};
+use crate::manifest::Object;
+use crate::render::finding::Level;
+
+const ENGINE: &str = "
+metadata: {name: e, namespace: shop}
+spec:
+  consensusGroup: {name: g}
+  agents:
+  - class: a
+    app: {port: 80}
+    replicate: {rules: [], authorize: {jwt: {audiences: [e], subjects: ['*']}}}
+";
+const OBJECTS: &str = "
+- kind: StatefulSet
+  spec:
+    template:
+      metadata: {labels: {app: a, decree.dev/engine: e}}
+      spec: {containers: [{ports: [{name: http, containerPort: 80}]}]}
+- {kind: Service, metadata: {name: model}, spec: {selector: {app: model}, ports: [{port: 80, targetPort: api}]}}
+- kind: Deployment
+  spec:
+    template:
+      metadata: {labels: {app: model, tier: back}}
+      spec: {containers: [{ports: [{name: api, containerPort: 9000}]}]}
+- {kind: Namespace, metadata: {name: decree-system, labels: {team: platform}}}
+";
+/// Egress for everything but the connection under test.
+const RAFT_AND_DNS: &str = "{ports: [{port: 7073}, {port: 8443}, {port: 53, protocol: UDP}]}";
+
+struct Case {
+    engine: Value,
+    objects: Vec<Object>,
+    installation: Installation,
+}
+
+impl Case {
+    fn new() -> Self {
+        let values: Vec<Value> = serde_yaml::from_str(OBJECTS).unwrap();
+        Self {
+            engine: serde_yaml::from_str(ENGINE).unwrap(),
+            objects: values.into_iter().map(|value| Object { source: String::new(), value }).collect(),
+            installation: Installation::in_namespace("decree-system"),
+        }
+    }
+
+    fn with_policy(mut self, namespace: &str, direction: &str, rules: &str) -> Self {
+        let value = json!({
+            "apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
+            "metadata": {"name": "p", "namespace": namespace},
+            "spec": {"policyTypes": [direction], (direction): serde_yaml::from_str::<Value>(&format!("[{rules}]")).unwrap()},
+        });
+        self.objects.push(Object { source: String::new(), value });
+        self
+    }
+
+    /// Each blocked connection without the class, or with a `?` if it is only unverified.
+    fn blocked(&self) -> String {
+        let engine = serde_json::from_value(self.engine.clone()).unwrap();
+        let found = gaps(&engine, &self.objects, &self.installation).into_iter().map(|gap| {
+            let short = gap.description.replace(" to class a", "").replace("class a to ", "");
+            let short = short
+                .replace("the ", "")
+                .replace(" in namespace decree-system", "")
+                .replace(" on port ", ":");
+            if gap.finding.level == Level::Failure { short } else { short + "?" }
+        });
+        found.collect::<Vec<_>>().join(", ")
+    }
+}
+
+#[test]
+fn ingress_needs_clients_peers_and_the_operator() {
+    let own =
+        "{ports: [{port: http}]}, {from: [{podSelector: {matchLabels: {app: a}}}], ports: [{port: 7073}]}";
+    let with_own = |peer: &str| format!("{own}, {{from: [{peer}], ports: [{{port: decree-peers}}]}}");
+    for (rules, expected) in [
+        ("{ports: [{port: 80}]}".into(), "clients:7072, engine's pods:7073, operator:7073"),
+        ("{ports: [{port: 7070, endPort: 7080}]}".into(), ""),
+        ("{ports: [{port: 7072}, {port: 7073, protocol: UDP}]}".into(), "engine's pods:7073, operator:7073"),
+        (
+            "{from: [{namespaceSelector: {matchLabels: {name: edge}}}]}".into(),
+            "engine's pods:7073, operator:7073",
+        ),
+        ("{from: [{podSelector: {}}]}".into(), "operator:7073"),
+        ("{from: [{namespaceSelector: {}}]}".into(), ""),
+        ("{from: [{ipBlock: {cidr: 10.0.0.0/8}}]}".into(), "engine's pods:7073?, operator:7073?"),
+        ("{from: [{ipBlock: {cidr: 203.0.113.0/24}}]}".into(), "engine's pods:7073, operator:7073"),
+        (with_own("{namespaceSelector: {matchLabels: {team: platform}}}"), ""),
+        (with_own("{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: decree-system}}}"), ""),
+        (with_own("{namespaceSelector: {}, podSelector: {matchLabels: {app: prometheus}}}"), "operator:7073"),
+        (with_own("{podSelector: {matchLabels: {app.kubernetes.io/name: decree}}}"), "operator:7073"),
+    ] {
+        assert_eq!(Case::new().with_policy("shop", "ingress", &rules).blocked(), expected, "{rules}");
+    }
+}
+
+#[test]
+fn egress_needs_peers_the_operator_dns_and_the_api_server() {
+    let internet = "{to: [{ipBlock: {cidr: 0.0.0.0/0, except: [10.0.0.0/8]}}]}";
+    for (rules, expected) in [
+        (String::new(), "engine's pods:7073, operator:8443, cluster's DNS:53, API server:443 or 6443"),
+        ("{}".into(), ""),
+        ("{to: [{namespaceSelector: {}}]}".into(), "API server:443 or 6443"),
+        (internet.into(), "engine's pods:7073, operator:8443, cluster's DNS:53, API server:443 or 6443?"),
+        ("{ports: [{port: 1, endPort: 9000}]}".into(), "cluster's DNS:53"),
+        (format!("{RAFT_AND_DNS}, {{ports: [{{port: 443}}]}}"), "API server:443 or 6443?"),
+    ] {
+        assert_eq!(Case::new().with_policy("shop", "egress", &rules).blocked(), expected, "{rules}");
+    }
+}
+
+#[test]
+fn a_known_api_server_is_compared_with_the_blocks() {
+    for (block, expected) in [
+        ("{cidr: 10.1.0.0/16}", ""),
+        ("{cidr: 10.2.0.0/16}", "API server at 10.1.2.3:6443"),
+        ("{cidr: 0.0.0.0/0, except: [10.0.0.0/8]}", "API server at 10.1.2.3:6443"),
+    ] {
+        let rules = format!("{RAFT_AND_DNS}, {{to: [{{ipBlock: {block}}}], ports: [{{port: 6443}}]}}");
+        let mut case = Case::new().with_policy("shop", "egress", &rules);
+        case.installation.api_servers = vec!["10.1.2.3:6443".parse().unwrap()];
+        assert_eq!(case.blocked(), expected, "{block}");
+    }
+}
+
+#[test]
+fn an_upstream_is_reached_at_the_port_of_its_pods() {
+    for (url, rule, expected) in [
+        ("http://model", "{ports: [{port: 80}]}", "model (upstreams):9000"),
+        (
+            "http://model.shop.svc",
+            "{to: [{podSelector: {matchLabels: {tier: back}}}], ports: [{port: api}]}",
+            "",
+        ),
+        ("http://model.ml", "{ports: [{port: 80}]}", "model.ml (upstreams):80?"),
+        ("http://model.ml:8000", "{ports: [{port: 8000}]}", ""),
+        ("https://llm.example", "{ports: [{port: 443}]}", ""),
+        ("https://llm.example", "{to: [{namespaceSelector: {}}]}", "llm.example (upstreams):443"),
+        ("https://llm.example", "{to: [{ipBlock: {cidr: 203.0.113.0/24}}]}", "llm.example (upstreams):443?"),
+        ("http://[fd00::1]:8000", "{to: [{ipBlock: {cidr: 'fd00::/64'}}]}", ""),
+        ("http://localhost:8000", "{ports: [{port: 1}]}", ""),
+    ] {
+        let mut case = Case::new().with_policy("shop", "egress", &format!("{RAFT_AND_DNS}, {rule}"));
+        case.engine["spec"]["agents"][0]["replicate"]["authorize"] = Value::Null;
+        case.engine["spec"]["upstreams"] = json!([{"name": "u", "url": url}]);
+        assert_eq!(case.blocked(), expected, "{url} {rule}");
+    }
+}
+
+#[test]
+fn the_operators_own_policies_count_too() {
+    let case = Case::new().with_policy("decree-system", "ingress", "{ports: [{port: 8080}]}");
+    assert_eq!(case.with_policy("decree-system", "egress", "").blocked(), "operator:7073, operator:8443");
+    assert_eq!(Case::new().with_policy("elsewhere", "ingress", "").blocked(), "");
+}
+
+#[test]
+fn a_handover_needs_the_proxy_port_between_pods() {
+    let rules = "{from: [{namespaceSelector: {matchLabels: {name: edge}}}]}, {ports: [{port: 7073}]}";
+    let mut case = Case::new().with_policy("shop", "ingress", rules);
+    assert_eq!(case.blocked(), "");
+    case.engine["spec"]["agents"][0]["rollout"] = json!({"strategy": "Handover"});
+    assert_eq!(case.blocked(), "engine's pods:7072");
+}

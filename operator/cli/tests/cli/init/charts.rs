@@ -1,0 +1,159 @@
+//! The objects that a chart has beside its Deployment.
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::{DEPLOYMENT, INIT, VALIDATE, directory_with, written};
+use crate::support::assert_script;
+
+const OWN_PODS: &str = "{matchLabels: {app: opa}}";
+
+/// Runs `init` on `deployment` and on objects that are given as an API version, a kind and a spec.
+fn convert(deployment: &str, others: &[(&str, &str, &str)], expected_note: &str) -> TempDir {
+    let documents = others.iter().map(|(version, kind, spec)| {
+        format!("---\n{{apiVersion: {version}, kind: {kind}, metadata: {{name: opa}}, spec: {spec}}}\n")
+    });
+    let directory = directory_with(&format!("{deployment}{}", documents.collect::<String>()));
+    assert_script(directory.path(), &format!("{INIT} --state-check /v1/data"), 0, expected_note);
+    directory
+}
+
+fn with_policy(spec: &str, expected_note: &str) -> TempDir {
+    convert(DEPLOYMENT, &[("networking.k8s.io/v1", "NetworkPolicy", spec)], expected_note)
+}
+
+fn added_policy(directory: &TempDir) -> Value {
+    let [_group, _writer, mut policy, _engine] = written(directory, "engine.yaml");
+    policy["spec"].take()
+}
+
+#[test]
+fn a_namespace_that_denies_everything_gets_exactly_the_connections_that_agents_need() {
+    let directory =
+        with_policy("{podSelector: {}, policyTypes: [Ingress, Egress]}", "only within the namespace");
+    assert_script(directory.path(), VALIDATE, 0, "is valid");
+    let tcp = |port: u16| json!({"port": port, "protocol": "TCP"});
+    let agents = json!({"matchLabels": {"decree.dev/engine": "opa"}});
+    let operator = json!({
+        "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "decree-system"}},
+        "podSelector": {"matchLabels": {"app.kubernetes.io/name": "decree", "app.kubernetes.io/component": "operator"}},
+    });
+    let expected = json!({
+        "podSelector": agents,
+        "policyTypes": ["Ingress", "Egress"],
+        "ingress": [
+            {"from": [{"podSelector": {}}], "ports": [tcp(7072)]},
+            {"from": [{"podSelector": agents}], "ports": [tcp(7073)]},
+            {"from": [operator], "ports": [tcp(7073)]},
+        ],
+        "egress": [
+            {"to": [{"podSelector": agents}], "ports": [tcp(7073)]},
+            {"to": [operator], "ports": [tcp(8443)]},
+            {"ports": [{"port": 53, "protocol": "UDP"}, tcp(53)]},
+            {"ports": [tcp(443), tcp(6443)]},
+        ],
+    });
+    assert_eq!(added_policy(&directory), expected);
+    let elsewhere = format!("{VALIDATE} --operator-namespace ops");
+    assert_script(
+        directory.path(),
+        &elsewhere,
+        1,
+        "from the operator in namespace ops to class app on port 7073",
+    );
+}
+
+#[test]
+fn the_applications_clients_and_no_others_reach_the_sidecar() {
+    let edge = json!([{"namespaceSelector": {"matchLabels": {"name": "edge"}}}]);
+    let spec = |selector: &str| {
+        format!("{{podSelector: {selector}, ingress: [{{from: {edge}, ports: [{{port: 8181}}]}}]}}")
+    };
+
+    let own = with_policy(&spec(OWN_PODS), "now admits clients to port 7072 instead of 8181");
+    assert_script(own.path(), VALIDATE, 0, "is valid");
+    let [changed] = written(&own, "resources.yaml");
+    assert_eq!(changed["spec"]["ingress"], json!([{"from": edge, "ports": [{"port": 7072}]}]));
+    let added = added_policy(&own);
+    assert_eq!(added["policyTypes"], json!(["Ingress"]));
+    assert!(!added.to_string().contains("7072"), "{added}");
+
+    // Other workloads still need the port.
+    let shared = with_policy(&spec("{}"), "FAIL  AppPortExposed");
+    let [unchanged] = written(&shared, "resources.yaml");
+    assert_eq!(unchanged["spec"]["ingress"][0]["ports"], json!([{"port": 8181}]));
+    assert_eq!(
+        added_policy(&shared)["ingress"][0],
+        json!({"from": edge, "ports": [{"port": 7072, "protocol": "TCP"}]})
+    );
+}
+
+#[test]
+fn autoscalers_and_budgets_keep_a_quorum() {
+    let keda =
+        "{scaleTargetRef: {name: opa}, idleReplicaCount: 0, maxReplicaCount: 2, fallback: {replicas: 1}}";
+    let budget = format!("{{minAvailable: 1, selector: {OWN_PODS}}}");
+    let others = [("keda.sh/v1alpha1", "ScaledObject", keda), ("policy/v1", "PodDisruptionBudget", &budget)];
+    let directory = convert(DEPLOYMENT, &others, "ScaledObject opa now keeps at least 3 pods");
+    assert_script(directory.path(), VALIDATE, 0, "is valid");
+    let [keda, budget] = written(&directory, "resources.yaml");
+    let expected = json!({
+        "scaleTargetRef": {"kind": "StatefulSet", "name": "opa"},
+        "minReplicaCount": 3, "maxReplicaCount": 3, "fallback": {"replicas": 3},
+    });
+    assert_eq!(keda["spec"], expected);
+    assert_eq!(budget["spec"], json!({"maxUnavailable": 1, "selector": {"matchLabels": {"app": "opa"}}}));
+}
+
+#[test]
+fn a_rollout_hands_over_its_replicas_and_what_cannot_be_converted_is_named() {
+    let others = [
+        ("argoproj.io/v1alpha1", "Rollout", "{replicas: 4, workloadRef: {kind: Deployment, name: opa}}"),
+        ("autoscaling.k8s.io/v1", "VerticalPodAutoscaler", "{targetRef: {kind: Rollout, name: opa}}"),
+        ("flagger.app/v1beta1", "Canary", "{targetRef: {kind: Deployment, name: opa}}"),
+    ];
+    let directory =
+        convert(DEPLOYMENT, &others, "in.yaml: Canary opa still refers to Deployment opa, in spec.targetRef");
+    assert_script(directory.path(), VALIDATE, 1, "FAIL  StaleReference: spec.targetRef of Canary opa");
+    let [set] = written(&directory, "workload.yaml");
+    assert_eq!(set["spec"]["replicas"], 4);
+    let [vertical, _canary] = written(&directory, "resources.yaml");
+    assert_eq!(vertical["spec"]["targetRef"], json!({"kind": "StatefulSet", "name": "opa"}));
+}
+
+#[test]
+fn prometheus_scrapes_through_the_sidecar() {
+    let annotations = "annotations: {prometheus.io/port: '8181', checks: 'http://%%host%%:8181/metrics'}";
+    let deployment =
+        DEPLOYMENT.replace("{labels: {app: opa}}", &format!("{{labels: {{app: opa}}, {annotations}}}"));
+    let service = format!("{{selector: {}, ports: [{{port: 8181}}]}}", "{app: opa}");
+    let pod_monitor =
+        format!("{{selector: {OWN_PODS}, podMetricsEndpoints: [{{portNumber: 8181}}, {{port: api}}]}}");
+    let others = [
+        ("v1", "Service", service.as_str()),
+        ("monitoring.coreos.com/v1", "PodMonitor", &pod_monitor),
+        ("monitoring.coreos.com/v1", "ServiceMonitor", "{selector: {}, endpoints: [{targetPort: 8181}]}"),
+    ];
+    let directory = convert(&deployment, &others, "annotation checks names port 8181");
+    let [set] = written(&directory, "workload.yaml");
+    assert_eq!(set["spec"]["template"]["metadata"]["annotations"]["prometheus.io/port"], "7072");
+    let [_service, pods, services] = written(&directory, "resources.yaml");
+    assert_eq!(pods["spec"]["podMetricsEndpoints"], json!([{"portNumber": 7072}, {"port": "api"}]));
+    assert_eq!(services["spec"]["endpoints"], json!([{"targetPort": 7072}]));
+}
+
+#[test]
+fn names_that_only_a_deployment_may_have_are_replaced() {
+    let name = format!("3rd.{}", "x".repeat(60));
+    let deployment =
+        DEPLOYMENT.replacen("name: opa", &format!("name: {name}"), 1).replace("name: key,", "name: decree,");
+    let autoscaler = format!("{{scaleTargetRef: {{kind: Deployment, name: {name}}}, maxReplicas: 3}}");
+    let others = [("autoscaling/v2", "HorizontalPodAutoscaler", autoscaler.as_str())];
+    let directory = convert(&deployment, &others, "The StatefulSet is called 3rd-xxx");
+    assert_script(directory.path(), VALIDATE, 0, "is valid");
+    let [set] = written(&directory, "workload.yaml");
+    assert_eq!(set["metadata"]["name"].as_str().unwrap().len(), 52);
+    assert_eq!(set["spec"]["volumeClaimTemplates"][0]["metadata"]["name"], "decree-log");
+    let [autoscaler] = written(&directory, "resources.yaml");
+    assert_eq!(autoscaler["spec"]["scaleTargetRef"]["name"], set["metadata"]["name"]);
+}
