@@ -32,15 +32,47 @@ pub fn parse_object(body: &[u8]) -> Option<&RawValue> {
 /// The value at `pointer`. Returns `None` if an object on the way has members that some parser takes for duplicates.
 #[must_use]
 pub fn value_at<'a>(document: &'a RawValue, pointer: &str) -> Option<&'a RawValue> {
+    find(document, pointer, Siblings::AllDistinct).ok()
+}
+
+/// What the other members of each object on a pointer's way must be like.
+#[derive(Clone, Copy)]
+pub(crate) enum Siblings {
+    /// No two have names with the same [`fold`].
+    AllDistinct,
+    /// None has a name that this function takes for the selected one.
+    NoneLikeSelected(fn(&str, &str) -> bool),
+}
+
+/// Why a pointer has no value.
+pub(crate) enum Miss {
+    Absent,
+    Ambiguous,
+}
+
+/// The value at `pointer`.
+pub(crate) fn find<'a>(
+    document: &'a RawValue,
+    pointer: &str,
+    siblings: Siblings,
+) -> Result<&'a RawValue, Miss> {
     let mut value = document;
     for segment in segments(pointer) {
-        value = serde_json::Deserializer::from_str(value.get()).deserialize_any(Child(&segment)).ok()??;
+        if !value.get().starts_with(['{', '[']) {
+            return Err(Miss::Absent);
+        }
+        let child = Child { name: &segment, siblings };
+        let found = serde_json::Deserializer::from_str(value.get()).deserialize_any(child);
+        value = found.map_err(|_| Miss::Ambiguous)?.ok_or(Miss::Absent)?;
     }
-    Some(value)
+    Ok(value)
 }
 
 /// Selects a member of an object or an element of an array, without parsing it.
-struct Child<'a>(&'a str);
+struct Child<'a> {
+    name: &'a str,
+    siblings: Siblings,
+}
 
 impl<'de> Visitor<'de> for Child<'_> {
     type Value = Option<&'de RawValue>;
@@ -53,16 +85,21 @@ impl<'de> Visitor<'de> for Child<'_> {
         let mut names = HashSet::new();
         let mut found = None;
         while let Some((name, value)) = members.next_entry::<String, &RawValue>()? {
-            if !names.insert(fold(&name)) || names.len() > MAX_MEMBERS {
+            let is_ambiguous = match self.siblings {
+                Siblings::AllDistinct => !names.insert(fold(&name)) || names.len() > MAX_MEMBERS,
+                Siblings::NoneLikeSelected(_) if name == self.name => found.is_some(),
+                Siblings::NoneLikeSelected(is_same) => is_same(&name, self.name),
+            };
+            if is_ambiguous {
                 return Err(A::Error::custom("ambiguous members"));
             }
-            found = found.or((name == self.0).then_some(value));
+            found = found.or((name == self.name).then_some(value));
         }
         Ok(found)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Self::Value, A::Error> {
-        let wanted = self.0.parse::<usize>().ok();
+        let wanted = self.name.parse::<usize>().ok();
         let mut index = 0;
         let mut found = None;
         while let Some(value) = elements.next_element()? {

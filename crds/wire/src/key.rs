@@ -3,9 +3,13 @@
 //! Giving two commands the same key, or a command no key, only costs concurrency. Different keys for one piece of
 //! state make replicas diverge. Spellings of a value therefore share a key, and an ambiguous request has none.
 //!
-//! Replicas derive keys from the log at every replay, so changing this module needs a new protocol level.
+//! Replicas derive keys from the log at every replay, so changing this module needs a new protocol level. There are
+//! two versions: that of level 13, and that of level 19, which [`Concurrency::any_script`] selects.
 
+mod characters;
 mod message;
+mod path;
+mod reason;
 mod spelling;
 #[cfg(test)]
 mod tests;
@@ -14,9 +18,11 @@ use http::HeaderMap;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use self::message::{Message, Path};
+use self::message::Message;
+use self::path::Path;
+pub use self::reason::{NoKey, Reason};
+use self::spelling::Extraction;
 use crate::command::Command;
-use crate::pattern::surely_matches;
 
 /// The CloudEvents attribute that has the key in an `apply` class.
 pub const PARTITION_KEY: &str = "partitionkey";
@@ -29,11 +35,15 @@ pub const MAX_CONCURRENCY: u32 = 128;
 pub struct Key(u64);
 
 impl Key {
-    /// The key of a value from any source, or `None` if the value is empty or ambiguous.
+    /// The key that protocol level 13 gives a value from any source, or `None` if the value is empty or ambiguous.
     #[must_use]
     pub fn of(value: &str) -> Option<Self> {
-        let hash: [u8; 32] = Sha256::digest(spelling::canonical(value)?).into();
-        hash.first_chunk().map(|bytes| Self(u64::from_be_bytes(*bytes)))
+        Self::of_value(value, Extraction::Level13).ok()
+    }
+
+    fn of_value(value: &str, extraction: Extraction) -> Result<Self, Reason> {
+        let hash: [u8; 32] = Sha256::digest(spelling::canonical(value, extraction)?).into();
+        Ok(Self(u64::from_be_bytes(std::array::from_fn(|index| hash[index]))))
     }
 }
 
@@ -45,7 +55,7 @@ impl std::fmt::Display for Key {
 
 /// Which commands of a class may overlap.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Concurrency {
     /// Maximum number of commands in flight.
@@ -53,6 +63,10 @@ pub struct Concurrency {
     /// All rules of a `replicate` class, in order. Without rules, keys come from [`PARTITION_KEY`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<KeyRule>,
+    /// Values in every script have a key, and fewer requests count as ambiguous. Needs
+    /// [`crate::settings::SCRIPTS_LEVEL`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub any_script: bool,
 }
 
 /// Where matching requests have their key. The first match wins.
@@ -86,7 +100,7 @@ impl Concurrency {
     /// Settings without rules.
     #[must_use]
     pub fn new(limit: u32) -> Self {
-        Self { limit, rules: Vec::new() }
+        Self { limit, rules: Vec::new(), any_script: false }
     }
 
     /// The key of `command`, or `None` if it must run alone.
@@ -94,21 +108,25 @@ impl Concurrency {
     /// A class with rules ignores [`PARTITION_KEY`], which may describe the state of another class.
     #[must_use]
     pub fn key_of(&self, command: &Command) -> Option<Key> {
-        let message = Message::of_command(command);
+        self.try_key_of(command).ok()
+    }
+
+    /// Like [`Self::key_of`], but says why a command has no key.
+    pub fn try_key_of(&self, command: &Command) -> Result<Key, NoKey> {
+        let message = Message::of_command(command, self.extraction());
+        let without_rule = |reason| NoKey { reason, rule: None };
         if self.rules.is_empty() {
-            return match command.extensions.get(PARTITION_KEY) {
-                _ if message.is_structured_event() => Key::of(&message.json("/partitionkey")?),
-                Some(value) => Key::of(value),
-                None => Key::of(message.header(PARTITION_KEY_HEADER)?),
-            };
+            return self.partition_key(command, &message).map_err(without_rule);
         }
-        let method = &command.request.as_ref()?.method;
-        let path = message.path()?;
+        let method = &command.request.as_ref().ok_or(without_rule(Reason::Rule))?.method;
+        let path = message.path().map_err(without_rule)?;
         // Most frameworks run the GET handler for HEAD.
         let has_method =
             |rule: &KeyRule| rule.has_method(method) || method == "HEAD" && rule.has_method("GET");
-        let rule = self.rules.iter().find(|rule| has_method(rule) && path.may_match(&rule.path_prefix))?;
-        rule.key_of(&message, &path)
+        let index = self.rules.iter().position(|rule| has_method(rule) && path.may_match(&rule.path_prefix));
+        let index = index.ok_or(without_rule(Reason::Rule))?;
+        self.key_by_rule(&self.rules[index], &message, &path)
+            .map_err(|reason| NoKey { reason, rule: Some(index) })
     }
 
     /// The key of a read of `target` (path and query), or `None` if it may depend on any command.
@@ -117,18 +135,49 @@ impl Concurrency {
     /// the same path with another method must have the same key, or none.
     #[must_use]
     pub fn key_of_read(&self, target: &str, headers: &HeaderMap) -> Option<Key> {
-        let message = Message::of_read(target, headers);
+        let message = Message::of_read(target, headers, self.extraction());
         if self.rules.is_empty() {
-            return Key::of(message.header(PARTITION_KEY_HEADER)?);
+            return self.key_of_value(message.header(PARTITION_KEY_HEADER).ok()?).ok();
         }
-        let path = message.path()?;
+        let path = message.path().ok()?;
         let mut matching = self.rules.iter().filter(|rule| path.may_match(&rule.path_prefix));
         let first = matching.next()?;
-        let key = first.key_of(&message, &path)?;
+        let key = self.key_by_rule(first, &message, &path).ok()?;
         matching
             .filter(|rule| rule.key.is_some() && !rule.methods.iter().all(|method| first.has_method(method)))
-            .all(|rule| rule.key_of(&message, &path) == Some(key))
+            .all(|rule| self.key_by_rule(rule, &message, &path) == Ok(key))
             .then_some(key)
+    }
+
+    fn partition_key(&self, command: &Command, message: &Message<'_>) -> Result<Key, Reason> {
+        match command.extensions.get(PARTITION_KEY) {
+            _ if message.is_structured_event() => self.key_of_value(&message.json("/partitionkey")?),
+            Some(value) => self.key_of_value(value),
+            None => self.key_of_value(message.header(PARTITION_KEY_HEADER)?),
+        }
+    }
+
+    fn key_by_rule(&self, rule: &KeyRule, message: &Message<'_>, path: &Path<'_>) -> Result<Key, Reason> {
+        let source = rule.key.as_ref().ok_or(Reason::Rule)?;
+        if !path.surely_matches(&rule.path_prefix) {
+            return Err(Reason::Prefix);
+        }
+        if message.may_override_method() {
+            return Err(Reason::Method);
+        }
+        match source {
+            KeySource::Segment(number) => self.key_of_value(path.segment(*number)?),
+            KeySource::Header(name) => self.key_of_value(message.header(name)?),
+            KeySource::Json(pointer) => self.key_of_value(&message.json(pointer)?),
+        }
+    }
+
+    fn key_of_value(&self, value: &str) -> Result<Key, Reason> {
+        Key::of_value(value, self.extraction())
+    }
+
+    fn extraction(&self) -> Extraction {
+        if self.any_script { Extraction::Level19 } else { Extraction::Level13 }
     }
 }
 
@@ -141,17 +190,5 @@ impl KeyRule {
 
     fn has_method(&self, method: &str) -> bool {
         self.methods.iter().any(|listed| listed.eq_ignore_ascii_case(method))
-    }
-
-    fn key_of(&self, message: &Message<'_>, path: &Path<'_>) -> Option<Key> {
-        let source = self.key.as_ref()?;
-        if !surely_matches(&self.path_prefix, path.sent) || message.may_override_method() {
-            return None;
-        }
-        match source {
-            KeySource::Segment(number) => Key::of(path.segment(*number)?),
-            KeySource::Header(name) => Key::of(message.header(name)?),
-            KeySource::Json(pointer) => Key::of(&message.json(pointer)?),
-        }
     }
 }

@@ -64,6 +64,8 @@ pub const EVENT_CONTROLS_LEVEL: u32 = 16;
 /// The protocol level that adds [resyncs](crate::resync), [`ClassExtensions::awaits_origin`], and the snapshot that a new
 /// revision [takes itself](crate::rollout::Rollout::stores_origin).
 pub const ORIGIN_LEVEL: u32 = 18;
+/// The protocol level that adds [`Concurrency::any_script`].
+pub const SCRIPTS_LEVEL: u32 = 19;
 
 /// The value of a `settings` control entry.
 ///
@@ -420,6 +422,9 @@ impl ClassSettings {
         }
         if let Some(receive) = &mut self.extensions.receive {
             receive.any_spelling &= level >= SPELLINGS_LEVEL;
+        }
+        if let Some(concurrency) = &mut self.extensions.concurrency {
+            concurrency.any_script &= level >= SCRIPTS_LEVEL;
         }
         if level < SUBSCRIPTIONS_LEVEL {
             self.extensions.subscriptions.clear();

@@ -8,7 +8,7 @@ use decree_wire::position::Position;
 use crate::application::{KILL, REJECT, response};
 use crate::cluster::Cluster;
 use crate::model::KEY_ATTRIBUTE;
-use crate::scenario::{CLASSES, ROLLING};
+use crate::scenario::{CLASSES, KeyUpgrade, ROLLING};
 use crate::world::World;
 use crate::{handovers, log, subscriptions};
 
@@ -60,9 +60,15 @@ impl Clients {
             } else {
                 None
             };
+            // Both levels give the syllable a key, but not the same one. Only level 19 knows its other spellings.
+            let letter = match world.scenario.key_upgrade {
+                KeyUpgrade::Never => "k",
+                KeyUpgrade::Pending => "가",
+                KeyUpgrade::Done => ["가", "\u{1100}\u{1161}", "ㄱㅏ"][self.proposed.len() % 3],
+            };
             Command {
                 extensions: key
-                    .map(|key| (KEY_ATTRIBUTE.to_owned(), format!("k{key}")))
+                    .map(|key| (KEY_ATTRIBUTE.to_owned(), format!("{letter}{key}")))
                     .into_iter()
                     .collect(),
                 id: Some(self.proposed.len().to_string()),

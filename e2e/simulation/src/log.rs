@@ -25,10 +25,12 @@ pub(crate) fn append(world: &mut World, entry: &NewEntry) -> Position {
             subscriptions::observe(world, position, record)
         }
         NewEntry::Command(command) => {
-            let key = command.extensions.get(KEY_ATTRIBUTE);
+            // The letters before a key's number vary only in their spelling.
+            let key =
+                command.extensions.get(KEY_ATTRIBUTE).map(|key| key.trim_start_matches(char::is_alphabetic));
             tracing::info!(%position, id = command.id, ?key, payload = ?command.payload, "appended a command");
             for (model, class) in world.models.iter_mut().zip(&world.scenario.classes) {
-                model.keys.0.extend(class.concurrency.and(key).map(|key| (position, key.clone())));
+                model.keys.0.extend(class.concurrency.and(key).map(|key| (position, key.to_owned())));
                 model.append(
                     position,
                     command.id.as_deref().unwrap_or_default(),

@@ -9,7 +9,7 @@ use decree_wire::control::Control;
 use decree_wire::position::Position;
 
 use crate::cluster::Cluster;
-use crate::scenario::{CLASSES, ROLLING, Scenario};
+use crate::scenario::{CLASSES, KeyUpgrade, ROLLING, Scenario};
 use crate::world::World;
 use crate::{log, subscriptions};
 
@@ -47,6 +47,7 @@ impl Operator {
         let has_faults = cluster.world.lock().has_faults;
         if has_faults {
             self.administer(cluster);
+            self.upgrade_keys(cluster);
         }
         if cluster.once_in(2) {
             self.reconcile(cluster).await;
@@ -62,6 +63,16 @@ impl Operator {
         world.scenario.are_handovers_off = !are_on;
         world.releases.is_claimed = false;
         self.settings = append_settings(world);
+    }
+
+    fn upgrade_keys(&mut self, cluster: &mut Cluster) {
+        let is_pending = cluster.world.lock().scenario.key_upgrade == KeyUpgrade::Pending;
+        if is_pending && cluster.once_in(40) {
+            let mut world = cluster.world.lock();
+            world.count("upgrades of the keys");
+            world.scenario.key_upgrade = KeyUpgrade::Done;
+            self.settings = append_settings(&mut world);
+        }
     }
 
     async fn reconcile(&mut self, cluster: &mut Cluster) {

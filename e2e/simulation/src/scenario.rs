@@ -12,7 +12,7 @@ use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::probe::Restart;
 use decree_wire::settings::{
     CONCURRENCY_LEVEL, ClassSettings, Dedup, EVENT_CONTROLS_LEVEL, EventSettings, HANDOVER_LEVEL,
-    ORIGIN_LEVEL, RECORDING_LEVEL, Settings,
+    ORIGIN_LEVEL, RECORDING_LEVEL, SCRIPTS_LEVEL, Settings,
 };
 use fastrand::Rng;
 use serde_json::{Value, json};
@@ -90,12 +90,21 @@ pub(crate) struct Route {
     pub(crate) receiver: Option<ClassId>,
 }
 
+/// The move of a log with keys to [`SCRIPTS_LEVEL`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KeyUpgrade {
+    Never,
+    Pending,
+    Done,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Scenario {
     pub(crate) subscriptions: Vec<Route>,
     pub(crate) rollouts: Option<Rollouts>,
     /// The number of different keys, if commands have any.
     pub(crate) keys: Option<u8>,
+    pub(crate) key_upgrade: KeyUpgrade,
     pub(crate) classes: [Class; 2],
     pub(crate) dedup: Dedup,
     pub(crate) has_events: bool,
@@ -144,6 +153,7 @@ impl Scenario {
             subscriptions: Vec::new(),
             rollouts: None,
             keys: None,
+            key_upgrade: KeyUpgrade::Never,
             classes: [class(2..=3), class(1..=2)],
             dedup: Dedup {
                 window: pick(rng, [16, 64, 1000]),
@@ -272,6 +282,9 @@ impl Scenario {
             settings.extensions.recorded.extend(makes_calls.then(|| UPSTREAM.to_owned()));
             settings.extensions.handover = self.hands_over(id) && !self.are_handovers_off;
             settings.extensions.concurrency = class.concurrency.map(Concurrency::new);
+            if let Some(concurrency) = &mut settings.extensions.concurrency {
+                concurrency.any_script = self.key_upgrade == KeyUpgrade::Done;
+            }
             for route in self.subscriptions.iter().filter(|route| route.source == id) {
                 let subscription = settings.extensions.subscriptions.entry(route.name.into()).or_default();
                 subscription.class = route.receiver.map(|receiver| CLASSES[receiver].into());
@@ -284,6 +297,7 @@ impl Scenario {
             cluster: CLUSTER.into(),
             version: None,
             level: Some(match (self.keys, self.rollouts) {
+                _ if self.key_upgrade == KeyUpgrade::Done => SCRIPTS_LEVEL,
                 _ if self.shares_state => ORIGIN_LEVEL,
                 _ if self.has_subscriptions() => EVENT_CONTROLS_LEVEL,
                 (Some(_), _) => CONCURRENCY_LEVEL,

@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::feed::Feed;
 use crate::model::{Model, Revision};
 use crate::scenario::{
-    COMBINED_SEEDS, ClassId, KEYED_SEEDS, ONLY_COMBINED_FROM, SHARING_PERIOD, SHARING_SEEDS,
+    COMBINED_SEEDS, ClassId, KEYED_SEEDS, KeyUpgrade, ONLY_COMBINED_FROM, SHARING_PERIOD, SHARING_SEEDS,
     SUBSCRIPTION_PERIOD, SUBSCRIPTION_SEEDS, Scenario,
 };
 use crate::shared_states::SharedStates;
@@ -187,6 +187,9 @@ impl World {
         }
         if KEYED_SEEDS.contains(&(seed % KEYED_SEEDS.end)) {
             scenario.add_keys(&mut rng);
+            if seed.is_multiple_of(3) {
+                scenario.key_upgrade = KeyUpgrade::Pending;
+            }
         }
         if SUBSCRIPTION_SEEDS.contains(&(seed % SUBSCRIPTION_PERIOD)) {
             scenario.add_subscriptions(&mut rng, seed);

@@ -23,6 +23,7 @@ fn seeds_with_keys_overlap_commands_under_faults_and_match_the_serial_model() {
     for (what, least) in [
         ("overlapping deliveries", 1000),
         ("deliveries at the concurrency limit", 100),
+        ("upgrades of the keys", 20),
         ("early responses", 100),
         ("early responses to retries", 10),
         ("overlapping deliveries in doubt", 10),

@@ -7,7 +7,7 @@ use crate::hook::{GENERATOR, is_valid_generator};
 use crate::position::Incarnation;
 use crate::settings::{
     ATTRIBUTES_LEVEL, CONCURRENCY_LEVEL, DETERMINISTIC_LEVEL, EngineSettings, FIELD_ORDER_LEVEL,
-    HANDOVER_LEVEL, READ_ONLY_LEVEL, RECORDING_LEVEL, SCHEDULES_LEVEL, STATE_IGNORE_LEVEL,
+    HANDOVER_LEVEL, READ_ONLY_LEVEL, RECORDING_LEVEL, SCHEDULES_LEVEL, SCRIPTS_LEVEL, STATE_IGNORE_LEVEL,
     SUBSCRIPTIONS_LEVEL, Settings,
 };
 use crate::subscription::path_error;
@@ -205,6 +205,12 @@ impl Group {
                 settings.level() >= CONCURRENCY_LEVEL
                     || settings.classes.values().all(|class| class.extensions.concurrency.is_none()),
                 "concurrency requires group.fixed.settings.level 13",
+            );
+            let mut keys =
+                settings.classes.values().filter_map(|class| class.extensions.concurrency.as_ref());
+            check(
+                settings.level() >= SCRIPTS_LEVEL || keys.all(|keys| !keys.any_script),
+                "concurrency.anyScript requires group.fixed.settings.level 19",
             );
             check(
                 settings.level() >= RECORDING_LEVEL

@@ -5,17 +5,19 @@ use std::borrow::Cow;
 use http::HeaderMap;
 use percent_encoding::percent_decode;
 
-use super::spelling::{decode, without_suffix};
+use super::characters::fold_lossy;
+use super::path::Path;
+use super::reason::Reason;
+use super::spelling::{Extraction, decode};
 use crate::command::Command;
-use crate::json_pointer::{parse_object, segments, value_at};
+use crate::json_pointer::{Miss, Siblings, find, parse_object, segments};
 use crate::media_type::{STRUCTURED, is_form};
-use crate::pattern::may_match;
 
 const METHOD_OVERRIDES: [&str; 3] = ["x-http-method-override", "x-http-method", "x-method-override"];
 
 /// A command or a read.
-#[derive(Default)]
 pub(super) struct Message<'a> {
+    extraction: Extraction,
     is_post: bool,
     target: &'a str,
     headers: Vec<(&'a str, &'a [u8])>,
@@ -24,10 +26,11 @@ pub(super) struct Message<'a> {
 }
 
 impl<'a> Message<'a> {
-    pub(super) fn of_command(command: &'a Command) -> Self {
+    pub(super) fn of_command(command: &'a Command, extraction: Extraction) -> Self {
         let request = command.request.as_ref();
         let headers = request.into_iter().flat_map(|request| &request.headers);
         Self {
+            extraction,
             is_post: request.is_some_and(|request| request.method.eq_ignore_ascii_case("POST")),
             target: request.map_or("", |request| request.target.as_str()),
             headers: headers.map(|(name, value)| (name.as_str(), &value[..])).collect(),
@@ -36,41 +39,49 @@ impl<'a> Message<'a> {
         }
     }
 
-    pub(super) fn of_read(target: &'a str, headers: &'a HeaderMap) -> Self {
+    pub(super) fn of_read(target: &'a str, headers: &'a HeaderMap, extraction: Extraction) -> Self {
         let headers = headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes())).collect();
-        Self { target, headers, ..Self::default() }
+        Self { extraction, is_post: false, target, headers, content_type: "", body: &[] }
     }
 
     /// The path, if every server splits it into the same segments.
-    pub(super) fn path(&self) -> Option<Path<'a>> {
-        let sent = self.target.split('?').next()?;
-        let decoded = decode(sent)?;
-        let folded = fold_path(&decoded);
-        let is_ambiguous = sent.matches('/').count() != folded.matches('/').count()
-            || folded.contains("//")
-            || folded.bytes().any(|byte| byte.is_ascii_control() || b"\\;?#".contains(&byte))
-            || folded.split('/').any(|segment| matches!(segment, "." | ".."));
-        (!is_ambiguous).then_some(Path { sent, decoded, folded })
+    pub(super) fn path(&self) -> Result<Path<'a>, Reason> {
+        let sent = self.target.split('?').next().unwrap_or_default();
+        Path::parse(sent, self.extraction).ok_or(Reason::Path)
     }
 
     /// A header's only value. A comma may separate the values of repeated headers that a proxy has joined.
-    pub(super) fn header(&self, name: &str) -> Option<&'a str> {
+    pub(super) fn header(&self, name: &str) -> Result<&'a str, Reason> {
         let mut spellings = self.headers.iter().filter(|(sent, _)| is_same_header(sent, name));
-        let &(sent, value) = spellings.next()?;
-        let is_single =
-            spellings.next().is_none() && sent.eq_ignore_ascii_case(name) && !value.contains(&b',');
-        if is_single { std::str::from_utf8(value).ok() } else { None }
+        let &(sent, value) = spellings.next().ok_or(Reason::Missing)?;
+        if spellings.next().is_some() || !sent.eq_ignore_ascii_case(name) || value.contains(&b',') {
+            return Err(Reason::Header);
+        }
+        std::str::from_utf8(value).map_err(|_| Reason::Characters)
     }
 
     /// The string or number at `pointer` in the body.
-    pub(super) fn json(&self, pointer: &str) -> Option<String> {
+    pub(super) fn json(&self, pointer: &str) -> Result<String, Reason> {
+        let first = segments(pointer).next().ok_or(Reason::Missing)?;
         // Some servers prefer a query parameter to the member of the same name.
-        if !self.is_plain_json() || self.has_parameter(&segments(pointer).next()?) {
-            return None;
+        if !self.is_plain_json() || self.has_parameter(&first) {
+            return Err(Reason::Json);
         }
-        let text = value_at(parse_object(self.body)?, pointer)?.get();
-        let is_number = text.starts_with(|c: char| c == '-' || c.is_ascii_digit());
-        if is_number { Some(text.to_owned()) } else { serde_json::from_str(text).ok() }
+        let siblings = match self.extraction {
+            Extraction::Level13 => Siblings::AllDistinct,
+            Extraction::Level19 => Siblings::NoneLikeSelected(is_same_member),
+        };
+        let document = parse_object(self.body).ok_or(Reason::Json)?;
+        let text = match find(document, pointer, siblings) {
+            Ok(value) => value.get(),
+            Err(Miss::Absent) => return Err(Reason::Missing),
+            Err(Miss::Ambiguous) => return Err(Reason::Json),
+        };
+        match text.as_bytes().first() {
+            Some(b'-' | b'0'..=b'9') => Ok(text.to_owned()),
+            Some(b'"') => serde_json::from_str(text).map_err(|_| Reason::Characters),
+            _ => Err(Reason::Missing),
+        }
     }
 
     pub(super) fn is_structured_event(&self) -> bool {
@@ -85,9 +96,17 @@ impl<'a> Message<'a> {
             return false;
         }
         let form: Cow<'_, [u8]> = percent_decode(self.body).into();
+        self.has_header("content-encoding") || self.has_method_field(&form)
+    }
+
+    /// From level 19, the end of a longer name such as `payment_method` does not count.
+    fn has_method_field(&self, form: &[u8]) -> bool {
         let field = b"_method";
-        self.has_header("content-encoding")
-            || form.windows(field.len()).any(|text| text.eq_ignore_ascii_case(field))
+        let continues_name = |start: usize| form[..start].last().is_some_and(u8::is_ascii_alphanumeric);
+        form.windows(field.len()).enumerate().any(|(start, text)| {
+            text.eq_ignore_ascii_case(field)
+                && (self.extraction == Extraction::Level13 || !continues_name(start))
+        })
     }
 
     fn is_plain_json(&self) -> bool {
@@ -95,8 +114,16 @@ impl<'a> Message<'a> {
         let mut parts = content_type.split(';');
         let subtype = parts.next().and_then(|media| media.strip_prefix("application/"));
         subtype.is_some_and(|subtype| subtype == "json" || subtype.ends_with("+json"))
-            && parts.all(|parameter| !parameter.starts_with("charset") || parameter == "charset=utf-8")
+            && parts.all(|parameter| !parameter.starts_with("charset") || self.reads_as_utf8(parameter))
             && !self.has_header("content-encoding")
+    }
+
+    fn reads_as_utf8(&self, charset_parameter: &str) -> bool {
+        match (charset_parameter, self.extraction) {
+            ("charset=utf-8", _) | ("charset=utf8", Extraction::Level19) => true,
+            ("charset=us-ascii" | "charset=iso-8859-1", Extraction::Level19) => self.body.is_ascii(),
+            _ => false,
+        }
     }
 
     fn has_header(&self, name: &str) -> bool {
@@ -113,29 +140,10 @@ impl<'a> Message<'a> {
     }
 }
 
-/// A path with unambiguous segments.
-pub(super) struct Path<'a> {
-    pub(super) sent: &'a str,
-    decoded: Cow<'a, str>,
-    folded: String,
-}
-
-impl Path<'_> {
-    /// Whether any server might route this path to something under `prefix`.
-    pub(super) fn may_match(&self, prefix: &str) -> bool {
-        decode(prefix).is_none_or(|prefix| may_match(&fold_path(&prefix), &self.folded))
-    }
-
-    /// The segment with this number, unless it may end in a custom method, as `7:cancel` does.
-    pub(super) fn segment(&self, number: u32) -> Option<&str> {
-        self.decoded.split('/').nth(number as usize).filter(|segment| without_suffix(segment, ':').is_none())
-    }
-}
-
-fn fold_path(path: &str) -> String {
-    let mut folded = path.to_ascii_lowercase();
-    folded.retain(|c| c != ' ');
-    folded
+/// Compares member names as lenient parsers do. Go ignores case, and takes `ſ` for `s`. Some C libraries stop at a NUL.
+fn is_same_member(a: &str, b: &str) -> bool {
+    let [a, b] = [a, b].map(|name| fold_lossy(name.split('\0').next().unwrap_or_default()));
+    a.eq_ignore_ascii_case(&b)
 }
 
 /// Compares header names as CGI, WSGI and PHP servers do, to which `X_User` is `X-User`.

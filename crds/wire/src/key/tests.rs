@@ -9,6 +9,8 @@ use super::*;
 use crate::command::Request;
 use crate::settings::ClassSettings;
 
+mod level_19;
+
 const STORED: &str = r#"{"limit":8,"rules":[
     {"methods":["POST"],"pathPrefix":"/threads/search"},
     {"methods":["POST"],"pathPrefix":"/threads","key":{"segment":2}},

@@ -19,6 +19,7 @@ pub(super) fn concurrency(agent: &Agent, errors: &mut ValidationErrors) -> Optio
     let concurrency = limit.map(|limit| {
         let mut concurrency = Concurrency::new(u32::try_from(limit).unwrap_or(0));
         concurrency.rules = rules;
+        concurrency.any_script = true;
         concurrency
     });
     for error in found.into_iter().chain(concurrency.iter().flat_map(Concurrency::validation_errors)) {
@@ -97,7 +98,9 @@ mod tests {
             rule("/b/{id}/c", Some(KeySource::Header("cookie".into()))),
         ];
         assert_eq!(settings.unwrap().unwrap().rules, expected);
-        assert_eq!(convert("apply: {path: /, concurrency: 128}"), Ok(Some(Concurrency::new(128))));
+        let mut without_rules = Concurrency::new(128);
+        without_rules.any_script = true;
+        assert_eq!(convert("apply: {path: /, concurrency: 128}"), Ok(Some(without_rules)));
         assert_eq!(convert("apply: {path: /, batch: {}}"), Ok(None));
         assert_eq!(convert(&replicate("reads: Local", "/", "null")), Ok(None));
     }

@@ -11,8 +11,8 @@ use decree_wire::settings::{
     ATTRIBUTES_LEVEL, BASE_LEVEL, CLASSES_LEVEL, CONCURRENCY_LEVEL, ClassSettings, DETERMINISTIC_LEVEL,
     EVENT_CONTROLS_LEVEL, EVENTS_LEVEL, FIELD_ORDER_LEVEL, HANDOVER_LEVEL, IMPORT_LEVEL,
     NORMALIZED_CALLS_LEVEL, ORIGIN_LEVEL, READ_ONLY_LEVEL, RECLAIM_LEVEL, RECORDING_LEVEL, RULES_LEVEL,
-    SCHEDULES_LEVEL, SNAPSHOT_LEVEL, SPELLINGS_LEVEL, STATE_IGNORE_LEVEL, SUBSCRIPTIONS_LEVEL, Settings,
-    TOTALS_LEVEL,
+    SCHEDULES_LEVEL, SCRIPTS_LEVEL, SNAPSHOT_LEVEL, SPELLINGS_LEVEL, STATE_IGNORE_LEVEL, SUBSCRIPTIONS_LEVEL,
+    Settings, TOTALS_LEVEL,
 };
 
 use super::{read_only, resync};
@@ -46,6 +46,7 @@ pub(crate) fn first_settings(engine: &Engine, fetched: &Fetched) -> Box<Settings
     // The engine's own image may be an older release, and the spec works without the levels that depend on this.
     let has_default_image = fetched.object.spec.sidecar.image.as_deref().is_none_or(str::is_empty);
     let needed = [
+        (has_default_image && has_keys(engine)).then_some(SCRIPTS_LEVEL),
         (has_default_image && hands_over(engine)).then_some(ORIGIN_LEVEL),
         uses_generator_4(engine).then_some(GENERATOR_4_LEVEL),
         has_subscriptions(engine).then_some(EVENT_CONTROLS_LEVEL),
@@ -252,6 +253,7 @@ pub(super) fn next(engine: &Engine, fetched: &Fetched, known: Option<u32>) -> (O
         (uses_generator_4(engine), GENERATOR_4_LEVEL, "app.deterministic.generator does not take effect"),
         (hands_over(engine), ORIGIN_LEVEL, "Each pod of a new revision migrates the state by itself"),
         (matches!(resync::pending(engine, fetched), Ok(Some(_))), ORIGIN_LEVEL, "The resync does not begin"),
+        (has_keys(engine), SCRIPTS_LEVEL, "Commands whose key is in a script such as Cyrillic run alone"),
     ];
     let supported = outdated::level(&fetched.view, &fetched.pods);
     let mut level = known;
@@ -609,8 +611,28 @@ mod tests {
         let is_on =
             |levels| first_settings(&engine, &agents(levels)).classes["opa"].extensions.concurrency.is_some();
         assert!(is_on(&[]) && !is_on(&[12]));
-        assert_eq!(next(&engine, &agents(&[13, 13]), Some(11)), (Some(13), None));
+        assert_eq!(next(&engine, &agents(&[13, 13]), Some(11)).0, Some(13));
         let (level, alert) = next(&engine, &agents(&[13, 12]), Some(11));
         assert!(level == Some(11) && alert.unwrap().message.starts_with("concurrency"));
+    }
+
+    #[test]
+    fn keys_keep_the_extraction_of_level_13_until_every_sidecar_has_level_19() {
+        let mut keys = decree_wire::key::Concurrency::new(8);
+        keys.any_script = true;
+        let mut engine = example();
+        assert_eq!(next(&engine, &agents(&[19, 19]), Some(13)), (Some(13), None), "an upgrade alone");
+        engine.classes[0].settings.extensions.concurrency = Some(keys);
+        let first = |fetched: &Fetched| {
+            let settings = first_settings(&engine, fetched);
+            (settings.level(), settings.classes["opa"].extensions.concurrency.as_ref().unwrap().any_script)
+        };
+        let mut pinned = agents(&[]);
+        pinned.object.spec.sidecar.image = Some("sidecar:older".into());
+        assert_eq!(first(&agents(&[])), (19, true));
+        assert_eq!([first(&agents(&[19, 18])), first(&pinned)], [(13, false); 2]);
+        assert_eq!(next(&engine, &agents(&[19, 19]), Some(13)), (Some(19), None));
+        let (level, alert) = next(&engine, &agents(&[19, 18]), Some(13));
+        assert!(level == Some(13) && alert.unwrap().message.contains("level 19. Waiting for opa-1."));
     }
 }

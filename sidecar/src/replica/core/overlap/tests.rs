@@ -6,7 +6,7 @@ use decree_wire::command::{Command, Fingerprint};
 use decree_wire::document::skips::{Place, Skips};
 use decree_wire::key::Concurrency;
 use decree_wire::position::Incarnation;
-use decree_wire::settings::{CONCURRENCY_LEVEL, Dedup};
+use decree_wire::settings::{CONCURRENCY_LEVEL, Dedup, SCRIPTS_LEVEL};
 use decree_wire::snapshot::SnapshotEntry;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -207,6 +207,25 @@ fn a_command_without_a_key_settings_and_a_snapshot_need_a_quiet_point() {
         assert_eq!(fixture.step(), ["start [4]"]);
         assert!(!fixture.overtaken.contains(&3));
     }
+}
+
+#[test]
+fn keys_change_to_those_of_level_19_at_its_settings_entry_with_nothing_in_flight() {
+    let upgrade = settings_entry(4, |settings| {
+        let mut concurrency = Concurrency::new(8);
+        concurrency.any_script = true;
+        settings.level = Some(SCRIPTS_LEVEL);
+        settings.classes.get_mut("a").unwrap().extensions.concurrency = Some(concurrency);
+    });
+    let later = (5..).zip("가яЯю".chars()).map(|(position, key)| keyed(position, position, key));
+    let mut fixture = Fixture::new(8, commands("я가a").into_iter().chain([upgrade]).chain(later));
+    assert_eq!(fixture.step(), ["alone [1]", "record [1]"]);
+    assert_eq!(fixture.step(), ["start [2, 3]"]);
+    assert_eq!(fixture.finish(3).step(), ["early [3]"]);
+    assert_eq!(fixture.finish(2).step(), ["record [2, 3]"]);
+    assert_eq!(fixture.step(), ["record [4]"]);
+    assert_eq!(fixture.step(), ["start [5, 6, 8]"]);
+    assert_eq!(fixture.finish(6).step(), ["early [6]", "start [7]"]);
 }
 
 #[test]
