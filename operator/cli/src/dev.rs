@@ -37,6 +37,7 @@ mod handover;
 mod hook;
 mod implied;
 mod import;
+mod keyless;
 mod monitor;
 pub(crate) mod options;
 mod overrides;

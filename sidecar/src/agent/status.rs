@@ -59,6 +59,8 @@ pub struct Status {
     subscriptions: Vec<SubscriptionReport>,
     #[serde(skip_serializing_if = "Option::is_none")]
     rollout: Option<RolloutReport>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    without_key: Vec<WithoutKey>,
     #[serde(skip_serializing_if = "SkipFacts::is_empty")]
     skip: SkipFacts,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -157,6 +159,17 @@ struct Proposals {
     unrecorded: bool,
 }
 
+/// The commands that had no key for one reason, under one rule. It shows no request, because anyone may read the status.
+#[derive(Clone, Debug, Serialize)]
+struct WithoutKey {
+    reason: &'static str,
+    message: String,
+    rule: Option<usize>,
+    count: u64,
+    /// The latest of them.
+    position: Position,
+}
+
 /// Builds the agent's current status.
 #[must_use]
 pub fn status(agent: &Agent) -> Status {
@@ -209,7 +222,20 @@ pub fn status(agent: &Agent) -> Status {
         events: agent.features().events.status(),
         subscriptions: agent.features().subscription_reports(),
         rollout: agent.features().handover.report(),
+        without_key: without_key(agent),
     }
+}
+
+fn without_key(agent: &Agent) -> Vec<WithoutKey> {
+    let keyless = agent.engine().map(|engine| engine.replica.keyless_commands()).unwrap_or_default();
+    let rows = keyless.into_iter().map(|(cause, occurrences)| WithoutKey {
+        reason: cause.reason.label(),
+        message: cause.reason.to_string(),
+        rule: cause.rule,
+        count: occurrences.count,
+        position: occurrences.latest,
+    });
+    rows.collect()
 }
 
 fn group(local: &LocalMember) -> Group {

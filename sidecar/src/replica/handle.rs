@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::state::ReplicaState;
+use super::status::KeylessCommands;
 use super::status::progress::{ApplicationHealth, Progress};
 
 mod application;
@@ -85,6 +86,11 @@ impl Handle {
     /// What the log says about the command that is held, or else blocks the replica.
     pub(crate) fn skip_facts(&self) -> SkipFacts {
         self.state.status.read().checks.skip
+    }
+
+    /// The commands that have had no key since the sidecar started.
+    pub(crate) fn keyless_commands(&self) -> KeylessCommands {
+        self.state.status.read().keyless.clone()
     }
 
     /// Whether a delivery is in flight or has just finished, in which case its waiters are about to be

@@ -4,13 +4,15 @@ use super::checks::Checks;
 use super::ports::observer::Observer;
 use super::ports::snapshots::SnapshotAccess;
 use super::status::publisher::Writer;
-use super::status::{Findings, LogFacts};
+use super::status::{Findings, KeylessCommands, LogFacts};
 use crate::snapshot::observe::Task;
 
+mod keyless;
 mod log_state;
 mod snapshots;
 mod streams;
 
+use keyless::KeylessCounter;
 use log_state::LogStatePublisher;
 use snapshots::SnapshotRounds;
 use streams::StreamReports;
@@ -20,6 +22,7 @@ pub(super) struct Observers {
     features: Vec<Box<dyn Observer>>,
     rounds: SnapshotRounds,
     streams: StreamReports,
+    keyless: KeylessCounter,
     log_state: LogStatePublisher,
 }
 
@@ -28,12 +31,14 @@ impl Observers {
         features: Vec<Box<dyn Observer>>,
         access: Option<&SnapshotAccess>,
         facts: Writer<LogFacts>,
+        keyless: Writer<KeylessCommands>,
         findings: Writer<Findings>,
     ) -> Self {
         Self {
             features,
             rounds: SnapshotRounds::new(access.map(|access| access.snapshots.clone())),
             streams: StreamReports::new(access.and_then(|access| access.streams.clone()), findings),
+            keyless: KeylessCounter(keyless),
             log_state: LogStatePublisher(facts),
         }
     }
@@ -46,8 +51,14 @@ impl Observers {
         &'a mut self,
         checks: &'a mut Checks,
     ) -> impl Iterator<Item = &'a mut (dyn Observer + 'static)> {
-        let built_in: [&mut (dyn Observer + 'static); 5] =
-            [&mut checks.replay, &mut self.rounds, &mut checks.state, &mut self.streams, &mut self.log_state];
+        let built_in: [&mut (dyn Observer + 'static); 6] = [
+            &mut checks.replay,
+            &mut self.rounds,
+            &mut checks.state,
+            &mut self.streams,
+            &mut self.keyless,
+            &mut self.log_state,
+        ];
         self.features.iter_mut().map(Box::as_mut).chain(built_in)
     }
 

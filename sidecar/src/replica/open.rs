@@ -100,6 +100,7 @@ impl Replica {
             wiring.observers,
             context.snapshots.as_ref(),
             writers.log_observer,
+            writers.keyless_counter,
             writers.findings.clone(),
         );
         let mut max_attempts = ClassSettings::default().max_attempts;

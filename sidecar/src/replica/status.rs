@@ -11,6 +11,7 @@ mod catch_up;
 mod delivery;
 mod findings;
 mod halts;
+mod keyless;
 mod log_facts;
 pub(crate) mod progress;
 pub(crate) mod publisher;
@@ -23,6 +24,7 @@ pub(crate) use catch_up::{CatchUp, Digests, LogEnd, StartHead};
 pub(crate) use delivery::{Activity, BLOCKED_AFTER, DeliveryStatus, LaneStatus, Poison, Problem};
 pub(crate) use findings::Findings;
 pub(crate) use halts::{Halted, Halts};
+pub(crate) use keyless::{KeylessCommands, Occurrences};
 pub(crate) use log_facts::LogFacts;
 use progress::{ApplicationHealth, Counts, Progress};
 use spare::SpareStrings;
@@ -36,6 +38,7 @@ pub(crate) struct Status {
     pub(crate) checks: Checks,
     pub(crate) end: LogEnd,
     pub(crate) findings: Findings,
+    pub(crate) keyless: KeylessCommands,
     spare: SpareStrings,
 }
 

@@ -17,7 +17,7 @@ use crate::agent::Agent;
 use crate::agent::status::{self, Status};
 use crate::backend::raft::member::LocalMember;
 use crate::server::problem::Problem;
-use crate::telemetry::metrics::{register_in_flight, register_subscriptions};
+use crate::telemetry::metrics::{register_in_flight, register_keyless, register_subscriptions};
 
 mod drain_wait;
 mod startup_probe;
@@ -90,6 +90,7 @@ async fn metrics(State(agent): State<Agent>) -> impl IntoResponse {
         agent.metrics().encode_with(&engine, &class, agent.progress().as_ref(), group.as_ref(), |registry| {
             if let Some(engine) = agent.engine() {
                 register_in_flight(registry, &engine.replica);
+                register_keyless(registry, &engine.replica);
             }
             agent.features().crdts.register_metrics(registry);
             agent.features().events.register_metrics(registry);

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use decree_wire::heartbeat::State;
+use decree_wire::key::Reason;
 use decree_wire::member::Role;
 use decree_wire::subscription::SubscriptionReport;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
@@ -232,6 +233,24 @@ fn one_hot<T: PartialEq>(
 pub(crate) fn register_in_flight(registry: &mut Registry, replica: &replica::Handle) {
     let gauge = unsigned_gauge(replica.pace().commands_in_flight() as u64);
     registry.register("decree_commands_in_flight", "Commands that are being delivered", gauge);
+}
+
+pub(crate) fn register_keyless(registry: &mut Registry, replica: &replica::Handle) {
+    if !replica.log().has_keys() {
+        return;
+    }
+    let keyless = replica.keyless_commands();
+    let family = Family::<[(&'static str, &'static str); 1], Counter>::default();
+    for reason in Reason::ALL {
+        let rows = keyless.iter().filter(|(cause, _)| cause.reason == *reason);
+        let count = rows.map(|(_, occurrences)| occurrences.count).sum();
+        family.get_or_create(&[("reason", reason.label())]).inc_by(count);
+    }
+    registry.register(
+        "decree_commands_without_key",
+        "Commands that ran alone because they had no key",
+        family,
+    );
 }
 
 pub(crate) fn register_subscriptions(registry: &mut Registry, reports: &[SubscriptionReport]) {

@@ -15,7 +15,7 @@ use super::console::announce;
 use super::progress::Progress;
 use super::state::StateDir;
 use super::upstream::LocalUpstream;
-use super::{credentials, filtered, hook, runtime, settings};
+use super::{credentials, filtered, hook, keyless, runtime, settings};
 use crate::client::sidecar::Connection;
 use crate::client::sidecar::status::Status;
 
@@ -53,6 +53,7 @@ pub(super) async fn run(
     let mut awaited_settings = if state.is_new { None } else { settings };
     let mut advised_flags = BTreeSet::new();
     let mut hook_reported = vec![false; classes.len()];
+    let mut keyless: Vec<_> = classes.iter().map(|_| keyless::Reporter::default()).collect();
     loop {
         let mut statuses =
             join_all(agents.iter().zip(&mut connections).map(|(agent, open)| poll(agent, open))).await;
@@ -100,12 +101,13 @@ pub(super) async fn run(
             announce_addresses(classes, upstreams);
         }
         let mut statuses = statuses.into_iter();
-        for (class, is_reported) in classes.iter().zip(&mut hook_reported) {
+        for ((class, is_reported), keyless) in classes.iter().zip(&mut hook_reported).zip(&mut keyless) {
             let class_statuses: Statuses = statuses.by_ref().take(class.agents.len()).collect();
             if let Some(ready) = class_statuses.iter().flatten().find(|status| status.ready) {
                 class.ready_at.get_or_init(|| ready.position().unwrap_or_default());
             }
             report_missing_hook(class, &class_statuses, is_reported).await;
+            keyless.update(class, &class_statuses).await;
             class.publish(class_statuses);
         }
         sleep(POLL_INTERVAL).await;

@@ -51,6 +51,38 @@ fn two_consecutive_requests_reveal_a_shared_counter() {
 }
 
 #[test]
+fn names_in_another_script_overlap_in_dev_and_in_a_replay() {
+    let directory = tempfile::tempdir().unwrap();
+    let session = dev(directory.path(), &[KEY], "shared");
+    for (id, name) in [("1", "%D0%AF%D0%BD"), ("2", "%D0%AE%D0%BB%D1%8F")] {
+        assert_eq!(session.write("POST", &format!("/threads/{name}"), id, "").unwrap().0, 200);
+    }
+    wait_output(&session, WRONG_KEY);
+    assert_succeeds(directory.path(), &["export", "--state-dir=state", "-o", "history.decree"]);
+    let (code, output, error) = replay(directory.path(), &[KEY], "shared");
+    assert!(code == 1 && output.contains(WRONG_KEY), "{output}{error}");
+}
+
+#[test]
+fn each_reason_for_running_alone_is_reported_once_with_an_example() {
+    let directory = tempfile::tempdir().unwrap();
+    let session = dev(directory.path(), &[KEY], "own");
+    for (id, path) in [("1", "/threads/a"), ("2", "/threads/7:cancel?token=private")] {
+        session.write("POST", path, id, "").unwrap();
+    }
+    wait_output(&session, "rule: POST /threads, key segment:2");
+    for (id, path) in [("3", "/threads/8:cancel"), ("4", "/threads/%C2%BD")] {
+        session.write("POST", path, id, "").unwrap();
+    }
+    wait_output(&session, ": POST /threads/%C2%BD");
+    let output = session.output();
+    let reports: Vec<_> = output.split("a command has no key, so it runs alone: ").skip(1).collect();
+    let [segment, characters] = reports[..] else { panic!("{output}") };
+    assert!(segment.contains("ends in a colon") && segment.contains(": POST /threads/7:cancel"), "{output}");
+    assert!(characters.contains("has a character") && !output.contains("private"), "{output}");
+}
+
+#[test]
 fn a_correct_key_passes_every_comparison() {
     let directory = tempfile::tempdir().unwrap();
     let mut session =

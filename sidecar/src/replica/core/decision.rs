@@ -10,7 +10,7 @@ use decree_wire::document::skips::Skips;
 use decree_wire::entry::{Body, Entry};
 use decree_wire::heartbeat::Trouble;
 use decree_wire::hook::{command_generator, encode_entropy};
-use decree_wire::key::{Concurrency, Key};
+use decree_wire::key::{Concurrency, Key, NoKey};
 use decree_wire::position::{EngineName, Incarnation, Position};
 use decree_wire::settings::{ClassSettings, EngineSettings, NORMALIZED_CALLS_LEVEL, Settings};
 use decree_wire::{ancestor, record, validity};
@@ -127,6 +127,8 @@ pub(crate) struct Decided {
     pub(super) action: Action,
     /// Set if it is delivered, and may overlap commands with other keys.
     pub(crate) key: Option<Key>,
+    /// Why it runs alone, if it is a command in a class with keys.
+    pub(crate) no_key: Option<NoKey>,
     /// The entry's log time, made monotonic.
     pub(crate) log_time: i64,
     /// The start of the deduplication window after the entry.
@@ -361,7 +363,7 @@ impl Decider {
         };
         let key = match (&action, &input.entry.body, &settings.class.extensions.concurrency) {
             (Action::Deliver, Body::Command(command), Some(concurrency)) if totals.is_none() => {
-                concurrency.key_of(command)
+                Some(concurrency.try_key_of(command))
             }
             _ => None,
         };
@@ -370,7 +372,8 @@ impl Decider {
             input,
             role: Arc::clone(&self.role),
             action,
-            key,
+            key: key.and_then(Result::ok),
+            no_key: key.and_then(Result::err),
             log_time,
             floor,
             settings,

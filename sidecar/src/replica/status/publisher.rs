@@ -11,7 +11,9 @@ use tokio::time::Instant;
 use super::progress::Progress;
 use super::spare::SpareStrings;
 use super::waiters::Waiters;
-use super::{CatchUp, Checks, DeliveryStatus, Findings, Halted, Halts, LogEnd, LogFacts, Status};
+use super::{
+    CatchUp, Checks, DeliveryStatus, Findings, Halted, Halts, KeylessCommands, LogEnd, LogFacts, Status,
+};
 
 #[derive(Debug, Default)]
 pub(crate) struct Publisher {
@@ -31,6 +33,7 @@ pub(crate) struct Writers {
     pub(crate) dispatcher: Writer<DeliveryStatus>,
     pub(crate) apply_loop: Writer<Halts>,
     pub(crate) log_observer: Writer<LogFacts>,
+    pub(crate) keyless_counter: Writer<KeylessCommands>,
     pub(crate) monitor: Writer<Checks>,
     /// These two parts collect reports, from whatever queries the log or checks the application.
     pub(crate) end: Writer<LogEnd>,
@@ -45,6 +48,7 @@ impl Publisher {
             dispatcher: Writer(Arc::clone(&shared), |status| &mut status.delivery),
             apply_loop: Writer(Arc::clone(&shared), |status| &mut status.halts),
             log_observer: Writer(Arc::clone(&shared), |status| &mut status.log),
+            keyless_counter: Writer(Arc::clone(&shared), |status| &mut status.keyless),
             monitor: Writer(Arc::clone(&shared), |status| &mut status.checks),
             end: Writer(Arc::clone(&shared), |status| &mut status.end),
             findings: Writer(Arc::clone(&shared), |status| &mut status.findings),

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread::{scope, spawn};
 
 use decree_wire::document::Document;
-use decree_wire::key::{Concurrency, KeyRule, KeySource};
+use decree_wire::key::{Concurrency, KeyRule, KeySource, Reason};
 use decree_wire::settings::CONCURRENCY_LEVEL;
 use serde_json::{Value, json};
 
@@ -324,4 +324,30 @@ fn a_snapshot_is_postponed_while_a_key_is_blocked() {
     stores.until_data(json!({"first": "x", "a": "slow", "b": written}));
     assert!(stores.snapshots(0)["restored"].is_number());
     assert_eq!(stores.snapshots(0)["failed"], 0);
+}
+
+#[test]
+fn commands_without_a_key_are_counted_by_reason_and_the_status_shows_no_request() {
+    let stores = Stores::new(1, enable_keys).running();
+    for (method, id, key) in
+        [("POST", "1", "a"), ("PUT", "2", "b"), ("POST", "3", "7:go"), ("POST", "4", "8:go")]
+    {
+        stores.send(0, method, id, key, "x");
+    }
+    let member = &stores.members.all[0];
+    let metrics = member.metrics();
+    let counts: Vec<_> = metrics
+        .lines()
+        .filter(|line| line.starts_with("decree_commands_without_key_total") && !line.ends_with(" 0"))
+        .filter_map(|line| Some(line.split_once("reason=")?.1))
+        .collect();
+    assert!(
+        counts.len() == 2 && counts.contains(&r#""rule"} 1"#) && counts.contains(&r#""segment"} 2"#),
+        "{metrics}"
+    );
+    let expected = json!({
+        "reason": "segment", "message": Reason::Segment.to_string(), "rule": 0, "count": 2,
+        "position": stores.look_up(0, "4")["position"],
+    });
+    assert_eq!(member.status()["withoutKey"][1], expected);
 }

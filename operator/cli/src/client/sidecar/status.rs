@@ -34,6 +34,20 @@ pub(crate) struct Status {
     pub(crate) subscriptions: Vec<SubscriptionReport>,
     #[serde(deserialize_with = "known_rollout")]
     pub(crate) rollout: Option<RolloutReport>,
+    #[serde(rename = "withoutKey")]
+    pub(crate) without_key: Vec<WithoutKey>,
+}
+
+/// The commands that had no key for one reason, under one rule.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct WithoutKey {
+    pub(crate) reason: String,
+    pub(crate) message: String,
+    /// An index into the class's rules.
+    pub(crate) rule: Option<usize>,
+    /// The latest of them.
+    pub(crate) position: u64,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
