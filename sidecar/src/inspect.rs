@@ -15,6 +15,8 @@ mod enrichment;
 mod events;
 mod explain;
 mod export;
+mod filter;
+mod horizon;
 pub(crate) mod json;
 mod list;
 pub(crate) mod live;
@@ -40,3 +42,5 @@ pub use story::{
 };
 pub(crate) use subscription::list_events;
 pub use subscription::{EventList, ListedEvent};
+
+pub use crate::util::readable::form::FormField;

@@ -7,6 +7,7 @@ pub(crate) mod https;
 pub(crate) mod memtable;
 pub(crate) mod multipart;
 pub(crate) mod observed_stream;
+pub(crate) mod readable;
 pub(crate) mod sha256;
 pub(crate) mod space;
 pub(crate) mod task;

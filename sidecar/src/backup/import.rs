@@ -60,6 +60,11 @@ impl Import {
         Arc::new(ImportedLog(Arc::clone(&self.0)))
     }
 
+    /// The engine's own entries in another view of its backend. The imported ones count as trimmed, so nothing is unpacked.
+    pub(crate) fn own_entries(&self, backend: Arc<dyn Log>) -> Arc<dyn Log> {
+        Arc::new(ImportedLog(Arc::new(self.0.trimmed(backend))))
+    }
+
     /// Runs until dropped. It does nothing until the imported entries are needed.
     pub(crate) async fn run(&self) {
         tokio::join!(scan::run(&self.0), self.keep_downloading());

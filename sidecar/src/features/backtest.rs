@@ -17,7 +17,10 @@ use super::calls::CallBudget;
 use crate::app::Outcome;
 use crate::replica::ports::observer::Observer;
 use crate::replica::{Applied, Error, Wiring};
+use crate::util::readable;
 
+/// How much of a command's body a report shows.
+const EXCERPT_BYTES: usize = 200;
 /// A larger body is replaced by its hash.
 const MAX_BODY_BYTES: usize = 64 << 10;
 
@@ -70,6 +73,9 @@ impl Observer for OutcomeFile {
         }
         self.last = Some(position);
         let mut line = CommandOutcome::new(position, command);
+        if let Some(text) = readable::excerpt(command, EXCERPT_BYTES) {
+            line.payload = text;
+        }
         if let Some((_, outcome)) = applied.exchange() {
             (line.status, line.body) = compared(command, outcome, [&entry.settings.class, &backtest.class]);
         }

@@ -8,6 +8,7 @@ use decree_wire::position::Position;
 
 use super::shown::MAX_ITEMS;
 use super::story::{Delivery, Event, Payload, Story};
+use crate::protocol::cloud_event::ENCODING;
 use crate::protocol::subscriptions::ledger::{ActiveSubscription, Ledger};
 use crate::protocol::subscriptions::record::{Append, Cursor, Record, Step};
 
@@ -117,7 +118,11 @@ impl EventTracker {
                 kind,
                 position: entry.position,
                 time: entry.log_time,
-                body: Payload::new(event.content.plain_header(CONTENT_TYPE), &event.content.data),
+                body: Payload::decompressed(
+                    event.content.plain_header(CONTENT_TYPE),
+                    event.content.attribute(ENCODING),
+                    &event.content.data,
+                ),
                 delivery: delivery.clone(),
             };
             self.events.push((number, shown));

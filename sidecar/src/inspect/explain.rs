@@ -12,12 +12,13 @@ use decree_wire::shown::truncate;
 
 use super::decide::{Deciders, Decision};
 use super::events::EventTracker;
+use super::filter::bare;
 use super::list::list;
 use super::outcomes::Outcomes;
 use super::query::{Error, Lookup, Query, RowOutcome};
 use super::scan::{NoState, Scan};
 use super::story::{Call, Cause, ClassStory, CommandResult, Story};
-use super::{shown, trimmed};
+use super::{horizon, shown, trimmed};
 use crate::protocol::calls::transcript::Transcript;
 use crate::protocol::note::{Content, HandoverNote, Note};
 use crate::protocol::subscriptions::ledger::Ledger;
@@ -49,6 +50,37 @@ pub(crate) fn explain(scan: &Scan<'_>, lookup: &Lookup) -> Result<Story, Error> 
 
 /// Tries the deduplication window, then the newest entries, then the snapshots.
 fn locate(scan: &Scan<'_>, id: &str, source: Option<&str>) -> Result<Position, Error> {
+    let mut spellings = vec![id, bare(id)];
+    spellings.dedup();
+    for spelling in &spellings {
+        if let Some(position) = locate_in_window(scan, spelling, source)? {
+            return Ok(position);
+        }
+    }
+    let has_source = |candidate: &str| source.is_none_or(|source| source == candidate);
+    let page = list(
+        scan,
+        &Query { id: Some(id.to_owned()), limit: source.is_none().then_some(1), ..Query::default() },
+    )?;
+    if let Some(row) = page.commands.iter().find(|row| has_source(&row.source)) {
+        return Ok(row.position);
+    }
+    let matches =
+        |identity: &Identity| spellings.contains(&identity.id.as_str()) && has_source(&identity.source);
+    trimmed::locate(scan, matches).ok_or_else(|| {
+        let missing = format!("no command with the ID {:?} is in the deduplication window or", truncate(id));
+        Error::NotFound(match (page.next, horizon::note(scan)) {
+            (Some(next), _) => format!(
+                "{missing} the log from position {next} on. Search the earlier log with `decree log --id`, and explain \
+                 the position that it prints."
+            ),
+            (None, Some(horizon)) => format!("{missing} the log. {horizon}"),
+            (None, None) => format!("{missing} the log"),
+        })
+    })
+}
+
+fn locate_in_window(scan: &Scan<'_>, id: &str, source: Option<&str>) -> Result<Option<Position>, Error> {
     let own_source = engine_source(&scan.facts.origin.engine);
     let identity = Identity { source: source.unwrap_or(&own_source).to_owned(), id: id.to_owned() };
     let may_be_scheduled = id.contains('@')
@@ -56,30 +88,10 @@ fn locate(scan: &Scan<'_>, id: &str, source: Option<&str>) -> Result<Position, E
     let scheduled = may_be_scheduled.then(|| IdentityKey::of_scheduled(&identity));
     for key in std::iter::once(IdentityKey::of(&identity)).chain(scheduled) {
         if let Some((position, _)) = scan.source.find(&key, scan.facts.positions.end)? {
-            return Ok(position);
+            return Ok(Some(position));
         }
     }
-    if let Some(position) = scan.source.find_other(id)
-        && source.is_none()
-    {
-        return Ok(position);
-    }
-    let has_source = |candidate: &str| source.is_none_or(|source| source == candidate);
-    let page = list(
-        scan,
-        &Query { id: Some(identity.id), limit: source.is_none().then_some(1), ..Query::default() },
-    )?;
-    if let Some(row) = page.commands.iter().find(|row| has_source(&row.source)) {
-        return Ok(row.position);
-    }
-    trimmed::locate(scan, |identity| identity.id == id && has_source(&identity.source)).ok_or_else(|| {
-        Error::NotFound(format!(
-            "no command with the ID {:?} is in the deduplication window, or in the log from position {} on; for an \
-             older one, give its position or list the commands by time",
-            truncate(id),
-            page.next.unwrap_or(page.earliest)
-        ))
-    })
+    Ok(if source.is_none() { scan.source.find_other(id) } else { None })
 }
 
 fn explain_entry(scan: &Scan<'_>, story: &mut Story) -> Result<(), Error> {

@@ -16,7 +16,7 @@ use super::json::line;
 use super::list::list;
 use super::query::{Error, Lookup, Page, Query};
 use super::scan::Scan;
-use super::source::{Facts, Source};
+use super::source::{Facts, Reach, Source};
 use super::story::Story;
 use crate::backup::spool::Spool;
 use crate::backup::{self, Summary};
@@ -62,6 +62,7 @@ impl ExportFile {
             origin.epochs.last().map_or(Incarnation(String::new()), |last| last.incarnation.clone());
         let facts = Facts {
             positions: spool.header.start()..spool.end,
+            reach: Reach::Export,
             lineage: Lineage { incarnation, ancestors: origin.epochs.clone() },
             origin,
             class: None,

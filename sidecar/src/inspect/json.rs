@@ -13,7 +13,9 @@ use serde_json::{Map, Value, json};
 
 use super::shown;
 use crate::app::Outcome;
+use crate::protocol::cloud_event::ENCODING;
 use crate::protocol::subscriptions::record::{ControlStep, Record, Step};
+use crate::util::readable;
 
 /// Largest payload included in a stream. For larger ones only the size is reported, because JSON escaping
 /// takes up to six times the memory, per stream. No sidecar proposes this much. If a topic allows larger
@@ -72,6 +74,7 @@ fn with_record(mut out: Map<String, Value>, Record { subscription, step, .. }: &
     let [only] = events else { return Value::Object(out).to_string() };
     let content_type = only.content.plain_header(CONTENT_TYPE);
     out.extend(content_type.map(|value| ("contenttype".to_owned(), json!(value))));
+    out.extend(only.content.attribute(ENCODING).map(|value| ("contentencoding".to_owned(), json!(value))));
     with_data(out, content_type, &only.content.data)
 }
 
@@ -98,6 +101,7 @@ fn describe(out: &mut Map<String, Value>, command: &Command) {
     out.insert("type".into(), json!(shown::kind(command)));
     for (name, value) in [
         ("contenttype", &command.content_type),
+        ("contentencoding", &readable::encoding_of(command)),
         ("clienttime", &command.time),
         ("traceparent", &command.traceparent),
     ] {

@@ -6,11 +6,13 @@ use decree_wire::entry::Body;
 use decree_wire::position::Position;
 
 use super::decide::{Deciders, Decision};
+use super::filter::Filter;
 use super::outcomes::Outcomes;
 use super::query::{Error, Page, Query, Row};
 use super::scan::{NoState, Scan};
-use super::shown;
+use super::source::Reach;
 use super::story::CommandResult;
+use super::{horizon, shown};
 use crate::replica::log_index::weight;
 
 const DEFAULT_ROWS: usize = 50;
@@ -26,7 +28,14 @@ pub(crate) fn list(scan: &Scan<'_>, query: &Query) -> Result<Page, Error> {
     let limit = query.limit.unwrap_or(DEFAULT_ROWS).clamp(1, MAX_ROWS);
     let Range { start: earliest, end: head } = scan.facts.positions.clone();
     let mut page = Page { earliest, head, ..Page::default() };
+    if let Reach::Unreadable(why) = &scan.facts.reach
+        && query.from.is_some_and(|from| from < earliest)
+    {
+        // The previous page may have ended there, so a note would hide a gap.
+        return Err(Error::Unavailable(format!("{why}; try again, or start at position {earliest}")));
+    }
     let mut rest = bounds(scan, query)?;
+    let includes_start = rest.start == earliest && query.from.is_none_or(|from| from < earliest);
     let mut width = FIRST_WIDTH;
     let may_read = scan.step();
     while !rest.is_empty() && page.commands.len() < limit && may_read() {
@@ -46,6 +55,9 @@ pub(crate) fn list(scan: &Scan<'_>, query: &Query) -> Result<Page, Error> {
         None => (!rest.is_empty()).then_some(if query.oldest_first { rest.start } else { rest.end }),
     };
     page.commands.truncate(limit);
+    if includes_start && page.next.is_none() && !query.oldest_first {
+        page.notes.extend(horizon::note(scan));
+    }
     if let Some(next) = page.next
         && page.commands.len() < limit
     {
@@ -81,6 +93,7 @@ fn add_chunk(scan: &Scan<'_>, query: &Query, chunk: Range<Position>, page: &mut 
     let mut missing = sample.as_ref().err().copied();
     let mut later = if missing.is_some() { scan.first_state_in(&chunk)? } else { None };
     let mut deciders = Deciders::new(scan, sample.as_ref().ok().map(|sample| &sample.state));
+    let filter = Filter::new(query);
     let mut outcomes = Outcomes::default();
     let mut rows = Vec::new();
     let mut chunk_weight = 0;
@@ -107,7 +120,7 @@ fn add_chunk(scan: &Scan<'_>, query: &Query, chunk: Range<Position>, page: &mut 
             note(page, why == NoState::TooFar, why.note());
         }
         let decision = deciders.decide(stored)?;
-        if let Some(row) = row(&decision).filter(|row| query.selects_request(row)) {
+        if let Some(row) = row(&decision).filter(|row| filter.selects_request(row)) {
             let verdicts = decision.classes.into_iter().map(|(verdict, _)| verdict);
             let mut verdicts: Vec<_> =
                 verdicts.filter(|verdict| verdict.result != CommandResult::Filtered).collect();
@@ -116,7 +129,7 @@ fn add_chunk(scan: &Scan<'_>, query: &Query, chunk: Range<Position>, page: &mut 
             for verdict in &verdicts {
                 outcomes.await_record(verdict, position);
             }
-            rows.push((row, verdicts));
+            rows.push((Row { target: row.target.map(shorten), ..row }, verdicts));
         }
         Ok(true)
     })?;
@@ -136,7 +149,7 @@ fn add_chunk(scan: &Scan<'_>, query: &Query, chunk: Range<Position>, page: &mut 
                 "Some outcomes are unknown, because no record closely follows their commands.".into(),
             );
         }
-        if query.selects_outcomes(&row) {
+        if filter.selects_outcomes(&row) {
             page.commands.push(row);
         }
     }
@@ -156,14 +169,16 @@ fn row(decision: &Decision) -> Option<Row> {
         source: identity.source.clone(),
         kind: shown::kind(command).to_owned(),
         method: request.map(|request| request.method.clone()),
-        target: request.map(|request| match shown::target(&request.target) {
-            long if long.len() > MAX_TARGET_BYTES => {
-                format!("{}…", &long[..long.floor_char_boundary(MAX_TARGET_BYTES)])
-            }
-            short => short,
-        }),
+        target: request.map(|request| shown::target(&request.target)),
         ..row
     })
+}
+
+fn shorten(target: String) -> String {
+    match target.len() > MAX_TARGET_BYTES {
+        true => format!("{}…", &target[..target.floor_char_boundary(MAX_TARGET_BYTES)]),
+        false => target,
+    }
 }
 
 fn note(page: &mut Page, is_incomplete: bool, note: String) {

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::query::Error;
 use super::scan::Scan;
-use super::source::{Facts, Source};
+use super::source::{Facts, Reach, Source};
 use super::story::Response;
 use crate::backup::RevisionTracker;
 use crate::log::follower::Follower;
@@ -35,6 +35,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// After this, a member without a quorum shows the entries that its replica has read.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(2);
+/// After this, a scan reads only the entries that need no S3.
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The sustained rate of all scans together, and how much of it an idle agent saves up.
 const WEIGHT_PER_SECOND: u64 = 25_000;
 const BURST: Duration = Duration::from_secs(20);
@@ -54,13 +56,15 @@ pub(crate) struct LiveAgent {
     /// The class's active revision.
     pub(crate) activation: Option<Activation>,
     pub(crate) log: Arc<dyn Log>,
+    /// The same log, preceded by the retained entries in S3, if there are any.
+    pub(crate) retained_log: Option<Arc<dyn Log>>,
     pub(crate) journal: JournalReader,
     pub(crate) snapshots: Snapshots,
 }
 
 impl LiveAgent {
     pub(crate) async fn scan<T: Send + 'static>(
-        self,
+        mut self,
         throttle: &Throttle,
         work: impl FnOnce(&Scan<'_>) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
@@ -102,7 +106,23 @@ impl LiveAgent {
             .map_err(Error::unavailable)
     }
 
-    async fn facts(&self) -> Result<Facts, log::Error> {
+    /// Switches to the retained log, unless S3 is unavailable.
+    async fn reach_back(&mut self) -> Reach {
+        let Some(retained) = self.retained_log.take() else {
+            let retains = self.snapshots.settings().is_some_and(|settings| settings.retention.is_some());
+            return if retains { Reach::Retention } else { Reach::Snapshots };
+        };
+        match timeout(ARCHIVE_TIMEOUT, retained.earliest()).await {
+            Ok(Ok(_)) => {
+                self.log = retained;
+                Reach::Retention
+            }
+            Ok(Err(error)) => Reach::Unreadable(error.to_string()),
+            Err(_) => Reach::Unreadable(format!("S3 did not respond within {ARCHIVE_TIMEOUT:?}")),
+        }
+    }
+
+    async fn facts(&mut self) -> Result<Facts, log::Error> {
         let lineage =
             Lineage { incarnation: self.log.incarnation().await?, ancestors: self.log.ancestors().await? };
         let (followed, next) =
@@ -114,6 +134,7 @@ impl LiveAgent {
             Some(end) => end,
             None => timeout(HEAD_TIMEOUT, self.log.head()).await.ok().and_then(Result::ok).unwrap_or(next),
         };
+        let reach = self.reach_back().await;
         let positions = self.log.earliest().await?..head;
         let index = self.journal.index();
         let origin = index.lock().latest().and_then(|latest| latest.state.settings.engine.origin.clone());
@@ -126,7 +147,7 @@ impl LiveAgent {
         snapshots.retain(|manifest| self.snapshots.respects(manifest, &self.skips, &lineage));
         let class = Some(self.class.clone());
         let replicating = Some(self.replicating.clone());
-        Ok(Facts { positions, lineage, origin, class, replicating, snapshots, index })
+        Ok(Facts { positions, reach, lineage, origin, class, replicating, snapshots, index })
     }
 }
 
@@ -150,6 +171,46 @@ impl LiveSource {
             .block_on(timeout_at(self.deadline, work))
             .map_err(|_| timed_out())?
             .map_err(Error::unavailable)
+    }
+
+    /// The revision according to the entries that this process has read.
+    fn indexed_revision(&self, class: &str, position: Position) -> Option<String> {
+        let index = self.facts.index.lock();
+        let next = index.latest()?.next;
+        let (from, entries) = index.revision_entries();
+        drop(index);
+        if let Some(active) = &self.agent.activation
+            && class == self.agent.class
+            && active.revision.is_some()
+            && (active.first..next).contains(&position)
+        {
+            return active.revision.clone();
+        }
+        let bases = self
+            .facts
+            .snapshots
+            .iter()
+            .filter(|manifest| manifest.id.class == class && manifest.id.position.next() >= from);
+        let base = match from {
+            Position(0) => &[][..],
+            _ => std::slice::from_ref(bases.min_by_key(|manifest| manifest.id.position)?),
+        };
+        let gaps = self.facts.origin.gaps.clone();
+        let mut tracker = RevisionTracker::new(base, gaps);
+        for entry in entries {
+            tracker.observe(&entry);
+        }
+        tracker.up_to(Position(next.0.checked_sub(1)?), &[class.to_owned()]).get(class)?.at(position)
+    }
+
+    /// The revision according to a later snapshot. Retention keeps one from the end of each revision.
+    fn stored_revision(&self, class: &str, position: Position) -> Option<String> {
+        let snapshots = self.facts.snapshots.iter();
+        let later =
+            snapshots.filter(|manifest| manifest.id.class == class && manifest.id.position >= position);
+        let mut activations =
+            later.filter_map(|manifest| Some(&manifest.revisions.as_ref()?.revisions.active));
+        activations.find(|active| active.first <= position)?.revision.clone()
     }
 }
 
@@ -200,31 +261,6 @@ impl Source for LiveSource {
     }
 
     fn revision(&self, class: &str, position: Position) -> Option<String> {
-        let index = self.facts.index.lock();
-        let next = index.latest()?.next;
-        let (from, entries) = index.revision_entries();
-        drop(index);
-        if let Some(active) = &self.agent.activation
-            && class == self.agent.class
-            && active.revision.is_some()
-            && (active.first..next).contains(&position)
-        {
-            return active.revision.clone();
-        }
-        let bases = self
-            .facts
-            .snapshots
-            .iter()
-            .filter(|manifest| manifest.id.class == class && manifest.id.position.next() >= from);
-        let base = match from {
-            Position(0) => &[][..],
-            _ => std::slice::from_ref(bases.min_by_key(|manifest| manifest.id.position)?),
-        };
-        let gaps = self.facts.origin.gaps.clone();
-        let mut tracker = RevisionTracker::new(base, gaps);
-        for entry in entries {
-            tracker.observe(&entry);
-        }
-        tracker.up_to(Position(next.0.checked_sub(1)?), &[class.to_owned()]).get(class)?.at(position)
+        self.indexed_revision(class, position).or_else(|| self.stored_revision(class, position))
     }
 }

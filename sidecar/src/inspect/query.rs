@@ -3,7 +3,7 @@
 use decree_wire::position::Position;
 use serde::{Deserialize, Serialize};
 
-use super::story::CommandResult;
+use super::story::{CommandResult, NOT_INDEXED};
 
 /// Names a command by its position, or else by its ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +23,7 @@ pub struct Query {
     pub from: Option<Position>,
     pub since: Option<i64>,
     pub until: Option<i64>,
-    /// A prefix of the request target.
+    /// A prefix of the request target or of its URL, a method, or both as in `POST /pay`.
     pub path: Option<String>,
     #[serde(rename = "type")]
     pub kind: Option<String>,
@@ -109,36 +109,32 @@ impl Query {
     /// # Errors
     /// Fails if the status filter could never match.
     pub fn validate(&self) -> Result<(), Error> {
-        match self.status.as_deref().map(str::as_bytes) {
+        match self.status.as_deref().map(status_word).as_deref().map(str::as_bytes) {
             None
-            | Some(b"ordered" | b"duplicate" | b"void" | b"skipped")
+            | Some(b"ordered" | b"duplicate" | b"reused" | b"void" | b"skipped")
             | Some([b'1'..=b'5', b'x', b'x'] | [b'1'..=b'9', b'0'..=b'9', b'0'..=b'9']) => Ok(()),
             Some(_) => Err(Error::Invalid(
                 "the status must be like 402 or 4xx, or one of ordered, duplicate, void and skipped".into(),
             )),
         }
     }
+}
 
-    /// Applies the filters that need no outcome.
-    pub(super) fn selects_request(&self, row: &Row) -> bool {
-        self.since.is_none_or(|since| row.time >= since)
-            && self.until.is_none_or(|until| row.time <= until)
-            && self.path.iter().all(|path| row.target.as_ref().is_some_and(|target| target.starts_with(path)))
-            && self.kind.iter().all(|kind| *kind == row.kind)
-            && self.id.iter().all(|id| *id == row.id)
+impl Page {
+    /// Whether asking the same agent again gives a more complete page.
+    #[must_use]
+    pub fn is_indexing(&self) -> bool {
+        self.notes.iter().any(|note| note == NOT_INDEXED)
     }
+}
 
-    pub(super) fn selects_outcomes(&self, row: &Row) -> bool {
-        let Some(wanted) = &self.status else { return true };
-        row.outcomes.iter().any(|outcome| match (&outcome.result, outcome.status) {
-            (_, Some(status)) => status.to_string().starts_with(wanted.trim_end_matches('x')),
-            (CommandResult::Ordered, _) => wanted == "ordered",
-            (CommandResult::Duplicate { .. } | CommandResult::Reused { .. }, _) => wanted == "duplicate",
-            (CommandResult::Void { .. }, _) => wanted == "void",
-            (CommandResult::Skipped, _) => wanted == "skipped",
-            _ => false,
-        })
-    }
+/// The first word of a status filter, in lower case, as `402` of `402 Payment Required`.
+pub(super) fn status_word(typed: &str) -> String {
+    let mut words = typed.split_whitespace();
+    let first = words.next().unwrap_or_default();
+    // A second status would be ignored silently, so it makes the filter invalid.
+    let has_second = words.any(|word| word.starts_with(|character: char| character.is_ascii_digit()));
+    if has_second { typed.to_owned() } else { first.to_ascii_lowercase() }
 }
 
 fn target(path: &str, parameters: &impl Serialize) -> String {

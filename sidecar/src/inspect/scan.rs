@@ -9,6 +9,7 @@ use decree_wire::position::Position;
 
 use super::query::Error;
 use super::source::{Facts, Source};
+use super::story::NOT_INDEXED;
 use crate::backup::{copy_record, decompress};
 use crate::log::StoredEntry;
 use crate::replica::log_index::{STRIDE, Sample, weight};
@@ -38,12 +39,13 @@ pub(super) enum NoState {
 
 impl NoState {
     pub(super) fn note(self) -> String {
-        let missing = "so outcomes, calls, events and scheduled commands may be missing";
         match self {
-            Self::Gone => format!("The source lacks the settings for this part of the log, {missing}."),
-            Self::TooFar => {
-                format!("This part of the log is not indexed yet, {missing}. Ask again to index more.")
+            Self::Gone => {
+                "The source lacks the settings for this part of the log, so outcomes, calls, events and \
+                scheduled commands may be missing."
+                    .into()
             }
+            Self::TooFar => NOT_INDEXED.into(),
         }
     }
 }

@@ -3,22 +3,19 @@
 use bytes::Bytes;
 use decree_wire::attributes::{CONTENT_TYPE, TYPE_COMMAND, TYPE_HTTP, header, name};
 use decree_wire::command::{Command, Identity};
-use http::header::CONTENT_ENCODING;
-use http::{HeaderMap, HeaderValue};
 use percent_encoding::percent_decode_str;
 
 use super::story::{AddedValue, Call, Payload, Request, Response, Story};
 use super::{answer, enrichment};
 use crate::app::Outcome;
 use crate::mask;
-use crate::protocol::calls::message::{MAX_RESPONSE_BYTES, RecordedResponse};
+use crate::protocol::calls::message::RecordedResponse;
 use crate::protocol::note::CallId;
-use crate::util::decompress::decompress;
+use crate::util::readable::form::{self, FormField};
+use crate::util::readable::{self, MAX_DECOMPRESSED_BYTES, MAX_TEXT_BYTES, Readable};
 
 /// Limit on a story's events, and on each class's calls.
 pub(super) const MAX_ITEMS: usize = 64;
-const MAX_TEXT_BYTES: usize = 64 << 10;
-const MAX_BINARY_BYTES: usize = 256;
 /// Unlike [`mask::hide`], this has no hash, against which a password could be guessed.
 const HIDDEN: &str = "<hidden>";
 /// Prefixes of the request headers whose values are shown. The log does not say which others were credentials.
@@ -40,44 +37,45 @@ const PLAIN_HEADERS: [&str; 14] = [
 ];
 
 impl Payload {
-    /// Cuts a large or binary body.
+    /// Decodes the declared charset, and cuts a large or binary body.
     #[must_use]
     pub fn new(content_type: Option<&str>, body: &[u8]) -> Self {
-        let plain = str::from_utf8(body).ok().filter(|text| !text.contains('\0'));
-        let (text, limit) = match plain {
-            Some(text) => (text[..text.floor_char_boundary(MAX_TEXT_BYTES)].to_owned(), MAX_TEXT_BYTES),
-            None => (hex::encode(&body[..body.len().min(MAX_BINARY_BYTES)]), MAX_BINARY_BYTES),
-        };
+        let Readable { text, is_binary, is_cut } = Readable::new(content_type, body);
         let content_type = content_type.map(str::to_owned);
-        Self {
-            content_type,
-            bytes: body.len() as u64,
-            text,
-            binary: plain.is_none(),
-            cut: body.len() > limit,
-        }
+        Self { content_type, bytes: body.len() as u64, text, binary: is_binary, cut: is_cut }
+    }
+
+    /// Like [`Self::new`], for a body that may be compressed.
+    #[must_use]
+    pub fn decompressed(content_type: Option<&str>, content_encoding: Option<&str>, body: &[u8]) -> Self {
+        Self::new(content_type, &readable::decompressed(content_encoding, body))
+    }
+
+    /// Whether decompression may have stopped early, so that the body has more than [`Self::bytes`].
+    #[must_use]
+    pub fn may_be_larger(&self) -> bool {
+        self.bytes == MAX_DECOMPRESSED_BYTES as u64 + 1
+    }
+
+    /// The decoded fields of a URL-encoded or multipart form. Empty for any other body.
+    #[must_use]
+    pub fn form(&self) -> Vec<FormField> {
+        form::fields(self.content_type.as_deref().unwrap_or_default(), &self.text)
     }
 }
 
 impl Response {
-    /// Hides credentials, decompresses and cuts the body, and reassembles a model's stream. Names are in lower case.
+    /// Hides credentials, decodes and cuts the body, and reassembles a model's stream. Names are in lower case.
     #[must_use]
     pub fn new(status: u16, headers: &[(String, Bytes)], body: &[u8]) -> Self {
-        let values = |name: &'static str| {
-            headers.iter().filter(move |(header, _)| header == name).map(|(_, value)| value)
-        };
-        let encodings: HeaderMap = values("content-encoding")
-            .take(MAX_ITEMS)
-            .filter_map(|value| Some((CONTENT_ENCODING, HeaderValue::from_bytes(value).ok()?)))
-            .collect();
-        // A body that cannot be decompressed within the limit is shown as it is.
-        let decoded = decompress(&encodings, body, MAX_RESPONSE_BYTES).ok().flatten();
-        let body = decoded.as_deref().filter(|decoded| decoded.len() <= MAX_RESPONSE_BYTES).unwrap_or(body);
+        let mut content_types = headers.iter().filter(|(name, _)| name == CONTENT_TYPE);
+        let content_type = content_types.find_map(|(_, value)| str::from_utf8(value).ok());
+        let body = readable::decompressed(readable::content_encoding(headers).as_deref(), body);
         Self {
             status,
             headers: response_headers(headers),
-            body: Payload::new(values(CONTENT_TYPE).find_map(|value| str::from_utf8(value).ok()), body),
-            answer: answer::reassemble(&String::from_utf8_lossy(body), MAX_TEXT_BYTES),
+            body: Payload::new(content_type, &body),
+            answer: answer::reassemble(&String::from_utf8_lossy(&body), MAX_TEXT_BYTES),
         }
     }
 
@@ -154,7 +152,11 @@ pub(super) fn add_request(story: &mut Story, identity: &Identity, command: &Comm
             })
             .collect(),
         attributes: attributes.map(|(name, value)| field(name, value.as_bytes(), true)).collect(),
-        body: Payload::new(command.content_type.as_deref(), &command.payload),
+        body: Payload::decompressed(
+            command.content_type.as_deref(),
+            readable::encoding_of(command).as_deref(),
+            &command.payload,
+        ),
     });
 }
 

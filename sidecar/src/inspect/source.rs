@@ -49,6 +49,7 @@ pub(super) trait Source {
 #[derive(Clone, Debug)]
 pub(super) struct Facts {
     pub(super) positions: Range<Position>,
+    pub(super) reach: Reach,
     pub(super) lineage: Lineage,
     /// Its skips include the engine's own.
     pub(super) origin: Origin,
@@ -58,6 +59,18 @@ pub(super) struct Facts {
     pub(super) replicating: Option<BTreeSet<String>>,
     pub(super) snapshots: Vec<Manifest>,
     pub(super) index: Arc<Mutex<LogIndex>>,
+}
+
+/// What decides how far back a source reaches.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Reach {
+    Export,
+    /// The oldest of the kept snapshots.
+    Snapshots,
+    /// The period of `snapshots.retain`.
+    Retention,
+    /// The earlier part of that period is in S3, which failed with this error.
+    Unreadable(String),
 }
 
 impl Facts {

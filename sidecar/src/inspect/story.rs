@@ -7,6 +7,10 @@ use decree_wire::settings::DigestOf;
 use decree_wire::subscription::UNSENT_STATUS;
 use serde::{Deserialize, Serialize};
 
+/// The note of a search that stopped before it knew the log's state. The same search continues from there.
+pub(super) const NOT_INDEXED: &str = "This part of the log is not indexed yet, so outcomes, calls, events and scheduled \
+    commands may be missing. Ask again to index more.";
+
 /// One command, from its request to its effects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -63,12 +67,12 @@ pub struct Request {
 #[serde(rename_all = "camelCase", default)]
 pub struct Payload {
     pub content_type: Option<String>,
-    /// The size of the whole body.
+    /// The size of the whole body, after decompression.
     pub bytes: u64,
-    /// In hexadecimal if `binary`.
+    /// In hexadecimal if `binary`. In a multipart body, a description replaces each binary part.
     pub text: String,
     pub binary: bool,
-    /// `text` is only the start.
+    /// `text` is only the start of the body, or of one of its parts.
     pub cut: bool,
 }
 
@@ -232,6 +236,12 @@ impl Story {
         if let Some((story, known)) = self.classes.iter_mut().find(|story| story.class == class).zip(known) {
             *story = known;
         }
+    }
+
+    /// Whether asking the same agent again gives a more complete story.
+    #[must_use]
+    pub fn is_indexing(&self) -> bool {
+        self.notes.iter().any(|note| note == NOT_INDEXED)
     }
 
     pub(super) fn note_incomplete(&mut self, note: String) {

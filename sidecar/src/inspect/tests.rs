@@ -137,6 +137,7 @@ async fn only_delivered_commands_get_the_status_of_the_run_that_spans_them() {
     file.facts.origin.skipped.push(skipped);
 
     assert_eq!(by_id(&file, "1").await.position, of);
+    assert_eq!(by_id(&file, " \"1\" ").await.position, of);
     for (position, result) in [
         (duplicate, CommandResult::Duplicate { of }),
         (reused, CommandResult::Reused { of }),
@@ -191,7 +192,8 @@ async fn a_long_log_is_paged_and_explained_in_bounded_steps() {
     assert!(range.start > Position(0) && range.contains(&Position(9000)), "{range:?}");
     let story = at(&file, first);
     assert_eq!((story.incomplete, &story.events[0].delivery), (true, &Delivery::Unknown));
-    assert!(at(&file, Position(5010)).incomplete);
+    let unindexed = at(&file, Position(5010));
+    assert!(unindexed.incomplete && unindexed.is_indexing() && !story.is_indexing());
     assert_eq!((0..10).map(|_| at(&file, Position(5010))).find(|story| !story.incomplete), Some(indexed));
 }
 
@@ -232,7 +234,15 @@ async fn a_command_before_the_log_comes_from_a_snapshot_or_is_reported_as_trimme
     );
     assert!(!format!("{story:?}").contains("hunter2"));
     let gone = at(&file, compacted);
-    assert_eq!((gone.found_in, gone.request, gone.notes.len()), (FoundIn::Trimmed, None, 1));
+    assert_eq!((gone.found_in, gone.request, gone.notes.len()), (FoundIn::Trimmed, None, 2));
+    let horizon = &gone.notes[1];
+    assert!(
+        horizon.starts_with("Commands can be explained from position 3 (1970-01-01T00:00:00.030Z) on."),
+        "{horizon}"
+    );
+    assert_eq!(list(&scan_of(&file), &Query::default()).unwrap().notes, [horizon.as_str()]);
+    let unknown = file.story(&Lookup { id: Some("0".into()), ..Lookup::default() }).await;
+    assert!(unknown.unwrap_err().to_string().ends_with(horizon));
     assert_eq!(results(&at(&file, later)), [(CommandResult::Applied, Some(200))]);
 }
 

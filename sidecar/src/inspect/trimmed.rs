@@ -8,14 +8,14 @@ use decree_wire::settings::DigestOf;
 
 use super::query::Error;
 use super::scan::Scan;
-use super::shown;
+use super::source::Reach;
 use super::story::{ClassStory, CommandResult, FoundIn, Story};
+use super::{horizon, shown};
 use crate::snapshot::command::StoredCommand;
 use crate::snapshot::manifest::{AppState, Segment};
 
 pub(super) fn explain(scan: &Scan<'_>, story: &mut Story) -> Result<(), Error> {
     let position = story.position;
-    let start = scan.facts.positions.start;
     story.found_in = FoundIn::Trimmed;
     for (class, segments) in segments(scan, position) {
         let Some(segment) =
@@ -40,16 +40,15 @@ pub(super) fn explain(scan: &Scan<'_>, story: &mut Story) -> Result<(), Error> {
     for class_story in &mut story.classes {
         class_story.revision = scan.source.revision(&class_story.class, position);
     }
-    story.notes.push(match story.found_in {
-        FoundIn::Snapshot => format!(
-            "The log starts at position {start}, so this comes from a snapshot. It holds no events, \
-             causes, keys or order of calls."
-        ),
-        _ => format!(
-            "The log starts at position {start}, and no request was found in a snapshot. An earlier \
-             export may hold it."
-        ),
-    });
+    let found = match story.found_in {
+        FoundIn::Snapshot => {
+            "This comes from a snapshot, which holds no events, causes, keys or order of calls."
+        }
+        _ => "The request is neither in the log nor in a snapshot.",
+    };
+    story.notes.push(found.into());
+    story.notes.extend(horizon::note(scan));
+    story.incomplete |= matches!(scan.facts.reach, Reach::Unreadable(_));
     if scan.facts.origin.skipped.contains(&position) {
         story.notes.push("The command was skipped.".into());
     }

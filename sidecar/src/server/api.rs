@@ -19,6 +19,7 @@ mod decisions;
 mod drain;
 mod guard;
 mod inspect;
+mod retained;
 mod snapshots;
 mod state;
 mod subscriptions;

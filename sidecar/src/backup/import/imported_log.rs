@@ -49,8 +49,10 @@ impl Log for ImportedLog {
     async fn earliest(&self) -> Result<Position, Error> {
         let (log, first) = self.0.own_log()?;
         let state = self.0.state.borrow().clone();
-        if let State::Complete(content) = state {
-            return Ok(content.header.start());
+        match state {
+            State::Complete(content) => return Ok(content.header.start()),
+            State::Trimmed => return log.earliest().await,
+            State::Unneeded | State::Scanning(_) => {}
         }
         // A group's log starts with entries that readers never see, so only a read tells whether it was trimmed.
         let earliest = log.earliest().await?;

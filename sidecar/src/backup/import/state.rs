@@ -18,7 +18,7 @@ use crate::snapshot::Snapshots;
 use crate::snapshot::settings::Bucket;
 
 /// The engine that imports.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub(crate) engine: EngineName,
     /// The pod's name.
@@ -89,6 +89,14 @@ impl Shared {
             settings: Mutex::default(),
             failure: Mutex::default(),
         }
+    }
+
+    /// The same import over `backend`, in [`State::Trimmed`].
+    pub(super) fn trimmed(&self, backend: Arc<dyn Log>) -> Self {
+        let trimmed = Self::new(Target { backend, ..self.target.clone() });
+        trimmed.configure(self.settings.lock().clone());
+        trimmed.state.send_replace(State::Trimmed);
+        trimmed
     }
 
     pub(super) fn configure(&self, settings: Settings) {

@@ -67,7 +67,7 @@ async fn plan(agent: &Agent, source: Source, request: backup::Request) -> Result
         return Box::pin(Export::plan(source, request)).await;
     };
     let area = snapshots.staging()?;
-    let log = Arc::new(FallbackLog { local: local.clone(), s3: s3?, area: area.clone() });
+    let log = Arc::new(FallbackLog::new(local.clone(), s3?, area.clone()));
     let source = Source { log, ..source };
     match first {
         Some(first) => Box::pin(reexport::plan(source, first, area, request, std::future::pending())).await,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
+use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::response::Response;
 use bytes::Bytes;
@@ -19,6 +20,7 @@ use serde::Deserialize;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
+use super::retained;
 use super::state::ApiState;
 use crate::agent::shutdown::Phase;
 use crate::agent::{Agent, Engine};
@@ -53,9 +55,10 @@ enum StreamFormat {
 /// Opens a stream of decisions.
 pub(super) async fn stream(
     State(state): State<ApiState>,
-    Query(query): Query<StreamQuery>,
+    query: Result<Query<StreamQuery>, QueryRejection>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
+    let Query(query) = query.map_err(|error| Problem::bad_request(error.body_text()))?;
     let engine = state.agent.require_engine()?;
     let start = start_position(query.from.as_deref(), &headers)?;
     let format = stream_format(&headers);
@@ -64,11 +67,13 @@ pub(super) async fn stream(
     let Some(incarnation) = incarnation else {
         return Err(Problem::unavailable("this agent is not connected to the log yet; try again"));
     };
-    let (next, reader) = open(engine.log.as_ref(), &incarnation, start).await?;
+    let log = retained::log(&state.agent).unwrap_or_else(|| engine.log.clone());
+    let (next, reader) = open(engine.log.as_ref(), log.as_ref(), &incarnation, start).await?;
     let agent = state.agent.clone();
     let stream = Stream {
         agent,
         engine,
+        log,
         incarnation,
         reader,
         next,
@@ -134,8 +139,10 @@ async fn check_epoch(log: &dyn Log, incarnation: &Incarnation) -> Result<(), log
     )))
 }
 
+/// Only an explicit position reaches into the `retained` log, so `earliest` does not depend on S3.
 async fn open(
     log: &dyn Log,
+    retained: &dyn Log,
     incarnation: &Incarnation,
     start: StartPosition,
 ) -> Result<(Position, Box<dyn Reader>), Problem> {
@@ -150,7 +157,7 @@ async fn open(
                 if position < earliest {
                     // The gap may hold only entries that readers never see. The reader fails if it was
                     // trimmed.
-                    log.read(position).await?.next(OPEN_TIMEOUT / 2).await?;
+                    retained.read(position).await?.next(OPEN_TIMEOUT / 2).await?;
                 }
                 if position > end {
                     return Err(log::Error::LostEnd { asked: position, end });
@@ -158,7 +165,7 @@ async fn open(
                 position
             }
         };
-        Ok((from, log.read(from).await?))
+        Ok((from, retained.read(from).await?))
     };
     match timeout(OPEN_TIMEOUT, opening).await {
         Ok(reader) => Ok(reader?),
@@ -169,6 +176,7 @@ async fn open(
 struct Stream {
     agent: Agent,
     engine: Arc<Engine>,
+    log: Arc<dyn Log>,
     incarnation: Incarnation,
     reader: Box<dyn Reader>,
     /// Position at which to open a new reader if the current one fails.
@@ -207,7 +215,7 @@ impl Stream {
                 // The log is unavailable. Pause, then resume from the same position with a new reader.
                 Err(error) if error.retryable() => {
                     tokio::time::sleep(Duration::from_secs(1)).await;
-                    let log = self.engine.log.clone();
+                    let log = self.log.clone();
                     let reopening = async {
                         check_epoch(log.as_ref(), &self.incarnation).await?;
                         log.read(self.next).await

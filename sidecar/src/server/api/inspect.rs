@@ -7,6 +7,7 @@ use axum::response::{IntoResponse, Response};
 use decree_wire::document::Mode;
 use decree_wire::position::Position;
 
+use super::retained;
 use super::state::ApiState;
 use crate::agent::Agent;
 use crate::inspect::live::LiveAgent;
@@ -65,6 +66,7 @@ fn live(agent: &Agent) -> Result<LiveAgent, Problem> {
         skips: document.as_ref().map(|document| document.skips.clone()).unwrap_or_default(),
         activation: agent.features().handover.with_view(|view| view.revisions.active.clone()),
         log: engine.log.clone(),
+        retained_log: retained::log(agent),
         journal: JournalReader(engine.replica.clone()),
         snapshots: agent.features().snapshots.clone(),
     })

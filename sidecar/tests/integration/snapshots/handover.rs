@@ -180,6 +180,24 @@ fn retired_agents_forward_reads_and_writes_so_that_no_request_fails() {
 }
 
 #[test]
+fn a_retained_command_keeps_its_revision_after_a_handover_and_a_restart() {
+    let stores = prepare(|_| {});
+    stores.members.extend("retainMs", json!(3_600_000));
+    let mut stores = stores.with_standby();
+    stores.write(2);
+    stores.want("new", 2);
+    stores.until_handed_over();
+    stores.write(1);
+    stores.replace(NEW);
+    stores.app(NEW).state.length_offset.store(OFFSET, SeqCst);
+    until("the new revision is rebuilt", || stores.is_ready(NEW));
+    for (id, revision) in [("id-1", "old"), ("id-2", "new")] {
+        let story = stores.members.all[NEW].story(id);
+        assert_eq!([&story["foundIn"], &story["classes"][0]["revision"]], ["log", revision], "{story}");
+    }
+}
+
+#[test]
 fn a_write_that_waited_is_enriched_once_and_its_response_is_streamed() {
     let model = Model::start();
     let stores = prepare(|document| {

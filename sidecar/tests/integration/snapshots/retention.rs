@@ -1,4 +1,4 @@
-//! Retention on the members' volumes, and exports from stopped members.
+//! Retention on the members' volumes, the commands that it keeps explainable, and exports from stopped members.
 
 use decree_sidecar::backup::{self, Error, Point, Request};
 use decree_wire::group::Durability;
@@ -31,6 +31,31 @@ fn every_member_keeps_the_log_and_the_oldest_snapshot_of_the_period() {
     assert_eq!(stores.snapshots(1).get("restorableFrom"), Some(&Value::Null));
     let (_, export) = exports::from_running(&stores.members.all[1], &history(None));
     assert_eq!(exports::ids(&export), (0..200).map(|n| format!("id-{n}")).collect::<Vec<_>>());
+
+    let story = stores.members.all[0].story("id-1");
+    assert_eq!([&story["foundIn"], &story["request"]["body"]["text"]], ["log", "1"], "{story}");
+    assert_eq!((&story["classes"][0]["status"], &story["notes"]), (&json!(200), &json!([])));
+    assert_eq!(stores.members.all[1].story("id-1"), story, "on the member that joined later");
+    stores.restart_pods();
+    stores.until_equal();
+    for member in &stores.members.all {
+        assert_eq!(member.story("id-1"), story, "after a restart of all pods");
+    }
+}
+
+#[test]
+fn without_retention_a_story_says_how_far_back_the_log_reaches_and_what_to_set() {
+    let mut stores = Stores::new(1, |document| enable(document, 40, &endpoints())).running();
+    stores.write_snapshots(2);
+    stores.until_purged(0);
+    let story = stores.members.all[0].story("id-1");
+    let note = story["notes"][1].as_str().unwrap();
+    assert_eq!(story["foundIn"], "trimmed");
+    assert!(
+        note.starts_with("Commands can be explained from position ") && note.contains("Z) on."),
+        "{note}"
+    );
+    assert!(note.contains("set `spec.snapshots.retain`"), "{note}");
 }
 
 #[test]
@@ -38,6 +63,8 @@ fn the_history_before_the_period_is_purged_and_the_status_names_the_earliest_tim
     let mut stores = retaining(1, 1);
     stores.write_snapshots(4);
     stores.until_purged(0);
+    let notes = stores.members.all[0].story("id-1")["notes"].to_string();
+    assert!(notes.contains("raise `spec.snapshots.retain`"), "{notes}");
     let status = |time| exports::from_running(&stores.members.all[0], &history(Some(Point::Time(time)))).0;
     until("exports are accepted from exactly that time", || {
         let earliest = stores.snapshots(0)["restorableFrom"].as_i64();

@@ -394,6 +394,14 @@ impl Member {
         })
     }
 
+    /// The story of the command with this ID, once the member has found it.
+    pub(crate) fn story(&self, id: &str) -> serde_json::Value {
+        until_some("the command is explained", || {
+            let response = self.call("GET", &format!("/v1/inspect/story?id={id}"), "");
+            (response.status == 200).then(|| response.json())
+        })
+    }
+
     /// Sends a request to the local API.
     pub(crate) fn call(&self, method: &str, path: &str, body: &str) -> TestResponse {
         request(self.api(), method, path, &[], body)

@@ -1,4 +1,4 @@
-//! A member's log as an export reads it: entries that were purged locally come from the archive.
+//! A member's log as exports and searches read it: entries that were purged locally come from the archive.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use decree_wire::ancestor::Ancestor;
 use decree_wire::position::{Incarnation, Position};
+use parking_lot::Mutex;
 
 use super::read::{Archive, log_error};
 use crate::backend::raft::RaftLog;
@@ -17,15 +18,35 @@ use crate::snapshot::staging::StagingArea;
 /// The local log, preceded by the archive.
 #[derive(Clone, Debug)]
 pub(crate) struct FallbackLog {
-    pub(crate) local: RaftLog,
-    pub(crate) s3: Arc<S3Store>,
-    pub(crate) area: StagingArea,
+    local: RaftLog,
+    s3: Arc<S3Store>,
+    area: StagingArea,
+    /// The archive as it was last opened. A search opens many readers, which share its head and its downloads.
+    opened: Arc<Mutex<Option<Arc<ReadOnlyLog>>>>,
 }
 
 impl FallbackLog {
-    async fn archive(&self) -> Result<Option<ReadOnlyLog>, Error> {
+    pub(crate) fn new(local: RaftLog, s3: Arc<S3Store>, area: StagingArea) -> Self {
+        Self { local, s3, area, opened: Arc::default() }
+    }
+
+    /// Whether the group has an archive, and the member has purged entries.
+    pub(crate) fn needs_archive(&self) -> bool {
+        self.local.node.genesis.first.is_some() && self.local.node.store.first() > 0
+    }
+
+    /// The archive, if it reaches at least `end`.
+    async fn archive(&self, end: Position) -> Result<Option<Arc<ReadOnlyLog>>, Error> {
+        let reaches = |archive: &Arc<ReadOnlyLog>| archive.end() >= end;
+        let opened = self.opened.lock().clone().filter(reaches);
+        if opened.is_some() {
+            return Ok(opened);
+        }
         let archive = Archive::open(Arc::clone(&self.s3), self.area.clone()).await.map_err(log_error)?;
-        Ok(archive.filter(|archive| archive.is_part_of(&self.local.node.genesis)).map(Archive::into_log))
+        let archive = archive.filter(|archive| archive.is_part_of(&self.local.node.genesis));
+        let archive = archive.map(|archive| Arc::new(archive.into_log()));
+        self.opened.lock().clone_from(&archive);
+        Ok(archive.filter(reaches))
     }
 
     fn is_local(&self, position: Position) -> bool {
@@ -46,7 +67,8 @@ impl Log for FallbackLog {
 
     async fn earliest(&self) -> Result<Position, Error> {
         let local = self.local.earliest().await?;
-        let Some(archive) = self.archive().await? else { return Ok(local) };
+        let node = &self.local.node;
+        let Some(archive) = self.archive(node.position(node.store.first())).await? else { return Ok(local) };
         Ok(archive.earliest().await?.min(local))
     }
 
@@ -86,11 +108,12 @@ impl Reader for FallbackReader {
         if self.archive_end.is_some_and(|end| self.next >= end || self.log.is_local(self.next)) {
             self.reader = self.log.local.read(self.next).await?;
             self.archive_end = None;
+            // A stream may follow the local log for days, and must not keep the downloads.
+            *self.log.opened.lock() = None;
         }
         let mut batch = match self.reader.next(wait).await {
             Err(trimmed @ Error::Trimmed { .. }) if self.archive_end.is_none() => {
-                let archive = self.log.archive().await?.filter(|archive| archive.end() > self.next);
-                let archive = archive.ok_or(trimmed)?;
+                let archive = self.log.archive(self.next.next()).await?.ok_or(trimmed)?;
                 self.reader = archive.read(self.next).await?;
                 self.archive_end = Some(archive.end());
                 self.reader.next(wait).await?

@@ -1,9 +1,12 @@
-//! Reads the archived log for an export. It writes nothing to the bucket, and stages one segment at a time.
+//! Reads the archived log for exports and searches. It writes nothing to the bucket, and stages only the last segments
+//! that it has read.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
+use parking_lot::Mutex;
 
 use super::head::Head;
 use super::restore::decode_record;
@@ -13,12 +16,14 @@ use crate::backend::raft::storage::genesis::Genesis;
 use crate::backend::raft::types::Entry;
 use crate::log;
 use crate::snapshot::error::{Error, blocking};
-use crate::snapshot::part::PartReader;
+use crate::snapshot::part::{Part, PartReader};
 use crate::snapshot::s3::S3Store;
 use crate::snapshot::staging::{Staging, StagingArea};
 use crate::snapshot::store;
 
 const CHUNK_BYTES: usize = 1 << 20;
+/// A read starts at a checkpoint, which may lie in the segment before the wanted entry.
+const MAX_STAGED: usize = 2;
 
 /// The archive as its head described it at one time.
 #[derive(Clone, Debug)]
@@ -26,13 +31,15 @@ pub(crate) struct Archive {
     s3: Arc<S3Store>,
     area: StagingArea,
     head: Arc<Head>,
+    /// The last downloads, oldest first. Clones share them.
+    staged: Arc<Mutex<VecDeque<(Part, Staging)>>>,
 }
 
 impl Archive {
     /// Returns `None` if the bucket has no archive.
     pub(crate) async fn open(s3: Arc<S3Store>, area: StagingArea) -> Result<Option<Self>, Error> {
         let head = Head::read(&s3).await?;
-        Ok(head.map(|head| Self { s3, area, head: Arc::new(head) }))
+        Ok(head.map(|head| Self { s3, area, head: Arc::new(head), staged: Arc::default() }))
     }
 
     /// Whether it has entries, and all of them are in the log of `genesis`.
@@ -51,6 +58,21 @@ impl Archive {
         let head = Arc::clone(&self.head);
         let checkpoints = head.retained.checkpoints.iter().cloned().chain([head.checkpoint()]).collect();
         ReadOnlyLog::new(head.genesis.clone().into(), checkpoints, head.next(), Box::new(self))
+    }
+
+    /// Downloads a segment, unless it is among the last ones.
+    async fn fetch(&self, part: &Part) -> Result<Staging, Error> {
+        if let Some((_, staging)) = self.staged.lock().iter().find(|(staged, _)| staged == part) {
+            return Ok(staging.clone());
+        }
+        let staging = self.area.create()?;
+        store::fetch(&*self.s3, part, &staging).await?;
+        let mut staged = self.staged.lock();
+        if staged.len() == MAX_STAGED {
+            staged.pop_front();
+        }
+        staged.push_back((part.clone(), staging.clone()));
+        Ok(staging)
     }
 }
 
@@ -96,11 +118,10 @@ impl Cursor {
 
     /// Downloads the segment with the next entry.
     async fn stage(&mut self) -> Result<(Staging, PartReader, u64), log::Error> {
-        let staging = self.archive.area.create().map_err(|error| log_error(error.into()))?;
         loop {
             let LogSegment { part, last, .. } = self.segment()?;
-            let missing = match store::fetch(&*self.archive.s3, &part, &staging).await {
-                Ok(()) => {
+            let missing = match self.archive.fetch(&part).await {
+                Ok(staging) => {
                     let reader =
                         PartReader::open(&staging, &part).map_err(|error| log_error(error.into()))?;
                     return Ok((staging, reader, last.index));

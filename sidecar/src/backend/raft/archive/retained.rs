@@ -1,4 +1,4 @@
-//! The part of the archive that only exports read: the entries before the head's start. No I/O.
+//! The part of the archive that only exports and searches read: the entries before the head's start. No I/O.
 
 use std::ops::Range;
 
