@@ -17,6 +17,7 @@ mod engine;
 mod explanation;
 mod export;
 mod history;
+mod indexing;
 mod subscriptions;
 
 #[cfg(not(decree_quickstart))]
@@ -28,6 +29,7 @@ pub(crate) use engine::{Engine, Snapshot};
 pub(crate) use explanation::{ClassResponses, Divergence, Explanation};
 use export::Export;
 pub(crate) use history::is_not_found;
+pub(crate) use indexing::until_indexed;
 pub(crate) use subscriptions::Accepted;
 
 /// The IDs of the flags in [`Options`].

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 mod text;
 
-use crate::client::source::{self, Explanation, Source, Target};
+use crate::client::source::{self, Explanation, Source, Target, until_indexed};
 use crate::dev::replay::response::{self, ReplayOptions, Replayed};
 use crate::util::object_name;
 use crate::util::output::Output;
@@ -62,12 +62,17 @@ pub(crate) async fn run(target: &Target, options: &Options) -> Result<()> {
     });
     let export = export.transpose()?;
     let engine = source.engine(&name).await?;
-    let explanation = if options.id || options.id_source.is_some() {
-        let lookup = Lookup { position: None, id: Some(command.clone()), source: options.id_source.clone() };
-        engine.explain(&lookup).await?
-    } else {
-        engine.find(command).await?
+    let search = async || {
+        if options.id || options.id_source.is_some() {
+            let lookup =
+                Lookup { position: None, id: Some(command.clone()), source: options.id_source.clone() };
+            engine.explain(&lookup).await
+        } else {
+            engine.find(command).await
+        }
     };
+    let explanation =
+        Box::pin(until_indexed(search, |found: &Explanation| found.story.is_indexing())).await?;
     let replayed = match export {
         Some(export) => {
             let replay = response::run(export.input.path(), explanation.story.position, &options.replay);

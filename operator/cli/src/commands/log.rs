@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use decree_sidecar::inspect::{Query, Row};
+use decree_sidecar::inspect::{Page, Query, Row};
 use decree_wire::position::Position;
 use tokio::time::{Instant, sleep, timeout};
 
 mod filter;
 
-use crate::client::sidecar::entry::Entry;
+use crate::client::sidecar::entry::{Entries, Entry};
 use crate::client::sidecar::status_code;
-use crate::client::source::{self, Engine, Source, Target};
+use crate::client::source::{self, Agent, Engine, Source, Target, until_indexed};
 use crate::util::object_name;
 use crate::util::output::{self, Output, excerpt};
 use filter::Filter;
@@ -98,9 +98,43 @@ fn with_advice(error: anyhow::Error) -> anyhow::Error {
     }
 }
 
+/// Returns where the retained log starts. Says so if it is trimmed, unless `from` is within it.
+async fn note_start(engine: &Engine, from: Option<Position>) -> Result<u64> {
+    let page = Box::pin(engine.start(from)).await?;
+    print_notes(&page);
+    Ok(page.earliest.0)
+}
+
+fn print_notes(page: &Page) {
+    for note in &page.notes {
+        output::note(&format!("note: {note}"));
+    }
+}
+
+/// Streams the retained log. A stream from `earliest` would leave out the entries that only S3 has.
+async fn open_at_start(engine: &Engine, agent: &Agent) -> Result<Entries> {
+    let start = note_start(engine, None).await.inspect_err(|error| {
+        output::note(&format!("note: cannot find the start of the retained log: {error:#}"));
+    });
+    match agent.connect().await?.entries(start.ok()).await {
+        // The log was trimmed meanwhile.
+        Err(error) if status_code(&error) == Some(410) => {
+            let start = note_start(engine, None).await?;
+            agent.connect().await?.entries(Some(start)).await
+        }
+        opened => opened,
+    }
+}
+
 impl Reader<'_> {
     async fn read(&mut self, engine: &Engine) -> Result<End> {
-        match (self.options.filter.query(self.next), &engine.export) {
+        let query = self.options.filter.query(self.next);
+        if self.connected.is_none() && (query.is_some() || self.next.is_some()) {
+            let from = query.as_ref().map_or(self.next.map(Position), |query| query.from);
+            // If this fails, the read below says why.
+            note_start(engine, from).await.ok();
+        }
+        match (query, &engine.export) {
             (Some(query), _) => Box::pin(self.read_pages(engine, query)).await,
             (None, Some(export)) => {
                 let positions = Position(self.next.unwrap_or_default())..export.summary().last.next();
@@ -114,7 +148,7 @@ impl Reader<'_> {
     async fn read_pages(&mut self, engine: &Engine, mut query: Query) -> Result<End> {
         let started = Instant::now();
         loop {
-            let page = engine.page(&query).await?;
+            let page = Box::pin(until_indexed(async || engine.page(&query).await, Page::is_indexing)).await?;
             self.connected = Some(Instant::now());
             if !self.print_rows(engine, &page.commands).await? {
                 return Ok(End::Done);
@@ -124,13 +158,11 @@ impl Reader<'_> {
             ensure!(!is_stuck, "the search makes no progress. {}", page.notes.join(" "));
             query.from = query.from.max(next);
             self.next = query.from.map(|position| position.0);
+            if page.is_indexing() || page.next.is_none() && !self.options.follow {
+                print_notes(&page);
+            }
             match (self.options.follow, page.next) {
-                (false, None) => {
-                    for note in &page.notes {
-                        output::note(&format!("note: {note}"));
-                    }
-                    return Ok(End::Done);
-                }
+                (false, None) => return Ok(End::Done),
                 // A busy log would otherwise never end.
                 (false, Some(_)) => query.before = query.before.or(Some(page.head)),
                 (true, None) if started.elapsed() > IDLE_TIMEOUT => return Ok(End::Idle),
@@ -165,7 +197,10 @@ impl Reader<'_> {
             Some(replica) if status.is_active() => replica.head,
             _ => None,
         };
-        let mut entries = agent.connect().await?.entries(self.next).await?;
+        let mut entries = match self.next {
+            Some(next) => agent.connect().await?.entries(Some(next)).await?,
+            None => Box::pin(open_at_start(engine, agent)).await?,
+        };
         while self.options.follow || head.is_none() || self.next < head {
             let is_behind = status.furthest().is_some_and(|position| self.next <= Some(position));
             let limit = match (self.options.follow, is_behind) {

@@ -1,10 +1,15 @@
 //! `decree explain`, `log` and `status` on a running `decree dev` and on its export.
 
+use std::io::Write;
 use std::path::Path;
 
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use serde_json::{Value, json};
 
-use crate::support::{ORDERS, example, run, start};
+use crate::support::{
+    ENGINE, LIMITS, ORDERS, client, example, page_url, run, start, take_snapshot, write_manifest,
+};
 use crate::wait::wait_for;
 
 const DEV: &str = "--state-dir=state";
@@ -99,10 +104,75 @@ fn check_filters(directory: &Path, source: &str, log: &[Value]) {
         (vec!["--since=2001-01-01T00:00:00Z", kind.as_str()], log),
         (vec!["--until=2001-01-01T00:00:00Z"], &log[..0]),
         (vec!["--type=other"], &log[..0]),
+        (vec!["--path= post http://localhost:8080/Pay", "--status=4XX"], &log[1..2]),
+        (vec!["--id= a/b&c "], &log[2..3]),
     ] {
         let arguments = [vec!["log", source], filters].concat();
         assert_eq!(values(directory, &arguments), expected, "{arguments:?}");
     }
+}
+
+#[test]
+fn explain_log_and_the_page_decode_the_same_bodies() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let session = start(directory, &["--replicate=POST /", "--agents=1", &example("credit")]);
+    let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
+    gzip.write_all(b"quince \x1b[2J").unwrap();
+    let gzip = gzip.finish().unwrap();
+    let upload = b"--x\r\nContent-Disposition: form-data; name=f; filename=a.png\r\n\r\n\x89\0\r\n--x--\r\n";
+    // The content type and encoding, the body, and what a story and the list show of it.
+    let cases: [(&str, &str, &[u8], &str, &str); 4] = [
+        ("text/plain; charset=Shift_JIS", "identity", b"\x82\xb3\x82\xad\x82\xe7", "さくら", "さくら"),
+        ("text/plain", "gzip", &gzip, r"quince \u{1b}[2J", r"quince \u{1b}[2J"),
+        ("application/x-www-form-urlencoded", "identity", b"to=Zo%C3%AB%1B", r"Zoë\u{1b}", r"to=Zoë\u{1b}"),
+        ("multipart/form-data; boundary=x", "identity", upload, "File f (a.png)", "f=@a.png"),
+    ];
+    let engine = session.agents().unwrap()[0].status().unwrap()["engine"].as_str().unwrap().to_owned();
+    for (id, (content_type, encoding, body, in_story, in_list)) in cases.into_iter().enumerate() {
+        let id = format!("k{id}");
+        let request = client().post(format!("{}/caf%C3%A9", session.url)).header("Idempotency-Key", &id);
+        request.header("Content-Type", content_type).header("Content-Encoding", encoding).send(body).unwrap();
+        let url = format!("{}command?engine={engine}&id={id}", page_url(&session));
+        let page = client().get(url).call().unwrap().body_mut().read_to_string().unwrap();
+        assert_plain(&page);
+        for (shown, expected) in [
+            (page, in_story),
+            (text(directory, &["explain", DEV, &id]), in_story),
+            (text(directory, &["log", DEV, "--path=café", "--id", &id]), in_list),
+        ] {
+            assert!(shown.contains(expected), "{expected}: {shown}");
+        }
+    }
+}
+
+#[test]
+fn a_trimmed_log_says_how_far_back_it_reaches() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let snapshots = "    snapshot: {http: {save: /state, load: /restore}}\n  snapshots: {keep: 1}\n";
+    let manifest = write_manifest(directory, &format!("{ENGINE}{snapshots}"));
+    std::fs::write(directory.join("code"), "100").unwrap();
+    let session = start(directory, &[&manifest, "--agents=1", "--", "python3", LIMITS, "code"]);
+    session.write("POST", "/pay", "old", "50").unwrap();
+    take_snapshot(&session);
+    wait_for("the trim", || Ok(explain(directory, &[DEV, "old"])["foundIn"] == "trimmed"));
+    session.write("POST", "/pay", "new", "5").unwrap();
+    for command in [
+        &["explain", "old"][..],
+        &["explain", "unknown"],
+        &["log"],
+        &["log", "--from=1"],
+        &["log", "--path=/"],
+    ] {
+        let (_, output, error) = run(directory, &[command, &[DEV]].concat());
+        let said = format!("{output}{error}");
+        assert!(
+            said.contains("explained from position") && said.contains("set `spec.snapshots.retain`"),
+            "{command:?}: {said}"
+        );
+    }
+    assert_eq!(values(directory, &["log", DEV])[0]["id"], "new");
 }
 
 #[test]

@@ -1,7 +1,10 @@
 //! Log entries as `GET /v1/decisions` streams them, and their one-line description.
 
 use anyhow::{Context, Result, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::BytesMut;
+use decree_sidecar::inspect::Payload;
 use decree_wire::attributes::{TYPE_CONTROL_PREFIX, TYPE_SCHEDULE, TYPE_TOTALS};
 use decree_wire::command::{Command, Request};
 use decree_wire::settings::Settings;
@@ -12,6 +15,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::note;
+use crate::render::body;
 use crate::util::output::excerpt;
 
 /// More than the largest payload in a stream takes with JSON escapes.
@@ -32,6 +36,7 @@ pub(crate) struct Entry {
     method: Option<String>,
     target: String,
     contenttype: Option<String>,
+    contentencoding: Option<String>,
     data: Option<Box<RawValue>>,
     data_base64: Option<String>,
     #[serde(rename = "omittedBytes")]
@@ -134,6 +139,17 @@ impl Entry {
         }
     }
 
+    fn body(&self) -> Payload {
+        let bytes = match (&self.data, &self.data_base64) {
+            (Some(data), _) => serde_json::from_str::<String>(data.get())
+                .unwrap_or_else(|_| data.get().to_owned())
+                .into_bytes(),
+            (None, Some(encoded)) => STANDARD.decode(encoded).unwrap_or_default(),
+            (None, None) => Vec::new(),
+        };
+        Payload::decompressed(self.contenttype.as_deref(), self.contentencoding.as_deref(), &bytes)
+    }
+
     /// The request or the type, followed by the start of the payload.
     pub(crate) fn describe(&self) -> String {
         if self.is_control()
@@ -149,12 +165,9 @@ impl Entry {
                 self.subscription.as_ref().map_or_else(|| self.kind.clone(), SubscriptionRecord::describe)
             }
         };
-        let payload = match (&self.data, &self.data_base64, self.omitted_bytes) {
-            (Some(data), ..) => serde_json::from_str(data.get()).unwrap_or_else(|_| data.get().to_owned()),
-            (_, Some(base64), _) => format!("({} bytes, binary)", base64.trim_end_matches('=').len() * 3 / 4),
-            (_, _, Some(bytes)) => format!("({bytes} bytes)"),
-            (None, None, None) => String::new(),
-        };
+        let payload = self
+            .omitted_bytes
+            .map_or_else(|| body::summary(&self.body()), |bytes| format!("({bytes} bytes)"));
         let head = excerpt(&head, EXCERPT_LENGTH);
         let payload = excerpt(payload.trim(), EXCERPT_LENGTH);
         format!("{head} {payload}").trim_end().to_owned()
@@ -222,6 +235,14 @@ mod tests {
             ),
             (r#"{"id":"a","method":"DELETE","target":"/p"}"#, "DELETE /p"),
             (r#"{"id":"a","type":"order","data_base64":"/w=="}"#, "order (1 bytes, binary)"),
+            (
+                r#"{"type":"order","contenttype":"text/plain; charset=latin1","data_base64":"Wm/r"}"#,
+                "order Zoë",
+            ),
+            (
+                r#"{"type":"order","contentencoding":"deflate","data_base64":"eJwrLM3MS04FAAkOAoY="}"#,
+                "order quince",
+            ),
             (r#"{"id":"a","type":"order","omittedBytes":2000000}"#, "order (2000000 bytes)"),
             (
                 r#"{"subscription":{"name":"a","causes":[4]},"data":1}"#,

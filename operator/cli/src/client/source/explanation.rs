@@ -79,7 +79,7 @@ impl Engine {
     /// Takes a number as a position, and as an ID if the source has no such position.
     pub(crate) async fn find(&self, text: &str) -> Result<Explanation> {
         let by_id = Lookup { id: Some(text.into()), ..Lookup::default() };
-        let Ok(position) = text.parse::<u64>() else { return self.explain(&by_id).await };
+        let Ok(position) = text.trim().parse::<u64>() else { return self.explain(&by_id).await };
         match self.explain(&Lookup { position: Some(Position(position)), ..Lookup::default() }).await {
             Err(error) if is_not_found(&error) => {
                 self.explain(&by_id).await.map_err(|other| if is_not_found(&other) { error } else { other })

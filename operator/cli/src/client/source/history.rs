@@ -34,6 +34,11 @@ impl Engine {
         }
     }
 
+    /// A page without commands. It says where the retained log starts, and why if that is after `from`.
+    pub(crate) async fn start(&self, from: Option<Position>) -> Result<Page> {
+        self.page(&Query { from, before: Some(Position(0)), ..Query::default() }).await
+    }
+
     /// An outcome's event has its command's ID. Without a source, that ID means the first command of such a chain.
     pub(super) async fn story(&self, lookup: &Lookup) -> Result<Story> {
         let mut story = Box::pin(self.merged_story(lookup)).await?;
@@ -83,6 +88,7 @@ impl Engine {
                     }
                     story = other;
                 }
+                Ok(other) if other.is_indexing() => {}
                 Ok(other) => story.merge_class(class, other),
                 Err(error) if is_not_found(&error) => {}
                 Err(error) => {

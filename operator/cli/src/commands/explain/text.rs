@@ -10,7 +10,8 @@ use decree_wire::delivery::format_time;
 
 use crate::client::source::{ClassResponses, Explanation};
 use crate::dev::replay::response::Replayed;
-use crate::util::output::{excerpt, size};
+use crate::render::body::{field_title, whole_size};
+use crate::util::output::excerpt;
 
 const HASH_LENGTH: usize = 12;
 
@@ -76,14 +77,21 @@ impl Text {
     }
 
     fn payload(&mut self, depth: usize, payload: &Payload) {
-        self.quote(depth, &payload.text);
+        let fields = payload.form();
+        if fields.is_empty() {
+            self.quote(depth, &payload.text);
+        }
+        for field in &fields {
+            self.line(depth, &format!("{}:", field_title(field)));
+            self.quote(depth, &field.text);
+        }
         let note = match (payload.binary, payload.cut) {
             (false, false) => return,
             (false, true) => "cut",
             (true, false) => "binary, in hexadecimal",
             (true, true) => "binary, in hexadecimal, cut",
         };
-        self.line(depth, &format!("({}, {note})", size(payload.bytes)));
+        self.line(depth, &format!("({}, {note})", whole_size(payload)));
     }
 
     fn summary(&mut self, story: &Story) {

@@ -16,9 +16,12 @@ pub(super) struct Filter {
     /// Only commands at or before this position or time
     #[arg(long, value_name = "POSITION|TIME", value_parser = point, conflicts_with_all = ["all", "follow"])]
     until: Option<Point>,
-    /// Only requests whose path and query begin with this
+    /// Only requests that begin with this path or URL, optionally after a method, as in 'POST /pay'
     #[arg(long, value_name = "PREFIX", conflicts_with = "all")]
     path: Option<String>,
+    /// Only commands with this ID
+    #[arg(long, conflicts_with = "all")]
+    id: Option<String>,
     /// Only commands with this CloudEvents type
     #[arg(long = "type", value_name = "TYPE", conflicts_with = "all")]
     kind: Option<String>,
@@ -41,6 +44,7 @@ impl Filter {
             since: time(&self.since),
             until: time(&self.until),
             path: self.path.clone(),
+            id: self.id.clone(),
             kind: self.kind.clone(),
             status: self.status.clone(),
             ..Query::default()

@@ -2,9 +2,11 @@
 
 use std::sync::LazyLock;
 
+use decree_sidecar::inspect::Payload;
 use decree_sidecar::mask;
 use decree_wire::attributes::header::{ABORTED, STREAM_STOPPED};
 use decree_wire::digest_ignore;
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use regex::{Captures, Regex};
 use serde::{Deserialize, Serialize};
 
@@ -27,12 +29,16 @@ impl Response {
         let masked = |(name, value): (&http::HeaderName, &http::HeaderValue)| {
             (name.to_string(), mask::header_value(name.as_str(), value.as_bytes()))
         };
-        let binary =
-            |_| format!("({} bytes, binary, {})", body.len(), mask::hide(&body.escape_ascii().to_string()));
+        let header = |name: http::HeaderName| head.headers.get(name)?.to_str().ok();
+        let decoded = |_| match Payload::decompressed(header(CONTENT_TYPE), header(CONTENT_ENCODING), body) {
+            Payload { text, binary: false, cut: false, .. } => text,
+            // The hash keeps all of the body comparable.
+            _ => format!("({} bytes, binary, {})", body.len(), mask::hide(&body.escape_ascii().to_string())),
+        };
         Self {
             status: head.status.as_u16(),
             headers: head.headers.iter().map(masked).collect(),
-            data: std::str::from_utf8(body).map_or_else(binary, str::to_owned),
+            data: std::str::from_utf8(body).map_or_else(decoded, str::to_owned),
             omitted_bytes: None,
         }
     }
@@ -92,6 +98,15 @@ pub(crate) fn excerpts(texts: impl Iterator<Item = String>, length: usize) -> Ve
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_body_is_compared_in_its_declared_charset() {
+        let response =
+            http::Response::builder().header(CONTENT_TYPE, "text/html; charset=ISO-8859-1").body(());
+        let (head, ()) = response.unwrap().into_parts();
+        assert_eq!(Response::new(&head, b"Zo\xeb").data, "Zoë");
+        assert!(Response::new(&head, b"\xeb\0").data.starts_with("(2 bytes, binary, "));
+    }
 
     #[test]
     fn a_difference_late_in_a_long_text_is_shown() {

@@ -56,7 +56,7 @@ pub(in crate::ui) fn render(engine: &EngineName, explanation: &Explanation) -> C
             @for event in &story.events { (event_step(engine, event)) }
         }
     };
-    Content { is_live: may_change(story), ..Content::live(&title, body) }
+    Content { is_live: may_change(story) || story.is_indexing(), ..Content::live(&title, body) }
 }
 
 fn may_change(story: &Story) -> bool {

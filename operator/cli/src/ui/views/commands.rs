@@ -15,7 +15,7 @@ const ID_LENGTH: usize = 36;
 /// Each filter's parameter, label, input type and placeholder.
 const FILTERS: [[&str; 4]; 6] = [
     ["id", "ID", "text", ""],
-    ["path", "Path prefix", "text", "/v1/"],
+    ["path", "Path prefix", "text", "/v1/ or POST /v1/"],
     ["type", "Type", "text", ""],
     ["status", "Status", "text", "402, 4xx, skipped"],
     ["since", "Since (UTC)", "datetime-local", ""],
@@ -46,8 +46,8 @@ pub(in crate::ui) fn render(engine: &EngineName, parameters: &Parameters, page: 
             }
         }
     };
-    // A scan that has reached its limit is too costly to repeat.
-    let is_live = is_newest && !page.incomplete;
+    // A scan that has reached its limit is too costly to repeat, unless the next one gets further.
+    let is_live = is_newest && !page.incomplete || page.is_indexing();
     Content { is_live, controls: filters(engine, parameters), ..Content::live("Commands", body) }
 }
 

@@ -3,9 +3,9 @@
 use decree_sidecar::inspect::{Answer, Payload, Response};
 use maud::{Markup, html};
 
+use crate::render::body::{field_title, whole_size};
 use crate::render::html::body::formatted;
 use crate::render::html::{fact, table};
-use crate::util::output::size;
 
 /// A collapsed table of names and values.
 pub(super) fn pairs(title: &str, items: &[(String, String)]) -> Markup {
@@ -20,12 +20,21 @@ pub(super) fn pairs(title: &str, items: &[(String, String)]) -> Markup {
 }
 
 pub(super) fn payload(body: &Payload) -> Markup {
+    let fields = body.form();
     html! {
-        @if !body.text.is_empty() || !body.cut { (formatted(&body.text)) }
+        @if !fields.is_empty() {
+            @for field in &fields {
+                h3 { (field_title(field)) }
+                @if field.text.is_empty() { p.muted { "Empty" } } @else { (formatted(&field.text)) }
+            }
+            details { summary { "Unformatted form" } pre { (body.text) } }
+        } @else if !body.text.is_empty() || !body.cut {
+            (formatted(&body.text))
+        }
         @if body.binary || body.cut {
             p.muted {
                 @if body.binary { "Binary data, shown in hexadecimal. " }
-                @if body.cut { "Cut: the whole body has " (size(body.bytes)) "." }
+                @if body.cut { "Cut: the whole body has " (whole_size(body)) "." }
             }
         }
     }
