@@ -43,6 +43,8 @@ mod upgrade;
 use authorize::Authorizer;
 use exceptions::Verdict;
 use forward::Forwarder;
+#[doc(hidden)]
+pub use jwt::KeySet;
 use pool::Destination;
 use relay::Relay;
 use rules::Cause;

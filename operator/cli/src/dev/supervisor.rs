@@ -26,8 +26,9 @@ const MIN_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Longer than an election takes by default, so that killing the leader shows a failover.
 const SIDECAR_RESTART_DELAY: Duration = Duration::from_secs(3);
-/// A log filter for the error with which a sidecar exits. The monitor reports all other problems.
-const FATAL_ERRORS: &str = "off,decree_sidecar::runtime::process=error";
+/// A log filter for the error with which a sidecar exits, and for refused tokens. The monitor reports all other problems.
+const QUIET_FILTER: &str =
+    "off,decree_sidecar::runtime::process=error,decree_sidecar::server::proxy::jwt=warn";
 /// A sidecar that fails sooner than this is misconfigured.
 const SIDECAR_STARTUP: Duration = Duration::from_secs(5);
 
@@ -231,7 +232,7 @@ impl<'a> Supervisor<'a> {
         {
             command.env_remove(name);
         }
-        let filter = if self.verbose { "info,openraft=error" } else { FATAL_ERRORS };
+        let filter = if self.verbose { "info,openraft=error" } else { QUIET_FILTER };
         command.env("DECREE_LOG", std::env::var_os("DECREE_LOG").unwrap_or(filter.into()));
         command.envs(launch.environment.iter().cloned()).arg("--");
         command.envs(agent.revision.borrow().clone().map(|revision| (REVISION_VARIABLE, revision)));

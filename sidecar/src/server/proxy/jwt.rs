@@ -9,13 +9,17 @@ use crate::config::credentials::LoadedJwt;
 
 mod cache;
 mod crypto;
+mod jwk;
 mod keys;
 mod refusal;
+mod report;
 mod source;
 mod token;
 
 use cache::KeyCache;
+pub use keys::KeySet;
 use refusal::Refusal;
+use report::Reporter;
 use source::Source;
 use token::Token;
 
@@ -23,6 +27,9 @@ use token::Token;
 pub(super) struct Verifier {
     /// The keys outlive any change of the configuration that keeps their source.
     cache: Mutex<Option<(Source, Arc<KeyCache>)>>,
+    /// Separate, so that a flood of forged tokens cannot hide the reports on the issuer's own.
+    signed: Reporter,
+    unsigned: Reporter,
 }
 
 impl Verifier {
@@ -39,13 +46,24 @@ impl Verifier {
         let token = Token::parse(headers)?;
         let cache = self.cache_for(jwt);
         let verified = match cache.current().map(|keys| token.verify(&keys, &jwt.settings)) {
-            None | Some(Err(Refusal::UnknownKey)) => {
-                let keys = cache.refresh().await.map_err(Refusal::NoKeys)?;
+            None | Some(Err(Refusal::UnknownKey { .. })) => {
+                let keys = cache.refresh().await.ok_or(Refusal::NoKeys)?;
                 token.verify(&keys, &jwt.settings)
             }
             Some(verified) => verified,
         };
-        verified.map(Some)
+        verified.map(Some).inspect_err(|refusal| self.report(refusal))
+    }
+
+    /// Logs what the client is not told.
+    fn report(&self, refusal: &Refusal) {
+        match refusal {
+            Refusal::UnknownKey { diagnosis } => self.unsigned.warn(format!("refused a token: {diagnosis}")),
+            Refusal::Claim { found, expected } => {
+                self.signed.warn(format!("refused a token: it has {found}, but needs {expected}"));
+            }
+            _ => {}
+        }
     }
 
     fn cache_for(&self, jwt: &LoadedJwt) -> Arc<KeyCache> {

@@ -21,6 +21,10 @@ use crate::wait::until;
 
 const DISCOVERY: &str = "/.well-known/openid-configuration";
 const WRITER: &str = "system:serviceaccount:shop:writer";
+const NO_KEYS: &str =
+    "the request was not ordered, because the issuer's keys are unavailable; the sidecar's log says why";
+const UNSIGNED: &str =
+    "the token is not signed with any key that the sidecar can use; its log has the details";
 
 struct Key {
     id: &'static str,
@@ -40,7 +44,7 @@ impl Key {
         let x = BASE64.encode(x);
         let y = BASE64.encode(y);
         let key = json!({"use": "sig", "kty": "EC", "kid": self.id, "crv": "P-256", "alg": "ES256", "x": x, "y": y});
-        json!({"keys": [{"kty": "unknown"}, key]})
+        json!({"keys": [{"kty": "EC", "kid": "coin", "crv": "secp256k1"}, key]})
     }
 
     fn sign(&self, claims: &Value) -> String {
@@ -93,6 +97,19 @@ fn assert_write(proxied: &Proxied, token: &str, status: u16, text: &str) {
     assert_eq!(response.header("decree-position").is_some(), status == 200, "{text}");
 }
 
+/// Checks that the sidecar logs `details`, and tells the client no more than `text`.
+#[track_caller]
+fn assert_reported(proxied: &Proxied, token: &str, status: u16, text: &str, details: &str) {
+    let response = proxied.post("/w", &[("authorization", format!("Bearer {token}").as_str())], "");
+    assert_eq!(response.status, status, "{details}: {}", response.body);
+    assert_eq!(response.json()["detail"], text);
+    until(&format!("the log has {details}"), || {
+        let output = proxied.member().output();
+        let mut lines = output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        lines.any(|line| line["message"].as_str().is_some_and(|message| message.contains(details)))
+    });
+}
+
 #[test]
 fn only_a_valid_service_account_token_writes_and_no_client_can_set_the_subject() {
     let key = Key::new("a");
@@ -117,7 +134,7 @@ fn only_a_valid_service_account_token_writes_and_no_client_can_set_the_subject()
     });
     let valid = claims(issuer);
     let token = key.sign(&valid);
-    assert_write(&proxied, &token, 502, "recreate the pod");
+    assert_reported(&proxied, &token, 502, NO_KEYS, "recreate the pod");
     std::fs::write(directory.path().join("ca.crt"), &api_server.ca).unwrap();
     std::fs::write(directory.path().join("token"), "of-the-pod\n").unwrap();
 
@@ -145,12 +162,6 @@ fn only_a_valid_service_account_token_writes_and_no_client_can_set_the_subject()
         (with("sub", json!("system:serviceaccount:ci:a\r\nb")), 401, "a header cannot carry"),
         (with("exp", json!(get_current_timestamp() - 3600)), 401, "has expired"),
         (with("nbf", json!(get_current_timestamp() + 3600)), 401, "not valid yet"),
-        (with("aud", json!("other")), 401, "audiences"),
-        (with("iss", json!("other")), 401, "another issuer"),
-        (with("exp", Value::Null), 401, "lacks"),
-        (with("aud", Value::Null), 401, "lacks"),
-        (with("iss", json!(1)), 401, "lacks"),
-        (Key::new("a").sign(&valid), 401, "not signed with any key"),
         (format!("{}.", encode(&json!({"alg": "ES256"}), &valid)), 401, "not signed with any key"),
         (format!("{}.", encode(&json!({"alg": "none"}), &valid)), 401, "public-key signature"),
         (key.sign_as(&json!({"alg": "HS256"}), &valid), 401, "public-key signature"),
@@ -159,7 +170,32 @@ fn only_a_valid_service_account_token_writes_and_no_client_can_set_the_subject()
     ] {
         assert_write(&proxied, &token, status, text);
     }
-    assert!(!proxied.member().output().contains(&token));
+    for (claim, value, found, needed) in [
+        ("aud", json!("api://policy"), r#"aud "api://policy""#, r#"one of the audiences ["policy"]"#),
+        ("aud", Value::Null, "no aud", r#"one of the audiences ["policy"]"#),
+        ("iss", json!("other"), r#"iss "other""#, r#"the issuer "the cluster's issuer""#),
+        ("iss", json!(1), "iss 1", r#"the issuer "the cluster's issuer""#),
+        ("iss", Value::Null, "no iss", r#"the issuer "the cluster's issuer""#),
+        ("sub", Value::Null, "no sub", "a string"),
+        ("exp", Value::Null, "no exp", "a Unix time"),
+    ] {
+        let text = format!("the token has {found}; the sidecar's log says what it needs");
+        assert_reported(&proxied, &with(claim, value), 401, &text, &format!("{found}, but needs {needed}"));
+    }
+    for (token, details) in [
+        (Key::new("a").sign(&valid), r#"no key verifies the signature: key "a" is for [ES256]"#),
+        (format!("{token}!"), r#"no key verifies the signature: key "a" is for [ES256]"#),
+        (Key::new("coin").sign(&valid), r#"signature: key "coin" has the curve "secp256k1""#),
+        (
+            Key::new("b").sign(&claims("other")),
+            r#"kid "b" and, unverified, iss "other". For the issuer "the cluster's issuer", the key set has no such key"#,
+        ),
+    ] {
+        assert_reported(&proxied, &token, 401, UNSIGNED, details);
+    }
+    let output = proxied.member().output();
+    assert_eq!(output.matches("cannot use every key").count(), 1, "{output}");
+    assert!(token.split('.').all(|part| !output.contains(part)), "{output}");
 }
 
 #[test]
@@ -184,12 +220,12 @@ fn keys_follow_a_rotation_and_outlast_an_outage_but_not_a_change_of_issuer() {
     });
     let [old_token, new_token] = [&old, &new].map(|key| key.sign(&claims(&issuer)));
 
-    assert_write(&proxied, &old_token, 502, "status 503");
+    assert_reported(&proxied, &old_token, 502, NO_KEYS, "status 503");
     *published.lock() = Some(old.jwks());
     assert_write(&proxied, &old_token, 200, &format!("x-user={WRITER}"));
 
     *published.lock() = None;
-    assert_write(&proxied, &new_token, 502, "status 503");
+    assert_write(&proxied, &new_token, 502, NO_KEYS);
     assert_write(&proxied, &old_token, 200, WRITER);
 
     *published.lock() = Some(new.jwks());
@@ -203,5 +239,5 @@ fn keys_follow_a_rotation_and_outlast_an_outage_but_not_a_change_of_issuer() {
     until("the new issuer is accepted", || {
         proxied.post("/w", &[("authorization", bearer.as_str())], "").status == 200
     });
-    assert_write(&proxied, &new_token, 401, "another issuer");
+    assert_write(&proxied, &new_token, 401, "the token has iss");
 }

@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::keys::KeySet;
+use super::report::{Reporter, quote};
 use crate::util::task;
 
 /// Bounds how long a key stays valid after the issuer has removed it.
@@ -31,8 +32,8 @@ struct State {
     keys: Option<(Instant, Arc<KeySet>)>,
     /// The start of the last finished fetch.
     attempted: Option<Instant>,
-    /// Why that fetch failed.
-    error: Option<String>,
+    has_failed: bool,
+    reporter: Reporter,
 }
 
 impl KeyCache {
@@ -62,33 +63,35 @@ impl KeyCache {
         (fetched.elapsed() < MAX_AGE).then_some(keys)
     }
 
-    /// Returns the result of a fetch that starts after this call. Takes at most two fetches and one cooldown.
-    pub(super) async fn refresh(&self) -> Result<Arc<KeySet>, String> {
+    /// Returns the result of a fetch that starts after this call, or `None` if it fails. Takes at most two fetches
+    /// and one cooldown.
+    pub(super) async fn refresh(&self) -> Option<Arc<KeySet>> {
         let now = Instant::now();
         let mut updates = self.state.clone();
         self.wanted.notify_one();
-        let state = updates.wait_for(|state| state.attempted >= Some(now)).await;
-        let state = state.map_err(|_| "the sidecar is shutting down".to_owned())?;
-        match (&state.keys, &state.error) {
-            (Some((_, keys)), None) => Ok(Arc::clone(keys)),
-            (_, error) => Err(error.clone().unwrap_or_default()),
-        }
+        let state = updates.wait_for(|state| state.attempted >= Some(now)).await.ok()?;
+        let (_, keys) = state.keys.as_ref()?;
+        (!state.has_failed).then(|| Arc::clone(keys))
     }
 }
 
 impl State {
     fn record(&mut self, started: Instant, result: Result<KeySet, String>) {
         self.attempted = Some(started);
+        self.has_failed = result.is_err();
         match result {
             Ok(keys) => {
+                let reported = self.keys.as_ref().and_then(|(_, previous)| previous.problem());
+                if let Some(problem) = keys.problem()
+                    && reported.as_ref() != Some(&problem)
+                {
+                    let issuer = quote(&keys.issuer);
+                    self.reporter.warn(format!("cannot use every key of the issuer {issuer}: {problem}"));
+                }
                 self.keys = Some((started, Arc::new(keys)));
-                self.error = None;
             }
             Err(error) => {
-                if self.error.as_ref() != Some(&error) {
-                    tracing::warn!(%error, "cannot fetch the keys for replicate.authorize.jwt");
-                }
-                self.error = Some(error);
+                self.reporter.warn(format!("cannot fetch the keys for replicate.authorize.jwt: {error}"))
             }
         }
     }
@@ -98,7 +101,6 @@ impl State {
 mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
 
-    use super::super::keys::Jwks;
     use super::*;
 
     #[tokio::test(start_paused = true)]
@@ -110,7 +112,7 @@ mod tests {
                 if number > 3 {
                     std::future::pending::<()>().await;
                 }
-                Ok(KeySet::new(number.to_string(), Jwks::default()))
+                KeySet::parse(number.to_string(), &serde_json::json!({"keys": []}))
             }
         });
         assert_eq!(cache.refresh().await.unwrap().issuer, "1");
@@ -120,7 +122,7 @@ mod tests {
         }
         sleep(MAX_AGE / 2).await;
         assert_eq!(cache.current().unwrap().issuer, "3");
-        assert!(cache.refresh().await.unwrap_err().starts_with("no response"));
+        assert!(cache.refresh().await.is_none());
         assert!(cache.current().is_some());
         sleep(MAX_AGE).await;
         assert!(cache.current().is_none());

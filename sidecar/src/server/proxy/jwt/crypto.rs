@@ -46,9 +46,7 @@ impl Verifier<Vec<u8>> for RingVerifier {
                     Algorithm::PS512 => &signature::RSA_PSS_2048_8192_SHA512,
                     _ => return Err(Error::new()),
                 };
-                // Some issuers publish the modulus with a sign byte, which ring rejects.
-                let n = n.strip_prefix(&[0_u8]).unwrap_or(n.as_slice());
-                RsaPublicKeyComponents { n, e: e.as_slice() }.verify(parameters, message, signed)
+                RsaPublicKeyComponents { n, e }.verify(parameters, message, signed)
             }
             DecodingKeyKind::SecretOrDer(point) => {
                 let algorithm: &'static dyn VerificationAlgorithm = match self.algorithm {

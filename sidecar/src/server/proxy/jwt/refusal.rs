@@ -1,4 +1,7 @@
 //! Why a token does not admit a request, and the client's response (RFC 6750).
+//!
+//! A response never shows the configuration. Even a valid signature proves little, because anybody can get a token from
+//! a public issuer. The expected values go to the sidecar's log instead.
 
 use axum::response::{IntoResponse, Response};
 use decree_wire::shown::truncate;
@@ -12,12 +15,17 @@ pub(crate) enum Refusal {
     Missing,
     #[error("the token {0}")]
     Invalid(&'static str),
-    #[error("the token is not signed with any key of the configured issuer")]
-    UnknownKey,
+    #[error("the token is not signed with any key that the sidecar can use; its log has the details")]
+    UnknownKey { diagnosis: String },
+    /// The signature is valid.
+    #[error("the token has {found}; the sidecar's log says what it needs")]
+    Claim { found: String, expected: String },
     #[error("the subject {:?} is not in replicate.authorize.jwt.subjects", truncate(.0))]
     Subject(String),
-    #[error("the request was not ordered, because the keys for replicate.authorize.jwt are unavailable: {0}")]
-    NoKeys(String),
+    #[error(
+        "the request was not ordered, because the issuer's keys are unavailable; the sidecar's log says why"
+    )]
+    NoKeys,
 }
 
 impl IntoResponse for Refusal {
@@ -29,12 +37,14 @@ impl IntoResponse for Refusal {
         };
         match &self {
             Self::Missing => challenge("Bearer"),
-            Self::Invalid(_) | Self::UnknownKey => challenge(r#"Bearer error="invalid_token""#),
+            Self::Invalid(_) | Self::UnknownKey { .. } | Self::Claim { .. } => {
+                challenge(r#"Bearer error="invalid_token""#)
+            }
             Self::Subject(_) => {
                 problem(StatusCode::FORBIDDEN, "subject-not-allowed", "the subject may not write")
                     .into_response()
             }
-            Self::NoKeys(_) => {
+            Self::NoKeys => {
                 problem(StatusCode::BAD_GATEWAY, "authorization-failed", "cannot authorize the request")
                     .into_response()
             }

@@ -5,12 +5,12 @@ use std::path::Path;
 use axum::body::{Body, to_bytes};
 use decree_kafka::Tls;
 use decree_wire::pod::env;
-use decree_wire::shown::truncate;
 use http::{Request, header};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::keys::KeySet;
+use super::report::quote;
 use crate::config::credentials::LoadedJwt;
 use crate::util::https;
 use crate::util::task::spawn_blocking;
@@ -19,6 +19,7 @@ const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
 /// Where Kubernetes mounts a pod's credentials. It serves pods that were injected before `authorize.jwt` was set.
 const AUTOMOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const MAX_RESPONSE_BYTES: usize = 256 << 10;
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 #[derive(Clone, Debug)]
 pub(super) struct Source {
@@ -49,13 +50,15 @@ impl Source {
     }
 
     pub(super) async fn fetch(self) -> Result<KeySet, String> {
-        let Some(issuer) = self.issuer else { return fetch_from_api_server().await };
+        let Some(issuer) = self.issuer else {
+            return fetch_from_api_server().await;
+        };
         let client = Client { tls: self.tls, token: None };
         let url = match self.jwks_url {
             Some(url) => url,
             None => discover(&client, &issuer).await?,
         };
-        Ok(KeySet::new(issuer, client.get(&url).await?))
+        KeySet::parse(issuer, &client.get(&url).await?)
     }
 }
 
@@ -64,7 +67,11 @@ async fn discover(client: &Client, issuer: &str) -> Result<String, String> {
     let url = format!("{}{DISCOVERY_PATH}", issuer.trim_end_matches('/'));
     let found: Discovery = client.get(&url).await?;
     if found.issuer != issuer {
-        return Err(format!("{url} names the issuer {:?}; set jwt.issuer to that", truncate(&found.issuer)));
+        return Err(format!(
+            "{url} names the issuer {}, but jwt.issuer is {}; make them equal",
+            quote(&found.issuer),
+            quote(issuer)
+        ));
     }
     if !issuer.starts_with("http://") && !found.jwks_uri.starts_with("https://") {
         return Err(format!("{url} has a jwks_uri without https; set jwt.jwksUrl"));
@@ -83,10 +90,12 @@ async fn fetch_from_api_server() -> Result<KeySet, String> {
     let ca = read_credential("ca.crt").await?;
     let token = read_credential("token").await?;
     let client = Client { tls: Tls { ca: Some(ca), client: None }, token: Some(token) };
-    let found: Discovery = client.get(&format!("https://{host}:{port}{DISCOVERY_PATH}")).await?;
+    let advise = |error: String| format!("{error}; run decree check");
+    let found: Discovery =
+        client.get(&format!("https://{host}:{port}{DISCOVERY_PATH}")).await.map_err(advise)?;
     // `jwks_uri` is for clients outside the cluster. It may be unreachable, and must not receive the token.
-    let jwks = client.get(&format!("https://{host}:{port}/openid/v1/jwks")).await?;
-    Ok(KeySet::new(found.issuer, jwks))
+    let jwks = client.get(&format!("https://{host}:{port}/openid/v1/jwks")).await.map_err(advise)?;
+    KeySet::parse(found.issuer, &jwks)
 }
 
 async fn read_credential(name: &str) -> Result<String, String> {
@@ -99,7 +108,7 @@ async fn read_credential(name: &str) -> Result<String, String> {
 
 impl Client {
     async fn get<T: DeserializeOwned>(&self, url: &str) -> Result<T, String> {
-        // Clients see the error, and a query may hold a secret.
+        // The error is logged, and a query may hold a secret.
         let shown = url.split('?').next().unwrap_or_default();
         self.request(url).await.map_err(|error| format!("GET {shown}: {error:#}"))
     }
@@ -118,6 +127,7 @@ impl Client {
         let client = spawn_blocking(move || build(&uri, &tls)).await?.map_err(anyhow::Error::msg)?;
         let (head, body) = client.request(request).await?.into_parts();
         anyhow::ensure!(head.status.is_success(), "status {}", head.status);
-        Ok(serde_json::from_slice(&to_bytes(Body::new(body), MAX_RESPONSE_BYTES).await?)?)
+        let body = to_bytes(Body::new(body), MAX_RESPONSE_BYTES).await?;
+        Ok(serde_json::from_slice(body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&body))?)
     }
 }

@@ -2,13 +2,15 @@
 
 use decree_wire::document::jwt::Jwt;
 use http::HeaderMap;
+use jsonwebtoken::dangerous::insecure_decode_claims;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{AlgorithmFamily, Header, Validation};
-use serde::Deserialize;
+use serde_json::Value;
 
 use super::crypto;
 use super::keys::KeySet;
 use super::refusal::Refusal;
+use super::report::quote;
 use crate::server::header_names::single_value;
 
 /// Tolerated difference between the issuer's clock and this one.
@@ -20,11 +22,6 @@ pub(super) struct Token<'a> {
     header: Header,
 }
 
-#[derive(Deserialize)]
-struct Claims {
-    sub: String,
-}
-
 impl<'a> Token<'a> {
     pub(super) fn parse(headers: &'a HeaderMap) -> Result<Self, Refusal> {
         let value =
@@ -33,7 +30,7 @@ impl<'a> Token<'a> {
         let text = bearer.ok_or(Refusal::Missing)?.1.trim();
         let header = jsonwebtoken::decode_header(text).ok();
         let header = header.filter(|header| !AlgorithmFamily::Hmac.algorithms().contains(&header.alg));
-        let header = header.ok_or(Refusal::Invalid("is not a JWT with a supported public-key signature"))?;
+        let header = header.ok_or(Refusal::Invalid("is not a JWT with a supported public-key signature: RS256 to RS512, PS256 to PS512, ES256, ES384 or EdDSA"))?;
         if header.crit.is_some() {
             return Err(Refusal::Invalid("requires an unsupported extension"));
         }
@@ -51,34 +48,72 @@ impl<'a> Token<'a> {
         validation.set_issuer(&[&keys.issuer]);
         validation.set_audience(&settings.audiences);
         for key in keys.candidates(&self.header) {
-            let error = match jsonwebtoken::decode::<Claims>(self.text, key, &validation) {
-                Ok(token) => return check_subject(token.claims.sub, settings),
+            let error = match jsonwebtoken::decode::<Value>(self.text, key, &validation) {
+                Ok(token) => {
+                    return check_subject(token.claims["sub"].as_str().unwrap_or_default(), settings);
+                }
                 Err(error) => error,
             };
-            return Err(Refusal::Invalid(match error.kind() {
-                ErrorKind::InvalidSignature => continue,
-                ErrorKind::ExpiredSignature => "has expired",
-                ErrorKind::ImmatureSignature => "is not valid yet",
-                ErrorKind::InvalidIssuer => "names another issuer",
-                ErrorKind::InvalidAudience => "has none of replicate.authorize.jwt.audiences",
-                _ => "is malformed, or lacks one of the claims iss, sub, aud and exp",
-            }));
+            return Err(match error.kind() {
+                // Another response to an undecodable signature would reveal that the key exists.
+                ErrorKind::InvalidSignature | ErrorKind::Base64(_) => continue,
+                ErrorKind::ExpiredSignature => Refusal::Invalid("has expired"),
+                ErrorKind::ImmatureSignature => Refusal::Invalid("is not valid yet"),
+                ErrorKind::InvalidIssuer => self.wrong_claim("iss", keys, settings),
+                ErrorKind::InvalidAudience => self.wrong_claim("aud", keys, settings),
+                ErrorKind::MissingRequiredClaim(name) | ErrorKind::InvalidClaimFormat(name) => {
+                    self.wrong_claim(name, keys, settings)
+                }
+                _ => Refusal::Invalid("has malformed claims"),
+            });
         }
-        Err(Refusal::UnknownKey)
+        Err(self.unknown_key(keys))
+    }
+
+    fn wrong_claim(&self, name: &str, keys: &KeySet, settings: &Jwt) -> Refusal {
+        let expected = match name {
+            "iss" => format!("the issuer {}", quote(&keys.issuer)),
+            "aud" => format!("one of the audiences {}", quote(&settings.audiences)),
+            "sub" => "a string there".into(),
+            _ => "a Unix time there".into(),
+        };
+        Refusal::Claim { found: self.describe_claim(name), expected }
+    }
+
+    /// Names both issuers, because the usual cause is a token from another one.
+    fn unknown_key(&self, keys: &KeySet) -> Refusal {
+        let diagnosis = format!(
+            "it has alg {:?}, kid {} and, unverified, {}. For the issuer {}, {}",
+            self.header.alg,
+            quote(&self.header.kid),
+            self.describe_claim("iss"),
+            quote(&keys.issuer),
+            keys.explain_mismatch(&self.header),
+        );
+        Refusal::UnknownKey { diagnosis }
+    }
+
+    /// A phrase such as `aud "shop"` or `no aud`. Only for messages, because it does not verify the signature.
+    fn describe_claim(&self, name: &str) -> String {
+        let claims: Value = insecure_decode_claims(self.text).unwrap_or_default();
+        match &claims[name] {
+            Value::Null => format!("no {name}"),
+            value => format!("{name} {}", quote(value)),
+        }
     }
 }
 
-fn check_subject(subject: String, settings: &Jwt) -> Result<String, Refusal> {
+fn check_subject(subject: &str, settings: &Jwt) -> Result<String, Refusal> {
     // The application's server would trim the value, and so see another subject.
     if subject.is_empty() || subject.trim() != subject || subject.contains(char::is_control) {
         return Err(Refusal::Invalid("has a subject that a header cannot carry"));
     }
-    if settings.allows(&subject) { Ok(subject) } else { Err(Refusal::Subject(subject)) }
+    if settings.allows(subject) { Ok(subject.into()) } else { Err(Refusal::Subject(subject.into())) }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
 
@@ -86,7 +121,7 @@ mod tests {
     #[test]
     fn every_algorithm_accepts_its_signature_and_rejects_changed_claims() {
         let vectors: Value = serde_json::from_str(include_str!("vectors.json")).unwrap();
-        let keys = KeySet::new("id".into(), serde_json::from_value(vectors.clone()).unwrap());
+        let keys = KeySet::parse("id".into(), &vectors).unwrap();
         let settings: Jwt = serde_json::from_value(json!({"audiences": ["a"], "subjects": ["bob"]})).unwrap();
         let verify = |token: &str| {
             let mut headers = HeaderMap::new();
@@ -98,7 +133,7 @@ mod tests {
             assert_eq!(verify(token).unwrap(), "bob", "{algorithm}");
             // Three spaces before the claims.
             let changed = verify(&token.replacen('.', ".ICAg", 1));
-            assert!(matches!(changed, Err(Refusal::UnknownKey)), "{algorithm}: {changed:?}");
+            assert!(matches!(changed, Err(Refusal::UnknownKey { .. })), "{algorithm}: {changed:?}");
         }
     }
 }
