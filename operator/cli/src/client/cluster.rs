@@ -137,9 +137,9 @@ fn proxy_of_context(kubeconfig: &Kubeconfig, context: Option<&String>) -> Option
 
 /// An error response of the API server.
 #[derive(Debug)]
-struct Refusal {
-    code: u16,
-    message: String,
+pub(crate) struct Refusal {
+    pub(crate) code: u16,
+    pub(crate) message: String,
 }
 
 impl std::fmt::Display for Refusal {

@@ -11,6 +11,7 @@ use serde::Serialize;
 mod installation;
 mod production;
 mod scope;
+mod token_keys;
 mod workloads;
 
 use crate::client::cluster::Cluster;
@@ -57,6 +58,8 @@ pub(super) async fn run(cluster: &Cluster, options: &Options) -> Result<ExitCode
         }
         let findings = Box::pin(engine::check(cluster, &object, workloads.failures(&object))).await;
         let mut findings = findings.unwrap_or_else(|error| vec![Finding::unchecked("the engine", &error)]);
+        let pods = workloads.pods(&object);
+        findings.extend(Box::pin(token_keys::check(cluster, &object, &pods, options.production)).await);
         if options.production {
             Box::pin(production::extend(cluster, &object, &mut findings)).await;
         }

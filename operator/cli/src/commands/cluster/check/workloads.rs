@@ -94,6 +94,12 @@ impl Workloads {
         self.failures.entry(key).or_default().push(Finding::failure("FailedCreate", message, fix));
     }
 
+    pub(super) fn pods(&self, engine: &DecisionEngine) -> Vec<&Pod> {
+        let name = engine.name_any();
+        let in_namespace = self.pods.iter().filter(|pod| pod.metadata.namespace == engine.metadata.namespace);
+        in_namespace.filter(|pod| pod.labels().get(labels::ENGINE) == Some(&name)).collect()
+    }
+
     /// One finding for each controller that cannot create the engine's pods.
     pub(super) fn failures(&self, engine: &DecisionEngine) -> Vec<Finding> {
         self.failures.get(&key_of(engine)).cloned().unwrap_or_default()
