@@ -30,6 +30,7 @@
 //! | [`runtime`] | Startup, heartbeats and task supervision |
 //!
 //! Without the default feature `kafka`, the sidecar runs only Raft groups with static membership and no topics.
+//! Without the default feature `pulsar`, it has no Pulsar backend.
 
 // The default is too low to lay out the deeply nested futures.
 #![recursion_limit = "512"]
