@@ -18,6 +18,7 @@ mod listeners {
     mod http_replication;
     mod local_api;
     mod malformed;
+    mod openapi;
     mod protocols;
     pub(crate) mod raw;
     mod real_clients;

@@ -22,6 +22,7 @@ mod export_bucket;
 mod init;
 mod keys;
 mod local_api;
+mod openapi;
 mod ports;
 mod processes;
 mod proxy;

@@ -1,6 +1,7 @@
 //! `POST /v1/commands` and `GET /v1/commands/{id}`.
 
 use axum::Json;
+use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, Request, State};
 use axum::response::{IntoResponse, Response};
 use decree_wire::position::Position;
@@ -77,9 +78,11 @@ pub(super) struct CommandStatus {
 /// Returns the state of a command as known to this agent.
 pub(super) async fn get_command(
     State(state): State<ApiState>,
-    Path(id): Path<String>,
-    Query(query): Query<LookupQuery>,
+    id: Result<Path<String>, PathRejection>,
+    query: Result<Query<LookupQuery>, QueryRejection>,
 ) -> Result<Response, Problem> {
+    let Path(id) = id.map_err(|error| Problem::bad_request(error.body_text()))?;
+    let Query(query) = query.map_err(|error| Problem::bad_request(error.body_text()))?;
     let engine = state.agent.require_engine()?;
     let found = match timeout(proposal::LOOKUP_TIMEOUT, look_up(&engine, id, query.source)).await {
         Ok(found) => found?,

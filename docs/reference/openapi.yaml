@@ -1,0 +1,891 @@
+openapi: 3.0.3
+info:
+  title: Decree local API
+  version: v1
+  description: >-
+    The API that a sidecar serves inside its pod, on port 7070 and on the Unix socket `/run/decree/decree.sock`. Integer
+    times are milliseconds since the Unix epoch. Later releases may add fields and enum values.
+  license: {name: Apache-2.0}
+externalDocs: {url: "http-api.md#local-api"}
+servers:
+- url: http://localhost:7070
+security:
+- {}
+- token: []
+tags:
+- {name: commands}
+- {name: inspection, description: "What `decree log`, `explain`, `resync` and `ui` read."}
+- {name: subscriptions, description: Served by the active agents of the subscription's source class.}
+- {name: backup}
+- {name: counters, description: Counters and sets. They need `spec.conflictFree`.}
+- {name: upstreams}
+- {name: agent}
+
+paths:
+  /v1/commands:
+    post:
+      operationId: proposeCommand
+      tags: [commands]
+      summary: Propose a command
+      description: >-
+        The request is a CloudEvent 1.0 in binary mode. Other `ce-` attributes, `Content-Type`, `traceparent` and
+        `tracestate` are passed to the application too. The prefix `ce-decree` and the name `ce-enrichedbydecree` are
+        reserved. In a class with `replicate`, the command is void, and gets 422.
+      parameters:
+      - name: ce-id
+        in: header
+        description: The command's ID, which makes a retry safe. Without one, the sidecar generates an ID.
+        schema: {type: string}
+      - {name: Idempotency-Key, in: header, description: Another name for `ce-id`., schema: {type: string}}
+      - name: ce-source
+        in: header
+        description: "The scope of the ID. Default: `/decree/NAMESPACE/ENGINE`."
+        schema: {type: string}
+      - {name: ce-type, in: header, description: The prefix `dev.decree.` is reserved., schema: {type: string}}
+      - {name: ce-specversion, in: header, schema: {type: string, enum: ["1.0"]}}
+      - name: Prefer
+        in: header
+        description: >-
+          `wait=SECONDS` sets the timeout, which is 30 by default and at most 300. `respond-async` waits only until the
+          command is committed.
+        schema: {type: string}
+      requestBody:
+        description: The payload, with any content type.
+        content:
+          application/json: {schema: {type: object}}
+          application/octet-stream: {schema: {$ref: "#/components/schemas/Bytes"}}
+      responses:
+        "200":
+          description: The application's own response, once it has applied the command. It can have any status and type.
+          headers:
+            decree-id: {$ref: "#/components/headers/Id"}
+            decree-position: {$ref: "#/components/headers/Position"}
+            decree-duplicate:
+              description: The command was already in the log, and this is the original's response.
+              schema: {type: boolean}
+          content:
+            application/octet-stream: {schema: {$ref: "#/components/schemas/Bytes"}}
+            "*/*": {schema: {$ref: "#/components/schemas/Bytes"}}
+        "202":
+          description: With `respond-async`, the command is committed. Otherwise, this is the application's own 202.
+          headers:
+            decree-id: {$ref: "#/components/headers/Id"}
+            decree-position: {$ref: "#/components/headers/Position"}
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/Committed"}}
+        default: {$ref: "#/components/responses/Passed"}
+
+  /v1/commands/{id}:
+    get:
+      operationId: getCommand
+      tags: [commands]
+      summary: Look up a command's state and outcome
+      parameters:
+      - name: id
+        in: path
+        required: true
+        description: For a subscription's event, use its position and an empty `source`.
+        schema: {type: string}
+      - {name: source, in: query, description: "The command's `ce-source`, if it had one.", schema: {type: string}}
+      responses:
+        "200":
+          description: What this agent knows about the command.
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/Command"}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/decisions:
+    get:
+      operationId: streamDecisions
+      tags: [commands]
+      summary: Stream every entry from a position on, and then follow the log
+      parameters:
+      - name: from
+        in: query
+        description: A position, `earliest` or `now`. Only a position reaches the entries that `snapshots.retain` keeps in S3.
+        schema: {type: string, default: now}
+      - name: Last-Event-ID
+        in: header
+        description: Resumes after this position, and overrides `from`.
+        schema: {$ref: "#/components/schemas/Position"}
+      responses:
+        "200":
+          description: >-
+            Server-sent events, unless `Accept` selects NDJSON. An event's data is one `Entry`, and its ID is the
+            position. An idle event stream gets a comment every 15 seconds. After a permanent error, an event stream
+            ends with an `error` event, and an NDJSON stream just ends.
+          content:
+            text/event-stream: {schema: {type: string}}
+            application/x-ndjson: {schema: {$ref: "#/components/schemas/Entry"}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/barrier:
+    post:
+      operationId: waitForBarrier
+      tags: [commands]
+      summary: Wait until this agent has applied everything that was committed before the request
+      parameters:
+      - $ref: "#/components/parameters/BarrierTimeout"
+      responses:
+        "204":
+          description: A read of the application is now linearizable. With keys, that holds only for a read of one key.
+          headers:
+            decree-position: {$ref: "#/components/headers/Position"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/inspect/commands:
+    get:
+      operationId: listCommands
+      tags: [inspection]
+      summary: List commands, newest first
+      parameters:
+      - {name: since, in: query, schema: {$ref: "#/components/schemas/Time"}}
+      - {name: until, in: query, schema: {$ref: "#/components/schemas/Time"}}
+      - {name: from, in: query, description: The first position., schema: {$ref: "#/components/schemas/Position"}}
+      - {name: before, in: query, description: Only lower positions., schema: {$ref: "#/components/schemas/Position"}}
+      - name: path
+        in: query
+        description: A prefix of the request's path or URL, a method, or both as in `POST /pay`.
+        schema: {type: string}
+      - {name: type, in: query, schema: {type: string}}
+      - {name: id, in: query, schema: {type: string}}
+      - name: status
+        in: query
+        description: A status such as `402` or `4xx`, or `ordered`, `duplicate`, `void` or `skipped`.
+        schema: {type: string}
+      - {name: limit, in: query, schema: {type: integer, default: 50, maximum: 1000}}
+      - {name: oldestFirst, in: query, schema: {type: boolean, default: false}}
+      responses:
+        "200":
+          description: One page.
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/Page"}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/inspect/story:
+    get:
+      operationId: explainCommand
+      tags: [inspection]
+      summary: Explain the command with this position or ID
+      parameters:
+      - {name: position, in: query, schema: {$ref: "#/components/schemas/Position"}}
+      - {name: id, in: query, schema: {type: string}}
+      - {name: source, in: query, description: The scope of the ID., schema: {type: string}}
+      responses:
+        "200":
+          description: The command's request and effects. A command that is not found gets 404.
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/Story"}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/inspect/responses/{position}:
+    get:
+      operationId: getResponse
+      tags: [inspection]
+      summary: Get the response of this agent's application to a command
+      parameters:
+      - {name: position, in: path, required: true, schema: {$ref: "#/components/schemas/Position"}}
+      responses:
+        "200":
+          description: The response, or `null` if this agent keeps none.
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/StoredResponse"}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/inspect/history:
+    get:
+      operationId: getHistory
+      tags: [inspection]
+      summary: List the fingerprints of this agent's last responses
+      responses:
+        "200":
+          description: One item for each command.
+          content:
+            application/json:
+              schema: {type: array, items: {$ref: "#/components/schemas/AnsweredCommand"}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/subscriptions/{name}:
+    parameters:
+    - $ref: "#/components/parameters/Name"
+    get:
+      operationId: listEvents
+      tags: [subscriptions]
+      summary: List the first waiting events and the refused ones
+      responses:
+        "200":
+          description: Only the agent that is the `sender` in its status knows the endpoint's response to a waiting event.
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/EventList"}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/subscriptions/{name}/{action}:
+    parameters:
+    - $ref: "#/components/parameters/Name"
+    post:
+      operationId: controlSubscription
+      tags: [subscriptions]
+      summary: Skip the next event, resend refused ones, or resume after a stop or before a retry is due
+      parameters:
+      - {name: action, in: path, required: true, schema: {type: string, enum: [skip, resend, resume]}}
+      - name: events
+        in: query
+        description: For `skip`, the next event's number. For `resend`, numbers such as `3,8`, or `all`.
+        schema: {type: string}
+      responses:
+        "202":
+          description: The request is in the log. One that would have no effect gets 409.
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/AffectedEvents"}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/snapshots:
+    post:
+      operationId: requestSnapshot
+      tags: [backup]
+      summary: Ask for a snapshot of this agent's class
+      description: >-
+        It includes everything that was committed before the request. A restart of the sidecar cancels the request. The
+        response is 404 without `spec.snapshots`, and 503 if this agent cannot provide a snapshot now.
+      parameters:
+      - $ref: "#/components/parameters/BarrierTimeout"
+      responses:
+        "202":
+          description: The snapshot is stored once `snapshots.newest.position` in the status has reached `position`.
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/RequestedSnapshot"}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/export:
+    post:
+      operationId: exportHistory
+      tags: [backup]
+      summary: Stream an export
+      description: It contains the entropy key and any stored credentials. The response is 409 if that history is gone.
+      requestBody:
+        content:
+          application/json: {schema: {$ref: "#/components/schemas/ExportRequest"}}
+      responses:
+        "200":
+          description: An export that fails after it has begun ends in its error, so check the file with `decree inspect`.
+          content:
+            application/octet-stream: {schema: {$ref: "#/components/schemas/Bytes"}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/import:
+    put:
+      operationId: importHistory
+      tags: [backup]
+      summary: Import an export, or resume its import
+      description: >-
+        The response is 400 for an invalid file, 409 if the engine has no `spec.import` or cannot start from this export,
+        and 503 until the agent has its log.
+      requestBody:
+        required: true
+        content:
+          application/octet-stream: {schema: {$ref: "#/components/schemas/Bytes"}}
+      responses:
+        "200":
+          description: All of the export is in the log.
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/ExportSummary"}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/counters/{name}:
+    parameters:
+    - $ref: "#/components/parameters/Name"
+    get:
+      operationId: getCounter
+      tags: [counters]
+      summary: Read a counter. An unknown one is 0.
+      responses:
+        "200": {$ref: "#/components/responses/Counter"}
+        default: {$ref: "#/components/responses/Problem"}
+    post:
+      operationId: incrementCounter
+      tags: [counters]
+      summary: Add to a counter
+      description: While Redis is unavailable, the response is 202, and the update is only on the sidecar's disk.
+      requestBody:
+        required: true
+        content:
+          application/json: {schema: {$ref: "#/components/schemas/Increment"}}
+      responses:
+        "200": {$ref: "#/components/responses/Counter"}
+        "202": {$ref: "#/components/responses/Counter"}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/sets/{name}:
+    parameters:
+    - $ref: "#/components/parameters/Name"
+    get:
+      operationId: getSet
+      tags: [counters]
+      summary: Read a set. An unknown one is empty.
+      responses:
+        "200":
+          description: The set, which is stale while Redis is unavailable.
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/MemberSet"}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/sets/{name}/{member}:
+    parameters:
+    - $ref: "#/components/parameters/Name"
+    - {name: member, in: path, required: true, description: "The rest of the path, in UTF-8.", schema: {type: string}}
+    put:
+      operationId: addMember
+      tags: [counters]
+      summary: Add a member
+      responses:
+        "202": {$ref: "#/components/responses/Deferred"}
+        "204": {description: The update is in Redis.}
+        default: {$ref: "#/components/responses/Problem"}
+    delete:
+      operationId: removeMember
+      tags: [counters]
+      summary: Remove a member, if it is present
+      responses:
+        "202": {$ref: "#/components/responses/Deferred"}
+        "204": {description: The update is in Redis.}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/upstreams/{target}:
+    summary: Forward any request to an upstream
+    parameters:
+    - name: target
+      in: path
+      required: true
+      description: >-
+        The upstream's name, and optionally a path, as in `rates/v1/eur`. Generated clients encode its slashes, so use
+        the upstream's own client with this base URL.
+      schema: {type: string}
+    get: {operationId: getUpstream, tags: [upstreams], responses: {default: {$ref: "#/components/responses/Passed"}}}
+    head: {operationId: headUpstream, tags: [upstreams], responses: {default: {$ref: "#/components/responses/Passed"}}}
+    post: {operationId: postUpstream, tags: [upstreams], responses: {default: {$ref: "#/components/responses/Passed"}}}
+    put: {operationId: putUpstream, tags: [upstreams], responses: {default: {$ref: "#/components/responses/Passed"}}}
+    patch: {operationId: patchUpstream, tags: [upstreams], responses: {default: {$ref: "#/components/responses/Passed"}}}
+    delete: {operationId: deleteUpstream, tags: [upstreams], responses: {default: {$ref: "#/components/responses/Passed"}}}
+    options: {operationId: optionsUpstream, tags: [upstreams], responses: {default: {$ref: "#/components/responses/Passed"}}}
+    trace: {operationId: traceUpstream, tags: [upstreams], responses: {default: {$ref: "#/components/responses/Passed"}}}
+
+  /v1/status:
+    get:
+      operationId: getStatus
+      tags: [agent]
+      summary: Get this agent's status
+      responses:
+        "200":
+          description: The same as `/status` on port 7071.
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/Status"}}
+
+  /v1/drain:
+    post:
+      operationId: drain
+      tags: [agent]
+      summary: Start the sidecar's shutdown
+      description: Served only on the Unix socket. The sidecar's `preStop` hook calls it.
+      responses:
+        "202": {description: The final snapshot is not saved yet. Repeat the request.}
+        "204": {description: The sidecar has drained.}
+        default: {$ref: "#/components/responses/Problem"}
+
+components:
+  securitySchemes:
+    token:
+      type: http
+      scheme: bearer
+      description: With `spec.restrictLocalApi`, the key `token` of the Secret `decree-ENGINE.api`.
+
+  parameters:
+    Name: {name: name, in: path, required: true, schema: {type: string}}
+    BarrierTimeout:
+      name: Prefer
+      in: header
+      description: "`wait=SECONDS` shortens the timeout of 30 seconds."
+      schema: {type: string}
+
+  headers:
+    Id: {description: "The command's ID, percent-encoded.", required: true, schema: {type: string}}
+    Position: {required: true, schema: {$ref: "#/components/schemas/Position"}}
+
+  responses:
+    Problem:
+      description: An error of the sidecar.
+      content:
+        application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}
+    Passed:
+      description: The response of the application or the upstream, or a `Problem` of the sidecar.
+      content:
+        application/octet-stream: {schema: {$ref: "#/components/schemas/Bytes"}}
+        application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}
+        "*/*": {schema: {$ref: "#/components/schemas/Bytes"}}
+    Counter:
+      description: The counter, which is stale while Redis is unavailable.
+      content:
+        application/json: {schema: {$ref: "#/components/schemas/Counter"}}
+    Deferred:
+      description: Redis is unavailable, so the update is only on the sidecar's disk.
+
+  schemas:
+    Bytes: {type: string, format: binary}
+    Position: {type: integer, format: int64}
+    OptionalPosition: {type: integer, format: int64, nullable: true}
+    Count: {type: integer, format: int64}
+    OptionalCount: {type: integer, format: int64, nullable: true}
+    Time: {type: integer, format: int64}
+    OptionalTime: {type: integer, format: int64, nullable: true}
+    Headers:
+      description: Pairs of a name and a value. A value that may be a credential is replaced with `<hidden:HASH>`.
+      type: array
+      items: {type: array, items: {type: string}}
+
+    Problem:
+      description: RFC 9457 problem details. After 408, 429, 503, 504 or `enrichment-failed`, retry a command with the same ID.
+      externalDocs: {url: "http-api.md#errors"}
+      type: object
+      required: [type, title, status, detail]
+      properties:
+        type: {type: string, example: "urn:decree:problem:unavailable"}
+        title: {type: string}
+        status: {type: integer}
+        detail: {type: string, description: What to do.}
+        id: {type: string, description: The command's ID.}
+        position: {$ref: "#/components/schemas/Position"}
+        reason: {type: string, description: A heading of the troubleshooting page.}
+
+    Committed:
+      type: object
+      required: [id, position]
+      properties:
+        id: {type: string}
+        position: {$ref: "#/components/schemas/Position"}
+
+    Command:
+      type: object
+      required: [id, state]
+      properties:
+        id: {type: string}
+        state:
+          description: |
+            - `unknown`: this agent does not know the command. It may still be in the log.
+            - `ordered`: committed, but not applied here yet.
+            - `applied`: applied here. `outcome` is present while it is retained.
+            - `void`: committed, but not delivered to this class.
+            - `skipped`: skipped as a poison command.
+
+            Only the agent that proposed the command reports `ordered` and `void`.
+          type: string
+          enum: [unknown, ordered, applied, void, skipped]
+        position: {$ref: "#/components/schemas/Position"}
+        outcome: {$ref: "#/components/schemas/Outcome"}
+
+    Outcome:
+      description: The application's response.
+      type: object
+      required: [status, headers]
+      properties:
+        status: {type: integer}
+        contenttype: {type: string}
+        headers: {$ref: "#/components/schemas/Headers"}
+        data: {type: string, description: "The body, if it is UTF-8."}
+        data_base64: {type: string, format: byte, description: Any other body.}
+        omittedBytes: {type: integer, format: int64, description: The size of a body that was too large to keep.}
+
+    Entry:
+      type: object
+      required: [position, time]
+      properties:
+        position: {$ref: "#/components/schemas/Position"}
+        time: {type: string, format: date-time, description: The log time.}
+        id: {type: string}
+        source: {type: string}
+        type:
+          description: >-
+            The `ce-type`, by default `dev.decree.command`. Decree's own are `dev.decree.http` for a replicated request,
+            `dev.decree.totals`, `dev.decree.schedule`, `dev.decree.subscription` and those that begin with
+            `dev.decree.control.`.
+          type: string
+        method: {type: string, description: The method of a replicated request.}
+        target: {type: string, description: Its path and query.}
+        contenttype: {type: string}
+        contentencoding: {type: string}
+        clienttime: {type: string, description: The `ce-time`.}
+        traceparent: {type: string}
+        version: {type: integer}
+        extensions: {type: object, additionalProperties: {type: string}}
+        data: {description: "The payload, as JSON or text."}
+        data_base64: {type: string, format: byte, description: A binary payload.}
+        omittedBytes: {type: integer, format: int64, description: Replaces a payload above 1 MiB.}
+        subscription:
+          description: A subscription's record, which can repeat. If it has exactly one event, the payload is its data.
+          type: object
+          required: [name, causes]
+          properties:
+            name: {type: string}
+            causes:
+              description: The commands that caused its events.
+              type: array
+              items: {$ref: "#/components/schemas/Position"}
+            sent: {$ref: "#/components/schemas/Count"}
+            control: {type: string, description: "A phrase for a refusal, a resend or a request."}
+        void: {type: string, description: Why the entry is not a valid command.}
+
+    Page:
+      type: object
+      required: [commands, next, earliest, head, incomplete, notes]
+      properties:
+        commands: {type: array, items: {$ref: "#/components/schemas/ListedCommand"}}
+        next:
+          description: Pass it as `before`, or as `from` with `oldestFirst`. It is `null` on the last page.
+          type: integer
+          format: int64
+          nullable: true
+        earliest: {$ref: "#/components/schemas/Position"}
+        head: {$ref: "#/components/schemas/Position"}
+        incomplete: {type: boolean, description: The search reached a limit.}
+        notes: {type: array, items: {type: string}, description: What the agent does not hold.}
+
+    ListedCommand:
+      type: object
+      required: [position, time, id, source, type, outcomes]
+      properties:
+        position: {$ref: "#/components/schemas/Position"}
+        time: {$ref: "#/components/schemas/Time"}
+        id: {type: string}
+        source: {type: string}
+        type: {type: string}
+        method: {type: string, nullable: true}
+        target: {type: string, nullable: true}
+        outcomes:
+          type: array
+          items:
+            type: object
+            required: [class, result]
+            properties:
+              class: {type: string}
+              result: {$ref: "#/components/schemas/CommandResult"}
+              status: {type: integer, nullable: true}
+
+    CommandResult:
+      type: object
+      required: [state]
+      properties:
+        state:
+          description: >-
+            `unverified` means applied, unless it was a duplicate that is no longer in the deduplication window. `reused`
+            means that a different command had its ID, and `filtered` that the class does not receive it.
+          type: string
+          enum: [applied, unverified, ordered, duplicate, reused, void, skipped, filtered, unknown]
+        of: {type: integer, format: int64, description: The position of the earlier command with this ID.}
+        why: {type: string, description: Why it is void.}
+
+    Story:
+      type: object
+      required: [position, foundIn, imported, enrichment, classes, events, notes, incomplete]
+      properties:
+        position: {$ref: "#/components/schemas/Position"}
+        time: {$ref: "#/components/schemas/OptionalTime"}
+        foundIn: {type: string, enum: [log, snapshot, trimmed]}
+        imported: {type: boolean, description: Another engine ordered it.}
+        request:
+          description: It is `null` if the entry is gone, malformed or not a command.
+          type: object
+          nullable: true
+          required: [id, source, type, headers, attributes, body]
+          properties:
+            id: {type: string}
+            source: {type: string}
+            type: {type: string}
+            method: {type: string, nullable: true}
+            target: {type: string, nullable: true}
+            headers: {$ref: "#/components/schemas/Headers"}
+            attributes: {type: object, additionalProperties: {type: string}}
+            body: {$ref: "#/components/schemas/Payload"}
+        enrichment:
+          description: The values that `enrich` added. If one replaced a value of the client's, they stay in the body.
+          type: array
+          items:
+            type: object
+            required: [pointer, value]
+            properties:
+              pointer: {type: string}
+              value: {$ref: "#/components/schemas/Payload"}
+        traceId: {type: string, nullable: true}
+        cause:
+          description: A schedule or an event, or `null` for a client's command.
+          type: object
+          nullable: true
+          properties:
+            schedule:
+              type: object
+              required: [name, due]
+              properties:
+                name: {type: string}
+                due: {$ref: "#/components/schemas/Time"}
+            event:
+              type: object
+              required: [subscription, position]
+              properties:
+                subscription: {type: string}
+                position: {$ref: "#/components/schemas/Position"}
+        classes:
+          description: The classes that existed at its position.
+          type: array
+          items: {$ref: "#/components/schemas/ClassStory"}
+        events: {type: array, items: {$ref: "#/components/schemas/Event"}}
+        notes: {type: array, items: {type: string}, description: What the agent does not hold.}
+        incomplete: {type: boolean, description: "The search reached a limit, or a read failed."}
+
+    Payload:
+      type: object
+      required: [bytes, text, binary, cut]
+      properties:
+        contentType: {type: string, nullable: true}
+        bytes: {type: integer, format: int64, description: "The size of the whole body, after decompression."}
+        text: {type: string, description: In hexadecimal if `binary`. A description replaces a form's binary parts.}
+        binary: {type: boolean}
+        cut: {type: boolean, description: "`text` has only the start of the body, or of one of its parts."}
+
+    ClassStory:
+      type: object
+      required: [class, result, aborted, calls, digest, ignored, ignoresFieldOrder]
+      properties:
+        class: {type: string}
+        result: {$ref: "#/components/schemas/CommandResult"}
+        status: {type: integer, nullable: true}
+        aborted: {type: boolean, description: The application aborted its response after the status.}
+        revision: {type: string, nullable: true, description: Known only for a class with handovers.}
+        key: {type: string, nullable: true, description: Equal for commands with the same key.}
+        calls: {type: array, items: {$ref: "#/components/schemas/RecordedCall"}}
+        disputedAt: {type: integer, format: int64, nullable: true, description: Where the agents' digests differed.}
+        digest: {type: string, enum: [Outcome, Status, None]}
+        ignored: {type: array, items: {type: string}, description: The rule's `digestIgnore`.}
+        ignoresFieldOrder: {type: boolean}
+
+    RecordedCall:
+      type: object
+      required: [requestHash, occurrence]
+      properties:
+        requestHash: {type: string}
+        occurrence: {type: integer, description: The number of the command's earlier calls with that hash.}
+        started: {$ref: "#/components/schemas/OptionalTime"}
+        finished: {$ref: "#/components/schemas/OptionalTime"}
+        response: {$ref: "#/components/schemas/StoredResponse"}
+
+    StoredResponse:
+      type: object
+      nullable: true
+      required: [status, headers, body]
+      properties:
+        status: {type: integer}
+        headers: {$ref: "#/components/schemas/Headers"}
+        body: {$ref: "#/components/schemas/Payload"}
+        answer: {$ref: "#/components/schemas/ModelAnswer"}
+
+    ModelAnswer:
+      description: A model's streamed answer, reassembled.
+      type: object
+      nullable: true
+      required: [text, reasoning, toolCalls, cut]
+      properties:
+        model: {type: string, nullable: true}
+        text: {type: string}
+        reasoning: {type: string}
+        toolCalls: {type: array, items: {$ref: "#/components/schemas/ToolCall"}}
+        finishReason: {type: string, nullable: true}
+        cut: {type: boolean}
+
+    ToolCall:
+      type: object
+      required: [name, arguments]
+      properties:
+        name: {type: string}
+        arguments: {type: string}
+
+    Event:
+      type: object
+      required: [subscription, class, id, type, position, time, body, delivery]
+      properties:
+        subscription: {type: string}
+        class: {type: string, description: The class that produced it.}
+        id: {type: string}
+        type: {type: string}
+        position: {$ref: "#/components/schemas/Position"}
+        time: {$ref: "#/components/schemas/Time"}
+        body: {$ref: "#/components/schemas/Payload"}
+        delivery:
+          type: object
+          required: [state]
+          properties:
+            state: {type: string, enum: [pending, sent, refused, command, dropped, unknown]}
+            time: {type: integer, format: int64, description: When it was `sent`.}
+            status: {type: integer, description: The status with which it was `refused`.}
+            class: {type: string, description: The class for which it became a `command`.}
+
+    AnsweredCommand:
+      type: object
+      required: [position, response, acknowledged]
+      properties:
+        position: {$ref: "#/components/schemas/Position"}
+        response: {type: integer, format: int64, description: The response's fingerprint.}
+        recorded: {type: integer, nullable: true, description: The status that the log has recorded.}
+        acknowledged: {type: boolean, description: This agent has returned the response to a client.}
+
+    EventList:
+      type: object
+      required: [subscription, stopped, backlog, waiting, refused, unlisted]
+      properties:
+        subscription: {type: string}
+        stopped: {type: boolean, description: The endpoint is not called until you resume the subscription.}
+        problem: {type: string, nullable: true, description: Why the next event is not sent.}
+        backlog: {$ref: "#/components/schemas/Count"}
+        waiting: {type: array, items: {$ref: "#/components/schemas/ListedEvent"}}
+        refused: {type: array, items: {$ref: "#/components/schemas/ListedEvent"}, description: Newest first.}
+        unlisted: {type: integer, format: int64, description: The number of earlier refused events.}
+
+    ListedEvent:
+      type: object
+      required: [number, cause, id, type, excerpt, canResend]
+      properties:
+        number: {$ref: "#/components/schemas/Count"}
+        cause: {$ref: "#/components/schemas/Position"}
+        id: {type: string}
+        type: {type: string}
+        refusedAt: {$ref: "#/components/schemas/OptionalTime"}
+        reason: {type: string, nullable: true}
+        excerpt: {type: string, description: "The start of the endpoint's last response, or why the event was withheld."}
+        canResend: {type: boolean}
+
+    AffectedEvents:
+      type: object
+      required: [events, trimmed]
+      properties:
+        events: {$ref: "#/components/schemas/Count"}
+        trimmed: {type: integer, format: int64, description: The number of further events that the log no longer has.}
+
+    RequestedSnapshot:
+      type: object
+      required: [position]
+      properties:
+        position: {$ref: "#/components/schemas/Position"}
+
+    ExportRequest:
+      description: By default, an export reaches from the newest snapshots to the log's end.
+      type: object
+      properties:
+        since: {$ref: "#/components/schemas/Point"}
+        until: {$ref: "#/components/schemas/Point"}
+
+    Point:
+      description: Set exactly one of the two.
+      type: object
+      properties:
+        position: {$ref: "#/components/schemas/Position"}
+        time: {$ref: "#/components/schemas/Time"}
+
+    ExportSummary:
+      description: The main fields of what `decree inspect -o json` prints.
+      type: object
+      required: [id, created, classes, commands, last, time, bytes]
+      properties:
+        id: {type: string}
+        created: {$ref: "#/components/schemas/Time"}
+        classes: {type: array, items: {type: string}}
+        commands: {$ref: "#/components/schemas/Count"}
+        last: {$ref: "#/components/schemas/Position"}
+        time: {$ref: "#/components/schemas/Time"}
+        bytes: {$ref: "#/components/schemas/Count"}
+      additionalProperties: true
+
+    Increment:
+      type: object
+      required: [add]
+      properties:
+        add: {type: integer, format: int64, minimum: 0}
+
+    Age:
+      description: >-
+        0 unless the value is stale. Then it is the milliseconds since this agent last had all values, or `null` if it
+        never had.
+      type: integer
+      format: int64
+      nullable: true
+
+    Counter:
+      type: object
+      required: [name, value, stale, ageMs]
+      properties:
+        name: {type: string}
+        value: {$ref: "#/components/schemas/Count"}
+        stale: {type: boolean}
+        ageMs: {$ref: "#/components/schemas/Age"}
+
+    MemberSet:
+      type: object
+      required: [name, members, stale, ageMs]
+      properties:
+        name: {type: string}
+        members: {type: array, items: {type: string}, description: Sorted.}
+        stale: {type: boolean}
+        ageMs: {$ref: "#/components/schemas/Age"}
+
+    Trouble:
+      type: object
+      required: [reason, message]
+      properties:
+        reason: {type: string, description: A heading of the troubleshooting page.}
+        message: {type: string}
+
+    Status:
+      description: The fields that a client acts on. The manual lists the others, which are for diagnosis.
+      externalDocs: {url: "http-api.md#status-fields"}
+      type: object
+      required: [pod, build, level, version, ready, unready, troubles]
+      properties:
+        pod: {type: string}
+        engine: {type: string, nullable: true}
+        class: {type: string, nullable: true}
+        build: {type: string, description: The sidecar's version.}
+        level: {type: integer, description: Its protocol level.}
+        version: {type: integer, description: The highest command version that the application supports.}
+        ready: {type: boolean}
+        unready: {type: array, items: {$ref: "#/components/schemas/Trouble"}}
+        troubles: {type: array, items: {$ref: "#/components/schemas/Trouble"}}
+        replica:
+          type: object
+          nullable: true
+          required: [state, position, head, lag, lagMs]
+          properties:
+            state: {type: string, enum: [Waiting, CatchingUp, Rebuilding, Running, Halted, Draining]}
+            position: {$ref: "#/components/schemas/OptionalPosition"}
+            head: {$ref: "#/components/schemas/OptionalPosition"}
+            lag: {$ref: "#/components/schemas/OptionalCount"}
+            lagMs: {$ref: "#/components/schemas/OptionalCount"}
+          additionalProperties: true
+        snapshots:
+          type: object
+          required: [newest]
+          properties:
+            newest:
+              type: object
+              nullable: true
+              required: [position, bytes, time]
+              properties:
+                position: {$ref: "#/components/schemas/Position"}
+                bytes: {$ref: "#/components/schemas/Count"}
+                time: {$ref: "#/components/schemas/Time"}
+              additionalProperties: true
+          additionalProperties: true
+        subscriptions:
+          type: array
+          items:
+            type: object
+            required: [name, backlog, sender]
+            properties:
+              name: {type: string}
+              backlog: {$ref: "#/components/schemas/Count"}
+              sender: {type: boolean}
+            additionalProperties: true
+      additionalProperties: true
