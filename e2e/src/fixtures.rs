@@ -11,4 +11,5 @@ pub mod port_forward;
 pub mod s3;
 pub mod servers;
 pub mod tunnel;
+pub mod tutorial;
 mod workloads;

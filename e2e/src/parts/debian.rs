@@ -26,8 +26,8 @@ pub(super) const BUILD: &[&str] = &[
     "mount",
     "redis-server",
 ];
-/// Needed to test the alert rules with promtool, the Argo CD health checks and the manual's Python example.
-pub(super) const SHIPPING: &[&str] = &["prometheus", "lua5.1", "python3", "python3-pip"];
+/// Needed to test the alert rules with promtool, the Argo CD health checks and the manual's examples.
+pub(super) const SHIPPING: &[&str] = &["prometheus", "lua5.1", "python3", "python3-pip", "curl"];
 /// Needed for the network namespaces of any test cluster.
 pub(super) const NETWORK: &[&str] = &["iproute2", "iptables", "kmod", "ca-certificates"];
 /// Needed for Kubernetes nodes, and for the scripts that tests run beside them.

@@ -7,6 +7,7 @@ mod browser;
 mod django;
 mod hooks;
 pub(crate) mod java;
+mod key_spellings;
 mod model_server;
 mod opa;
 mod opa_snapshots;
@@ -17,6 +18,7 @@ mod recorded_calls;
 #[allow(dead_code)] // The quickstart uses the rest.
 #[path = "../../../operator/cli/examples/quickstart/session.rs"]
 pub(crate) mod session;
+mod tutorial;
 mod upgrade;
 
 use std::path::{Path, PathBuf};

@@ -2,6 +2,7 @@
 
 mod namespaces;
 mod production;
+mod tutorial;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
