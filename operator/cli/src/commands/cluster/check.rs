@@ -59,7 +59,7 @@ pub(super) async fn run(cluster: &Cluster, options: &Options) -> Result<ExitCode
         let findings = Box::pin(engine::check(cluster, &object, workloads.failures(&object))).await;
         let mut findings = findings.unwrap_or_else(|error| vec![Finding::unchecked("the engine", &error)]);
         let pods = workloads.pods(&object);
-        findings.extend(Box::pin(token_keys::check(cluster, &object, &pods, options.production)).await);
+        findings.extend(Box::pin(token_keys::check(cluster, &object, &pods)).await);
         if options.production {
             Box::pin(production::extend(cluster, &object, &mut findings)).await;
         }

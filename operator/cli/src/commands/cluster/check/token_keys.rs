@@ -19,7 +19,7 @@ use kube::{Api, ResourceExt};
 use serde_json::Value;
 
 use crate::client::cluster::{Cluster, Refusal};
-use crate::client::health::finding::{Finding, Level};
+use crate::client::health::finding::Finding;
 use crate::util::output::excerpt;
 
 /// The paths that a sidecar reads.
@@ -30,13 +30,8 @@ const ALTERNATIVE: &str =
     "Otherwise set replicate.authorize.jwt.issuer and jwksUrl to another source of keys.";
 const MESSAGE_LENGTH: usize = 1024;
 
-/// `pods` are the engine's. With `is_strict`, a check that cannot run is a failure.
-pub(super) async fn check(
-    cluster: &Cluster,
-    engine: &DecisionEngine,
-    pods: &[&Pod],
-    is_strict: bool,
-) -> Vec<Finding> {
+/// `pods` are the engine's.
+pub(super) async fn check(cluster: &Cluster, engine: &DecisionEngine, pods: &[&Pod]) -> Vec<Finding> {
     let agents = engine.spec.agents.iter().filter(|agent| verifies_service_accounts(agent));
     let classes: Vec<_> = agents.map(|agent| &agent.class).collect();
     if classes.is_empty() {
@@ -47,19 +42,18 @@ pub(super) async fn check(
         .filter(|pod| pod.labels().get(labels::CLASS).is_some_and(|class| classes.contains(&class)))
         .filter_map(|pod| pod.spec.as_ref()?.service_account_name.as_deref())
         .collect();
-    let unchecked = |what: &str, error: anyhow::Error| {
-        let finding = Finding::unchecked(what, &error);
-        if is_strict { Finding { level: Level::Failure, ..finding } } else { finding }
-    };
     let served = served_keys(cluster).await;
     let mut findings =
-        vec![served.unwrap_or_else(|error| unchecked("the keys of ServiceAccount tokens", error))];
+        vec![served.unwrap_or_else(|error| Finding::unchecked("the keys of ServiceAccount tokens", &error))];
     let namespace = engine.namespace().unwrap_or_default();
     for account in accounts {
         match denied_access(cluster, &namespace, account).await {
             Ok(denied) => findings.extend(denied),
             Err(error) => {
-                findings.push(unchecked("that the agents may read the keys of ServiceAccount tokens", error));
+                findings.push(Finding::unchecked(
+                    "that the agents may read the keys of ServiceAccount tokens",
+                    &error,
+                ));
                 break;
             }
         }
@@ -183,7 +177,7 @@ mod tests {
     }
 
     /// Checks an engine whose class `class` verifies ServiceAccount tokens. `fault` replaces the response for one path.
-    async fn findings(class: &str, fault: (&'static str, u16, Value), is_strict: bool) -> Vec<Finding> {
+    async fn findings(class: &str, fault: (&'static str, u16, Value)) -> Vec<Finding> {
         let server = Arc::new(Server::http("127.0.0.1:0").unwrap());
         let requests = Arc::clone(&server);
         std::thread::spawn(move || {
@@ -207,7 +201,7 @@ mod tests {
         let mut engine = DecisionEngine::new("tally", from_value(json!({"agents": agents})).unwrap());
         engine.metadata.namespace = Some("shop".into());
         let pods = [&pod("open", "agent"), &pod("closed", "locked"), &pod("closed", "locked")];
-        let findings = check(&cluster, &engine, &pods, is_strict).await;
+        let findings = check(&cluster, &engine, &pods).await;
         server.unblock();
         findings
     }
@@ -229,26 +223,25 @@ mod tests {
             ((KEYS_PATH, 200, json!({"keys": [key("P-521"), key("P-256")]})), "Warning TokenKeysUnusable"),
             ((KEYS_PATH, 500, Value::Null), "Failure NotChecked"),
         ] {
-            assert_eq!(problems(&findings("open", fault.clone(), false).await), [expected], "{fault:?}");
-            assert!(findings("neither", fault, false).await.is_empty());
+            assert_eq!(problems(&findings("open", fault.clone()).await), [expected], "{fault:?}");
+            assert!(findings("neither", fault).await.is_empty());
         }
     }
 
     #[tokio::test]
     async fn a_service_account_that_needs_the_keys_must_be_allowed_to_read_them() {
         let no_fault = ("", 200, Value::Null);
-        assert_eq!(problems(&findings("open", no_fault.clone(), false).await), [""; 0]);
-        let found = findings("closed", no_fault, false).await;
+        assert_eq!(problems(&findings("open", no_fault.clone()).await), [""; 0]);
+        let found = findings("closed", no_fault).await;
         assert_eq!(problems(&found), ["Failure TokenKeysForbidden"]);
         assert!(found[1].fix.as_ref().unwrap().ends_with("--serviceaccount=shop:locked"), "{found:?}");
     }
 
     #[tokio::test]
-    async fn a_missing_permission_of_the_user_fails_only_a_strict_check() {
+    async fn a_missing_permission_of_the_user_is_only_a_warning() {
         for path in [DISCOVERY_PATH, REVIEWS_PATH] {
             let fault = (path, 403, json!({"status": "Failure", "code": 403}));
-            assert_eq!(problems(&findings("open", fault.clone(), false).await), ["Warning NotChecked"]);
-            assert_eq!(problems(&findings("open", fault, true).await), ["Failure NotChecked"]);
+            assert_eq!(problems(&findings("open", fault).await), ["Warning NotChecked"]);
         }
     }
 }
