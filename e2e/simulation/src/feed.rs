@@ -37,6 +37,8 @@ pub(crate) struct Feed {
     pub(crate) accepted: BTreeSet<Position>,
     /// The causes of the events that a later one may overtake: they were refused, withheld or skipped.
     pub(crate) passable: BTreeSet<Position>,
+    /// The causes of the events that only a resend releases.
+    pub(crate) withheld: BTreeSet<Position>,
     /// The pod that made the last request.
     pub(crate) sender: Option<String>,
     pub(crate) outage: Outage,
@@ -64,10 +66,11 @@ impl Feed {
             return Err("although every event was recorded as sent".into());
         }
         let logged = self.events.iter().map(|(_, event)| event).find(|event| event.cause == posted.cause);
-        // A resend releases a withheld event.
-        let is_withheld = logged.is_some_and(|event| event.is_withheld) && self.request.is_none();
-        if logged.map(|event| SelectedEvent { is_withheld, ..event.clone() }).as_ref() != Some(posted) {
+        if logged != Some(posted) {
             return Err(format!("instead of {logged:?}"));
+        }
+        if self.withheld.contains(&posted.cause) && self.request.is_none() {
+            return Err("although it is withheld".into());
         }
         match self.unsent() {
             Some((_, earlier)) if earlier.cause < posted.cause => Err(format!("before {earlier:?}")),

@@ -29,8 +29,10 @@ pub(crate) fn observe(world: &mut World, at: Position, record: &Command) {
     let Some(feed) = world.feeds.get_mut(subscription.as_str()) else { return };
     feed.cursor = causes.end;
     feed.events.extend(events.iter().map(|event| (at, event.clone())));
+    let withheld = AppendedEvents::withheld(record);
+    feed.withheld.extend(&withheld);
     for event in &events {
-        if event.is_withheld {
+        if withheld.contains(&event.cause) {
             feed.passable.insert(event.cause);
         } else if feed.route.receiver.is_some() {
             feed.accepted.insert(event.cause);
@@ -55,7 +57,7 @@ pub(crate) fn observe(world: &mut World, at: Position, record: &Command) {
             "{agent} appended {events:?} for {causes:?} of subscription {subscription} at position {at}, instead of {expected:?}"
         ));
     }
-    if events.iter().any(|event| event.is_withheld) {
+    if !withheld.is_empty() {
         world.count("events withheld");
     } else if let Some((receiver, event)) = receiver.zip(events.first()) {
         world.count("events for a class");

@@ -23,8 +23,6 @@ pub struct SelectedEvent {
     pub cause: Position,
     pub idempotency_key: String,
     pub data: Bytes,
-    /// It is listed as refused instead of being sent.
-    pub is_withheld: bool,
 }
 
 impl SelectedEvent {
@@ -33,7 +31,6 @@ impl SelectedEvent {
             cause: event.at.cause,
             idempotency_key: event.idempotency_key(subscription),
             data: event.content.data.clone(),
-            is_withheld: event.why_withheld().is_some(),
         }
     }
 }
@@ -56,6 +53,17 @@ impl AppendedEvents {
         let events = append.events.iter().map(|event| SelectedEvent::new(&subscription, event)).collect();
         Some(Self { subscription, agent, causes: append.from.cause..append.to.cause, events })
     }
+
+    /// The causes of the record's events that are listed as refused instead of being sent.
+    #[must_use]
+    pub fn withheld(record: &Command) -> Vec<Position> {
+        let Some(Record { step: Step::Append(append), .. }) = Record::read(&Body::Command(record.clone()))
+        else {
+            return Vec::new();
+        };
+        let withheld = append.events.iter().filter(|event| event.why_withheld().is_some());
+        withheld.map(|event| event.at.cause).collect()
+    }
 }
 
 /// The endpoints of all subscriptions, as one sidecar reaches them.
@@ -66,7 +74,9 @@ pub trait Endpoint: Send + Sync {
     -> Result<(u16, Option<Duration>), String>;
 
     /// The request in the subscription's configuration.
-    fn request(&self, subscription: &str) -> Option<Request>;
+    fn request(&self, _subscription: &str) -> Option<Request> {
+        None
+    }
 }
 
 pub(super) struct SimulatedHost {
@@ -95,6 +105,7 @@ impl Host for SimulatedHost {
     }
 
     async fn post(&self, subscription: &str, event: &Event) -> Result<Response, String> {
+        assert_eq!(event.why_withheld(), None, "subscription {subscription} posted a withheld event");
         let (status, retry_after) =
             self.endpoint.post(subscription, SelectedEvent::new(subscription, event)).await?;
         Ok(Response { status, retry_after, ..Response::default() })

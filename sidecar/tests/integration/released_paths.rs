@@ -1,4 +1,4 @@
-//! Imports every public path released in 0.1.0. If this file stops compiling, a change broke compatibility:
+//! Uses the public paths and shapes of earlier releases. If this file stops compiling, a change broke compatibility:
 //! add a re-export to `compat.rs` instead of editing this file.
 
 #![allow(unused_imports, reason = "the imports are the test")]
@@ -423,3 +423,23 @@ use decree_wire::settings::{
 };
 use decree_wire::snapshot::{Archived as _, SnapshotEntry as _, SnapshotReport as _, Step as _};
 use decree_wire::treatment::{Treatment as _, is_form as _};
+
+/// Release 0.3.0 had no other required method, and no other field.
+struct ReleasedEndpoint;
+
+#[async_trait::async_trait]
+impl decree_sidecar::simulation::Endpoint for ReleasedEndpoint {
+    async fn post(
+        &self,
+        _: &str,
+        event: decree_sidecar::simulation::SelectedEvent,
+    ) -> Result<(u16, Option<std::time::Duration>), String> {
+        let decree_sidecar::simulation::SelectedEvent { cause: _, idempotency_key: _, data: _ } = event;
+        Ok((200, None))
+    }
+}
+
+#[test]
+fn an_endpoint_of_0_3_has_no_request() {
+    assert!(decree_sidecar::simulation::Endpoint::request(&ReleasedEndpoint, "audit").is_none());
+}
