@@ -9,6 +9,9 @@ use anyhow::{Context, Result, ensure};
 use crate::cluster::TestCluster;
 use crate::cluster::images::{self, Image};
 pub use crate::cluster::{OPERATOR as RELEASE, OPERATOR_NAMESPACE as NAMESPACE};
+#[doc(hidden)]
+pub use crate::compat::in_install::*;
+use crate::parts::Release;
 use crate::parts::progress::Progress;
 use crate::util::command::run_uncaptured;
 use crate::util::wait;
@@ -203,30 +206,17 @@ pub fn release_operator(cluster: &TestCluster, progress: &Progress) -> Result<()
     helm_of(cluster, RELEASE_PROFILE, &[], progress)
 }
 
-/// Replaces the installation with the first release, which [`crate::parts::Parts::ensure_release`] builds.
-pub fn last_release(cluster: &TestCluster, progress: &Progress) -> Result<()> {
-    install_release(cluster, &cluster.parts.release, progress)
-}
-
-/// Like [`last_release`], for the first release with snapshots.
-pub fn snapshots_release(cluster: &TestCluster, progress: &Progress) -> Result<()> {
-    install_release(cluster, &cluster.parts.snapshots_release, progress)
-}
-
-/// Like [`last_release`], for the first release with exports.
-pub fn exports_release(cluster: &TestCluster, progress: &Progress) -> Result<()> {
-    install_release(cluster, &cluster.parts.exports_release(), progress)
-}
-
-fn install_release(cluster: &TestCluster, release: &Path, progress: &Progress) -> Result<()> {
-    progress.step("installing a release with Helm", None, || {
+/// Replaces the installation with a release, which [`crate::parts::Parts::ensure_released`] builds.
+pub fn released(cluster: &TestCluster, release: Release, progress: &Progress) -> Result<()> {
+    let directory = cluster.parts.released(release);
+    progress.step(&format!("installing release {} with Helm", release.commit), None, || {
         for (image, program) in
             [("released-operator", "decree-operator"), ("released-sidecar", "decree-sidecar")]
         {
-            images::load(cluster, &Image::of_binary(&cluster.image(image), &release.join(program))?)?;
+            images::load(cluster, &Image::of_binary(&cluster.image(image), &directory.join(program))?)?;
         }
         let values = image_values(cluster, "released-operator", "released-sidecar");
-        install_charts(cluster, &release.join("charts"), &values)
+        install_charts(cluster, &directory.join("charts"), &values)
     })
 }
 

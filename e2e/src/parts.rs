@@ -23,6 +23,7 @@ use conda::CondaPart;
 use go::GoPart;
 use helm::Helm;
 use progress::Progress;
+pub use release::Release;
 
 /// Where a Go program comes from.
 #[derive(Debug, Clone, Copy)]
@@ -85,8 +86,6 @@ pub struct Parts {
     pub seaweedfs: PathBuf,
     /// The first release's programs and charts.
     pub release: PathBuf,
-    /// Those of the first release with snapshots.
-    pub(crate) snapshots_release: PathBuf,
 }
 
 impl Parts {
@@ -124,8 +123,7 @@ impl Parts {
             kafka_python: at(&python::recipe()),
             python_tools: at(&python::tools_recipe()),
             jaeger: at(&go::JAEGER.recipe()),
-            release: at(&release::recipe(release::FIRST)),
-            snapshots_release: at(&release::recipe(release::WITH_SNAPSHOTS)),
+            release: at(&release::recipe(Release::FIRST)),
             seaweedfs: at(&s3_server.recipe()),
             sources,
             etcd_and_coredns,
@@ -283,40 +281,23 @@ impl Parts {
         self.s3_server.ensure(&self.cache, progress)
     }
 
-    /// Only the first release of Decree. `compiled` is Cargo's target directory.
-    pub fn ensure_release(&self, compiled: &Path, progress: &Progress) -> Result<()> {
-        self.ensure_commit(release::FIRST, compiled, progress)
+    /// Only a release's programs and charts. `compiled` is Cargo's target directory.
+    pub fn ensure_released(&self, release: Release, compiled: &Path, progress: &Progress) -> Result<()> {
+        let build = |context: &cache::BuildContext<'_>| release::build(context, release, compiled);
+        cache::ensure(&self.cache, &release::recipe(release), progress, build)
     }
 
-    /// Like [`Self::ensure_release`], for the first release with snapshots.
-    pub fn ensure_snapshots_release(&self, compiled: &Path, progress: &Progress) -> Result<()> {
-        self.ensure_commit(release::WITH_SNAPSHOTS, compiled, progress)
-    }
-
-    /// Like [`Self::ensure_release`], for the first release with exports. It includes the `decree` command.
-    pub fn ensure_exports_release(&self, compiled: &Path, progress: &Progress) -> Result<()> {
-        self.ensure_commit(release::WITH_EXPORTS, compiled, progress)
-    }
-
-    /// The directory that [`Self::ensure_exports_release`] fills.
-    pub fn exports_release(&self) -> PathBuf {
-        directory(&self.cache, &release::recipe(release::WITH_EXPORTS))
+    /// The directory that [`Self::ensure_released`] fills.
+    pub fn released(&self, release: Release) -> PathBuf {
+        directory(&self.cache, &release::recipe(release))
     }
 
     /// Only the sidecar of a release, with the profile of released images. Returns its binary.
     pub fn ensure_released_sidecar(&self, commit: &str, progress: &Progress) -> Result<PathBuf> {
-        let releases = [release::FIRST, release::WITH_SNAPSHOTS, release::WITH_EXPORTS];
-        let found = releases.into_iter().find(|known| *known == commit);
-        let commit =
-            found.with_context(|| format!("{commit} is not a release; use {}", releases.join(" or ")))?;
+        let commit = Release::of_commit(commit)?.commit;
         let target = self.cache.join("released-sidecars");
         let build = |context: &cache::BuildContext<'_>| release::build_sidecar(context, commit, &target);
         Ok(self.ensure_part(&release::sidecar_recipe(commit), progress, build)?.join("decree-sidecar"))
-    }
-
-    fn ensure_commit(&self, commit: &'static str, compiled: &Path, progress: &Progress) -> Result<()> {
-        let build = |context: &cache::BuildContext<'_>| release::build(context, commit, compiled);
-        cache::ensure(&self.cache, &release::recipe(commit), progress, build)
     }
 
     /// Only etcd, the baseline of the Raft benchmark.

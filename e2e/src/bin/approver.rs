@@ -3,10 +3,11 @@
 //! - `POST /payments` takes an object with an `amount`, and stores and returns the decision. Without `--fixed`, its
 //!   `fault` can be `reject` for status 503, `crash`, or `random` for a decision that differs in every pod.
 //! - `POST /propose` passes such an object to the sidecar, for a class with `apply`.
-//! - `GET /snapshot` returns all decisions, and `POST /restore` appends such a list.
-//! - `POST /events` stores its body like a decision, for a subscription's endpoint.
+//! - `GET /snapshot` returns all decisions by position, and `POST /restore` appends such a list.
+//! - `POST /events/NAME` is a subscription's endpoint. `GET /events/NAME` returns the bodies in order of arrival.
 //! - `GET /health` is the health check.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
@@ -38,6 +39,9 @@ struct Arguments {
     /// The largest amount to approve
     #[arg(long)]
     limit: u64,
+    /// The port to listen on
+    #[arg(long, default_value_t = APPROVER_PORT)]
+    port: u16,
     /// Persist decisions in this directory and load them on startup
     #[arg(long)]
     state: Option<PathBuf>,
@@ -56,6 +60,8 @@ struct Arguments {
 struct Approver {
     arguments: Arguments,
     decisions: Mutex<Vec<Value>>,
+    /// The bodies that each path below `/events/` has received.
+    events: Mutex<BTreeMap<String, Vec<Value>>>,
     file: Option<File>,
     is_held: AtomicBool,
 }
@@ -77,7 +83,8 @@ fn main() -> Result<()> {
         .context("listen for SIGTERM")?;
 
     let approver = Approver::open(Arguments::parse())?;
-    let server = Server::http(("0.0.0.0", APPROVER_PORT)).map_err(|error| anyhow!("listen: {error}"))?;
+    let server =
+        Server::http(("0.0.0.0", approver.arguments.port)).map_err(|error| anyhow!("listen: {error}"))?;
     std::thread::scope(|scope| {
         for _ in 0..WORKERS {
             scope.spawn(|| {
@@ -99,7 +106,7 @@ impl Approver {
         ensure!(stored.is_empty() || !arguments.incompatible, "the stored decisions have an unknown format");
         let decisions = stored.lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
         let is_held = AtomicBool::new(arguments.hold_restore);
-        Ok(Self { arguments, decisions: Mutex::new(decisions), file, is_held })
+        Ok(Self { arguments, decisions: Mutex::new(decisions), events: Mutex::default(), file, is_held })
     }
 
     fn respond(&self, mut request: Request) {
@@ -120,9 +127,14 @@ impl Approver {
         match (request.method(), request.url()) {
             (Method::Post, "/payments") => return self.decide(request, &serde_json::from_str(&body)?),
             (Method::Post, "/propose") => return propose(&serde_json::from_str(&body)?),
-            (Method::Get, "/snapshot") => return Ok(self.decisions.lock().clone().into()),
+            (Method::Get, "/snapshot") => return Ok(self.snapshot().into()),
             (Method::Post, "/restore") => self.restore(serde_json::from_str(&body)?)?,
-            (Method::Post, "/events") => self.store(serde_json::from_str(&body)?)?,
+            (Method::Post, path) if path.starts_with("/events/") => {
+                self.events.lock().entry(path.to_owned()).or_default().push(serde_json::from_str(&body)?);
+            }
+            (Method::Get, path) if path.starts_with("/events/") => {
+                return Ok(self.events.lock().get(path).cloned().unwrap_or_default().into());
+            }
             (Method::Get, "/release") => self.is_held.store(false, Ordering::SeqCst),
             (Method::Get, "/health") => {}
             (method, path) => bail!("no route for {method} {path}"),
@@ -147,6 +159,13 @@ impl Approver {
         }
         self.store(decision.clone())?;
         Ok(decision)
+    }
+
+    /// Sorted, because commands with different keys arrive in any order.
+    fn snapshot(&self) -> Vec<Value> {
+        let mut decisions = self.decisions.lock().clone();
+        decisions.sort_by_key(|decision| decision["position"].as_u64());
+        decisions
     }
 
     fn restore(&self, decisions: Vec<Value>) -> Result<()> {

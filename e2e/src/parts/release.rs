@@ -8,12 +8,34 @@ use anyhow::{Context, Result};
 
 use super::cache::{BuildContext, Recipe};
 
-/// The commit of the first release.
-pub(super) const FIRST: &str = "768797b";
-/// The commit of the first release with snapshots.
-pub(super) const WITH_SNAPSHOTS: &str = "b4f0fd5";
-/// The commit of 0.2.0, the first release with exports.
-pub(super) const WITH_EXPORTS: &str = "04099b7a";
+/// A released commit.
+#[derive(Debug, Clone, Copy)]
+pub struct Release {
+    pub commit: &'static str,
+    /// The protocol level that its sidecars report.
+    pub level: u32,
+    /// Whether the tests use its `decree` command.
+    has_cli: bool,
+}
+
+impl Release {
+    /// The first commit of 0.1.0.
+    pub const FIRST: Self = Self { commit: "768797b", level: 2, has_cli: false };
+    /// The second commit of 0.1.0, which adds snapshots.
+    pub const WITH_SNAPSHOTS: Self = Self { commit: "b4f0fd5", level: 6, has_cli: false };
+    pub const V0_2: Self = Self { commit: "04099b7a", level: 10, has_cli: true };
+    pub const V0_3: Self = Self { commit: "0106faee", level: 15, has_cli: true };
+
+    const ALL: [Self; 4] = [Self::FIRST, Self::WITH_SNAPSHOTS, Self::V0_2, Self::V0_3];
+
+    pub(super) fn of_commit(commit: &str) -> Result<Self> {
+        let found = Self::ALL.into_iter().find(|release| release.commit == commit);
+        found.with_context(|| {
+            let commits = Self::ALL.map(|release| release.commit).join(" or ");
+            format!("{commit} is not a release; use {commits}")
+        })
+    }
+}
 
 /// Compiles the release's crates quickly, and most of their dependencies with this checkout's settings.
 const PROFILE: [&str; 4] = [
@@ -25,8 +47,13 @@ const PROFILE: [&str; 4] = [
 /// Cargo's arguments for a sidecar with the profile of released images.
 const SIDECAR_BUILD: [&str; 4] = ["build", "--locked", "--profile=dist", "--package=decree-sidecar"];
 
-pub(super) fn recipe(commit: &'static str) -> Recipe {
-    Recipe { name: "decree", version: commit, files: Vec::new(), flags: PROFILE.map(str::to_owned).into() }
+pub(super) fn recipe(release: Release) -> Recipe {
+    Recipe {
+        name: "decree",
+        version: release.commit,
+        files: Vec::new(),
+        flags: PROFILE.map(str::to_owned).into(),
+    }
 }
 
 pub(super) fn sidecar_recipe(commit: &'static str) -> Recipe {
@@ -62,15 +89,15 @@ fn check_out(context: &BuildContext<'_>, commit: &str) -> Result<()> {
     context.run(Command::new("find").arg(context.source).args(["-name", "*.rs", "-exec", "touch", "{}", "+"]))
 }
 
-/// Builds the commit's programs for tests. Reuses the dependencies in `compiled`.
-pub(super) fn build(context: &BuildContext<'_>, commit: &str, compiled: &Path) -> Result<()> {
-    check_out(context, commit)?;
+/// Builds the release's programs for tests. Reuses the dependencies in `compiled`.
+pub(super) fn build(context: &BuildContext<'_>, release: Release, compiled: &Path) -> Result<()> {
+    check_out(context, release.commit)?;
     let target = context.source.join("target");
     let mut cargo = Command::new("cargo");
     // With the test harness selected too, Cargo resolves the same features as for this checkout.
     cargo.args(["build", "--locked", "--package", "decree-e2e"]).current_dir(context.source);
     let mut programs = vec![("decree-operator", "decree-operator"), ("decree-sidecar", "decree-sidecar")];
-    if commit == WITH_EXPORTS {
+    if release.has_cli {
         programs.push(("decree-cli", "decree"));
     }
     for &(package, program) in &programs {

@@ -8,5 +8,6 @@ mod applications;
 mod cluster;
 mod guarantees;
 mod installation;
+mod released_paths;
 mod serial;
 mod shipping;

@@ -113,9 +113,11 @@ fn on_this_machine(arguments: &Arguments, progress: &Progress, tally: &Tally) ->
     }
 
     let selected = |module: &str| tests(&binaries).iter().any(|test| test.name.starts_with(module));
-    // The local tests cannot build it themselves: they run in a copy of the checkout without its history.
-    if ["applications::upgrade::", "serial::upgrade::release_0_2_"].into_iter().any(selected) {
-        cluster.parts().ensure_exports_release(&install::target_directory(&cluster)?, progress)?;
+    // The local tests cannot build a release themselves: they run in a copy of the checkout without its history.
+    for (release, prefixes) in selection::NEED_A_RELEASE {
+        if prefixes.iter().copied().any(selected) {
+            cluster.parts().ensure_released(*release, &install::target_directory(&cluster)?, progress)?;
+        }
     }
     if tests(&binaries).iter().any(|test| test.stage != Stage::Local) {
         TestCluster::ensure_possible()?;
@@ -236,12 +238,6 @@ fn fetch_parts(
     ];
     if uses_s3.into_iter().any(selected) {
         cluster.parts().ensure_seaweedfs(progress)?;
-    }
-    if selected("serial::upgrade::snapshots_") {
-        cluster.parts().ensure_snapshots_release(&install::target_directory(cluster)?, progress)?;
-    }
-    if selected("serial::upgrade::an_upgrade_") {
-        cluster.parts().ensure_release(&install::target_directory(cluster)?, progress)?;
     }
     // Tests cannot fetch it themselves: no package registry is reachable from inside the cluster.
     cluster.parts().ensure_kafka_python(progress)

@@ -1,6 +1,7 @@
 //! Which tests a run selects, and in which stage each of them runs.
 
 use anyhow::{Result, ensure};
+use decree_e2e::parts::Release;
 
 /// The default tier: one test per backend and major feature, in addition to the local tests.
 ///
@@ -89,6 +90,7 @@ const NEED_A_TEST_CLUSTER: &[(&str, &str)] = &[
     ("guarantees::group_odd_members::", "fills a disk, reads keys and loads an image onto the nodes"),
     ("guarantees::group_remediation::a_leader", "kills container processes"),
     ("guarantees::handover::", "loads images onto the nodes, and stops container processes"),
+    ("guarantees::init::", "needs the compiled decree command"),
     ("guarantees::java::", "loads an image onto the nodes"),
     ("guarantees::lost_logs::a_log_trimmed", "stops container processes"),
     ("guarantees::payments::", "loads an image onto the nodes"),
@@ -98,6 +100,14 @@ const NEED_A_TEST_CLUSTER: &[(&str, &str)] = &[
     ("guarantees::snapshots::", "loads an image onto the nodes"),
     ("guarantees::suspect::", "stops container processes"),
     ("guarantees::traces::", "loads an image onto the nodes"),
+];
+
+/// Each release, and how the names of the tests that run it begin.
+pub(crate) const NEED_A_RELEASE: &[(Release, &[&str])] = &[
+    (Release::FIRST, &["serial::upgrade::an_upgrade_"]),
+    (Release::WITH_SNAPSHOTS, &["serial::upgrade::snapshots_"]),
+    (Release::V0_2, &["serial::upgrade::release_0_2", "applications::upgrade::release_0_2"]),
+    (Release::V0_3, &["serial::upgrade::release_0_3", "applications::upgrade::release_0_3"]),
 ];
 
 /// The binary of the end-to-end tests, `e2e/tests/e2e`.

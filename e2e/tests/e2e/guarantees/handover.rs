@@ -1,7 +1,7 @@
 //! With `Handover`, each command is decided by the revision that was active at its position, and stays decided.
 
-mod clients;
-mod fixture;
+pub(crate) mod clients;
+pub(crate) mod fixture;
 mod init;
 mod resync;
 mod scenarios;

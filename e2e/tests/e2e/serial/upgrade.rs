@@ -1,6 +1,8 @@
 //! Upgrades a running installation of each release under load, with one engine on each backend. For the logs of the
 //! first release, it then turns on totals and snapshots.
 
+mod release_0_3;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -8,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use decree_e2e::client::{Client, Request};
 use decree_e2e::fixtures::agents::{Agent, ensure_same_commands_once, status_of};
 use decree_e2e::fixtures::{manifests, s3};
+use decree_e2e::parts::Release;
 use decree_e2e::parts::progress::Progress;
 use decree_e2e::workload::posting::{Posted, Posting, Tally};
 use decree_e2e::{Namespace, TestCluster, install};
@@ -20,48 +23,46 @@ use super::repair;
 
 /// Each engine is named after its backend.
 const ENGINES: [&str; 2] = ["kafka", "raft"];
-const RELEASED_LEVEL: u32 = 2;
-const SNAPSHOTS_RELEASE_LEVEL: u32 = 6;
-const EXPORTS_RELEASE_LEVEL: u32 = 10;
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn an_upgrade_under_load_loses_nothing_on_either_backend() -> Result<()> {
-    upgrade_from(install::last_release, RELEASED_LEVEL, upgrade)
+    upgrade_from(Release::FIRST, upgrade)
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn snapshots_and_trimmed_logs_of_a_release_survive_an_upgrade_under_load() -> Result<()> {
-    upgrade_from(install::snapshots_release, SNAPSHOTS_RELEASE_LEVEL, |namespace, tallies| {
-        upgrade_with_snapshots(namespace, tallies, SNAPSHOTS_RELEASE_LEVEL)
-    })
+    upgrade_from(Release::WITH_SNAPSHOTS, upgrade_with_snapshots)
 }
 
 #[test]
 #[ignore = "needs a cluster: cargo verify"]
 fn release_0_2_keeps_its_logs_journals_and_snapshots_in_an_upgrade_under_load() -> Result<()> {
-    upgrade_from(install::exports_release, EXPORTS_RELEASE_LEVEL, |namespace, tallies| {
-        upgrade_with_snapshots(namespace, tallies, EXPORTS_RELEASE_LEVEL)
-    })
+    upgrade_from(Release::V0_2, upgrade_with_snapshots)
 }
 
-type Steps = fn(&Namespace, [&Tally; 2]) -> Result<()>;
-type Installer = fn(&TestCluster, &Progress) -> Result<()>;
+/// Gets the protocol level of the release.
+type Steps = fn(&Namespace, [&Tally; 2], u32) -> Result<()>;
 
 /// Helm returns while an old operator pod may still inject its own sidecar, so this also waits for that pod to exit.
-fn replace_operator(namespace: &Namespace, installer: Installer) -> Result<()> {
-    installer(namespace.cluster(), &Progress::new())?;
-    install::wait_for_rollout(namespace.cluster())
+fn upgrade_operator(cluster: &TestCluster) -> Result<()> {
+    install::helm(cluster, &Progress::new())?;
+    install::wait_for_rollout(cluster)
 }
 
-fn upgrade_from(release: Installer, level: u32, steps: Steps) -> Result<()> {
+/// Installs the release's operator, and runs `test`.
+fn with_release(cluster: &TestCluster, release: Release, test: impl FnOnce() -> Result<()>) -> Result<()> {
+    let installed = install::released(cluster, release, &Progress::new());
+    let result = installed.and_then(|()| install::wait_for_rollout(cluster)).and_then(|()| test());
+    // The remaining tests need this checkout's operator, however far the upgrade got.
+    result.and(upgrade_operator(cluster))
+}
+
+fn upgrade_from(release: Release, steps: Steps) -> Result<()> {
     repair::in_namespace("upgrade", |namespace| {
-        let installed = replace_operator(namespace, release);
-        let result = installed.and_then(|()| upgrade_under_load(namespace, level, steps));
-        // The remaining tests need this checkout's operator, however far the upgrade got.
-        result.and(replace_operator(namespace, install::helm))
+        with_release(namespace.cluster(), release, || upgrade_under_load(namespace, release.level, steps))
     })
 }
 
@@ -84,7 +85,7 @@ fn upgrade_under_load(namespace: &Namespace, level: u32, upgrade: Steps) -> Resu
     let kafka = namespace.service_client("kafka")?;
     let raft = namespace.service_client("raft")?;
     let (((), on_raft), on_kafka) = load(&kafka)
-        .during(|on_kafka| load(&raft).during(|on_raft| upgrade(namespace, [on_kafka, on_raft])))?;
+        .during(|on_kafka| load(&raft).during(|on_raft| upgrade(namespace, [on_kafka, on_raft], level)))?;
     check_nothing_lost(namespace, "kafka", &on_kafka)?;
     check_nothing_lost(namespace, "raft", &on_raft)
 }
@@ -94,10 +95,10 @@ fn load(service: &Client) -> Posting<'_> {
     Posting { service, path: "/decisions", name: "load", clients: 2, pace, retry_timeout: TIMEOUT }
 }
 
-fn upgrade(namespace: &Namespace, tallies: [&Tally; 2]) -> Result<()> {
+fn upgrade(namespace: &Namespace, tallies: [&Tally; 2], level: u32) -> Result<()> {
     let more_commands = || tallies.iter().try_for_each(|tally| tally.wait_more(50, TIMEOUT));
     more_commands()?;
-    replace_operator(namespace, install::helm)?;
+    upgrade_operator(namespace.cluster())?;
     let conflict_free = json!({
         "redis": {"url": "redis://redis", "secret": {"name": "redis"}},
         "aggregateEvery": "1s",
@@ -112,7 +113,7 @@ fn upgrade(namespace: &Namespace, tallies: [&Tally; 2]) -> Result<()> {
     }
     more_commands()?;
     for engine in ENGINES {
-        let agents = wait_levels(namespace, engine, [RELEASED_LEVEL, RELEASED_LEVEL, PROTOCOL_LEVEL])?;
+        let agents = wait_levels(namespace, engine, [level, level, PROTOCOL_LEVEL])?;
         ensure!(log_level(namespace, engine)?.is_null(), "the level was raised too early");
         for agent in agents {
             ensure!(totals(&agent)?.is_empty(), "{} received totals too early", agent.pod);
@@ -155,7 +156,7 @@ fn upgrade_with_snapshots(namespace: &Namespace, tallies: [&Tally; 2], level: u3
         let trimmed = namespace.get_json("decisionengine", "kafka")?["status"]["topic"]["trimmed"].as_u64();
         Ok((trimmed.min(member.status()?["group"]["first"].as_u64()) > Some(0)).then_some(()))
     })?;
-    replace_operator(namespace, install::helm)?;
+    upgrade_operator(namespace.cluster())?;
     for engine in ENGINES {
         let agents = namespace.wait_agents(engine, 3, TIMEOUT)?;
         restore_one(namespace, engine, &agents)?;
@@ -243,7 +244,7 @@ fn wait_levels(namespace: &Namespace, engine: &str, expected: [u32; 3]) -> Resul
 
 fn log_level(namespace: &Namespace, engine: &str) -> Result<Value> {
     let status = namespace.get_json("decisionengine", engine)?["status"].take();
-    let settings = &status[if engine == "raft" { "log" } else { "topic" }]["settings"];
+    let settings = &status[if status["log"].is_object() { "log" } else { "topic" }]["settings"];
     ensure!(settings.is_object(), "{status}");
     Ok(settings["level"].clone())
 }

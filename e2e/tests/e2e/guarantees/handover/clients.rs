@@ -12,13 +12,15 @@ use serde_json::{Value, json};
 
 use super::timeline::Timeline;
 
+/// Keys for an engine that declares them. The last one is a key only from protocol level 19 on.
+const PAYERS: [&str; 4] = ["ann", "bob", "José", "Дмитрий"];
 const PACE: Duration = Duration::from_millis(100);
 /// A client waits this much longer than the sidecar, so that a pause alone fails no request.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(240);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Retries {
+pub(crate) enum Retries {
     Forbidden,
     Allowed,
 }
@@ -33,7 +35,7 @@ pub(super) struct Target {
 }
 
 #[derive(Default)]
-pub(super) struct Clients {
+pub(crate) struct Clients {
     decisions: Mutex<Vec<Value>>,
     failures: Mutex<Vec<String>>,
     stop: AtomicBool,
@@ -71,12 +73,14 @@ impl Clients {
             ("prefer", format!("wait={}", target.wait.as_secs())),
         ];
         headers.extend(target.token.iter().map(|token| ("authorization", format!("Bearer {token}"))));
-        for number in (0_u64..).take_while(|_| !self.stop.load(Ordering::SeqCst)) {
+        for number in (0_usize..).take_while(|_| !self.stop.load(Ordering::SeqCst)) {
             let id = format!("{connection}-{number}");
             let fault = self.poison.lock().take();
+            let payer = PAYERS[number % PAYERS.len()];
+            let amount = 25 + number % 3 * 50;
             let request = Request {
                 headers: headers.clone(),
-                body: json!({"id": id, "amount": 25 + number % 3 * 50, "fault": fault}).to_string(),
+                body: json!({"id": id, "payer": payer, "amount": amount, "fault": fault}).to_string(),
                 ..Request::post_token(target.path, &id)
             };
             let decision = wait::until(format!("a decision on {id}"), RETRY_TIMEOUT, || {
@@ -99,7 +103,7 @@ impl Clients {
     }
 
     /// The acknowledged decisions, in log order.
-    pub(super) fn decisions(&self) -> Vec<Value> {
+    pub(crate) fn decisions(&self) -> Vec<Value> {
         let mut decisions = self.decisions.lock().clone();
         decisions.sort_by_key(|decision| decision["position"].as_u64());
         decisions

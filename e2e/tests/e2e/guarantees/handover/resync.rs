@@ -91,7 +91,7 @@ fn subscribe(namespace: &Namespace, engine: &mut Value) -> Result<()> {
     )?;
     engine["spec"]["upstreams"] =
         json!([{"name": ENDPOINT, "url": format!("http://{ENDPOINT}:{APPROVER_PORT}")}]);
-    let to = json!({"upstream": ENDPOINT, "path": "/events"});
+    let to = json!({"upstream": ENDPOINT, "path": "/events/book"});
     engine["spec"]["subscriptions"] = json!([{"name": "book", "from": {"class": "rules"}, "to": to}]);
     Ok(())
 }
@@ -140,7 +140,7 @@ fn wait_repaired(release: &Release<'_>) -> Result<()> {
 /// The decisions that the endpoint has received, by position.
 fn events(namespace: &Namespace) -> Result<BTreeMap<u64, Value>> {
     let endpoint = Client::new(format!("http://{}:{APPROVER_PORT}", namespace.service_address(ENDPOINT)?));
-    let received: Vec<Value> = serde_json::from_value(endpoint.get_json("/snapshot")?)?;
+    let received: Vec<Value> = serde_json::from_value(endpoint.get_json("/events/book")?)?;
     Ok(received.into_iter().filter_map(|event| Some((event["position"].as_u64()?, event))).collect())
 }
 

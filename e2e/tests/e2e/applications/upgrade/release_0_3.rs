@@ -1,0 +1,268 @@
+//! Opens the exports and `decree dev` directories of release 0.3.0, with keys, a handover and unsent events.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use decree_e2e::client::{Client, Request};
+use decree_e2e::parts::{Parts, Release};
+use parking_lot::Mutex;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tiny_http::{Response, Server};
+
+use crate::applications::session::{Session, until};
+use crate::applications::{problems, programs, run};
+
+const APPROVER: &str = env!("CARGO_BIN_EXE_approver");
+/// The keys. Release 0.3.0 derives none from the last one.
+const PAYERS: [&str; 3] = ["ann", "José", "Дмитрий"];
+/// Each revision's limit. The payments of 75 are approved, then refused, and then approved again.
+const LIMITS: [u64; 3] = [100, 50, 80];
+
+#[test]
+#[ignore = "needs release 0.3.0: cargo verify --full"]
+fn directories_and_exports_open_with_keys_a_handover_and_unsent_events() -> Result<()> {
+    let old = Parts::locate()?.released(Release::V0_3).join("decree");
+    let new = programs()?.join("decree");
+    let project = Project::create()?;
+    let history = write_history(&project, &old)?;
+    // A directory that started from an export has its own format.
+    drop(project.start(&old, "imported", &["--from=old.decree"])?);
+
+    project.run(&new, &["inspect", "old.decree"])?;
+    project.run(&new, &["export", "--state-dir=original", "-o", "new.decree"])?;
+    let resume = "--resume-subscriptions";
+    for (state, flags) in [
+        ("original", vec![]),
+        ("imported", vec![resume]),
+        ("from-old-export", vec![resume, "--from=old.decree"]),
+        ("from-new-export", vec![resume, "--from=new.decree"]),
+    ] {
+        continue_history(&project, &new, state, &flags, &history).context(state)?;
+    }
+    Ok(())
+}
+
+/// What the release has acknowledged.
+struct History {
+    decisions: Vec<Value>,
+    /// How many of them the endpoint has accepted.
+    sent: usize,
+    /// The request that the endpoint has kept answering with 503.
+    attempted: Event,
+}
+
+/// Pays before an outage of the endpoint, during it, and after a handover. Leaves `original` and `old.decree`.
+fn write_history(project: &Project, decree: &Path) -> Result<History> {
+    project.set_limit(LIMITS[0])?;
+    project.endpoint.respond_with(200);
+    let mut session = project.start(decree, "original", &[])?;
+    let mut decisions = pay_all(&session, "sent", LIMITS[0])?;
+    let sent = decisions.len();
+    wait_backlog(&session, sent, 0)?;
+
+    project.endpoint.respond_with(503);
+    decisions.extend(pay_all(&session, "before", LIMITS[0])?);
+    project.hand_over(&session, LIMITS[1])?;
+    decisions.extend(pay_all(&session, "after", LIMITS[1])?);
+    wait_backlog(&session, decisions.len(), decisions.len() - sent)?;
+    let attempted = until("an attempt", || Ok(project.endpoint.received().into_iter().next()))?;
+
+    ensure_state(&session, &decisions)?;
+    project.run(decree, &["export", "--state-dir=original", "-o", "old.decree"])?;
+    ensure!(session.interrupt()?, "the release did not stop cleanly");
+    Ok(History { decisions, sent, attempted })
+}
+
+/// Checks the state and the outcomes. Then pays before and after another handover, and checks the events.
+fn continue_history(
+    project: &Project,
+    decree: &Path,
+    state: &str,
+    flags: &[&str],
+    history: &History,
+) -> Result<()> {
+    project.set_limit(LIMITS[1])?;
+    project.endpoint.respond_with(200);
+    let mut session = project.start(decree, state, flags)?;
+    let mut decisions = history.decisions.clone();
+    ensure_state(&session, &decisions)?;
+    for decision in &decisions {
+        let retried = pay(&session, &decision["payment"])?;
+        ensure!(retried == *decision, "a retry got {retried} instead of {decision}");
+    }
+
+    decisions.extend(pay_all(&session, "upgraded", LIMITS[1])?);
+    for payer in 0..PAYERS.len() {
+        let id = format!("upgraded-{payer}");
+        let story = project.run(decree, &["explain", "--state-dir", state, "-o", "json", &id])?;
+        let story: Value = serde_json::from_str(&story).context(story)?;
+        ensure!(story["classes"][0]["key"].is_string(), "{id} has no key: {story}");
+    }
+    project.hand_over(&session, LIMITS[2])?;
+    decisions.extend(pay_all(&session, "released", LIMITS[2])?);
+    ensure_state(&session, &decisions)?;
+
+    let unsent = &decisions[history.sent..];
+    let events = until("the unsent events", || {
+        let events = project.endpoint.received();
+        ensure!(events.last().map(|event| &event.decision) == unsent.last(), "{events:?}");
+        Ok(Some(events))
+    })?;
+    ensure!(events.iter().map(|event| &event.decision).eq(unsent), "{events:?} instead of {unsent:?}");
+    ensure!(events[0] == history.attempted, "{:?} was first sent as {:?}", events[0], history.attempted);
+    ensure!(session.interrupt()?, "decree dev did not stop cleanly");
+    Ok(())
+}
+
+/// Sends one payment for each payer, and checks that it is decided with `limit`.
+fn pay_all(session: &Session, prefix: &str, limit: u64) -> Result<Vec<Value>> {
+    let mut decisions = Vec::new();
+    for (number, payer) in PAYERS.iter().enumerate() {
+        let decision =
+            pay(session, &json!({"id": format!("{prefix}-{number}"), "payer": payer, "amount": 75}))?;
+        ensure!(decision["limit"] == limit, "{decision} was not decided with the limit {limit}");
+        decisions.push(decision);
+    }
+    Ok(decisions)
+}
+
+fn pay(session: &Session, payment: &Value) -> Result<Value> {
+    let request = Request {
+        headers: vec![("content-type", "application/json".into())],
+        body: payment.to_string(),
+        ..Request::post_token("/payments", payment["id"].as_str().context("find the ID")?)
+    };
+    until("a decision", || Client::new(&session.url).send(&request)?.json().map(Some))
+}
+
+fn ensure_state(session: &Session, decisions: &[Value]) -> Result<()> {
+    for (agent, _) in session.settled()? {
+        let state = agent.get("/snapshot")?;
+        ensure!(state == json!(decisions), "{} has {state} instead of {decisions:?}", agent.name);
+        ensure!(problems(&agent)?.is_empty(), "{}: {:?}", agent.name, problems(&agent)?);
+    }
+    Ok(())
+}
+
+/// Waits until the log has this many events, and this many of them are unsent.
+fn wait_backlog(session: &Session, events: usize, backlog: usize) -> Result<()> {
+    until("the subscription's report", || {
+        let report = session.agents()?[0].status()?["subscriptions"][0].take();
+        ensure!(report["events"] == events && report["backlog"] == backlog, "{report}");
+        Ok(Some(()))
+    })
+}
+
+/// A directory with the engine's manifest, the file `limit` that stands for the application's code, and the data.
+struct Project {
+    directory: TempDir,
+    endpoint: Endpoint,
+}
+
+impl Project {
+    fn create() -> Result<Self> {
+        let project = Self { directory: tempfile::tempdir()?, endpoint: Endpoint::start()? };
+        let rule = json!({"methods": ["POST"], "pathPrefix": "/payments", "key": {"json": "/payer"}});
+        let class = json!({
+            "class": "rules",
+            "app": {"port": 8080, "stateCheck": {"path": "/snapshot"}},
+            "replicate": {"service": {"name": "payments"}, "concurrency": 4, "rules": [rule]},
+            "snapshot": {"http": {"save": "/snapshot", "load": "/restore"}},
+            "rollout": {"strategy": "Handover"},
+        });
+        let from = json!({"class": "rules", "pathPrefix": "/payments"});
+        let engine = json!({
+            "apiVersion": "decree.dev/v1alpha1", "kind": "DecisionEngine", "metadata": {"name": "payments"},
+            "spec": {
+                "consensusGroup": {"name": "payments"},
+                "snapshots": {},
+                "upstreams": [{"name": "ledger", "url": format!("http://{}", project.endpoint.server.server_addr())}],
+                "subscriptions": [{"name": "book", "from": from, "to": {"upstream": "ledger", "path": "/events"}}],
+                "agents": [class],
+            },
+        });
+        std::fs::write(project.file("engine.json"), engine.to_string())?;
+        Ok(project)
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    fn set_limit(&self, limit: u64) -> Result<()> {
+        Ok(std::fs::write(self.file("limit"), limit.to_string())?)
+    }
+
+    fn run(&self, decree: &Path, arguments: &[&str]) -> Result<String> {
+        run(Command::new(decree).args(arguments).current_dir(&self.directory))
+    }
+
+    fn start(&self, decree: &Path, state: &str, flags: &[&str]) -> Result<Session> {
+        let mut command = Command::new(decree);
+        command.current_dir(&self.directory);
+        command
+            .args(["dev", "-f", "engine.json", "--listen=0", "--agents=2", "--state-dir", state])
+            .args(flags);
+        command.args(["--", "sh", "-c", r#"exec "$0" --port "$PORT" --limit "$(cat limit)""#, APPROVER]);
+        Session::of_command(&mut command, &self.file(state), true)?.ready()
+    }
+
+    fn hand_over(&self, session: &Session, limit: u64) -> Result<()> {
+        self.set_limit(limit)?;
+        kill_process(Pid::from_child(&session.process), Signal::HUP)?;
+        until("the handover", || Ok(session.output().contains("every copy runs revision").then_some(())))
+    }
+}
+
+#[derive(Debug, Clone, PartialEq)]
+struct Event {
+    idempotency_key: Option<String>,
+    decision: Value,
+}
+
+/// The subscription's endpoint.
+struct Endpoint {
+    server: Arc<Server>,
+    /// The status that it responds with, and the events that have got it. Repetitions are left out.
+    state: Arc<Mutex<(u16, Vec<Event>)>>,
+}
+
+impl Endpoint {
+    fn start() -> Result<Self> {
+        let server = Arc::new(Server::http("127.0.0.1:0").map_err(|error| anyhow!("listen: {error}"))?);
+        let state = Arc::new(Mutex::new((503, Vec::new())));
+        let endpoint = Self { server: Arc::clone(&server), state: Arc::clone(&state) };
+        std::thread::spawn(move || {
+            for mut request in server.incoming_requests() {
+                let decision = serde_json::from_reader(request.as_reader()).unwrap_or_default();
+                let key = request.headers().iter().find(|header| header.field.equiv("idempotency-key"));
+                let event = Event { idempotency_key: key.map(|header| header.value.to_string()), decision };
+                let (status, received) = &mut *state.lock();
+                if !received.contains(&event) {
+                    received.push(event);
+                }
+                let _ = request.respond(Response::empty(*status));
+            }
+        });
+        Ok(endpoint)
+    }
+
+    /// Also forgets the events so far.
+    fn respond_with(&self, status: u16) {
+        *self.state.lock() = (status, Vec::new());
+    }
+
+    fn received(&self) -> Vec<Event> {
+        self.state.lock().1.clone()
+    }
+}
+
+impl Drop for Endpoint {
+    fn drop(&mut self) {
+        self.server.unblock();
+    }
+}
