@@ -5,7 +5,7 @@
 //! more than its contents do, so the empty one is delayed briefly and dropped if entries follow.
 //!
 //! A client may instead wait for a follower to apply the entry before it sends more. The delay then only adds
-//! latency, so it is used only while the [`Predictor`] expects entries.
+//! latency, so it is used only while the `Predictor` expects entries.
 //!
 //! Entries may be sent while an empty request is in flight. They are never sent while other entries are in
 //! flight, because the requests could be reordered.
