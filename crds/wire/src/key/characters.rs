@@ -21,9 +21,9 @@ struct Row {
 }
 
 enum Folded {
-    /// Every character of the row stands for this text.
+    /// Every character of the row is replaced with this text.
     Text(Box<str>),
-    /// The row's characters stand for consecutive ones, beginning with this.
+    /// The row's characters are replaced with consecutive ones, beginning with this.
     Consecutive(char),
 }
 
@@ -55,7 +55,7 @@ pub(super) fn fold(text: &str) -> Option<Cow<'_, str>> {
     Some(Cow::Owned(out))
 }
 
-/// Like [`fold`], but takes a character that the table lacks for punctuation.
+/// Like [`fold`], but replaces a character that the table lacks with punctuation.
 pub(super) fn fold_lossy(text: &str) -> Cow<'_, str> {
     if text.is_ascii() {
         return Cow::Borrowed(text);

@@ -157,7 +157,7 @@ fn wait_backlog(session: &Session, events: usize, backlog: usize) -> Result<()> 
     })
 }
 
-/// A directory with the engine's manifest, the file `limit` that stands for the application's code, and the data.
+/// A directory with the engine's manifest, the data, and the file `limit`, which simulates a change of code.
 struct Project {
     directory: TempDir,
     endpoint: Endpoint,
