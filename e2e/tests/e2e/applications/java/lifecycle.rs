@@ -18,7 +18,7 @@ const STAGES: [(&str, Disruption); 4] = [
 /// Runs each stage and then `write`, which gets the stage's number and returns generated values that clients received.
 /// All copies must have the same `GET /state`, with each of these values once. Returns the final state.
 ///
-/// The session must have been started with `--handover`.
+/// The session needs `--handover`. It must not have `--check-replay`, whose snapshots would replace the replay.
 pub(crate) fn check(
     session: &Session,
     mut write: impl FnMut(usize) -> Result<Vec<String>>,

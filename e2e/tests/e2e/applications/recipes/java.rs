@@ -23,26 +23,28 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 fn drools_on_the_wall_clock_stays_equal_and_expires_events_by_log_time() -> Result<()> {
     let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
     let recipes = Recipes::java()?;
-    recipes.replace("README.md", "-f engine-drools.yaml", "-f engine-drools.yaml --handover")?;
-    let session = recipes.start("Drools")?;
-    let pay = |card: &str, id: String| {
+    pass_replay_check(&recipes, "Drools", |session| pay(session, 0))?;
+    let session = start_for_lifecycle(&recipes, "Drools")?;
+    let ledger = lifecycle::check(&session, |round| pay(&session, round))?;
+    ensure_verdicts_follow_times(&ledger)
+}
+
+/// Sends a round of payments, and returns their IDs.
+fn pay(session: &Session, round: usize) -> Result<Vec<String>> {
+    let pay_with = |card: &str, id: String| {
         let (_, payment) = session.write("POST", "/payments", &id, card)?;
         anyhow::Ok(payment.split(' ').next().unwrap_or_default().to_owned())
     };
-    let ledger = lifecycle::check(&session, |round| {
-        let mut ids = Vec::new();
-        if round == 0 {
-            // The replay after the kill delivers this card's two payments without the pause.
-            ids.push(pay("slow", "first".into())?);
-            std::thread::sleep(Duration::from_millis(WINDOW + 1000));
-        }
-        for (number, card) in ["slow", "fast", "fast"].into_iter().enumerate() {
-            ids.push(pay(card, format!("{round}-{number}"))?);
-        }
-        anyhow::Ok(ids)
-    })?;
-    ensure_verdicts_follow_times(&ledger)?;
-    pass_replay_check(session)
+    let mut ids = Vec::new();
+    if round == 0 {
+        // A replay delivers this card's two payments without the pause.
+        ids.push(pay_with("slow", "first".into())?);
+        std::thread::sleep(Duration::from_millis(WINDOW + 1000));
+    }
+    for (number, card) in ["slow", "fast", "fast"].into_iter().enumerate() {
+        ids.push(pay_with(card, format!("{round}-{number}"))?);
+    }
+    Ok(ids)
 }
 
 /// Checks that exactly those payments are suspicious whose card has another one within the window.
@@ -66,9 +68,10 @@ fn ensure_verdicts_follow_times(ledger: &str) -> Result<()> {
 fn langchain4j_with_keys_stays_equal_and_repeats_no_model_call() -> Result<()> {
     let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
     let recipes = Recipes::java()?;
-    let flags = "--deterministic java --handover --key segment:2 --no-reorder";
+    let flags = "--deterministic java --key segment:2 --no-reorder";
     recipes.replace("README.md", "--deterministic java", flags)?;
-    let session = recipes.start("LangChain4j")?;
+    pass_replay_check(&recipes, "LangChain4j", |session| chat_at_once(&recipes, session, 0))?;
+    let session = start_for_lifecycle(&recipes, "LangChain4j")?;
     let mut messages = 0;
     let state = lifecycle::check(&session, |round| {
         messages += USERS.len();
@@ -78,7 +81,7 @@ fn langchain4j_with_keys_stays_equal_and_repeats_no_model_call() -> Result<()> {
     ensure!(bookings == 3 * messages, "{bookings} bookings in {state}");
     let calls = recipes.model_calls()?;
     ensure!(calls == 2 * messages as u64, "{calls} model calls for {messages} messages");
-    pass_replay_check(session)
+    Ok(())
 }
 
 /// Sends a message from each user, and returns the answers. The model responds only once all of them wait for it.
@@ -107,7 +110,20 @@ fn chat_at_once(recipes: &Recipes, session: &Session, round: usize) -> Result<Ve
     })
 }
 
-fn pass_replay_check(mut session: Session) -> Result<()> {
+/// Runs the recipe with `--check-replay`, as its README does.
+fn pass_replay_check(
+    recipes: &Recipes,
+    heading: &str,
+    write: impl FnOnce(&Session) -> Result<Vec<String>>,
+) -> Result<()> {
+    let mut session = recipes.start(heading)?;
+    write(&session)?;
     ensure!(session.interrupt()?, "the replay check failed");
     wait_output(&session, "replay check passed")
+}
+
+/// Starts the recipe with an empty log, and with the flags that [`lifecycle::check`] needs.
+fn start_for_lifecycle(recipes: &Recipes, heading: &str) -> Result<Session> {
+    recipes.replace("README.md", "--check-replay", "--handover --reset")?;
+    recipes.start(heading)
 }
