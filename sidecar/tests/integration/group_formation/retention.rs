@@ -74,7 +74,8 @@ fn commands_that_were_purged_locally_are_explained_listed_and_streamed_from_the_
     let server = S3Server::start(Conditions::Enforced);
     let mut group = start(&server);
     let ids = purge_three_times(&group.members.all[0]);
-    group.members.kill();
+    // A kill could leave the last delivery in doubt, and the member would then wait for a restart of the application.
+    group.members.all[0].terminate();
     group.members.start();
     let only = &group.members.all[0];
     let story = only.story("id-1");
