@@ -12,16 +12,16 @@ pub(crate) fn estimates(selection: &Selection, is_cold: bool) -> Vec<(&'static s
     }
     let build = |cold: u64, warm: u64| Duration::from_mins(if is_cold { cold } else { warm });
     let tests = |default: u64, full: u64| Duration::from_mins(if selection.full { full } else { default });
-    let mut steps = vec![("compiling", build(12, 1))];
+    let mut steps = vec![("compiling", build(25, 1))];
     if !selection.only_cluster {
-        steps.push(("clippy", build(7, 1)));
-        steps.push((LONG_LOCAL_TESTS, tests(8, 25)));
+        steps.push(("clippy", build(12, 1)));
+        steps.push((LONG_LOCAL_TESTS, tests(14, 45)));
     }
     if !selection.only_local {
-        steps.push((Stage::Installation.title(), tests(2, 5)));
-        steps.push((Stage::Kafka.title(), tests(1, 10)));
-        steps.push((Stage::Parallel.title(), tests(5, 30)));
-        steps.push((Stage::Serial.title(), tests(1, 25)));
+        steps.push((Stage::Installation.title(), tests(2, 8)));
+        steps.push((Stage::Kafka.title(), tests(1, 15)));
+        steps.push((Stage::Parallel.title(), tests(8, 65)));
+        steps.push((Stage::Serial.title(), tests(1, 50)));
     }
     steps
 }

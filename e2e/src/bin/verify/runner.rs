@@ -12,7 +12,7 @@ use crate::binaries::Binary;
 use crate::selection::Stage;
 
 /// Timeout for one binary's tests in one stage, generous enough for a slow machine.
-const TIMEOUT: Duration = Duration::from_secs(75 * 60);
+const TIMEOUT: Duration = Duration::from_secs(2 * 60 * 60);
 /// The same with `DECREE_LONG`, which lengthens the fault-injection tests.
 const LONG_TIMEOUT: Duration = Duration::from_secs(3 * 60 * 60);
 /// Tests that run at once, even on fewer cores: most of their time is spent waiting.
