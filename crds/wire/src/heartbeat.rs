@@ -327,6 +327,8 @@ pub mod reason {
     pub const STREAM_STOPPED: &str = "StreamStopped";
     /// The application's state changed although it received no command.
     pub const STATE_CHANGED: &str = "StateChanged";
+    /// Another agent has a different digest or state, and no majority has confirmed that of this agent.
+    pub const DISPUTED: &str = "Disputed";
     /// The request for `app.stateCheck` failed.
     pub const STATE_CHECK_FAILED: &str = "StateCheckFailed";
     /// The application's server can run several worker processes.
